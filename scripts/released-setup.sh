@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds the last release, 0.2.0, from the history of this repository, for the tests in test/released and for the benchmarks. A
-# build that is there is left alone. Its package.json still says 0.1.0.
+# Builds the last release, 0.3.0, from this repository's history, for the tests in test/released and test/days and for the
+# benchmarks. An existing build of the same commit is kept.
 #
 #   TSUNAGI_RELEASED_DIR   where it lives (default /var/cache/tsunagi-released)
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-commit=f3ec953
+commit=32c0c58
 directory=${TSUNAGI_RELEASED_DIR:-/var/cache/tsunagi-released}
 
 if [ "$(cat "$directory/.commit" 2>/dev/null)" != "$commit" ]; then

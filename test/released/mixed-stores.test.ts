@@ -29,17 +29,11 @@ describeMixed('stores of today and of the last release', async () => {
   const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
   const isReleased = (name: string): boolean => /^[bd]/.test(name)
 
-  const released: SimulationOptions['released'] = (options, saved) => {
-    if (!isReleased(options.self)) return undefined
-    const former = { wallOffset: options.wallOffset(), supportsAdditions: () => true }
-    const replica = new OpenReplica({ ...options, ...former }, saved)
-    // The simulation asks it when to call `tick`.
-    const punctuality = { isSlow: false, tick: () => options.heartbeat / 4 }
-    return Object.assign(replica, { punctuality, isQuiet: () => false })
-  }
+  const released: SimulationOptions['released'] = (options, saved) =>
+    isReleased(options.self) ? new OpenReplica(options, saved) : undefined
   const mutation: Mutation = {
     tamper: (message, from, to) => {
-      const bytes = isReleased(from) ? packAsReleased(message, true) : packMessage(message)
+      const bytes = isReleased(from) ? packAsReleased(message) : packMessage(message)
       return isReleased(to) ? unpackAsReleased(bytes, reader) : unpackMessage(bytes, reader)
     },
   }

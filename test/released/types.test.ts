@@ -32,12 +32,6 @@ const made = [
   'Values',
 ]
 
-/**
- * Conditional types with more cases. For the queries of the released version, they are the same: see
- * `programs/observe.mts`.
- */
-const extended = /^PageOf\.items: was (.+) : string, is \1 : /
-
 /** What a node hands to its own services. */
 const internal = ['DiscoveryHost', 'Foundation', 'ServiceHost']
 
@@ -80,7 +74,7 @@ describeReleased('types', () => {
       const problems = entries.flatMap((entry, i) =>
         compatibility.ofModules(moduleOf(`then${i}`), moduleOf(`now${i}`), entry.replace('.', 'tsunagi')),
       )
-      expect(problems.filter((problem) => !extended.test(problem))).toEqual([])
+      expect(problems).toEqual([])
     } finally {
       api.close()
     }
