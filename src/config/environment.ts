@@ -9,7 +9,7 @@ type Environment = Readonly<Record<string, string | undefined>>
 type Read = (text: string) => StartOptions | string
 
 /**
- * The variables that set options of a node; `docs/config.md` lists them. `loadConfig` itself reads `TSUNAGI_CONFIG`.
+ * The variables that set options of a node; `docs/configuration.md` lists them. `loadConfig` itself reads `TSUNAGI_CONFIG`.
  */
 export const variables: Readonly<Record<string, Read>> = {
   // First: the checks of all others read it, too, and would name the wrong variable.

@@ -17,7 +17,7 @@ import {
 } from './printer.ts'
 import { acceptCopies, isMap, isPlainObject } from './recognize.ts'
 
-/** Any Erlang term, as JavaScript represents it. The table is in `docs/terms.md`. */
+/** Any Erlang term, as JavaScript represents it. The table is in `docs/data-types.md`. */
 export type Term =
   | number
   | bigint

@@ -49,7 +49,7 @@ class KeyvSessions extends session.Store {
 const app = express()
 app.get('/health', (_request, response) => response.sendStatus(node.isReady({ nodes: 0 }) ? 200 : 503))
 
-// docs/express-session.md
+// docs/sessions-and-caches.md
 async function openSessions() {
   if (SESSIONS === 'keyv') return new KeyvSessions()
   const { TsunagiSessionStore } = await import('tsunagi/express-session')
@@ -61,10 +61,10 @@ app.get('/visit', (request, response) => {
   response.json(request.session.visits)
 })
 
-// docs/rate-limit.md
+// docs/rate-limiting.md
 app.use('/order', rateLimit({ windowMs: 60_000, limit: 1_000_000, store: new TsunagiRateLimitStore(node) }))
 
-// docs/one-of-a-kind.md
+// docs/locks.md
 const store = node.store(onDisk('shop'))
 await store.ready()
 app.get('/order', async (_request, response) => response.json(await store.increment('orders')))
@@ -85,7 +85,7 @@ app.get('/stores', (_request, response) => {
   response.json(node.stores().map(({ name, status: { loader, role } }) => ({ name, loader, role })))
 })
 
-// docs/keyv.md
+// docs/sessions-and-caches.md
 const cache = createCache({ stores: [new Keyv({ store: new KeyvTsunagi(node) })] })
 const fetchRates = async () => {
   tell('fetch', 'rates')

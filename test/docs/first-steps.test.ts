@@ -1,5 +1,5 @@
 /**
- * docs/first-steps.md and the start of README.md, followed to the letter: their files, their commands, and what they
+ * docs/getting-started.md and the start of README.md, followed to the letter: their files, their commands, and what they
  * print.
  */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ import { freePort } from '../support/otp.ts'
 import { blocksOf, read, top } from './pages.ts'
 import { commandsOf } from './shell.ts'
 
-const steps = 'docs/first-steps.md'
+const steps = 'docs/getting-started.md'
 
 /** A folder with the files of the page, in which the package is installed. */
 class Project implements Disposable {

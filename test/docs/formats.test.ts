@@ -4,7 +4,7 @@ import { packMessage } from '../../src/store/mesh/pack-message.ts'
 import { Packer } from '../../src/store/mesh/packer.ts'
 import { messages } from '../store/mesh/vectors.ts'
 
-const page = readFileSync(new URL('../../docs/formats.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../docs/internals/formats.md', import.meta.url), 'utf8')
 
 /** The types of the fields of each kind of message, as the page lists them. */
 function documented(): Map<string, string[]> {
@@ -64,7 +64,7 @@ function methodOf(type: string): string {
   return PRIMITIVES.includes(type as 'u8') ? type : 'part'
 }
 
-it('docs/formats.md has the fields of each message between stores', () => {
+it('docs/internals/formats.md has the fields of each message between stores', () => {
   const kinds = documented()
   expect([...kinds.keys()]).toEqual([...new Set(messages.map(([, , { kind }]) => kind))])
   for (const [title, , message] of messages) {
@@ -78,7 +78,7 @@ it('docs/formats.md has the fields of each message between stores', () => {
   }
 })
 
-it('the examples of docs/formats.md are test vectors', () => {
+it('the examples of docs/internals/formats.md are test vectors', () => {
   const examples = Array.from(page.matchAll(/`([0-9a-f]{20,})`/g), ([, hex]) => hex)
   expect(examples.length).toBeGreaterThan(0)
   expect(messages.map(([, hex]) => hex)).toEqual(expect.arrayContaining(examples))

@@ -40,9 +40,11 @@ export const pages: readonly string[] = [
   'CONTRIBUTING.md',
   'SECURITY.md',
   'examples/README.md',
-  ...readdirSync(join(top, 'docs'))
-    .filter((file) => file.endsWith('.md'))
-    .map((file) => `docs/${file}`),
+  ...['docs', 'docs/internals'].flatMap((directory) =>
+    readdirSync(join(top, directory))
+      .filter((file) => file.endsWith('.md'))
+      .map((file) => `${directory}/${file}`),
+  ),
 ]
 
 const fileName = /^(?:\/\/|#) ([\w./-]+\.\w+)$/m

@@ -100,8 +100,8 @@ describe('the options of startNode', () => {
   })
 })
 
-describe('docs/strategies.md', () => {
-  const page = 'docs/strategies.md'
+describe('docs/discovery.md', () => {
+  const page = 'docs/discovery.md'
 
   it('has an entry for every option of a topology, and no other', () => {
     const options = membersOf('src/cluster/topology-options.ts', 'TopologyOptions')
@@ -130,9 +130,9 @@ describe('docs/strategies.md', () => {
   })
 })
 
-describe('docs/failures.md', () => {
+describe('docs/failure-modes.md', () => {
   it('names for each row code and a test that are there', () => {
-    const rows = read('docs/failures.md')
+    const rows = read('docs/failure-modes.md')
       .split('\n')
       .filter((line) => line.startsWith('|') && line.includes('test/'))
     expect(rows.length).toBeGreaterThan(20)

@@ -1,4 +1,4 @@
-/** docs/terms.md: how Elixir's structs and dates travel, between the page's own functions and a real node. */
+/** docs/data-types.md: how Elixir's structs and dates travel, between the page's own functions and a real node. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { Scene } from '../support/scene.ts'
 import { blocksOf } from './pages.ts'
 import { Programs, programOf } from './type-script.ts'
 
-const page = 'docs/terms.md'
+const page = 'docs/data-types.md'
 
 /** Follows the page's functions for dates. */
 const asking = `

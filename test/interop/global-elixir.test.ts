@@ -5,7 +5,7 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 import { connectOnce, PATIENCE } from './support/global-cluster.ts'
 
-// What docs/global.md shows, in both its halves.
+// What docs/groups-and-names.md shows, in both its halves.
 describeOtp(
   'global names from Elixir',
   (release) => {

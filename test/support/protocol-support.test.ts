@@ -7,7 +7,7 @@ import { isTestOf } from './test-titles.ts'
 
 const top = new URL('../../', import.meta.url)
 const read = (path: string) => readFileSync(new URL(path, top), 'utf8')
-const page = read('docs/protocol-support.md')
+const page = read('docs/internals/protocol.md')
 
 /** The rows of a section's table, as cells. */
 function rows(section: string): string[][] {
@@ -43,7 +43,7 @@ function kindsIn(path: string): string[] {
   return forms.flatMap(([text]) => Array.from(text.matchAll(/^ {2}(\w+): /gm), ([, name]) => name as string))
 }
 
-describe('docs/protocol-support.md', () => {
+describe('docs/internals/protocol.md', () => {
   it('has a row for every capability flag with its bit, and no other', () => {
     const bits = Object.entries(DFLAG).map(([name, flag]) => [name, flag.toString(2).length - 1])
     expect(numbered('Capability flags')).toEqual(bits)
