@@ -86,20 +86,24 @@ describe('the TypeScript of the pages', () => {
     errors = await programs.errors()
   })
 
-  it('fits the types of the built package', () => {
-    expect(errors).toEqual([])
+  it('includes runnable examples, and has no type errors outside the pages', () => {
+    expect(running.length).toBeGreaterThan(3)
+    expect(errors.filter((error) => !pages.some((page) => error.startsWith(`${page}:`)))).toEqual([])
   })
 
-  it('runs to its end where it says so', async () => {
-    expect(running.length).toBeGreaterThan(3)
-    const epmd = { ERL_EPMD_PORT: String(await freePort()), TSUNAGI_COOKIE: 'docs' }
+  const withScripts = pages.filter((page) => of(...scripts).some((block) => block.page === page))
+
+  it.each(withScripts)('in %s type-checks against the built package, and its runnable blocks run', async (page) => {
+    expect(errors.filter((error) => error.startsWith(`${page}:`))).toEqual([])
+
+    const name = `${page.replace(/\.md$/, '')}/run`
+    if (!running.includes(name)) return
+    const env = { ERL_EPMD_PORT: String(await freePort()), TSUNAGI_COOKIE: 'docs' }
     const script =
       'const [, file] = process.argv; import(file).then(() => process.exit(), (error) => { console.error(error); process.exit(1) })'
-    for (const name of running) {
-      await using program = startNodeProcess(['-e', script, programs.compiled(name)], { env: epmd, cwd: folder })
-      const { code } = await program.exited
-      expect(code, `${name}\n${program.output.join('\n')}`).toBe(0)
-    }
+    await using program = startNodeProcess(['-e', script, programs.compiled(name)], { env, cwd: folder })
+    const { code } = await program.exited
+    expect(code, program.output.join('\n')).toBe(0)
   })
 })
 

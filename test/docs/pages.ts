@@ -118,3 +118,9 @@ function outdented(lines: readonly string[], above: string): string {
   const indent = /^\s*/.exec(above)?.[0].length ?? 0
   return lines.map((line) => line.slice(Math.min(indent, line.length))).join('\n')
 }
+
+/** The members of an interface, as a file declares them. */
+export function membersOf(file: string, name: string): string[] {
+  const [, body = ''] = new RegExp(`export interface ${name}[^{]*\\{([\\s\\S]*?)\\n\\}`).exec(read(file)) ?? []
+  return Array.from(body.matchAll(/^ {2}(?:readonly )?'?([\w-]+)'?\??:/gm), ([, member]) => member as string)
+}

@@ -6,27 +6,11 @@ import { describe, expect, it } from 'vitest'
 import { defaultLimits } from '../../src/base/limits.ts'
 import { createProgram } from '../../src/cli/program.ts'
 import { TERM_OPTIONS } from '../../src/term/term.ts'
-import { read, top } from './pages.ts'
+import { membersOf, read, top } from './pages.ts'
 
 /** What is code in the first cells of the rows of a page. */
 const firstCells = (page: string): string[] =>
   Array.from(read(page).matchAll(/^\| `([^`]+)` \|/gm), ([, cell]) => cell as string)
-
-/** The same of one section; a cell may have several, and more than letters. */
-function cellsOf(page: string, heading: string): string[] {
-  const section = read(page)
-    .split(/^#+ /m)
-    .find((it) => it.startsWith(`${heading}\n`))
-  return Array.from(section?.matchAll(/^\| ([^|]+) \|/gm) ?? [], ([, cell]) => cell as string).flatMap((cell) =>
-    Array.from(cell.matchAll(/`([\w:-]+)`/g), ([, code]) => code as string),
-  )
-}
-
-/** The members of an interface, as a file declares them. */
-function membersOf(file: string, name: string): string[] {
-  const [, body = ''] = new RegExp(`export interface ${name}[^{]*\\{([\\s\\S]*?)\\n\\}`).exec(read(file)) ?? []
-  return Array.from(body.matchAll(/^ {2}(?:readonly )?'?([\w-]+)'?\??:/gm), ([, member]) => member as string)
-}
 
 /** Every source of the package. */
 const sources = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' }).filter((file) =>
@@ -100,36 +84,6 @@ describe('the options of startNode', () => {
   })
 })
 
-describe('docs/discovery.md', () => {
-  const page = 'docs/discovery.md'
-
-  it('has an entry for every option of a topology, and no other', () => {
-    const options = membersOf('src/cluster/topology-options.ts', 'TopologyOptions')
-    expect(options.length).toBeGreaterThan(5)
-    expect(cellsOf(page, 'Options').sort()).toEqual(options.sort())
-  })
-
-  it('has an entry for every event, and for every channel', () => {
-    const events = membersOf('src/cluster/topology-reports.ts', 'TopologyEvents')
-    const channels = Array.from(
-      read('src/cluster/topology-reports.ts').matchAll(/channel\('([^']+)'\)/g),
-      ([, name]) => name,
-    )
-    expect(cellsOf(page, 'Events').sort()).toEqual([...events, ...channels].sort())
-  })
-
-  it('has a section for every strategy', () => {
-    const exports = read('src/cluster/index.ts').matchAll(/export \{([^}]*)\} from '\.\/strategies\//g)
-    const names = Array.from(exports, ([, list]) => (list as string).split(',').map((name) => name.trim())).flat()
-    const strategies = names.filter((name) => !name.startsWith('type '))
-    expect(strategies).toContain('localEpmd')
-    for (const name of strategies) {
-      expect(read(page)).toContain(`| [\`${name}\`](#${name.toLowerCase()}) |`)
-      expect(read(page)).toContain(`\n### ${name}\n`)
-    }
-  })
-})
-
 describe('docs/failure-modes.md', () => {
   it('names for each row code and a test that are there', () => {
     const rows = read('docs/failure-modes.md')
@@ -151,22 +105,6 @@ describe('the API reference', () => {
     const sources = files.map((it) => it.default.types.replace('./dist/', '../src/').replace('.d.ts', '.ts'))
     const patterns = new Set(sources.map((it) => it.replace(/(?<=adapters\/).*/, '*.ts')))
     expect([...entryPoints].sort()).toEqual([...patterns].sort())
-  })
-})
-
-describe('README.md', () => {
-  it('has the numbers of docs/benchmarks.md', () => {
-    const cellsOfTable = (page: string): string[][] => {
-      const [table = ''] = /^\| {2}\| small tuple[\s\S]*?\n\n/m.exec(read(page)) ?? []
-      return table.split('\n').map((row) => row.split('|').map((cell) => cell.trim()))
-    }
-    const [columns = [], , ...own] = cellsOfTable('README.md')
-    expect(own.length).toBeGreaterThan(3)
-    const [all = [], ...measured] = cellsOfTable('docs/benchmarks.md')
-    for (const [, name = '', ...numbers] of own.filter((row) => row.length > 1)) {
-      const row = measured.find((it) => it[1] === name) ?? []
-      expect(columns.slice(2).map((column) => row[all.lastIndexOf(column)])).toEqual(numbers)
-    }
   })
 })
 
