@@ -1,5 +1,3 @@
-import { createRequire } from 'node:module'
-import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import * as today from '../../src/index.ts'
 import * as pubsub from '../../src/nats/pubsub/index.ts'
@@ -9,20 +7,19 @@ import type { Store } from '../../src/store/store.ts'
 import { Cluster } from '../node/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
-import { describeReleased, releasedDirectory } from './build.ts'
+import { describeReleased, requireReleased } from './build.ts'
 
 const wait = { timeout: 30_000 }
 const seen = (check: () => void) => vi.waitFor(check, { timeout: 25_000, interval: 20 })
 
 describeReleased('nodes of the released build and of today on one NATS server', (released) => {
-  const require = createRequire(join(releasedDirectory, 'package.json'))
   const builds = () => [
     { title: 'a', startNode: today.startNode, pubsub: pubsub.nats, store: store.nats },
     {
       title: 'b',
       startNode: released.startNode,
-      pubsub: (require('tsunagi/pubsub/nats') as typeof pubsub).nats,
-      store: (require('tsunagi/store/nats') as typeof store).nats,
+      pubsub: (requireReleased('tsunagi/pubsub/nats') as typeof pubsub).nats,
+      store: (requireReleased('tsunagi/store/nats') as typeof store).nats,
     },
   ]
 
