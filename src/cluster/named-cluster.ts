@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
-import { isIPv6 } from 'node:net'
+import { isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
@@ -163,6 +163,9 @@ export function namedCluster({ name, mark, peers }: NamedCluster, neighbours: Se
     name: 'cluster',
     async discover(context) {
       const at = peers.length === 0 ? ['localhost'] : await addressesOf(peers)
+      const { host } = context.self
+      if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0)) context.reportSelf?.(at.includes(host))
+
       return await hosts.find(
         context,
         at.map((host) => ({ host, port: undefined })),

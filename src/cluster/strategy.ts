@@ -55,6 +55,11 @@ export interface StrategyContext {
   readonly logger: Logger
   /** Undefined if the node uses no EPMD. Its requests end with `signal`. */
   readonly epmd: EpmdDirectory | undefined
+  /**
+   * For sources that should list this node and may serve cached answers, such as DNS: reports whether the answer lists
+   * it. While it does not, a new node without connections is not ready, for at most 35 s.
+   */
+  readonly reportSelf?: ((isListed: boolean) => void) | undefined
 }
 
 /** A strategy that the topology asks at once and then every `interval`. */

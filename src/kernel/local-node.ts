@@ -28,6 +28,8 @@ import { received, receivedFrom, sent } from '../term/json-values.ts'
 import type { Global } from './global/global.ts'
 import { Kernel } from './net-kernel.ts'
 import type { PgScope } from './pg/pg-scope.ts'
+import { type ReadinessOptions, unreadyReason } from './readiness.ts'
+import { HANDOVER_TIMEOUT_MS } from './replicated-data.ts'
 import type { ExposedFunctions, ExposeOptions, Exposure } from './rpc/exposed.ts'
 import { rethrowToCaller } from './rpc/outcome.ts'
 import { makeProxy, type ProxyOptions, type RemoteModule, type RpcOptions } from './rpc/rpc.ts'
@@ -592,32 +594,39 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Whether the node can take part in its cluster, for health checks: it has connected to another node, or found that
-   * it is the first. With `nodes`, whether that many others are connected. False while the node leaves, and when it is
-   * closed.
+   * Whether the node can serve traffic, for readiness probes. It has connected to another node or found that it is the
+   * first, and every open store without `members` has caught up once. False while the node is leaving or closed.
+   *
+   * @throws OptionError
    */
-  isReady(options: { readonly nodes?: number } = {}): boolean {
-    knownOnly(options, ['nodes'])
-    const { nodes } = options
-    if (nodes !== undefined) integer(0, Number.MAX_SAFE_INTEGER)(nodes, 'nodes')
-    const others = this.nodes().length
-    const isEnough = nodes === undefined ? others > 0 || !this.#kernel.host.surroundings.unexplored : others >= nodes
-    return this.#leaving === undefined && !this.closed && isEnough
+  isReady(options: ReadinessOptions = {}): boolean {
+    return this.unreadyReason(options) === undefined
   }
 
   /**
-   * Closes the node in good order, so that it can be replaced under load. Its processes leave their `pg` groups and
-   * lose their global names, its own name and port are free, it stops dialling, and its peers know that it leaves. Then
-   * calls by other nodes have until the `deadline` to end: functions that run for `rpc`, and GenServers that handle
-   * messages or still have to reply. Links stay up until then. Finally the node closes. Idempotent.
+   * Explains why {@link LocalNode.isReady} is false, such as `store sessions is still catching up`. Undefined if the
+   * node is ready.
    *
-   * @param options `deadline`: milliseconds in total, default 5000. `Infinity`: as long as the calls take.
+   * @throws OptionError
+   */
+  unreadyReason(options: ReadinessOptions = {}): string | undefined {
+    const isLeaving = this.#leaving !== undefined || this.closed
+    return unreadyReason(this.#kernel.host, { isLeaving, connected: this.nodes().length }, options)
+  }
+
+  /**
+   * Shuts the node down gracefully, so that it can be replaced under load. Its processes leave their `pg` groups and
+   * lose their global names, it frees its name and port, and it tells its peers that it is leaving. It stays connected
+   * until incoming calls have finished and a node that is staying has confirmed the data of every store without
+   * `members`. Then it closes. If it has to give up on the data, it logs an error. Idempotent.
+   *
+   * @param options `deadline`: milliseconds in total, or `Infinity`. By default, calls get 5 s and a running copy 25 s.
    * @throws OptionError
    */
   async leave(options: { readonly deadline?: number } = {}): Promise<void> {
     knownOnly(options, ['deadline'])
     const deadline = duration(options.deadline ?? 5000, 'deadline')
-    this.#leaving ??= this.#leave(deadline)
+    this.#leaving ??= this.#leave(deadline, options.deadline ?? HANDOVER_TIMEOUT_MS)
     await this.#leaving
   }
 
@@ -652,14 +661,16 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return `LocalNode<${this.name}, ${this.closed ? 'closed' : `${this.nodes().length} connected`}>`
   }
 
-  async #leave(deadline: number): Promise<void> {
+  async #leave(deadlineMs: number, handoverMs: number): Promise<void> {
     if (!this.closed) {
       const { clock } = this.#core.options
-      const began = clock.now()
-      await withTimeout({ clock, timeout: deadline }, 'not all was sent', this.flush()).catch(() => {})
+      const startedAt = clock.now()
+      const left = (limitMs: number): number => Math.max(0, startedAt + limitMs - clock.now())
+
+      await withTimeout({ clock, timeout: deadlineMs }, 'not all was sent', this.flush()).catch(() => {})
       this.withdraw()
-      const left = Math.max(0, deadline - (clock.now() - began))
-      this.#grace = Math.min(MOST_GRACE, await this.#core.leave(left))
+      this.#grace = Math.min(MOST_GRACE, await this.#core.leave(left(deadlineMs), left(handoverMs)))
+      if (!this.closed) this.#kernel.host.data.handoverEndsAt = startedAt + handoverMs
     }
     await this.close()
   }

@@ -13,6 +13,7 @@ import type { ServiceHandler, ServiceProcess } from '../process/service-process.
 import { type Atom, atom, type DecodeOptions, type TermOptions } from '../term/index.ts'
 import { MESH_INTEREST } from './mesh/learned-names.ts'
 import type { Mesh } from './mesh/mesh.ts'
+import { ReplicatedData } from './replicated-data.ts'
 import { Surroundings } from './surroundings.ts'
 
 /** The state of the connection to a peer. */
@@ -74,6 +75,7 @@ export class ServiceHost implements NodeService {
   readonly epmd: { readonly host: string; readonly port: number } | undefined
   readonly processes: ProcessSystem
   readonly surroundings: Surroundings
+  readonly data: ReplicatedData
   readonly #core: NodeCore
   readonly #mesh: Mesh
   readonly #observers = new Set<LinkObserver>()
@@ -94,7 +96,8 @@ export class ServiceHost implements NodeService {
     this.visible = visible
     this.epmd = resolvedEpmd
     this.processes = core.processes
-    this.surroundings = new Surroundings(core)
+    this.surroundings = core.add(new Surroundings(core))
+    this.data = core.add(new ReplicatedData(core, mesh))
     this.#core = core
     this.#mesh = mesh
     mesh.onGreeted = (peer) => {
@@ -218,10 +221,6 @@ export class ServiceHost implements NodeService {
     const connector = this.#find(name)
     if (connector === undefined) return { state: 'idle', error: undefined }
     return { state: connector.state, error: connector.lastError, welcome: connector.link?.welcome }
-  }
-
-  close(): void {
-    this.surroundings.close()
   }
 
   beforeClose(): Promise<void> | undefined {

@@ -1,11 +1,17 @@
 import { pause } from '../base/wait.ts'
-import type { NodeCore } from '../node/node-core.ts'
+import type { NodeCore, NodeService } from '../node/node-core.ts'
 import type { Atom } from '../term/index.ts'
+import { SilentPeers } from './silent-peers.ts'
 
 /** How long a node waits for others that it has not reached, in milliseconds. */
 const PATIENCE = 2_000
 /** How often it checks whether it has, in milliseconds. */
 const CHECK = 20
+/** How long a new node without connections distrusts its discovery. CoreDNS caches answers for 30 s by default. */
+export const DISCOVERY_TIMEOUT_MS = 35_000
+
+/** `stale`: the latest answer does not list this node, so it predates the node and may lack other new nodes too. */
+export type DiscoveryState = 'unanswered' | 'stale' | 'complete'
 
 /** The first refresh of a topology. Neither promise rejects. */
 export interface FirstRefresh {
@@ -19,14 +25,21 @@ export interface FirstRefresh {
  * The nodes around this one when it starts: those of `connectTo` and of its topologies, and those that they are
  * connected to. Each is dialled once, and after 2 s none is awaited any more.
  */
-export class Surroundings {
+export class Surroundings implements NodeService {
   readonly #core: NodeCore
   readonly #lookups = new Set<Promise<void>>()
   readonly #refreshes = new Set<Promise<void>>()
   readonly #closing = new AbortController()
+  readonly #silentPeers: SilentPeers
+  /** The topologies whose discovery is not complete, by name. */
+  readonly #incomplete = new Map<string, DiscoveryState>()
+  /** When a topology's discovery last became complete. */
+  #discoveredAt = Number.NEGATIVE_INFINITY
+  #hasConnected = false
 
   constructor(core: NodeCore) {
     this.#core = core
+    this.#silentPeers = new SilentPeers(core)
   }
 
   /** Takes a new topology into account. */
@@ -37,6 +50,28 @@ export class Surroundings {
     }
     hold(this.#lookups, found)
     hold(this.#refreshes, settled)
+  }
+
+  /** Records how far a topology's discovery has come. */
+  setDiscovery(topology: string, state: DiscoveryState): void {
+    if (state !== 'complete') this.#incomplete.set(topology, state)
+    else if (this.#incomplete.delete(topology)) this.#discoveredAt = this.#core.options.clock.now()
+  }
+
+  /** Whether this node can tell that it is the first one. Always `complete` once it has connected, and after 35 s. */
+  get discovery(): DiscoveryState {
+    if (this.#hasConnected || this.#incomplete.size === 0 || this.#core.age >= DISCOVERY_TIMEOUT_MS) return 'complete'
+    return [...this.#incomplete.values()].includes('unanswered') ? 'unanswered' : 'stale'
+  }
+
+  /** See {@link SilentPeers.since}. Peers that are still being dialled count for the first 2 s. */
+  silentSince(time: number, onAnswer: () => void): string[] {
+    const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < PATIENCE
+    return this.#silentPeers.since(time, isRecent, onAnswer)
+  }
+
+  up(): void {
+    this.#hasConnected = true
   }
 
   /** Whether nodes may be near that this one has not tried to reach yet. */

@@ -75,6 +75,8 @@ export class Connector implements Turn {
   #redial: Redial | undefined
   /** In our last dial the host accepted the connection, but the node did not answer: it hangs, or is very busy. */
   #isSilent = false
+  /** Like `#isSilent`, but kept while the next dial is in progress. */
+  #wasSilent = false
   #barred = false
   #waiters: LinkWaiters | undefined
   #closed = false
@@ -124,6 +126,20 @@ export class Connector implements Turn {
   /** Whether it is the first dial that is pending. */
   get isNew(): boolean {
     return this.pending && this.ups === 0 && this.lastError === undefined
+  }
+
+  /** Whether a wanted peer appears to be running: it accepts connections but does not complete the handshake. */
+  get isUnresponsive(): boolean {
+    return this.#isSought && (this.#wasSilent || (this.#dial !== undefined && this.#isNamed))
+  }
+
+  /** Whether a peer is wanted and no dial has failed since it was found or its connection was lost. */
+  get isUntried(): boolean {
+    return this.#isSought && this.lastError === undefined
+  }
+
+  get #isSought(): boolean {
+    return this.#link === undefined && this.wanted && !this.#barred && this.leaving === undefined
   }
 
   /** Whether `disconnect` has stopped automatic redialling. `connect` and a new link resume it. */
@@ -252,6 +268,7 @@ export class Connector implements Turn {
     this.#upSince = this.#options.clock.now()
     this.#barred = false
     this.lastError = undefined
+    this.#wasSilent = false
     this.ups++
     this.lost = undefined
     this.#redial?.cancel()
@@ -324,6 +341,7 @@ export class Connector implements Turn {
     } catch (error) {
       done()
       this.#isSilent = isReached && isTimeout(error)
+      if (!dial.signal.aborted) this.#wasSilent = this.#isSilent
       return this.#dialFailed(dial, error)
     }
     done()

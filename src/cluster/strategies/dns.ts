@@ -37,6 +37,11 @@ export function dns(options: DnsOptions): PullStrategy {
       await DnsLookup.run(settings, context, async (lookup) => {
         return await askAll(queries, async ({ query, basename = context.self.alive }) => {
           const found = await lookup.find(query, addresses)
+          const { alive, host } = context.self
+          if (queries.length === 1 && basename === alive && isIP(host) !== 0) {
+            context.reportSelf?.(found.records.includes(host))
+          }
+
           const nodes = found.records.map((address) => ({ name: `${basename}@${address}` }))
           if (names === 'ip') return { records: nodes, errors: found.errors }
           const named = await askAll(found.records, (address) => reverse(lookup, address, basename, context))

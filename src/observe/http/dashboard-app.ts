@@ -3,6 +3,7 @@ import { basename } from 'node:path/posix'
 import { type Context, Hono } from 'hono'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { flagOf } from '../../base/options.ts'
 import type { Action, Observatory, PageQuery } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import { SECTIONS } from '../sections.ts'
@@ -84,7 +85,7 @@ export class DashboardApp {
     }
     const path = pathOf(target, options.path)
     if (path === undefined) return this.#refuse('bad_request', 'invalid path')
-    const open = this.#openEndpoint(path, request.method)
+    const open = this.#openEndpoint(path, request.method, target)
     if (open !== undefined) return await open
     const visit: Visit = {
       method: request.method,
@@ -107,25 +108,25 @@ export class DashboardApp {
     return await this.#routes.fetch(request, { visit, connection })
   }
 
-  #openEndpoint(path: string, method: string): Response | Promise<Response> | undefined {
+  #openEndpoint(path: string, method: string, target: string): Response | Promise<Response> | undefined {
     const name = (['alive', 'ready', 'metrics'] as const).find((it) => path === `/${it}`)
     if (name === undefined || method === 'POST' || !this.#parts.options.open.has(name)) return undefined
-    return this.#probe(name)
+    return this.#probe(name, target)
   }
 
-  #probe(name: 'alive' | 'ready' | 'metrics'): Response | Promise<Response> {
+  #probe(name: 'alive' | 'ready' | 'metrics', target: string): Response | Promise<Response> {
     const { metrics, node, options } = this.#parts
     if (name === 'metrics') return metrics()
-    return name === 'alive' ? alive() : ready(node, options.readyNodes)
+    return name === 'alive' ? alive() : ready(node, options.readyNodes, queryOf(target))
   }
 
   #makeRoutes(): Hono<Env> {
     const { observatory } = this.#parts
     // Routes match the path that the gate has checked, not one that Hono parses again.
     const routes = new Hono<Env>({ getPath: (_request, options) => bindingsOf(options?.env)?.visit.path ?? '' })
-    routes.get('/alive', () => this.#probe('alive'))
-    routes.get('/ready', () => this.#probe('ready'))
-    routes.get('/metrics', () => this.#probe('metrics'))
+    routes.get('/alive', ({ req }) => this.#probe('alive', req.url))
+    routes.get('/ready', ({ req }) => this.#probe('ready', req.url))
+    routes.get('/metrics', ({ req }) => this.#probe('metrics', req.url))
     routes.get('/api/events', (c) => this.#events(c))
     routes.get('/api/tail', (c) => this.#tail(c))
     routes.get('/api/page', (c) => this.#page(c))
@@ -263,15 +264,12 @@ function alive(): Response {
   return jsonAnswer({ alive: true })
 }
 
-/**
- * The readiness probe: 503 while fewer than `needed` other nodes are connected, and after the node has started to
- * leave.
- */
-function ready(node: ObservedNode, needed: number): Response {
-  const connected = node.closed ? 0 : node.nodes().length
-  const nodes = { connected, needed }
-  if (node.isReady({ nodes: needed })) return jsonAnswer({ ready: true, nodes })
-  const isWaiting = !node.closed && connected < needed
-  const reason = isWaiting ? `connected to ${connected} of ${needed} nodes` : 'the node is leaving'
-  return jsonAnswer({ ready: false, reason, nodes }, 503)
+/** The readiness probe: 503 while `node.isReady()` is false. `?quorum=true` includes stores with `members`. */
+function ready(node: ObservedNode, needed: number, query: URLSearchParams): Response {
+  const nodes = { connected: node.closed ? 0 : node.nodes().length, needed }
+  const given = query.get('quorum')
+  const quorum = given !== null && flagOf(given) !== false
+
+  const reason = node.unreadyReason({ nodes: needed, quorum })
+  return reason === undefined ? jsonAnswer({ ready: true, nodes }) : jsonAnswer({ ready: false, reason, nodes }, 503)
 }

@@ -52,6 +52,8 @@ const MEMBER = 'member'
 export class Directories {
   readonly #options: DirectoryOptions
   readonly #heartbeats = new Heartbeats()
+  /** The directories that other processes were using when this one opened its own, and that it has not read since. */
+  readonly #unread = new Set<string>()
 
   constructor(options: DirectoryOptions) {
     this.#options = options
@@ -77,12 +79,46 @@ export class Directories {
       const { disk, damage, saved: found } = Disk.open(lock.directory, sync, reader)
       if (lock.isContested) disk.skipNumber()
       // A new member starts with what a store without members has left.
-      const saved = isVote ? found : this.#mergeOthers(found, lock)
+      const saved = isVote
+        ? found
+        : this.#mergeFree(
+            found,
+            this.#paths.filter((path) => path !== lock.directory),
+          )
       return { lock, disk, saved, damage, mustSave: saved !== undefined && (lock.isContested || saved !== found) }
     } catch (error) {
       lock.release()
       throw error
     }
+  }
+
+  /**
+   * The state of the unread directories that have data. `free`: one can be read now. `changing`: the process of one is
+   * opening or closing it, or may have died. `used`: all are in normal use. Undefined if there is none.
+   *
+   * @throws an error of the file system
+   */
+  get unread(): 'free' | 'changing' | 'used' | undefined {
+    let state: 'changing' | 'used' | undefined
+    for (const path of this.#unread) {
+      if (!Disk.hasData(path)) continue
+      const taken = this.#take(path)
+      if (taken instanceof DirectoryLock) {
+        taken.release()
+        return 'free'
+      }
+      state = taken.busy || !taken.isRunning ? 'changing' : (state ?? 'used')
+    }
+    return state
+  }
+
+  /** Merges the unread directories that have become free. Returns `own` if they add nothing. */
+  readFreed(own: Saved | undefined): Saved | undefined {
+    return this.#mergeFree(own, [...this.#unread])
+  }
+
+  forgetUnread(): void {
+    this.#unread.clear()
   }
 
   /** Locks a directory without data. @throws an error of the file system */
@@ -155,6 +191,7 @@ export class Directories {
       const busy = used.find(({ directory, busy }) => busy && Disk.hasData(directory))
       if (busy !== undefined && (latest === undefined || !Disk.hasData(latest.directory))) return busy
       chosen = latest ?? this.openEmpty().lock
+      for (const { directory } of used) this.#unread.add(directory)
       return chosen
     } finally {
       for (const lock of free) if (lock !== chosen) lock.release()
@@ -162,19 +199,21 @@ export class Directories {
   }
 
   /** Merges what other free directories have, and this one has not. */
-  #mergeOthers(found: Saved | undefined, own: DirectoryLock): Saved | undefined {
+  #mergeFree(found: Saved | undefined, paths: readonly string[]): Saved | undefined {
     const { node, reader, sync } = this.#options
     let saved = found
-    for (const path of this.#paths) {
-      if (path === own.directory || !Disk.hasData(path)) continue
+    for (const path of paths) {
+      if (!Disk.hasData(path)) continue
       const lock = this.#take(path)
       if (!(lock instanceof DirectoryLock)) continue
+      this.#unread.delete(path)
       try {
         const last = Disk.lastVersion(path, reader)
         if (last === undefined || (saved !== undefined && vectorOf(saved).covers(last))) continue
         const other = Disk.open(path, sync, reader).saved
-        if (saved === undefined) saved = other
-        else if (other !== undefined) saved = mergeSaved(saved, other, `${node}#${randomUUID()}`, reader)
+        if (other === undefined) continue
+        if (saved === undefined || vectorOf(other).coversAll(vectorOf(saved).copy())) saved = other
+        else saved = mergeSaved(saved, other, `${node}#${randomUUID()}`, reader)
       } finally {
         lock.release()
       }

@@ -68,10 +68,15 @@ export class DiskWriter {
     return this.#opened.lock.directory
   }
 
+  /** Marks the directory as about to be freed. */
+  announceClose(): void {
+    this.#opened.lock.setBusy(true)
+  }
+
   /** Resolves when everything is written that can be, and the directory is free. */
   async close(): Promise<void> {
     this.#closing = true
-    this.#opened.lock.setBusy(true)
+    this.announceClose()
     this.#retry?.cancel()
     // The end of one write can start the next.
     while (this.#writing !== undefined) await this.#writing

@@ -2,7 +2,8 @@ import { randomInt, randomUUID } from 'node:crypto'
 import type { Timer } from '../../base/clock.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { nextTurn } from '../../base/turn.ts'
-import { type WaitOptions, withTimeout } from '../../base/wait.ts'
+import type { WaitOptions } from '../../base/wait.ts'
+import type { DataHolder, HandoverState } from '../../kernel/replicated-data.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../term/index.ts'
 import type {
@@ -20,14 +21,16 @@ import type {
   SubmitOptions,
 } from '../engine.ts'
 import type { Action, ReplicaOptions } from '../replication/actions.ts'
+import type { DataSources } from '../replication/leadership-guard.ts'
 import type { Message, Request } from '../replication/messages.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
 import { VoterReplica } from '../replication/voter-replica.ts'
 import { FrozenValues, type ValueReader } from '../stored-entry.ts'
-import { defaultTimeout } from '../timeout.ts'
 import { Admission } from './admission.ts'
+import { CatchUp } from './catch-up.ts'
 import { ChangeQueue } from './change-queue.ts'
+import { Departure } from './departure.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
 import { PendingCalls } from './pending-calls.ts'
@@ -85,7 +88,9 @@ const NO_LOG = { entries: 0, bytes: 0 }
  * Runs a replica: delivers messages, time and saves to it, and carries out its actions. Everything that happens in one
  * turn of the event loop is sent, and saved, together at the end of the turn.
  */
-export class MeshStoreEngine implements StoreEngine {
+export class MeshStoreEngine implements StoreEngine, DataHolder {
+  readonly description: string
+  readonly needsQuorum: boolean
   readonly #context: EngineContext
   readonly #replica: Replica
   readonly #reader: ValueReader
@@ -99,7 +104,10 @@ export class MeshStoreEngine implements StoreEngine {
   readonly #calls: PendingCalls
   readonly #fetcher: ValueFetcher
   readonly #admission: Admission
-  readonly #readyChecks = new Set<() => void>()
+  readonly #catchUp: CatchUp
+  /** Undefined with `members`, where a majority has every write anyway. */
+  readonly #departure: Departure | undefined
+  readonly #unregister: () => void
   /** Peers that cannot share the store, and why. A warning was logged for each since it connected. */
   readonly #incompatible = new Map<string, string>()
   #openedAt = 0
@@ -124,6 +132,8 @@ export class MeshStoreEngine implements StoreEngine {
     const { host, observer, options } = context
     checkOptions(context)
     this.#context = context
+    this.description = `store ${context.name}`
+    this.needsQuorum = options.members !== undefined
     const isExempt = (key: string): boolean => this.#admission.isGuarded(key)
     // A closed store frees everything.
     const canDrop = (): boolean => this.#isClosed || this.#fetcher.member !== undefined
@@ -146,6 +156,12 @@ export class MeshStoreEngine implements StoreEngine {
       : undefined
     this.#calls = new PendingCalls(context, this.#replica, (event) => this.#handle(event, true))
     this.#fetcher = new ValueFetcher(context, this.#replica, (to, message) => this.#send(to, message))
+    const replica = this.#replica
+    this.#catchUp = new CatchUp(context, { replica, isReady: () => this.#isReady, wake: this.#wake })
+    this.#departure =
+      replica instanceof OpenReplica
+        ? new Departure(context, replica, this.#storage, (event) => this.#handle(event))
+        : undefined
     try {
       if (this.#storage === undefined) this.#takePart()
       else this.#storage.open(() => this.#takePart())
@@ -153,6 +169,15 @@ export class MeshStoreEngine implements StoreEngine {
       this.#process.end(SHUTDOWN)
       throw error
     }
+    this.#unregister = host.serviceHost.data.add(this)
+  }
+
+  get hasCaughtUp(): boolean {
+    return this.#catchUp.hasCaughtUp
+  }
+
+  handOver(): HandoverState {
+    return this.#departure?.handOver() ?? 'done'
   }
 
   get size(): number {
@@ -187,26 +212,7 @@ export class MeshStoreEngine implements StoreEngine {
 
   async ready(given: ReadyOptions = {}): Promise<void> {
     const options = this.#opening === undefined ? given : await this.#opening.wait(given)
-    const { clock, name } = this.#context
-    const { nodes = 0, timeout = defaultTimeout(this.#context.options), signal } = options
-    let check = (): void => {}
-    const ready = new Promise<void>((resolve) => {
-      check = () => {
-        if (this.#isClosed || (this.#isReady && this.#replica.nodes.length >= nodes)) resolve()
-      }
-      this.#readyChecks.add(check)
-      check()
-    })
-    try {
-      const late = (): Error => {
-        const { missing, role } = this.#replica
-        const what = `the store ${name} was not ready (${role}) within ${timeout} ms`
-        return new TsunagiError('ERR_TIMEOUT', missing === undefined ? what : `${what}: ${missing}`)
-      }
-      await withTimeout({ clock, timeout, signal }, late, ready)
-    } finally {
-      this.#readyChecks.delete(check)
-    }
+    await this.#catchUp.wait(options)
     this.#checkOpen()
   }
 
@@ -262,6 +268,10 @@ export class MeshStoreEngine implements StoreEngine {
   }
 
   async #close(): Promise<void> {
+    this.#unregister()
+    const handover = this.#departure?.finish()
+    if (handover !== undefined) await handover
+
     this.#stopFollowing()
     this.#timer?.cancel()
     const now = this.#context.clock.now()
@@ -271,7 +281,7 @@ export class MeshStoreEngine implements StoreEngine {
     this.#isClosed = true
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
-    for (const check of this.#readyChecks) check()
+    this.#catchUp.close()
     this.#process.end(SHUTDOWN)
     await this.#storage?.close()
   }
@@ -324,8 +334,12 @@ export class MeshStoreEngine implements StoreEngine {
       // The random part makes it unique even if the clock was set back.
       incarnation: Math.max(1, wall) * 1024 + randomInt(1024),
     }
+    const sources: DataSources = {
+      awaitsPeers: (since) => this.#catchUp.awaitsPeers(since),
+      awaitsDirectories: (orphanedAt) => this.#storage?.awaitsDirectories(orphanedAt) === true,
+    }
     return options.members === undefined
-      ? new OpenReplica({ ...replicaOptions, openedAt: Math.max(0, wall) }, undefined)
+      ? new OpenReplica({ ...replicaOptions, openedAt: Math.max(0, wall), sources }, undefined)
       : new VoterReplica({ ...replicaOptions, members: options.members }, undefined)
   }
 
@@ -369,7 +383,7 @@ export class MeshStoreEngine implements StoreEngine {
     this.#replica.flush(this.#context.clock.now())
     this.#executeActions()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
-    if (this.#readyChecks.size > 0) for (const check of [...this.#readyChecks]) check()
+    this.#catchUp.turnEnded(!this.#changes.isEmpty)
   }
 
   #scheduleTick(delay: number): void {
@@ -408,6 +422,8 @@ export class MeshStoreEngine implements StoreEngine {
     this.#tickRegularly(now)
   }
 
+  readonly #wake = (): void => this.#handle((now) => this.#tick(now))
+
   #tick(now: number): void {
     this.#replica.tick(now, now - this.#openedAt >= CONNECT_TIME && this.#context.host.serviceHost.isAlone)
   }
@@ -445,6 +461,7 @@ export class MeshStoreEngine implements StoreEngine {
     this.#hasReceived = true
     this.#handle((now) => {
       if (unpacked.kind !== 'submit') {
+        this.#catchUp.received(unpacked, now)
         this.#replica.receive(peer, unpacked, now)
         // It may have opened its store again, with other options.
         if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.#incompatible.delete(peer)
@@ -501,7 +518,7 @@ export class MeshStoreEngine implements StoreEngine {
       case 'leader':
         return this.#context.observer.loader?.(action.name)
       case 'wake':
-        this.#context.clock.after(action.delay, () => this.#handle((now) => this.#tick(now)))
+        this.#context.clock.after(action.delay, this.#wake)
         return
       case 'incompatible':
         this.#exclude(action.peer, action.reason)

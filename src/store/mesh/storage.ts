@@ -2,6 +2,9 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { EngineContext } from '../engine.ts'
+import { noTerm } from '../replication/log.ts'
+import { copyState } from '../replication/merge-saved.ts'
+import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
 import { StoreError } from '../store-error.ts'
 import type { ValueReader } from '../stored-entry.ts'
@@ -11,6 +14,10 @@ import { DiskWriter } from './disk-writer.ts'
 
 /** Milliseconds until a store that waits for its directory looks at it again. */
 const OPEN_AGAIN = 250
+/** How long to wait for the directory of a lost loader. The lock of a process in another container expires in 10 s. */
+const LOST_LOADER_TIMEOUT_MS = 12_000
+/** How long to wait for a process that is opening or closing its directory. */
+const BUSY_DIRECTORY_TIMEOUT_MS = 30_000
 
 /** What this node has of a store on disk. It waits for its directory, reads it into the replica, and writes to it. */
 export class Storage {
@@ -24,6 +31,12 @@ export class Storage {
   /** Why nothing can be written. */
   #error: StoreError | undefined
   #timer: Timer | undefined
+  /** Since when the replica has been waiting for a directory that is being opened or closed. */
+  #waitingSince: number | undefined
+  /** When a freed directory was last read. */
+  #adoptedAt = Number.NEGATIVE_INFINITY
+  #isAdopting = false
+  #isCloseAnnounced = false
 
   /** @param handle runs a function that changes the replica */
   constructor(
@@ -53,6 +66,36 @@ export class Storage {
     opened()
   }
 
+  /**
+   * See `DataSources.awaitsDirectories`. A process that was running when this one started may have exited before this
+   * one had its data. Its directory is then read into the replica.
+   */
+  awaitsDirectories(orphanedAt: number | undefined): boolean {
+    if (this.#isAdopting) return true
+    const { clock } = this.#context
+    const now = clock.now()
+    const state = this.#unlessUnreadable(() => this.#directories.unread)
+
+    if (state === 'free') {
+      this.#isAdopting = true
+      this.#timer = clock.after(0, () => this.#handle((at) => this.#adoptFreed(at)))
+      return true
+    }
+    if (state === 'changing') {
+      this.#waitingSince ??= now
+      return now - this.#waitingSince < BUSY_DIRECTORY_TIMEOUT_MS
+    }
+    const isOrphaned = orphanedAt !== undefined && orphanedAt > this.#adoptedAt
+    return state === 'used' && isOrphaned && now - orphanedAt < LOST_LOADER_TIMEOUT_MS
+  }
+
+  /** Tells processes that start from now on to wait for this directory. */
+  announceClose(): void {
+    if (this.#isCloseAnnounced) return
+    this.#isCloseAnnounced = true
+    this.#writer?.announceClose()
+  }
+
   add(save: Save & { readonly id: number }): void {
     this.#writer?.add(save)
   }
@@ -67,6 +110,32 @@ export class Storage {
     this.opening?.end()
     this.opening = undefined
     await this.#writer?.close()
+  }
+
+  #adoptFreed(now: number): void {
+    this.#isAdopting = false
+    const replica = this.#replica
+    // A node with the data may have connected in the meantime.
+    if (!(replica instanceof OpenReplica) || replica.role !== 'alone') return
+
+    const meta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: true }
+    const own = { meta, state: copyState(replica.table), entries: [] }
+    const saved = this.#unlessUnreadable(() => this.#directories.readFreed(own))
+    this.#adoptedAt = now
+    if (saved !== undefined && saved !== own) replica.adopt(saved, now)
+    replica.wakeAfter(0)
+  }
+
+  /** Another process's directory must not keep this store from starting. */
+  #unlessUnreadable<T>(read: () => T): T | undefined {
+    try {
+      return read()
+    } catch (err) {
+      const { logger, name } = this.#context
+      logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${messageOf(err)}`)
+      this.#directories.forgetUnread()
+      return undefined
+    }
   }
 
   #openLater(reason: string, opened: () => void): void {

@@ -5,6 +5,7 @@ import { type LogEntry, type Operation, VersionVector } from './log.ts'
 import { Merge } from './merge.ts'
 import { Tombstones } from './merge-history.ts'
 import type { Join } from './messages.ts'
+import type { TableState } from './snapshot.ts'
 import { StateUpload } from './state-upload.ts'
 import { Table } from './table.ts'
 
@@ -45,10 +46,18 @@ export function mergeSaved(first: Saved, second: Saved, client: string, reader: 
     for (const operation of step.operations) apply(operation)
     done = step.done
   }
-  const { lastApplied: lastIncluded, vector } = table
-  const state = { lastIncluded, entries: new Map(table.entries()), vector: vector.copy(), sessions: table.sessions() }
   const currentTerm = { epoch, loader: client }
-  return { meta: { ...first.meta, currentTerm }, state, entries: [] }
+  return { meta: { ...first.meta, currentTerm }, state: copyState(table), entries: [] }
+}
+
+/** The table that results from what a replica has saved. */
+export function stateOf(saved: Saved, reader: ValueReader): TableState {
+  return copyState(tableOf(saved, reader))
+}
+
+export function copyState(table: Table): TableState {
+  const { lastApplied: lastIncluded, vector } = table
+  return { lastIncluded, entries: new Map(table.entries()), vector: vector.copy(), sessions: table.sessions() }
 }
 
 function tableOf({ state, entries }: Saved, reader: ValueReader): Table {

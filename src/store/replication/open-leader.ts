@@ -40,6 +40,9 @@ export class OpenLeader extends LogLeader {
   /** Nodes that wait to be accepted as followers. */
   readonly #joins = new Map<string, Join>()
   #merge: Merge | undefined
+  /** The log index that each follower must reach before this leader may leave. */
+  readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
+  #isSealed = false
 
   constructor(replica: LedOpenReplica, awaited: Iterable<string>, predecessor: string | undefined) {
     super(replica, { acceptsWrites: true, termStart: 0, unanimous: false })
@@ -228,8 +231,33 @@ export class OpenLeader extends LogLeader {
 
   /** Another node leads next, or has led until now and may still have writes that are not here. */
   get #isHandingOver(): boolean {
-    if (this.#handover.successor !== undefined) return true
+    if (this.#isSealed || this.#handover.successor !== undefined) return true
     return this.#predecessor !== undefined && this.#awaited.has(this.#predecessor)
+  }
+
+  /** Stops appending requests, because this leader is closing. Their clients resend them to the next leader. */
+  seal(): void {
+    this.#isSealed = true
+  }
+
+  /**
+   * Whether a follower has confirmed the log, and asks it to. Until the log is sealed, the target is fixed at the first
+   * call after the follower's snapshot, because under load the follower would never reach the moving end.
+   */
+  isConfirmedBy(peer: string): boolean {
+    const follower = this.followers.get(peer)
+    if (follower === undefined || follower.isTransferring || !follower.counts) return false
+
+    const { sequence } = this.replica.log.last
+    const target = this.#isSealed ? sequence : (this.#handoverTargets.get(follower) ?? sequence)
+    this.#handoverTargets.set(follower, target)
+    follower.awaitReply(target)
+    return follower.matchIndex >= target
+  }
+
+  /** Whether a node is waiting to have its state merged. */
+  get isMerging(): boolean {
+    return this.#joins.size > 0 || this.#merge !== undefined
   }
 
   /** Whether this leader hands over to the node. */

@@ -1,8 +1,11 @@
 import type { Version } from '../version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
 import { Acceptance } from './handover.ts'
+import { type Candidate, OPENED_LAST, preferredOf } from './leader-choice.ts'
+import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
 import { type LogEntry, noTerm } from './log.ts'
 import { HISTORY } from './merge-history.ts'
+import { stateOf } from './merge-saved.ts'
 import { MergingReplica } from './merging-replica.ts'
 import type { Append, Hello, Message } from './messages.ts'
 import { OpenLeader } from './open-leader.ts'
@@ -11,6 +14,8 @@ import { OpenLeader } from './open-leader.ts'
 export interface OpenOptions extends ReplicaOptions {
   /** When the store was opened, in milliseconds since 1970. Of several possible leaders, the oldest leads. */
   readonly openedAt: number
+  /** Where data may be that this replica lacks. Default: nowhere. */
+  readonly sources?: DataSources | undefined
 }
 
 /**
@@ -40,14 +45,15 @@ export interface OpenOptions extends ReplicaOptions {
  *
  * **Pauses.** A node that was paused itself, or was busy for half a `lease`, gives all others another `lease`. If it
  * was the leader, another node may lead by now. So it stops, and leads again only if no other node says within a
- * heartbeat that it leads.
+ * heartbeat that it leads. After a longer pause, and after its start, {@link LeadershipGuard} applies too.
  *
  * Terms contain the incarnation of the leader's store instead of its name, because a node that has lost its state can
  * use a number again.
  */
 export class OpenReplica extends MergingReplica {
   declare protected leading: OpenLeader | undefined
-  readonly #openedAt: number
+  readonly #guard: LeadershipGuard
+  #openedAt: number
   /** This replica has taken part in the store before, so its data counts. */
   #hasData = false
   #highestTerm = 0
@@ -78,6 +84,7 @@ export class OpenReplica extends MergingReplica {
   constructor(options: OpenOptions, saved: Saved | undefined) {
     super(options)
     this.#openedAt = options.openedAt
+    this.#guard = new LeadershipGuard(options.sources, options)
     this.#acceptance = new Acceptance(this.punctuality, options.heartbeat)
     if (saved !== undefined) this.restore(saved)
   }
@@ -91,9 +98,28 @@ export class OpenReplica extends MergingReplica {
     this.leaderTerm = this.table.lastApplied.epoch === 0 ? noTerm : this.table.lastApplied
   }
 
+  /** Replaces the state of a replica that neither leads nor follows with a later one that was found on disk. */
+  adopt(saved: Saved, now: number): void {
+    const state = stateOf(saved, this.options.reader)
+    this.table.source = this.options.self
+    this.table.install(state)
+    this.log.reset(state.lastIncluded)
+    this.leaderTerm = state.lastIncluded
+    this.#hasData = true
+    this.#highestTerm = Math.max(this.#highestTerm, this.table.vector.highest, saved.meta.currentTerm.epoch)
+
+    this.saveAnew(now)
+    this.#sendHello()
+  }
+
   get ready(): boolean {
     if (this.leading !== undefined) return this.leading.ready
     return this.#isFollowing && this.leader !== undefined && this.table.lastApplied.sequence >= this.#readyIndex
+  }
+
+  /** Whether this leader has not merged the state of a node that has joined it yet. */
+  get isMerging(): boolean {
+    return this.leading?.isMerging === true
   }
 
   override isQuiet(now: number): boolean {
@@ -128,6 +154,9 @@ export class OpenReplica extends MergingReplica {
 
   override peerDown(peer: string, now: number): void {
     super.peerDown(peer, now)
+    // This can be the first event after a pause.
+    this.timePassed()
+    if (peer === this.#chosen) this.#guard.leaderLost(now)
     this.#silent.delete(peer)
     this.#contacts.delete(peer)
     this.leading?.nodeDown(peer)
@@ -138,6 +167,7 @@ export class OpenReplica extends MergingReplica {
     this.now = now
     this.timePassed()
     const { heartbeat } = this.options
+    if (this.#aloneAt === undefined) this.#guard.started(now)
     this.#aloneAt = alone ? now : (this.#aloneAt ?? now + heartbeat)
     this.leading?.tick()
     this.#watchLeader()
@@ -151,6 +181,7 @@ export class OpenReplica extends MergingReplica {
     this.#eventAt = this.now
     if (pause < this.options.lease / 2) return
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
+    if (this.#aloneAt !== undefined) this.#guard.resumed(this.now, pause)
     if (this.leading === undefined) return
     this.#asksUntil = this.now + this.options.heartbeat
     this.stopLeading()
@@ -164,6 +195,7 @@ export class OpenReplica extends MergingReplica {
     const silence = (peer: string): number => this.now - (this.#contacts.get(peer) ?? this.now)
     const ofLeader = this.#chosen === undefined ? 0 : silence(this.#chosen)
     if (ofLeader >= lease) {
+      this.#guard.leaderLost(this.now)
       for (const peer of this.peers.keys()) {
         if (silence(peer) < lease / 2) continue
         this.#silent.add(peer)
@@ -294,7 +326,16 @@ export class OpenReplica extends MergingReplica {
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
     const possible = this.now < this.#asksUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
     const first = preferredOf(possible, loader)?.name
-    return first === self && !this.#hasData && this.now < (this.#aloneAt as number) ? undefined : first
+    if (first !== self) return first
+
+    const isTooEarly = !this.#hasData && this.now < (this.#aloneAt as number)
+    return isTooEarly || this.#guard.mustWait((since) => this.#hasHeardData(since)) ? undefined : self
+  }
+
+  #hasHeardData(since: number): boolean {
+    return [...this.peers].some(
+      ([name, { hasData }]) => hasData && !this.#silent.has(name) && (this.#contacts.get(name) ?? since) > since,
+    )
   }
 
   /** Only its next hello can say that it does. */
@@ -306,6 +347,7 @@ export class OpenReplica extends MergingReplica {
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
     this.#choose(undefined)
+    this.#guard.becameLeader()
     this.#hasData = true
     this.allIndex = 0
     const withData = [...this.peers].filter(([name, { hasData }]) => hasData && !this.#silent.has(name))
@@ -339,6 +381,40 @@ export class OpenReplica extends MergingReplica {
     if (next !== 'lead') return
     this.#forgetThatItLeads(peer)
     this.#becomeLeader(peer)
+  }
+
+  // Leaving
+
+  /**
+   * Prepares to leave, and reports whether a node that is staying has this replica's data. Call it until it is no longer
+   * `pending`. A follower whose leader is leaving too outlasts that leader, because it may have the only other copy.
+   */
+  handOver(isStaying: (peer: string) => boolean): 'done' | 'pending' | 'no-successor' {
+    if (this.#openedAt !== OPENED_LAST) {
+      this.#openedAt = OPENED_LAST
+      this.#sendHello()
+    }
+
+    const { leader, leading } = this
+    if (leading === undefined && !this.#hasData) return 'done'
+    const staying = this.nodes.filter(isStaying)
+    if (staying.length === 0) return 'no-successor'
+
+    if (leading !== undefined) return staying.some((peer) => leading.isConfirmedBy(peer)) ? 'done' : 'pending'
+    if (this.ready && leader !== undefined && isStaying(leader)) return 'done'
+    // Without a node that may lead, nothing can be copied.
+    return this.refusal() === undefined ? 'pending' : 'done'
+  }
+
+  /** See {@link OpenLeader.seal}. */
+  seal(): void {
+    this.leading?.seal()
+  }
+
+  /** How many log entries none of these followers has confirmed. Undefined if none of them has a copy. */
+  unconfirmedWrites(peers: readonly string[]): number | undefined {
+    const confirmed = Math.max(0, ...peers.map((peer) => this.leading?.followers.get(peer)?.matchIndex ?? 0))
+    return confirmed === 0 ? undefined : this.log.last.sequence - confirmed
   }
 
   // Follower
@@ -405,6 +481,7 @@ export class OpenReplica extends MergingReplica {
     this.leaderTerm = term
     this.applyTo(this.log.last.sequence, peer)
     this.replies.received(append.canWait, this.log.bytes - bytes)
+    if (this.ready) this.#guard.caughtUp(this.now)
   }
 
   /** The leader sends its log to this node. `readyIndex`: what the leader had when it accepted this node. */
@@ -452,32 +529,7 @@ export class OpenReplica extends MergingReplica {
     this.reportConflicts()
     this.leaderTerm = lastIncluded
     this.#accepted(from, lastIncluded.epoch, lastIncluded.sequence)
+    this.#guard.caughtUp(this.now)
     this.replies.isDue = true
   }
-}
-
-/** A node that could lead, with its hello. */
-export interface Candidate {
-  readonly name: string
-  readonly hello: Pick<Hello, 'hasData' | 'isLeader' | 'openedAt'>
-}
-
-/** The candidate that should lead. `loader`: the nodes that can, the preferred one first; undefined: any. */
-export function preferredOf(
-  candidates: Iterable<Candidate>,
-  loader: readonly string[] | undefined,
-): Candidate | undefined {
-  let first: Candidate | undefined
-  for (const candidate of candidates) {
-    if (loader?.includes(candidate.name) === false) continue
-    if (first === undefined || isPreferred(candidate, first, loader)) first = candidate
-  }
-  return first
-}
-
-function isPreferred(a: Candidate, b: Candidate, loader: readonly string[] | undefined): boolean {
-  if (a.hello.hasData !== b.hello.hasData) return a.hello.hasData
-  if (loader !== undefined) return loader.indexOf(a.name) < loader.indexOf(b.name)
-  if (a.hello.isLeader !== b.hello.isLeader) return a.hello.isLeader
-  return a.hello.openedAt === b.hello.openedAt ? a.name < b.name : a.hello.openedAt < b.hello.openedAt
 }

@@ -323,7 +323,7 @@ describe('a node without connections', () => {
 
   it.each<[string, (node: TsunagiNode) => unknown]>([
     ['a node by its name', (node) => node.connect('b@127.0.0.1').catch(() => {})],
-    ['nodes by a topology', (node) => node.topology('app', { strategy: staticNodes([]) })],
+    ['nodes by a topology', (node) => node.topology('app', { strategy: staticNodes([]) }).firstRefresh],
   ])('waits a heartbeat if it looks for %s', async (_what, seek) => {
     await using stage = new Stage()
     const clock = new FakeClock()

@@ -2,6 +2,7 @@ import { ChangeQueue } from '../../../src/store/mesh/change-queue.ts'
 import type { Save } from '../../../src/store/mesh/disk.ts'
 import type { Saved } from '../../../src/store/replication/actions.ts'
 import type { CacheLimits } from '../../../src/store/replication/eviction.ts'
+import type { DataSources } from '../../../src/store/replication/leadership-guard.ts'
 import type { LogEntry, Outcome } from '../../../src/store/replication/log.ts'
 import type { LeaseVerdict, Message } from '../../../src/store/replication/messages.ts'
 import type { OpenOptions } from '../../../src/store/replication/open-replica.ts'
@@ -39,6 +40,8 @@ export interface SimulationOptions {
   readonly notice?: number
   /** Makes the replicas of nodes that run an earlier version, in a store without members. Undefined for all others. */
   readonly released?: (options: OpenOptions, saved: Saved | undefined) => Replica | undefined
+  /** Where a replica without members looks for data before it leads. Default: nowhere. */
+  readonly sources?: ((name: string) => DataSources) | undefined
   /** The limits of the store. Default: none. */
   readonly cache?: CacheLimits
   /** Entries that a log keeps. With few of them, snapshots are needed more often. */

@@ -119,7 +119,7 @@ export class StoreSimulation {
       this.options.released?.(open, found) ?? new OpenReplica(open, found)
     const replica =
       members === undefined
-        ? openReplica({ ...options, openedAt: this.random.below(1000) }, saved)
+        ? openReplica({ ...options, openedAt: this.random.below(1000), sources: this.options.sources?.(name) }, saved)
         : new VoterReplica({ ...options, members }, saved)
     replica.actions = []
     const process = new SimulatedProcess(name, client, replica, rate, offset, this.#observer)

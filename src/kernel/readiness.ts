@@ -1,0 +1,36 @@
+import { boolean, integer, knownOnly } from '../base/options.ts'
+import type { ServiceHost } from './service-host.ts'
+
+/** Options of `node.isReady()`. */
+export interface ReadinessOptions {
+  /** How many other nodes must be connected. Default: none, once the node has looked for them. */
+  readonly nodes?: number
+  /**
+   * Whether stores with `members` must have caught up once too, so that a rolling update keeps their quorum. All members
+   * must then be started without waiting for each other's readiness. Default false.
+   */
+  readonly quorum?: boolean
+}
+
+/** Explains why a node is not ready. Undefined if it is. @throws OptionError */
+export function unreadyReason(
+  { data, surroundings }: ServiceHost,
+  { connected, isLeaving }: { readonly connected: number; readonly isLeaving: boolean },
+  options: ReadinessOptions,
+): string | undefined {
+  knownOnly(options, ['nodes', 'quorum'])
+  const { nodes, quorum = false } = options
+  if (nodes !== undefined) integer(0, Number.MAX_SAFE_INTEGER)(nodes, 'nodes')
+  boolean(quorum, 'quorum')
+
+  if (isLeaving) return 'the node is leaving'
+  if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
+  if (nodes === undefined && connected === 0 && surroundings.unexplored) return 'still looking for other nodes'
+  if (surroundings.discovery === 'unanswered') return 'discovery has not answered yet'
+  if (surroundings.discovery === 'stale') return "DNS does not list this node's address yet"
+
+  const behind = data.catchingUp(quorum)
+  return behind.length === 0
+    ? undefined
+    : `${behind.join(', ')} ${behind.length === 1 ? 'is' : 'are'} still catching up`
+}

@@ -1,0 +1,85 @@
+import type { NodeCore, NodeService } from '../node/node-core.ts'
+import { atom } from '../term/index.ts'
+import type { Mesh } from './mesh/mesh.ts'
+
+/** How long `leave()` waits for a copy by default. It leaves 5 s of the 30 s that Kubernetes allows a pod. */
+export const HANDOVER_TIMEOUT_MS = 25_000
+
+/**
+ * How far a leaving node is from having passed its data on.
+ *
+ * - `done`: a node that is staying has the data, or no node could take it.
+ * - `copying`: a node that is staying has the store open, and has not confirmed the data yet.
+ * - `expecting`: no such node has the store open, but another process of this program may be about to open it.
+ */
+export type HandoverState = 'done' | 'copying' | 'expecting'
+
+/** A part of a node, such as a store, that keeps a copy of data shared with other nodes. */
+export interface DataHolder {
+  /** The subject of log lines, such as `store sessions`. */
+  readonly description: string
+  /** Whether the data needs a quorum of fixed members. */
+  readonly needsQuorum: boolean
+  /** Whether it has had the cluster's data at least once. Never becomes false again. */
+  readonly hasCaughtUp: boolean
+  /** Called repeatedly while the node is leaving. */
+  handOver(): HandoverState
+}
+
+/** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
+export class ReplicatedData implements NodeService {
+  /** While the node closes after `leave()`, holders may wait for a final confirmation until this time. */
+  handoverEndsAt: number | undefined
+  readonly #core: NodeCore
+  readonly #mesh: Mesh
+  readonly #holders = new Set<DataHolder>()
+
+  constructor(core: NodeCore, mesh: Mesh) {
+    this.#core = core
+    this.#mesh = mesh
+  }
+
+  /** Registers a holder until the returned function is called. */
+  add(holder: DataHolder): () => void {
+    this.#holders.add(holder)
+    return () => this.#holders.delete(holder)
+  }
+
+  /**
+   * Names the holders that have not caught up yet. Those that need a quorum count only on request: their members may be
+   * started one at a time, each once the previous one is ready.
+   */
+  catchingUp(includeQuorum: boolean): string[] {
+    return [...this.#holders]
+      .filter((holder) => (includeQuorum || !holder.needsQuorum) && !holder.hasCaughtUp)
+      .map(({ description }) => description)
+  }
+
+  /** Whether a peer has not announced that it is leaving. */
+  isStaying(peer: string): boolean {
+    return this.#core.peers.find(atom(peer))?.leaving === undefined
+  }
+
+  /**
+   * The connected processes of this program that are staying. They have the same entry script or, if they were given a
+   * name, the same part before the `@`.
+   */
+  get siblings(): string[] {
+    const program = this.#mesh.nameless?.program
+    const prefix = `${this.#core.options.name.alive}@`
+
+    return [...this.#core.peers.connectors]
+      .filter(({ leaving, link, ours }) => link !== undefined && ours && leaving === undefined)
+      .filter(({ nameless, peer }) =>
+        program === undefined ? peer.name.startsWith(prefix) : nameless?.program === program,
+      )
+      .map(({ peer }) => peer.name)
+  }
+
+  isHandingOver(elapsedMs: number, deadlineMs: number): boolean {
+    const states = Array.from(this.#holders, (holder) => holder.handOver())
+    if (states.includes('copying')) return true
+    // A sibling may never open the store, so even an infinite deadline must not wait for it forever.
+    return states.includes('expecting') && elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)
+  }
+}

@@ -1,0 +1,48 @@
+import type { Link } from '../link/link.ts'
+import type { NodeCore } from '../node/node-core.ts'
+
+interface Probe {
+  readonly sentAt: number
+  isAnswered: boolean
+}
+
+/** Finds peers that appear to be running but do not respond, usually because their event loop is blocked. */
+export class SilentPeers {
+  readonly #core: NodeCore
+  readonly #probes = new WeakMap<Link, Probe>()
+
+  constructor(core: NodeCore) {
+    this.#core = core
+  }
+
+  /**
+   * Names the peers that have not responded since a given time. Connected peers are pinged: a connection preserves
+   * order, so the reply proves that the peer has handled every earlier message.
+   *
+   * @param includeUntried whether peers count whose first connection attempt has not ended yet
+   * @param onAnswer called when a ping that this call has sent is answered or fails
+   */
+  since(time: number, includeUntried: boolean, onAnswer: () => void): string[] {
+    return [...this.#core.peers.connectors]
+      .filter((connector) => {
+        const { link, ours } = connector
+        if (link !== undefined) return ours && !this.#hasAnswered(link, time, onAnswer)
+        return connector.isUnresponsive || (includeUntried && connector.isUntried)
+      })
+      .map(({ peer }) => peer.name)
+  }
+
+  #hasAnswered(link: Link, since: number, onAnswer: () => void): boolean {
+    const last = this.#probes.get(link)
+    if (last !== undefined && (!last.isAnswered || last.sentAt >= since)) return last.isAnswered
+
+    const probe: Probe = { sentAt: this.#core.options.clock.now(), isAnswered: false }
+    this.#probes.set(link, probe)
+    const settle = (): void => {
+      probe.isAnswered = true
+      onAnswer()
+    }
+    this.#core.ping(link.peer, { timeout: Number.POSITIVE_INFINITY }).then(settle, settle)
+    return false
+  }
+}

@@ -1,0 +1,30 @@
+import type { Hello } from './messages.ts'
+
+/** The `openedAt` of a leaving node. It ranks last, also for nodes of earlier versions, so that a staying node leads. */
+export const OPENED_LAST = 2 ** 47
+
+/** A node that could lead, with its hello. */
+export interface Candidate {
+  readonly name: string
+  readonly hello: Pick<Hello, 'hasData' | 'isLeader' | 'openedAt'>
+}
+
+/** The candidate that should lead. `loader`: the nodes that can, the preferred one first; undefined: any. */
+export function preferredOf(
+  candidates: Iterable<Candidate>,
+  loader: readonly string[] | undefined,
+): Candidate | undefined {
+  let first: Candidate | undefined
+  for (const candidate of candidates) {
+    if (loader?.includes(candidate.name) === false) continue
+    if (first === undefined || isPreferred(candidate, first, loader)) first = candidate
+  }
+  return first
+}
+
+function isPreferred(a: Candidate, b: Candidate, loader: readonly string[] | undefined): boolean {
+  if (a.hello.hasData !== b.hello.hasData) return a.hello.hasData
+  if (loader !== undefined) return loader.indexOf(a.name) < loader.indexOf(b.name)
+  if (a.hello.isLeader !== b.hello.isLeader) return a.hello.isLeader
+  return a.hello.openedAt === b.hello.openedAt ? a.name < b.name : a.hello.openedAt < b.hello.openedAt
+}
