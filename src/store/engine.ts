@@ -298,6 +298,11 @@ export interface StoreEngine {
    * @throws StoreError `ERR_NO_QUORUM`; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason
    */
   fetch?(key: string, options?: WaitOptions): Promise<void>
+  /**
+   * Resolves when `read` reflects every write that was acknowledged on any node, or submitted on this one, before the
+   * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads.
+   */
+  catchUp?(signal: AbortSignal): Promise<void>
   /** The number of keys that have a value, with those of namespaces. */
   readonly size: number
   /**

@@ -29,6 +29,6 @@ export type { StoreEntry, StoreEvent, StoreEvents, StoreStats } from './store-co
 export { StoreError, type StoreErrorCode } from './store-error.ts'
 export type { Access, StoreOptions } from './store-options.ts'
 export { StoreWatch, type WatchEvent, type WatchOptions } from './store-watch.ts'
-export type { Changes, DeleteOptions, IncrementOptions, PutOptions, UpdateOptions } from './values.ts'
+export type { Changes, DeleteOptions, IncrementOptions, PutOptions, ReadOptions, UpdateOptions } from './values.ts'
 export { Values } from './values.ts'
 export { Version } from './version.ts'

@@ -3,6 +3,7 @@ import { TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
 import type { Sendable, Term } from '../term/index.ts'
 import type { Change, Conflict, Entry, StoreEngine } from './engine.ts'
+import { ReadBarrier } from './read-barrier.ts'
 import type { StoreError } from './store-error.ts'
 import { type ResolvedStoreOptions, unsupported } from './store-options.ts'
 import type { Version } from './version.ts'
@@ -70,6 +71,8 @@ export interface StoreStats {
   readonly dropped: number
   /** Values that had to make room for others: see the option `maxEntries`. */
   readonly evicted: number
+  /** Consistent reads that used this node's copy unconfirmed, because the loader did not reply within `readTimeout`. */
+  readonly fallbackReads: number
 }
 
 /** The state that a store shares with its namespaces, computations, updates and watches. */
@@ -87,10 +90,12 @@ export class StoreCore {
     conflicts: 0,
     dropped: 0,
     evicted: 0,
+    fallbackReads: 0,
   }
   readonly #listeners = new Callbacks<[change: Change]>()
   readonly #closers = new Set<() => void>()
   #engine: StoreEngine | undefined
+  #barrier: ReadBarrier | undefined
   #synced: Promise<void> | undefined
   #isSynced = false
   #closed = false
@@ -137,6 +142,15 @@ export class StoreCore {
 
   attach(engine: StoreEngine): void {
     this.#engine = engine
+  }
+
+  /** See `Values.catchUp`. */
+  async catchUp(): Promise<boolean> {
+    this.#barrier ??= new ReadBarrier(this.engine, this.clock, this.options.readTimeout)
+    const isCurrent = await this.#barrier.wait()
+    if (this.#closed) throw this.closedError()
+    if (!isCurrent) this.counts.fallbackReads++
+    return isCurrent
   }
 
   /** The entry of a key, unless it has expired. */

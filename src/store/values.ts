@@ -19,6 +19,12 @@ export interface Changes {
   readonly delete?: Iterable<Key>
 }
 
+/** Options of `store.get` and `store.getMany`. */
+export interface ReadOptions {
+  /** Call {@link Values.catchUp} first, so that the result reflects all earlier writes on any node. Default false. */
+  readonly consistent?: boolean | undefined
+}
+
 /** Options of `store.put`. */
 export interface PutOptions extends Lifetime, SubmitOptions {
   /** Write only if the key has this version or, with `'absent'`, no value. Otherwise it rejects with `ERR_VERSION`. */
@@ -45,7 +51,7 @@ export interface IncrementOptions extends Lifetime, Omit<SubmitOptions, 'fence'>
 const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
 const WRITE_OPTIONS = ['fence', ...SUBMIT_OPTIONS] as const
 const PUT_OPTIONS = ['ttl', 'stale', 'expected', 'ephemeral', ...WRITE_OPTIONS] as const
-const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', ...SUBMIT_OPTIONS] as const
+const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', 'consistent', ...SUBMIT_OPTIONS] as const
 
 /** The values of a store, or of one of its namespaces. */
 export class Values {
@@ -102,6 +108,18 @@ export class Values {
   }
 
   /**
+   * Waits until this node has every write that was acknowledged on any node before the call, and every `put`, `write`
+   * and `delete` that was called on this node, awaited or not. Local reads such as `peek` and `keys` then reflect them.
+   * This costs one round trip to the loader, which all callers in one event-loop turn share.
+   *
+   * @returns false if the loader did not reply within the store's `readTimeout`; local reads may then be stale
+   * @throws TsunagiError `ERR_CLOSED`
+   */
+  catchUp(): Promise<boolean> {
+    return this.#core.catchUp()
+  }
+
+  /**
    * Returns the value of a key. If this node has it, that needs no network. If there is none, `compute` creates it,
    * once in the whole cluster: all other callers wait for the result. If the node that computes dies or takes too long,
    * another caller computes. Without `compute`, a missing value is undefined. A new node first waits for the values of
@@ -115,11 +133,21 @@ export class Values {
    *   TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 60,000), `ERR_CLOSED`; the signal's reason
    * @example
    * const rates = await store.get('rates', () => fetchRates(), { ttl: 60_000 })
+   * const session = await store.get(id, { consistent: true })
    */
-  get<T extends Sendable = Term>(key: Key): Promise<T | undefined>
-  get<T extends Sendable>(key: Key, compute: Compute<T>, options?: ComputeOptions): Promise<T>
-  get<T extends Sendable>(key: Key, compute?: Compute<T>, options: ComputeOptions = {}): Promise<T | undefined> {
+  get<T extends Sendable = Term>(key: Key, options?: ReadOptions): Promise<T | undefined>
+  get<T extends Sendable>(key: Key, compute: Compute<T>, options?: ComputeOptions & ReadOptions): Promise<T>
+  get<T extends Sendable>(
+    key: Key,
+    compute?: Compute<T> | ReadOptions,
+    options: ComputeOptions & ReadOptions = {},
+  ): Promise<T | undefined> {
     try {
+      if (isReadOptions(compute)) {
+        knownOnly(compute, ['consistent'])
+        return this.get(key, undefined as never, compute)
+      }
+      if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
       const text = this.#text(key)
       const entry = this.#core.live(text)
       if (entry === undefined) return this.#miss(text, key, compute, options)
@@ -138,12 +166,16 @@ export class Values {
   }
 
   /** Like {@link Values.get} for several keys. The values are in the order of the keys. */
-  getMany<T extends Sendable = Term>(keys: Iterable<Key>): Promise<(T | undefined)[]>
-  getMany<T extends Sendable>(keys: Iterable<Key>, compute: Compute<T>, options?: ComputeOptions): Promise<T[]>
+  getMany<T extends Sendable = Term>(keys: Iterable<Key>, options?: ReadOptions): Promise<(T | undefined)[]>
   getMany<T extends Sendable>(
     keys: Iterable<Key>,
-    compute?: Compute<T>,
-    options?: ComputeOptions,
+    compute: Compute<T>,
+    options?: ComputeOptions & ReadOptions,
+  ): Promise<T[]>
+  getMany<T extends Sendable>(
+    keys: Iterable<Key>,
+    compute?: Compute<T> | ReadOptions,
+    options?: ComputeOptions & ReadOptions,
   ): Promise<(T | undefined)[]> {
     return Promise.all(Array.from(keys, (key) => this.get(key, compute as Compute<T>, options)))
   }
@@ -348,6 +380,15 @@ export class Values {
     }
   }
 
+  async #getConsistent<T extends Sendable>(
+    key: Key,
+    compute: Compute<T> | undefined,
+    { consistent, ...options }: ComputeOptions & ReadOptions,
+  ): Promise<T | undefined> {
+    if (boolean(consistent, 'consistent')) await this.catchUp()
+    return this.get(key, compute as Compute<T>, options)
+  }
+
   async #miss<T extends Sendable>(text: string, key: Key, compute: Compute<T> | undefined, options: ComputeOptions) {
     // Throws if the store is closed, so that this is not taken for a missing value.
     void this.#core.table
@@ -421,6 +462,10 @@ function checkVersion(version: unknown): void {
   if (!(version instanceof Version)) {
     throw new OptionError('expected', version, "the version of an entry or, for put, 'absent'")
   }
+}
+
+function isReadOptions(second: unknown): second is ReadOptions {
+  return typeof second === 'object' && second !== null
 }
 
 function isKey(first: unknown): first is Key {

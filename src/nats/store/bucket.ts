@@ -197,6 +197,13 @@ export class Bucket {
     return latest
   }
 
+  /** Brings the whole copy up to date. @throws errors of nats.js */
+  async catchUpAll(signal: AbortSignal): Promise<void> {
+    const { state } = await this.#request(signal, ({ jsm, stream }) => jsm.streams.info(stream))
+    await this.ready(signal)
+    await this.reached(state.last_seq, signal)
+  }
+
   async #latest(key: string, signal: AbortSignal): Promise<number> {
     const text = bucketKey(key)
     const slot = this.#slots.get(text)

@@ -53,6 +53,7 @@ export class NatsStoreEngine implements StoreEngine {
   readonly #sweep: Sweep
   /** Resolved by the next change of a key. */
   readonly #changes = new Map<string, Deferred<void>>()
+  readonly #pendingWrites = new Set<Promise<Applied>>()
   #failing = false
 
   constructor(context: EngineContext, setup: BucketSetup) {
@@ -83,6 +84,10 @@ export class NatsStoreEngine implements StoreEngine {
 
   entries(): Iterable<readonly [string, Entry]> {
     return this.#entries
+  }
+
+  async catchUp(signal: AbortSignal): Promise<void> {
+    await Promise.all([this.bucket.catchUpAll(signal), Promise.allSettled(this.#pendingWrites)])
   }
 
   /** The writes of a batch are sent in order, but are not atomic: if one fails, others may have taken effect. */
@@ -116,7 +121,9 @@ export class NatsStoreEngine implements StoreEngine {
         changed: done.map(({ changed }) => changed),
       }
     }
-    return this.within(options, work, () => sent)
+    const applied = this.within(options, work, () => sent)
+    this.#pendingWrites.add(applied)
+    return applied.finally(() => this.#pendingWrites.delete(applied))
   }
 
   async lease(key: string, options: LeaseOptions = {}): Promise<LeaseOutcome> {

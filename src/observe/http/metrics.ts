@@ -350,6 +350,11 @@ const STORE: readonly MetricRow[] = [
     ['tsunagi_store_failed_computations_total', 'Computations on this node that failed.', (it) => it.failed],
     ['tsunagi_store_conflicts_total', 'Conflicting values discarded after a partition.', (it) => it.conflicts],
     ['tsunagi_store_evicted_total', 'Values that had to make room for others.', (it) => it.evicted],
+    [
+      'tsunagi_store_fallback_reads_total',
+      'Consistent reads that fell back to a local read.',
+      (it) => it.fallbackReads,
+    ],
     ['tsunagi_store_dropped_total', 'Invalid entries written by other programs.', (it) => it.dropped],
   ]),
   gauge('tsunagi_store_role', '1 for the current role of this node.', ['store', 'role'], ({ stores }) =>

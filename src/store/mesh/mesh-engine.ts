@@ -34,6 +34,7 @@ import { Departure } from './departure.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
 import { PendingCalls } from './pending-calls.ts'
+import { ReadIndex } from './read-index.ts'
 import { type Opening, Storage } from './storage.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
@@ -103,6 +104,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #changes: ChangeQueue
   readonly #calls: PendingCalls
   readonly #fetcher: ValueFetcher
+  readonly #readIndex: ReadIndex
   readonly #admission: Admission
   readonly #catchUp: CatchUp
   /** Undefined with `members`, where a majority has every write anyway. */
@@ -162,6 +164,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       replica instanceof OpenReplica
         ? new Departure(context, replica, this.#storage, (event) => this.#handle(event))
         : undefined
+    this.#readIndex = new ReadIndex(context, this.#replica, this.#calls, (to, message) => this.#send(to, message))
     try {
       if (this.#storage === undefined) this.#takePart()
       else this.#storage.open(() => this.#takePart())
@@ -208,6 +211,14 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   async fetch(key: string, options: WaitOptions = {}): Promise<void> {
     this.#checkOpen()
     return this.#fetcher.fetch(key, options)
+  }
+
+  async catchUp(signal: AbortSignal): Promise<void> {
+    if (this.#opening !== undefined) await this.#opening.wait({ signal })
+    this.#checkOpen()
+    const caughtUp = this.#readIndex.wait(signal)
+    this.#flush()
+    return caughtUp
   }
 
   async ready(given: ReadyOptions = {}): Promise<void> {
@@ -282,6 +293,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
     this.#catchUp.close()
+    this.#readIndex.close(this.#closedError())
     this.#process.end(SHUTDOWN)
     await this.#storage?.close()
   }
@@ -382,6 +394,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#changes.deliver(CHANGES_PER_TURN)
     this.#replica.flush(this.#context.clock.now())
     this.#executeActions()
+    this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
     this.#catchUp.turnEnded(!this.#changes.isEmpty)
   }
@@ -458,6 +471,9 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     }
     if (unpacked.kind === 'value-request') return this.#fetcher.answer(peer, unpacked)
     if (unpacked.kind === 'value-answer') return this.#fetcher.answerReceived(peer, unpacked)
+    if (unpacked.kind === 'read-index' || unpacked.kind === 'read-index-reply') {
+      return this.#handle(() => this.#readIndex.receive(peer, unpacked))
+    }
     this.#hasReceived = true
     this.#handle((now) => {
       if (unpacked.kind !== 'submit') {

@@ -282,6 +282,12 @@ const message = union<Message>('message', {
     version: io.version(given.version),
     bytes: io.maybe(given.bytes, bytes),
   }),
+  'read-index': (io, { id }) => ({ kind: 'read-index', id: io.integer(id) }),
+  'read-index-reply': (io, { id, index }) => ({
+    kind: 'read-index-reply',
+    id: io.integer(id),
+    index: io.version(index),
+  }),
 })
 
 /** @param to what it is written with. The bytes are valid until that is used again */

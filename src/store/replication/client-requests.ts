@@ -24,6 +24,8 @@ interface PendingWrite {
  * for or holds. Writes and leases share one sequence of rising request numbers.
  */
 export class ClientRequests {
+  /** The number of the last write that was submitted. */
+  lastSubmitted = 0
   readonly #client: string
   /** How much is sent to the leader at once. This node waits with the rest, so that the leader need not refuse it. */
   readonly #window: { readonly requests: number; readonly bytes: number }
@@ -62,6 +64,12 @@ export class ClientRequests {
     return this.#unsent.size === 0 && this.#unsentLeases.size === 0
   }
 
+  /** Whether all pending writes up to this request have been sent to the current leader. */
+  hasSent(request: number): boolean {
+    const [firstUnsent] = this.#unsent
+    return firstUnsent === undefined || firstUnsent > request
+  }
+
   /** Submits a write. `request` must be higher than all before. */
   submit(request: number, operation: Operation | Increment, { durability, lease, fence }: RequestOptions): void {
     // A lease is good for one write.
@@ -81,6 +89,7 @@ export class ClientRequests {
     }
     this.#writes.set(request, { operation, durability, bytes, fence, ...rest })
     this.#unsent.add(request)
+    this.lastSubmitted = request
   }
 
   /** Drops a write after its caller has given up. It can still take effect. */

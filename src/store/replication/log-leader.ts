@@ -188,6 +188,15 @@ export abstract class LogLeader {
     else this.keyLeases.end(peer, message.request, message.failure, this.replica.now)
   }
 
+  /**
+   * The last entry of the log, if the log has every acknowledged write and everything that this node has requested.
+   * Undefined otherwise, for example during a handover.
+   */
+  readIndexFor(node: string): Version | undefined {
+    const isComplete = this.acceptsWrites && this.grantsLeases && this.#heldOf(node)?.isEmpty === true
+    return isComplete ? this.replica.log.last : undefined
+  }
+
   /** These keys were read on a node. */
   used(keys: readonly string[]): void {
     for (const key of keys) this.#evictions?.used(key)

@@ -210,6 +210,8 @@ function lies(liar: Liar, honest: string): Message[] {
       { kind: 'lease-lost', request: 1 },
       { kind: 'value-request', key: 'true', version },
       { kind: 'value-answer', key: 'true', version, bytes },
+      { kind: 'read-index', id: 2 ** 52 },
+      { kind: 'read-index-reply', id: 2 ** 52, index: version },
       { kind: 'leave' },
       { kind: 'bye' },
     ]

@@ -274,6 +274,8 @@ export const messages: readonly Vector<Message>[] = [
     '19016b030003614068ac0200',
     { kind: 'value-answer', key: 'k', version, bytes: undefined },
   ],
+  ['read-index', '1a07', { kind: 'read-index', id: 7 }],
+  ['read-index-reply', '1b07030003614068ac02', { kind: 'read-index-reply', id: 7, index: version }],
 ]
 
 export const meta: Meta = { currentTerm: term, incarnation: 8, incarnations: [['b@h', 7]], recovered: true }

@@ -1,0 +1,216 @@
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { nats } from '../../src/nats/store/index.ts'
+import type { EngineStatus, Store, StoreOptions } from '../../src/store/index.ts'
+import { ReadBarrier } from '../../src/store/read-barrier.ts'
+import { FakeClock } from '../../src/testing/index.ts'
+import { type StartOptions, startNode } from '../../src/tsunagi.ts'
+import { Cluster } from '../node/cluster.ts'
+import { describeReleased } from '../released/build.ts'
+import { NatsServer } from '../support/nats-server.ts'
+import { SlowPort } from '../support/slow-network.ts'
+import { describeTools } from '../support/tools.ts'
+
+const CONSISTENT = { consistent: true }
+/** Long enough that a loaded machine causes no fallback. */
+const PATIENT = { readTimeout: 30_000 }
+const LATENCY_MS = 20
+const MEMBERS = ['loader', 'near', 'far'].map((name) => `${name}@127.0.0.1`)
+const MODES: [string, StoreOptions][] = [
+  ['without members', {}],
+  ['with members', { members: MEMBERS }],
+]
+
+interface Setup {
+  readonly options?: StoreOptions
+  readonly farOptions?: StoreOptions
+  readonly farNode?: StartOptions
+  readonly startLoader?: typeof startNode
+}
+
+/** Three stores. `far` has a slow connection to the loader, so writes are acknowledged before they reach it. */
+async function threeStores({ options, farOptions = PATIENT, farNode, startLoader = startNode }: Setup) {
+  const cluster = await Cluster.create()
+  const loaderNode = await cluster.start('loader', {}, startLoader)
+  const network = await SlowPort.to(loaderNode.listening?.port as number, () => LATENCY_MS)
+  const near = await cluster.start('near', { connectTo: loaderNode.name })
+  const far = await cluster.start('far', { connectTo: `${loaderNode.name}:${network.port}`, ...farNode })
+
+  const shared = { heartbeat: 50, lease: 30_000, loader: loaderNode.name, ...options }
+  const stores = {
+    loader: loaderNode.store(shared),
+    near: near.store({ ...shared, ...PATIENT }),
+    far: far.store({ ...shared, ...farOptions }),
+  }
+  await Promise.all(Object.values(stores).map((store) => store.ready({ nodes: 2 })))
+
+  return {
+    ...stores,
+    async [Symbol.asyncDispose]() {
+      await cluster[Symbol.asyncDispose]()
+      await network[Symbol.asyncDispose]()
+    },
+  }
+}
+
+async function expectEarlierWrites(writers: readonly Store[], reader: Store): Promise<void> {
+  for (const [round, writer] of [...writers, ...writers].entries()) {
+    await writer.put('user', round)
+    expect(await reader.get('user', CONSISTENT)).toBe(round)
+    await writer.delete('user')
+    expect(await reader.get('user', CONSISTENT)).toBeUndefined()
+  }
+  expect(reader.stats.fallbackReads).toBe(0)
+}
+
+async function expectOwnPendingWrites(store: Store): Promise<void> {
+  const writes = Array.from({ length: 20 }, (_, i) => store.put('own', i))
+  expect(await store.get('own', CONSISTENT)).toBe(19)
+  await Promise.all(writes)
+}
+
+describe.each(MODES)('a consistent read %s', (_mode, options) => {
+  it('returns the writes that other nodes have acknowledged', async () => {
+    await using stores = await threeStores({ options })
+    await expectEarlierWrites([stores.loader, stores.near], stores.far)
+    await expectEarlierWrites([stores.far, stores.near], stores.loader)
+  })
+
+  it("returns the node's own writes that were not awaited, even beyond its request window", async () => {
+    await using stores = await threeStores({ options, farNode: { limits: { storeRequests: 8 } } })
+    for (const store of [stores.loader, stores.near, stores.far]) await expectOwnPendingWrites(store)
+  })
+
+  it("waits for writes that did not fit into the loader's send window", async () => {
+    await using stores = await threeStores({ options })
+    const megabyte = 'x'.repeat(1024 * 1024)
+    await Promise.all(Array.from({ length: 24 }, (_, i) => stores.loader.put(`large ${i}`, megabyte)))
+    await stores.loader.put('last', true)
+
+    expect(await stores.far.get('last', CONSISTENT)).toBe(true)
+  })
+
+  it('appends nothing to the log', async () => {
+    await using stores = await threeStores({ options })
+    const { sequence } = stores.loader.status
+
+    expect(await stores.far.catchUp()).toBe(true)
+    expect(stores.loader.status.sequence).toBe(sequence)
+  })
+
+  it('reads locally and counts that while there is no loader', async () => {
+    await using stores = await threeStores({ options, farOptions: {} })
+    await stores.far.put('user', 'Ada')
+    await stores.loader.close()
+    await expect.poll(() => stores.far.status.loader).toBeUndefined()
+
+    expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
+    expect(await stores.far.catchUp()).toBe(false)
+    expect(stores.far.stats.fallbackReads).toBe(2)
+  })
+
+  it('asks the next loader after a failover', async () => {
+    await using stores = await threeStores({ options: { ...options, loader: MEMBERS.slice(0, 2), lease: 1000 } })
+    await expect.poll(() => stores.far.status.loader, { timeout: 20_000 }).toBeDefined()
+    await stores.near.put('user', 'Ada')
+    const closing = stores.loader.close()
+
+    expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
+    expect(stores.far.stats.fallbackReads).toBe(0)
+    await closing
+  })
+
+  describeReleased('with a loader of the last release', (released) => {
+    it('returns earlier writes too', async () => {
+      await using stores = await threeStores({ options, startLoader: released.startNode })
+      await expectEarlierWrites([stores.loader, stores.near], stores.far)
+      await expectOwnPendingWrites(stores.far)
+    })
+  })
+})
+
+describe('the `consistent` option', () => {
+  it('is off by default, and works with `getMany`, `compute` and namespaces', async () => {
+    await using stores = await threeStores({})
+    const [writer, reader] = [stores.loader.namespace('users'), stores.far.namespace('users')]
+
+    await writer.put('1', 'Ada', { durability: 'local' })
+    expect([await reader.get('1'), await reader.get('1', { consistent: false })]).toEqual([undefined, undefined])
+    expect(await reader.getMany(['1', '2'], CONSISTENT)).toEqual(['Ada', undefined])
+    await writer.put('1', 'Grace', { durability: 'local' })
+    expect(await reader.get('1', () => 'computed', { ttl: 1000, ...CONSISTENT })).toBe('Grace')
+  })
+
+  it('rejects invalid options, and reads of a store that closes meanwhile', async () => {
+    await using stores = await threeStores({})
+    await expect(stores.far.get('user', { consistent: 'yes' } as never)).rejects.toThrow(/consistent/)
+    await expect(stores.far.get('user', { ttl: 1 } as never)).rejects.toThrow(/ttl/)
+
+    const read = expect(stores.far.get('user', CONSISTENT)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+    await setImmediate()
+    await stores.far.close()
+    await read
+  })
+})
+
+describe('the read barrier', () => {
+  /** A barrier on an engine that never catches up. */
+  function stalledBarrier() {
+    const clock = new FakeClock()
+    const status = { sequence: 0 }
+    const requests: AbortSignal[] = []
+    const engine = {
+      status: () => status as EngineStatus,
+      catchUp: (signal: AbortSignal) => new Promise<void>(() => requests.push(signal)),
+    }
+    return { clock, status, requests, barrier: new ReadBarrier(engine, clock, 25) }
+  }
+
+  it('sends one request for all reads of a turn, and gives up after the timeout', async () => {
+    const { barrier, clock, requests } = stalledBarrier()
+    const reads = [barrier.wait(), barrier.wait()]
+    await expect.poll(() => requests).toHaveLength(1)
+
+    clock.advance(24)
+    expect(requests[0]?.aborted).toBe(false)
+    clock.advance(1)
+    expect(await Promise.all(reads)).toEqual([false, false])
+    expect(requests.map(({ aborted }) => aborted)).toEqual([true])
+  })
+
+  it('keeps waiting while writes arrive, for up to a second', async () => {
+    const { barrier, clock, requests, status } = stalledBarrier()
+    const read = barrier.wait()
+    await expect.poll(() => requests).toHaveLength(1)
+
+    while (requests[0]?.aborted === false && clock.now() < 5000) {
+      status.sequence++
+      clock.advance(25)
+    }
+    expect([await read, clock.now()]).toEqual([false, 1000])
+  })
+})
+
+describeTools('a consistent read on NATS', ['nats-server'], () => {
+  it('returns earlier writes, and falls back while the server is frozen', async () => {
+    await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    await using network = await SlowPort.to(Number(server.address.split(':').at(-1)), () => LATENCY_MS)
+    await using cluster = await Cluster.create()
+    const open = async (name: string, servers: string, options: StoreOptions): Promise<Store> => {
+      const store = (await cluster.start(name)).store({ engine: nats({ servers, storage: 'memory' }), ...options })
+      await store.ready({ timeout: 30_000 })
+      return store
+    }
+    const near = await open('near', server.address, {})
+    const far = await open('far', `127.0.0.1:${network.port}`, PATIENT)
+
+    await expectEarlierWrites([near], far)
+    await expectOwnPendingWrites(far)
+
+    await near.put('user', 'Ada')
+    server.freeze()
+    expect(await near.get('user', CONSISTENT)).toBe('Ada')
+    expect(near.stats.fallbackReads).toBe(1)
+    await server.stop()
+  })
+})
