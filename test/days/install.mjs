@@ -47,7 +47,7 @@ export function install(path) {
       npm(work, 'install', packed)
       renameSync(work, folder)
     }
-    copyFileSync(join(here, 'shop.mjs'), join(folder, 'shop.mjs'))
+    for (const file of ['app.mjs', 'shop.mjs', 'workload.mjs']) copyFileSync(join(here, file), join(folder, file))
     return folder
   } finally {
     rmSync(work, { recursive: true, force: true })

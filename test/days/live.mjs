@@ -1,44 +1,21 @@
-// Lives one day, prints what was noticed, and exits with 1 if anything was: node live.mjs DAY BUILD [OLD]
-import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+// Runs one failure scenario of the shop for days.mjs, prints the verdict, and exits with 1 if users noticed anything.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { days } from './calendar.mjs'
 import { until } from './clock.mjs'
-import { cache } from './install.mjs'
-import { freePort, Shop } from './servers.mjs'
+import { Ledger } from './ledger.mjs'
+import { openScenario } from './scenario.mjs'
+import { Shop } from './servers.mjs'
 import { Users } from './users.mjs'
 import { World } from './world.mjs'
 
-const LIMIT = 180_000
-
-const [, , name, build, old] = process.argv
-const home = mkdtempSync(join(tmpdir(), 'day-'))
-const file = join(cache, `${name}.log`)
-writeFileSync(file, '')
-
-const shop = new Shop({
-  build,
-  old,
-  env: { ERL_EPMD_PORT: String(await freePort()), HOME: home, NODE_ENV: 'production', PATH: process.env.PATH },
-  log: (text) => appendFileSync(file, `${new Date().toISOString().slice(11, 23)} ${text}\n`),
-})
-
-/** @param more what the shop does not know */
-function end(...more) {
-  const noticed = [...shop.noticed(), ...more]
-  const ofOldLoader = shop.noticed(true)
-  const excuse = ofOldLoader.length === 0 ? '' : ` (the old loader: ${ofOldLoader.join(', ')})`
-  console.log([`${name}: ${noticed.join(', ') || 'fine'}${excuse}`, ...shop.reasons].join('\n  '))
-  process.exit(noticed.length === 0 ? 0 : 1)
-}
-process.on('exit', () => rmSync(home, { recursive: true, force: true }))
-process.once('disconnect', () => process.exit(1)) // the driver is gone
-setTimeout(() => end(`did not end in ${LIMIT / 1000} s`), LIMIT)
+const { name, build, old, size, env, jobLog, log, finish } = await openScenario()
+const shop = new Shop({ build, old, env, log })
+const ledger = new Ledger({ targets: () => shop.up.map(({ url }) => url), size, jobLog, hasFaults: true })
 
 let users
 let world
 await days[name](shop, async () => {
+  await ledger.start()
   users = new Users(shop)
   world = new World(shop)
   await users.shop()
@@ -67,4 +44,11 @@ for (const { child, isRunning, isTouched, warnings } of shop.servers) {
   if (!isTouched && !isRunning) shop.notice('server ended by itself', child.pid)
   if (!isTouched && warnings > 5) shop.notice('log had more than 5 warnings', `${child.pid}: ${warnings}`)
 }
-end(...(isFine ? [] : [`the status is "${status.text.split(/ {3}|\n/)[0]}"`]))
+if (!isFine) shop.notice('status was not fine', status.text.split(/ {3}|\n/)[0])
+
+const lost = await ledger.audit()
+const noticed = shop.noticed()
+finish(
+  [...lost, ...(noticed.length === 0 ? [] : [noticed.join(', '), ...shop.reasons])],
+  `${ledger.acknowledged} operations`,
+)

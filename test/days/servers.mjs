@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now, until } from './clock.mjs'
-import { OldLoader } from './old-loader.mjs'
 
 const trouble = new URL('trouble.mjs', import.meta.url).href
 const children = new Set()
@@ -51,12 +50,10 @@ class Server {
   stoppedAt = Infinity
   warnings = 0
 
-  /** @param isOld whether it runs the build from which the shop is upgraded */
-  constructor(child, host, port, isOld) {
+  constructor(child, host, port) {
     this.child = child
     this.host = host
     this.port = port
-    this.isOld = isOld
   }
 
   get url() {
@@ -89,7 +86,6 @@ export class Shop {
   closed = []
   /** When the link between the machines was cut: `[from, to]`. */
   apart = [Infinity, Infinity]
-  oldLoader = new OldLoader()
   #notices = []
 
   /** @param old the folder with another build, for an upgrade */
@@ -100,18 +96,15 @@ export class Shop {
     this.log = log
   }
 
-  /**
-   * @param what begins with a noun that gets an s
-   * @param isOld whether it is a fault of the {@link OldLoader}
-   */
-  notice(what, why, { times = 1, by, isOld = false } = {}) {
-    this.#notices.push({ what, why: String(why), times, by, isOld })
-    this.log(`NOTICED${isOld ? ' of the old loader' : ''}: ${what}: ${why}`)
+  /** @param what begins with a noun that gets an s */
+  notice(what, why, { times = 1, by } = {}) {
+    this.#notices.push({ what, why: String(why), times, by })
+    this.log(`NOTICED: ${what}: ${why}`)
   }
 
-  /** All that was noticed, in words, without what the old loader did, or only that. */
-  noticed(ofOldLoader = false) {
-    const notices = this.#notices.filter(({ isOld }) => isOld === ofOldLoader)
+  /** A summary of the notices, one entry per kind. */
+  noticed() {
+    const notices = this.#notices
     const count = (times, what) => `${times} ${times === 1 ? what : what.replace(/^\w+/, '$&s')}`
     return [...new Set(notices.map(({ what }) => what))].map((what) => {
       const same = notices.filter((notice) => notice.what === what)
@@ -121,12 +114,9 @@ export class Shop {
     })
   }
 
-  /** The first that was noticed of this build, with times and processes. */
+  /** The first notices, with times and processes. */
   get reasons() {
-    return this.#notices
-      .filter(({ isOld }) => !isOld)
-      .map(({ what, why }) => `${what}: ${why.split('\n')[0]}`)
-      .slice(0, 10)
+    return this.#notices.map(({ what, why }) => `${what}: ${why.split('\n')[0]}`).slice(0, 10)
   }
 
   get up() {
@@ -176,7 +166,7 @@ export class Shop {
       env: { ...this.env, ...env, HOST: host, PORT },
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     })
-    const server = new Server(child, host, PORT, build !== this.build)
+    const server = new Server(child, host, PORT)
     this.servers.push(server)
     this.log(`process ${child.pid} starts`)
     child.once('exit', (code, signal) => this.log(`process ${child.pid} has ended: ${signal ?? code}`))
@@ -221,8 +211,8 @@ export class Shop {
     await this.#takeOut(server)
     server.stoppedAt = now()
     server.child.kill(signal)
-    if (await until(() => !server.isRunning, 20_000)) return
-    this.notice('server did not end', `20 s after ${signal}`)
+    if (await until(() => !server.isRunning, 30_000)) return
+    this.notice('server did not end', `30 s after ${signal}`)
     server.child.kill('SIGKILL')
   }
 

@@ -14,48 +14,23 @@ import { KeyvTsunagi } from 'tsunagi/keyv'
 import { createRunCoordinator } from 'tsunagi/node-cron'
 import { TsunagiRateLimitStore } from 'tsunagi/rate-limit'
 import { createAdapter } from 'tsunagi/socket.io'
+import { openWorkload } from './workload.mjs'
 
-const { DATA, HOST = '127.0.0.1', PORT, SESSIONS } = process.env
+const { DATA, HOST = '127.0.0.1', JOB_LOG, PORT } = process.env
 const onDisk = (name) => (DATA === undefined ? {} : { directory: `${DATA}/${name}` })
 const tell = (what, which) => console.log(`${what} ${which} ${process.hrtime.bigint()}`)
 
 // docs/nodes.md
 const node = await startNode({ cluster: 'shop' })
 
-/** The sessions of a shop that was written for version 0.2.0, and is upgraded. */
-class KeyvSessions extends session.Store {
-  #sessions = new Keyv({
-    store: new KeyvTsunagi(node, { name: 'sessions', ttl: 24 * 3_600_000, ...onDisk('sessions') }),
-  })
-
-  get(id, done) {
-    this.#sessions.get(id).then((data) => done(null, data), done)
-  }
-
-  set(id, data, done) {
-    this.#sessions.set(id, data).then((isSaved) => done?.(isSaved ? null : new Error('the session is not saved')), done)
-  }
-
-  touch(id, _data, done) {
-    const saved = node.store({ name: 'sessions' }).namespace('keyv') // of Keyv 5
-    saved.update(id, (data) => data).then(() => done?.(), done)
-  }
-
-  destroy(id, done) {
-    this.#sessions.delete(id).then(() => done?.(), done)
-  }
-}
+const workload = openWorkload(node, { directory: DATA, jobLog: JOB_LOG })
 
 const app = express()
 app.get('/health', (_request, response) => response.sendStatus(node.isReady({ nodes: 0 }) ? 200 : 503))
+app.use('/workload', workload.handle)
 
 // docs/sessions-and-caches.md
-async function openSessions() {
-  if (SESSIONS === 'keyv') return new KeyvSessions()
-  const { TsunagiSessionStore } = await import('tsunagi/express-session')
-  return new TsunagiSessionStore(node, onDisk('sessions'))
-}
-app.use(session({ store: await openSessions(), secret: 'change me', resave: false, saveUninitialized: false }))
+app.use(session({ store: workload.sessions, secret: 'change me', resave: false, saveUninitialized: false }))
 app.get('/visit', (request, response) => {
   request.session.visits = (request.session.visits ?? 0) + 1
   response.json(request.session.visits)
@@ -118,6 +93,7 @@ cron.schedule('*/2 * * * * *', ({ date }) => tell('report', date.toISOString()),
 http.listen(PORT, HOST)
 async function stop() {
   await io.close()
+  await workload.close()
   await node.leave()
   process.exit() // node-cron would keep the process alive
 }

@@ -15,9 +15,6 @@ class User {
   heard = new Set()
   cookie = ''
   visits = 0
-  visitedAt = 0
-  /** Whether an old process may not have saved the last visit. */
-  wasMissed = false
   /** How often this user has been through the shop. */
   rounds = 0
 
@@ -100,7 +97,6 @@ export class Users {
   async #ask(user, path) {
     const began = now()
     const { server } = user
-    const wasMissed = () => this.#shop.oldLoader.wasMissed(server, began)
     const request = () => `/${path}, ${Math.round(now() - began)} ms`
     try {
       const headers = { cookie: user.cookie, connection: 'close' }
@@ -109,23 +105,22 @@ export class Users {
       if (!response.ok) throw new Error(`${response.status} ${text}`)
       if (now() - began > PATIENCE) this.#notice('request took over 7 s', user, request())
       const cookie = response.headers.get('set-cookie')?.split(';')[0]
-      return { answer: JSON.parse(text), cookie, wasMissed: wasMissed() }
+      return { answer: JSON.parse(text), cookie }
     } catch (error) {
       const why = `${request()}: ${error.cause?.code ?? error.message}`
-      this.#notice('request failed', user, why, { isOld: wasMissed() })
+      this.#notice('request failed', user, why)
       return {}
     }
   }
 
   async #visit(user) {
-    const { answer, cookie, wasMissed } = await this.#ask(user, 'visit')
+    const { answer, cookie } = await this.#ask(user, 'visit')
     if (answer === undefined) return
     const undone = user.visits + 1 - answer
-    const isOld = user.wasMissed || this.#shop.oldLoader.undid(user.visitedAt)
     const why = `visit ${answer} after ${user.visits}`
     if (cookie !== undefined && user.visits > 0) this.#notice('session lost', user, why)
-    else if (undone > 0) this.#notice('visit undone', user, why, { times: undone, by: user, isOld })
-    Object.assign(user, { visits: answer, visitedAt: now(), wasMissed })
+    else if (undone > 0) this.#notice('visit undone', user, why, { times: undone, by: user })
+    user.visits = answer
     if (cookie !== undefined) user.cookie = cookie
   }
 
@@ -150,7 +145,7 @@ export class Users {
     const other = this.#orders.get(answer)
     this.#orders.set(answer, now())
     if (other === undefined || this.#shop.wasApart(other)) return
-    this.#notice('order had the number of another one', user, answer, { isOld: this.#shop.oldLoader.undid(other) })
+    this.#notice('order had the number of another one', user, answer)
   }
 
   async #charge(user) {

@@ -1,0 +1,62 @@
+// The deploy scenarios. Each strategy starts with `processes` running under load, and replaces all of them.
+import { Orchestrator, Pm2 } from './process-managers.mjs'
+
+/** Replaces one process at a time: starts a new process, then stops the oldest. */
+async function rollOut(orchestrator, build) {
+  for (const old of [...orchestrator.inService]) {
+    await orchestrator.start(1, build)
+    await orchestrator.stop([old])
+  }
+}
+
+const strategies = {
+  replace: {
+    processes: 1,
+    // Twice, because the second replacement finds the outdated directory of the first process.
+    async deploy(orchestrator, { ledger }) {
+      await rollOut(orchestrator)
+      await ledger.progress()
+      await rollOut(orchestrator)
+    },
+  },
+
+  // All new processes start together. Each causes an old process to stop, without waiting for the rest.
+  surge: {
+    processes: 3,
+    async deploy(orchestrator) {
+      const old = [...orchestrator.inService]
+      const replaceOne = async () => {
+        await orchestrator.start(1)
+        await orchestrator.stop([old.shift()])
+      }
+      await Promise.all(old.map(replaceOne))
+    },
+  },
+
+  // Traffic switches when all new processes are up, and all old processes then stop together.
+  'blue-green': {
+    processes: 2,
+    async deploy(orchestrator) {
+      const blue = orchestrator.inService
+      orchestrator.inService = await Promise.all(blue.map(() => orchestrator.launch()))
+      await orchestrator.stop(blue)
+    },
+  },
+
+  'pm2-reload': { processes: 2, Manager: Pm2, deploy: (pm2) => pm2.reload() },
+
+  // Processes of the last release do not hand over their data, so only a probe makes the upgrade safe.
+  upgrade: { processes: 2, from: 'released', needsProbe: true, deploy: (orchestrator) => rollOut(orchestrator) },
+}
+
+/** Every combination of a strategy, a readiness probe and a directory, by names such as `deploy/surge+probe`. */
+export const deploys = Object.fromEntries(
+  Object.entries(strategies).flatMap(([name, strategy]) =>
+    (strategy.needsProbe ? [true] : [false, true]).flatMap((hasProbe) =>
+      [false, true].map((hasDirectory) => [
+        `deploy/${name}${hasProbe ? '+probe' : ''}${hasDirectory ? '+directory' : ''}`,
+        { Manager: Orchestrator, ...strategy, hasProbe, hasDirectory },
+      ]),
+    ),
+  ),
+)

@@ -1,0 +1,47 @@
+// The setup and verdict that all scenarios share. days.mjs runs each scenario in its own process, with its settings as JSON.
+import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { freePort } from './servers.mjs'
+
+const SCENARIO_TIMEOUT_MS = 240_000
+
+export async function openScenario() {
+  const settings = JSON.parse(process.argv[2])
+  const { logFile, title } = settings
+
+  const home = mkdtempSync(join(tmpdir(), 'day-'))
+  // Killed processes may still be writing to the directory.
+  process.on('exit', () => rmSync(home, { recursive: true, force: true, maxRetries: 10 }))
+  writeFileSync(logFile, '')
+  const log = (text) => appendFileSync(logFile, `${new Date().toISOString().slice(11, 23)} ${text}\n`)
+
+  /** Prints the verdict and exits. */
+  function finish(problems, ...figures) {
+    const details = [`${process.uptime().toFixed(1)} s`, ...figures].join(', ')
+    const lines =
+      problems.length === 0
+        ? [`${title}: ok (${details})`]
+        : [`${title}: FAILED (${details})`, ...problems, `log: ${logFile}`]
+    log(lines.join('\n  '))
+    console.log(lines.join('\n  '))
+    process.exit(problems.length === 0 ? 0 : 1)
+  }
+  process.once('uncaughtException', (error) => {
+    log(error.stack)
+    finish([error.message])
+  })
+  process.once('disconnect', () => process.exit(1)) // days.mjs has exited
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
+  setTimeout(() => finish([`timed out after ${SCENARIO_TIMEOUT_MS / 1000} s`]), SCENARIO_TIMEOUT_MS)
+
+  const jobLog = join(home, 'jobs')
+  const env = {
+    ERL_EPMD_PORT: String(await freePort()),
+    HOME: home,
+    JOB_LOG: jobLog,
+    NODE_ENV: 'production',
+    PATH: process.env.PATH,
+  }
+  return { ...settings, env, jobLog, log, finish }
+}

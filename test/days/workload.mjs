@@ -1,0 +1,97 @@
+// The state that the scenarios must not lose (sessions, job queues and a service), and the HTTP API through which ledger.mjs
+// changes and audits it. Uses only the API of the last release, so that upgrade scenarios can run it on both builds.
+import { appendFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Queue, Worker } from 'bullmq'
+import { createTsunagiBackend } from 'tsunagi/bullmq'
+import { TsunagiSessionStore } from 'tsunagi/express-session'
+
+const SEED_BATCH = 1000
+/** Slow enough that most of the backlog is still waiting when a scenario finishes. */
+const REPORT_DURATION_MS = 100
+const MAIL_DURATION_MS = 5
+
+const sessionData = (version) => ({ cookie: { originalMaxAge: 86_400_000 }, version, cart: 'x'.repeat(900) })
+const job = (id) => ({ name: 'job', data: { id, text: 'x'.repeat(180) } })
+
+/** Calls `write` with the numbers from 0 to `count - 1`, one batch at a time. */
+async function inBatches(count, write) {
+  for (let start = 0; start < count; start += SEED_BATCH) {
+    await write(Array.from({ length: Math.min(SEED_BATCH, count - start) }, (_, i) => start + i))
+  }
+}
+
+/**
+ * Opens the stores without waiting for them, as most applications do.
+ *
+ * @param options.jobLog a file outside the cluster, to which workers append the id of each job that they run
+ */
+export function openWorkload(node, { directory, members, jobLog }) {
+  const storage = (name) => ({ ...(directory && { directory: `${directory}/${name}` }), ...(members && { members }) })
+
+  const sessions = new TsunagiSessionStore(node, storage('sessions'))
+
+  const connection = { node, ...storage('queues') }
+  const openQueue = (name) => new Queue(name, { connection }, createTsunagiBackend).on('error', console.error)
+  const startWorker = (name, durationMs, concurrency) => {
+    const processor = async ({ data }) => {
+      await sleep(durationMs)
+      appendFileSync(jobLog, `${data.id}\n`)
+    }
+    // A scenario may kill several processes in a row, each with the same job.
+    const options = { connection, concurrency, maxStalledCount: 10, removeOnComplete: { count: 100 } }
+    return new Worker(name, processor, options, createTsunagiBackend).on('error', console.error)
+  }
+  const [mails, reports] = ['mails', 'reports'].map(openQueue)
+  const workers = [startWorker('mails', MAIL_DURATION_MS, 8), startWorker('reports', REPORT_DURATION_MS, 1)]
+
+  node.store({ name: 'billing', ...storage('billing') }).service('invoices', (state) => ({
+    handleCall({ id }) {
+      const count = state.get('count') ?? 0
+      if (id === undefined) return Array.from({ length: count }, (_, i) => state.get(`invoice ${i + 1}`))
+
+      state.set('count', count + 1)
+      state.set(`invoice ${count + 1}`, id)
+      return count + 1
+    },
+  }))
+
+  const operations = {
+    async seed(counts) {
+      const setAll = (numbers) => Promise.all(numbers.map((n) => sessions.set(`seed-${n}`, sessionData(0))))
+      await inBatches(Number(counts.sessions), setAll)
+      await inBatches(Number(counts.jobs), (numbers) => reports.addBulk(numbers.map((n) => job(`report-${n}`))))
+    },
+    'get-session': async ({ id }) => (await sessions.get(id))?.version,
+    'set-session': ({ id }) => sessions.set(id, sessionData(1)),
+    'destroy-session': ({ id }) => sessions.destroy(id),
+    'add-job': async ({ id }) => (await mails.add('job', job(id).data)).id,
+    'add-invoice': ({ id }) => node.service('invoices').call({ id }),
+
+    'list-sessions': async () => (await sessions.all()).map(({ id, version }) => [id, version]),
+    'list-invoices': () => node.service('invoices').call({}),
+    'count-mails': () => mails.getJobCountByTypes('waiting', 'active'),
+    'list-reports': async () => (await reports.getJobs(['waiting', 'active'])).map((found) => found?.data.id),
+  }
+
+  return {
+    sessions,
+
+    /** Handles `/workload/OPERATION?ARGUMENTS`. */
+    async handle(request, response) {
+      const { pathname, searchParams } = new URL(request.url, 'http://localhost')
+      try {
+        const result = await operations[pathname.split('/').at(-1)](Object.fromEntries(searchParams))
+        response.end(JSON.stringify(result ?? null))
+      } catch (error) {
+        response.writeHead(500).end(`${error.code}: ${error.message}`)
+      }
+    },
+
+    /** Waits for active jobs to finish. */
+    async close() {
+      await Promise.all(workers.map((worker) => worker.close()))
+      await Promise.all([mails.close(), reports.close()])
+    },
+  }
+}
