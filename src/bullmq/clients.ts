@@ -1,10 +1,13 @@
-import { connect } from 'node:net'
-import { splitNodeName } from '../base/node-name.ts'
+import { Backoff } from '../base/backoff.ts'
+import type { Clock } from '../base/clock.ts'
 import { pause } from '../base/wait.ts'
 import type { TsunagiNode } from '../index.ts'
+import { type ProbeResult, probePort } from './port-probe.ts'
 
-/** How long a process that is not connected has to come back before its jobs begin again, in milliseconds. */
-const PATIENCE = 2_000
+/** How long an unreachable process has to reconnect before its jobs are retried. */
+const RECONNECT_TIMEOUT_MS = 2_000
+/** The delay between probes of a process that is disconnected but still running. */
+const PROBE_BACKOFF_MS = { min: 100, max: 10_000 }
 
 /**
  * The id of a process that uses queues: its node, the port of the node, and what tells it from earlier processes of
@@ -16,6 +19,12 @@ export function clientId(node: TsunagiNode): string {
 
 export function nodeOf(client: string): string {
   return client.slice(0, client.indexOf(' '))
+}
+
+/** Checks whether a client's process still exists. */
+export function probeClient(client: string, clock: Clock, signal: AbortSignal): Promise<ProbeResult> {
+  const [node = '', port] = client.split(' ')
+  return probePort(node, Number(port), clock, signal)
 }
 
 /** Finds out which processes have ended while they had jobs. */
@@ -73,27 +82,28 @@ export class Clients {
       .finally(() => this.#missed.delete(client))
   }
 
-  /** If nothing listens at its port, a process has ended. Otherwise, the connection may have broken for a moment. */
+  /**
+   * Resolves with true when a disconnected process is considered dead, and with false when it has reconnected or has no
+   * jobs left.
+   *
+   * A process whose port accepts connections is only busy or suspended, so its jobs keep their locks. From then on, only
+   * a refused connection proves that it has exited: its accept queue can fill up, which makes probes time out.
+   */
   async #hasEnded(client: string): Promise<boolean> {
     const { clock } = this.#node.serviceHost
-    const [name = '', port] = client.split(' ')
-    const until = clock.now() + PATIENCE
-    if (port !== '0' && (await isRefused(splitNodeName(name)?.host ?? '', Number(port), this.#signal))) return true
-    await pause(Math.max(0, until - clock.now()), clock, this.#signal)
-    return !this.#node.nodes().includes(name)
-  }
-}
+    const deadline = clock.now() + RECONNECT_TIMEOUT_MS
+    const backoff = new Backoff(PROBE_BACKOFF_MS)
+    let hasAccepted = false
 
-function isRefused(host: string, port: number, signal: AbortSignal): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = connect({ host, port, signal, timeout: PATIENCE })
-    const end = (is: boolean): void => {
-      socket.destroy()
-      resolve(is)
-    }
-    socket.once('connect', () => end(false))
-    socket.once('timeout', () => end(false))
-    // More errors can follow.
-    socket.on('error', (error: NodeJS.ErrnoException) => end(error.code === 'ECONNREFUSED'))
-  })
+    do {
+      const result = await probeClient(client, clock, this.#signal)
+      if (result === 'refused') return true
+      hasAccepted ||= result === 'accepted'
+
+      await pause(hasAccepted ? backoff.next() : Math.max(0, deadline - clock.now()), clock, this.#signal)
+      if (this.#node.nodes().includes(nodeOf(client))) return false
+      if (!hasAccepted) return true
+    } while ([...this.#withJobs()].includes(client))
+    return false
+  }
 }

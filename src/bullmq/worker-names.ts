@@ -22,6 +22,16 @@ export class WorkerNames {
     this.#scope.leave(name, this.pid)
   }
 
+  /** Whether this process runs a worker for a queue. BullMQ names workers `<prefix>:<name in base64>[:w:<worker>]`. */
+  hasLocalWorker(queueKey: string): boolean {
+    const start = queueKey.lastIndexOf(':') + 1
+    const unnamed = queueKey.slice(0, start) + Buffer.from(queueKey.slice(start)).toString('base64')
+    return this.#scope
+      .groups()
+      .filter((name) => name === unnamed || String(name).startsWith(`${unnamed}:w:`))
+      .some((name) => this.#scope.members(name).some(({ node }) => node === this.pid.node))
+  }
+
   /** In the format of Redis, which BullMQ reads. */
   get list(): string {
     const members = this.#scope

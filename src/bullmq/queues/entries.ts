@@ -22,6 +22,8 @@ export type Kind =
   | 'limiter'
   /** Everything else about the queue. */
   | 'queue'
+  /** A {@link ServerRecord}. This entry belongs to no queue, and has no names. */
+  | 'server'
 
 /** The longest name in bytes of UTF-8. The key of an entry has up to four of them. */
 const LONGEST_NAME = 500
@@ -52,6 +54,10 @@ export function parseEntryKey(key: string): [kind: Kind, ...names: string[]] {
 /** Changed entries by key. Their texts are made when they are taken, so that many changes of an entry cost one. */
 export class EntryChanges {
   #texts = new Map<string, (() => unknown) | undefined>()
+
+  get size(): number {
+    return this.#texts.size
+  }
 
   /** @param value undefined: the entry is deleted */
   set(key: string, value: (() => unknown) | undefined): void {

@@ -13,6 +13,27 @@ export class JobLog {
     return this.#rows
   }
 
+  /**
+   * Returns the rows of another copy of this log that this copy lacks. Rows that this copy has already trimmed are not
+   * missing.
+   */
+  findMissing(parts: readonly StoredRows[]): string[] {
+    const rows = parts
+      .toSorted(([a], [b]) => a - b)
+      .flatMap(([first, rows]) => rows.slice(Math.max(0, this.#first - first)))
+
+    // The rows before the first of these parts are common to both copies. The others can repeat, so they are counted.
+    const start = parts.reduce((lowest, [first]) => Math.min(lowest, first), Number.POSITIVE_INFINITY)
+    const counts = new Map<string, number>()
+    for (const row of this.#rows.slice(Math.max(0, start - this.#first))) counts.set(row, (counts.get(row) ?? 0) + 1)
+
+    return rows.filter((row) => {
+      const count = counts.get(row) ?? 0
+      counts.set(row, count - 1)
+      return count <= 0
+    })
+  }
+
   /** Returns the numbers of the parts that have changed. */
   add(row: string): number[] {
     this.#rows.push(row)

@@ -93,9 +93,7 @@ export class Operation implements Asker {
   }
 
   saveQueue(): void {
-    const { queue } = this
-    const { key } = queue
-    this.queues.changes.set(entryKey('queue', key), () => [queue.meta, queue.metrics, queue.reservedIds])
+    this.queues.saveQueue(this.queue)
   }
 
   saveLimiter(): void {

@@ -1,4 +1,3 @@
-import { entryKey } from './entries.ts'
 import { type Job, placeOf } from './job.ts'
 import { type Operation, QueueError } from './operation.ts'
 import { drop, jobKey, release } from './parents.ts'
@@ -45,8 +44,7 @@ export function obliterate(
   if (queue.jobs.size > 0) return 1
   for (const id of queue.deduplications.keys()) at.setDeduplication(id, undefined)
   for (const id of queue.schedulers.keys()) at.setScheduler(id, undefined)
-  Object.assign(queue, { meta: {}, metrics: {}, lastId: 0, reservedIds: 0, limiter: { count: 0, until: 0 } })
-  for (const kind of ['queue', 'limiter'] as const) queues.changes.set(entryKey(kind, queue.key), undefined)
+  queues.reset(queue)
   return 0
 }
 

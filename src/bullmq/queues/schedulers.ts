@@ -71,7 +71,10 @@ export function addJobScheduler(
     // The job of this time runs, or has run.
     if (every !== undefined) next += every
   }
-  return [addNext(at, id, fields, next, templateData, jobOpts), Math.max(0, next - now)]
+  return [
+    addNext(at, id, { fields, origin: at.queues.origins.next() }, next, templateData, jobOpts),
+    Math.max(0, next - now),
+  ]
 }
 
 /** When the first job is due of a scheduler that repeats after a fixed time. */
@@ -93,7 +96,7 @@ function firstOf(
 function addNext(
   at: Operation,
   id: string,
-  fields: Scheduler['fields'],
+  { fields, origin }: Pick<Scheduler, 'fields' | 'origin'>,
   due: number,
   data: string,
   jobOpts: JobsOptions,
@@ -105,7 +108,7 @@ function addNext(
   const own = every !== undefined && typeof repeat?.offset !== 'number' ? { offset: Number(offset) } : {}
   const withRepeat = repeat === undefined && every === undefined ? opts : { ...opts, repeat: { ...repeat, ...own } }
   addJob(at, { name, data, opts: withRepeat, timestamp: at.now, repeatJobKey: id }, jobId)
-  at.setScheduler(id, { fields, next: due, jobId })
+  at.setScheduler(id, { fields, next: due, jobId, origin })
   return jobId
 }
 
@@ -135,7 +138,7 @@ export function updateJobSchedulerNextMillis(
     return null
   }
   fields.ic = `${Number(fields.ic ?? 1) + 1}`
-  return addNext(at, id, fields, next, fields.data ?? templateData, jobOpts)
+  return addNext(at, id, scheduler, next, fields.data ?? templateData, jobOpts)
 }
 
 /** Returns 1 if there is no such scheduler. */
