@@ -70,6 +70,11 @@ export interface Put extends Lifetime {
   readonly expected?: Version | 'absent' | undefined
   /** The value ends with this node's connection to the loader. It has no `stale` time. */
   readonly ephemeral?: boolean | undefined
+  /**
+   * The part of the `expected` entry that carries over exactly; an ephemeral entry also keeps its owner. `value`, `ttl`
+   * and `stale` hold this node's view of that part, so an engine that ignores this field is only less precise.
+   */
+  readonly keep?: 'expiry' | 'value' | undefined
 }
 
 /** Deletes a value. */

@@ -15,7 +15,7 @@ export type {
 export { FunctionError } from './functions/definition.ts'
 export type { FunctionInfo, FunctionOptions, RunOptions } from './functions/function-library.ts'
 export type { DefineOptions, Distributable, Functions, VersionedSource } from './functions/functions.ts'
-export type { Key, KeyInfo, KeyPage, KeyPageOptions } from './keys.ts'
+export type { Key, KeyFilter, KeyInfo, KeyPage, KeyPageOptions } from './keys.ts'
 export { Leader, type LeaderEvents, type LeaderOptions } from './leader.ts'
 export { mesh } from './mesh/mesh-engine.ts'
 export type { HoldOptions, Tenure } from './roles.ts'
@@ -29,6 +29,14 @@ export type { StoreEntry, StoreEvent, StoreEvents, StoreStats } from './store-co
 export { StoreError, type StoreErrorCode } from './store-error.ts'
 export type { Access, StoreOptions } from './store-options.ts'
 export { StoreWatch, type WatchEvent, type WatchOptions } from './store-watch.ts'
-export type { Changes, DeleteOptions, IncrementOptions, PutOptions, ReadOptions, UpdateOptions } from './values.ts'
-export { Values } from './values.ts'
+export { type ReadOptions, Values } from './values.ts'
 export { Version } from './version.ts'
+export type {
+  Changes,
+  DeleteOptions,
+  ExpireOptions,
+  IncrementOptions,
+  PutOptions,
+  UpdateOptions,
+  WriteLifetime,
+} from './write-options.ts'

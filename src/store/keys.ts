@@ -1,4 +1,6 @@
-import { OptionError } from '../base/errors.ts'
+import { types } from 'node:util'
+import { describe, OptionError } from '../base/errors.ts'
+import { knownOnly, plainObject } from '../base/options.ts'
 import { type Atom, isAtom, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
 import type { StoreCore } from './store-core.ts'
@@ -45,6 +47,25 @@ export function namespacePrefix(outer: string, name: string): string {
 export function keyWithin(prefix: string, text: string): string | undefined {
   if (!text.startsWith(prefix)) return undefined
   return text.includes(SEPARATOR, prefix.length) ? undefined : text.slice(prefix.length)
+}
+
+/** Options of `store.keys` and `store.entries`. */
+export interface KeyFilter {
+  /** Only keys that start with this string. It is matched literally: `*` is not a wildcard. */
+  readonly prefix?: string | undefined
+}
+
+/** Returns the filter's prefix. @throws OptionError, in particular for a Redis-style pattern */
+export function resolveKeyFilter(filter: KeyFilter): string {
+  if (typeof filter === 'string' || types.isRegExp(filter)) {
+    const message = `patterns such as ${describe(filter)} are not supported: pass a prefix, as in { prefix: 'cache:' }`
+    throw new OptionError('prefix', filter, '', message)
+  }
+  knownOnly(plainObject(filter, 'options', '{ prefix }'), ['prefix'])
+
+  const { prefix = '' } = filter
+  if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')
+  return prefix
 }
 
 function joined(key: Exclude<Key, string>): string {

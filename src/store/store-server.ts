@@ -13,8 +13,9 @@ import type { Functions } from './functions/functions.ts'
 import { type Key, keyText } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 import type { StoreWatch, WatchEvent } from './store-watch.ts'
-import type { PutOptions, Values } from './values.ts'
+import type { Values } from './values.ts'
 import { Version } from './version.ts'
+import type { IncrementOptions, PutOptions } from './write-options.ts'
 
 /** Watches of other processes that can be open at the same time. */
 const MAX_WATCHES = 10_000
@@ -26,7 +27,7 @@ const UNWATCH = atom('unwatch')
 const BAD_REQUEST = tuple(ERROR, tuple(atom('ERR_INVALID_OPTION'), 'unknown request: see docs/store.md'))
 
 /** Requests that change something, or run code. */
-const WRITES = new Set(['put', 'increment', 'delete', 'call'])
+const WRITES = new Set(['put', 'increment', 'expire', 'delete', 'call'])
 
 type Answer = Promise<Term> | Term
 
@@ -46,8 +47,9 @@ interface Request<Arguments extends readonly unknown[]> {
  * | `{entry, Key}` | `{ok, Value, Version}`, or `error` |
  * | `{has, Key}` | a boolean |
  * | `keys`, `{keys, Prefix}` | `{ok, [Key]}` |
- * | `{put, Key, Value}`, `{put, Key, Value, Options}` | `{ok, Version}`; options are `ttl`, `stale`, `expected`, `durability` and `timeout`, as a map or a list of pairs |
+ * | `{put, Key, Value}`, `{put, Key, Value, Options}` | `{ok, Version}`; options are `ttl` (milliseconds or `keep`), `stale`, `expected`, `durability` and `timeout`, as a map or a list of pairs |
  * | `{increment, Key}`, `{increment, Key, By}`, `{increment, Key, By, Options}` | `{ok, Sum}`; options are those of `put` without `expected` |
+ * | `{expire, Key, Ttl}` | `{ok, Boolean}`: whether there was a value; `Ttl` is milliseconds or `infinity` |
  * | `{delete, Key}` | `{ok, Boolean}`: whether there was a value |
  * | `{call, Name, Args}` | `{ok, Result}` of a distributed function |
  * | `{watch, Key}`, `{watch, {prefix, Prefix}}`, `watch` | `{ok, Watch}`, where `Watch` is a pid. It sends `{tsunagi_store, Watch, Event}` to the caller. The event is `{put, Key, Value, Version}` for each existing value, then `synced`, and then `{put, …}` or `{delete, Key, Version}` for each change |
@@ -128,10 +130,7 @@ export class StoreServer {
         arity: [0, 1],
         call: (prefix: Term = '') => {
           if (typeof prefix !== 'string') return BAD_REQUEST
-          return tuple(
-            OK,
-            [...values.keys()].filter((key) => key.startsWith(prefix)),
-          )
+          return tuple(OK, [...values.keys({ prefix })])
         },
       },
       put: {
@@ -142,7 +141,12 @@ export class StoreServer {
       increment: {
         arity: [1, 2, 3],
         call: async (key: Key, by: number | undefined, options: Term) =>
-          tuple(OK, await values.increment(key, by, putOptions(options))),
+          tuple(OK, await values.increment(key, by, putOptions(options) as IncrementOptions)),
+      },
+      expire: {
+        arity: [2],
+        call: async (key: Key, ttl: Term) =>
+          tuple(OK, await values.expire(key, ttl === atom('infinity') ? Number.POSITIVE_INFINITY : (ttl as number))),
       },
       delete: { arity: [1], call: async (key: Key) => tuple(OK, await values.delete(key)) },
       call: {
@@ -260,6 +264,7 @@ function putOptions(given: Term): PutOptions {
   const { durability, expected, ...rest } = Object.fromEntries(pairsOf(given))
   return {
     ...rest,
+    ...(rest.ttl === atom('keep') ? { ttl: 'keep' } : {}),
     ...(durability === undefined ? {} : { durability: (atomName(durability) ?? durability) as Durability }),
     ...(expected === undefined ? {} : { expected: expectedOf(expected) }),
   } as PutOptions

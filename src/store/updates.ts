@@ -1,23 +1,16 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { Pending } from '../base/pending.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
-import { until, withTimeout } from '../base/wait.ts'
-import type { Sendable, Term } from '../term/index.ts'
-import type { Entry, Lease, Lifetime, SubmitOptions } from './engine.ts'
+import type { Term } from '../term/index.ts'
+import { awaitConflictingWrite } from './conditional-writes.ts'
+import type { Entry, Lease, Lifetime, Put, SubmitOptions } from './engine.ts'
 import { lifetimeAfter } from './increment.ts'
+import { type Changed, DELETE, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
-import { isConflict } from './store-error.ts'
-import { encodeValue, FrozenValues } from './stored-entry.ts'
-import { defaultTimeout } from './timeout.ts'
+import { isConflict, type StoreError } from './store-error.ts'
+import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 import { Version } from './version.ts'
-
-/** Returns the new value of a key. */
-export type ChangeValue<T extends Sendable = Term> = (
-  value: T | undefined,
-  entry: StoreEntry<T> | undefined,
-) => T | Promise<T>
 
 /** Updates of one key that are written together. */
 const MAX_TOGETHER = 1000
@@ -31,115 +24,19 @@ const MORE_PATIENCE = 1000
 const TURN = 20
 /** How long another node can keep its turn. */
 const LONGEST_TURN = 2 * MORE_PATIENCE
-/** Milliseconds to wait for a version that the loader has and this node has not. */
-const CATCH_UP = 5000
-/**
- * Milliseconds that a write gets after the timeout of its update, so that the engine's error can say why it took so
- * long.
- */
-const GRACE = 1000
 
 /** Keys of users cannot begin like this. A node has its turn to update a key while it holds the lease of this key. */
 const TURN_PREFIX = '\0update\0'
 
-/** One call of `store.update` or `store.increment`. */
-class Update extends Pending<StoreEntry> {
-  readonly change: ChangeValue
-  /** What an increment adds. */
-  readonly by: number | undefined
-  /** The loader can add it. Otherwise this node calls `change`. */
-  isForLoader: boolean
-  readonly lifetime: Lifetime
-  readonly options: SubmitOptions
-  /** The other updates have not waited for its `change`. */
-  wasSlow = false
-  isBeingWritten = false
-  readonly #core: StoreCore
-  readonly #name: string
-  readonly #onSettled: () => void
-  #hasGrace = false
-  /** Milliseconds that are left of its timeout, counted from `#since`. */
-  #left: number
-  #since = 0
-
-  constructor(
-    core: StoreCore,
-    name: string,
-    change: ChangeValue,
-    by: number | undefined,
-    lifetime: Lifetime,
-    options: SubmitOptions,
-    [resolve, reject, onSettled]: [(entry: StoreEntry) => void, (error: unknown) => void, () => void],
-  ) {
-    super(resolve, reject)
-    this.#core = core
-    this.#name = name
-    this.change = change
-    this.by = by
-    this.isForLoader = by !== undefined && core.engine.increment !== undefined
-    this.lifetime = lifetime
-    this.options = options
-    this.#onSettled = onSettled
-    this.#left = this.#timeout
-    this.follow(options.signal)
-    this.startTimeout()
-  }
-
-  get #timeout(): number {
-    return this.options.timeout ?? defaultTimeout(this.#core.options.engineOptions)
-  }
-
-  /** Milliseconds until the timeout. */
-  get timeLeft(): number {
-    return Math.max(0, this.#left - (this.#core.clock.now() - this.#since))
-  }
-
-  startTimeout(): void {
-    this.#since = this.#core.clock.now()
-    this.expireAfter(this.#left, this.#core.clock, () => this.#timedOut(), { keepAlive: true })
-  }
-
-  /** Stops the timeout while `change` runs. */
-  pauseTimeout(): void {
-    this.#left = this.timeLeft
-    this.stopTimer()
-  }
-
-  /** Whether both updates can be written together. */
-  hasSameOptions({ by = 0, isForLoader, lifetime, options }: Update): boolean {
-    return (
-      isForLoader === this.isForLoader &&
-      // With the same sign, all sums in between are safe integers if the last one is.
-      by < 0 === (this.by ?? 0) < 0 &&
-      lifetime.ttl === this.lifetime.ttl &&
-      lifetime.stale === this.lifetime.stale &&
-      options.durability === this.options.durability &&
-      options.timeout === this.options.timeout &&
-      options.fence === this.options.fence
-    )
-  }
-
-  protected override settled(): void {
-    this.#onSettled()
-  }
-
-  #timedOut(): void {
-    if (this.isBeingWritten && !this.#hasGrace) {
-      this.#hasGrace = true
-      this.#left = GRACE
-      return this.startTimeout()
-    }
-    this.reject(new TsunagiError('ERR_TIMEOUT', `${this.#name} was not updated within ${this.#timeout} ms`))
-  }
-}
-
-/** The result of an update's `change`. */
+/** The state of a key after an update, before it is written. */
 interface Result {
   readonly update: Update
+  /** The value to write. */
   readonly given: Term
+  /** The value as readers will see it; undefined if the key is deleted. */
+  readonly normalized: NormalizedValue | undefined
   readonly lifetime: Lifetime
-  /** As it is read from the store: encoded, decoded and frozen. */
-  readonly value: Term
+  readonly keep: Put['keep']
 }
 
 /**
@@ -153,7 +50,7 @@ interface Result {
  */
 export class Updates {
   readonly #core: StoreCore
-  readonly #values: FrozenValues
+  readonly #normalizer: ValueNormalizer
   /** The waiting updates of each key that is being updated. */
   readonly #queues = new Map<string, Update[]>()
   /** The key of the `change` that is being called. */
@@ -167,37 +64,28 @@ export class Updates {
 
   constructor(core: StoreCore) {
     this.#core = core
-    this.#values = new FrozenValues(core.options.terms)
+    this.#normalizer = new ValueNormalizer(core.options.terms)
   }
 
   /**
-   * @param name the key as the user gave it
-   * @param by only for an increment: what `change` adds
-   * @throws what `change` throws; TsunagiError `ERR_TIMEOUT`, `ERR_LIMIT`, `ERR_CLOSED`, `ERR_UNSUPPORTED` inside of
-   *   `change` of the same key; errors of the engine; the signal's reason
+   * @throws what `change` throws; TsunagiError `ERR_TIMEOUT`, `ERR_LIMIT`, `ERR_CLOSED`, `ERR_UNSUPPORTED` inside the
+   *   `change` of the same key; engine errors; the signal's reason
    */
-  add(
-    key: string,
-    name: string,
-    change: ChangeValue,
-    lifetime: Lifetime,
-    options: SubmitOptions,
-    by?: number,
-  ): Promise<StoreEntry> {
+  add(key: string, request: UpdateRequest, options: SubmitOptions): Promise<StoreEntry> {
     const { timeout = 0, signal } = options
     return new Promise((resolve, reject) => {
       void this.#core.engine
       signal?.throwIfAborted()
       if (!(timeout >= 0)) throw new OptionError('timeout', timeout, 'milliseconds')
       if (this.#callingKey === key || this.#asyncCallingKey.getStore() === key) {
-        throw new TsunagiError('ERR_UNSUPPORTED', `${name} cannot be updated inside of its own update`)
+        throw new TsunagiError('ERR_UNSUPPORTED', `${request.name} cannot be updated inside of its own update`)
       }
       if (this.#waiting >= MAX_WAITING) throw new TsunagiError('ERR_LIMIT', 'too many updates are under way')
       this.#waiting++
       const settled = (): void => {
         this.#waiting--
       }
-      this.#enqueue(key, new Update(this.#core, name, change, by, lifetime, options, [resolve, reject, settled]))
+      this.#enqueue(key, new Update(this.#core, request, options, [resolve, reject, settled]))
     })
   }
 
@@ -271,7 +159,7 @@ export class Updates {
         return true
       }
       queue.unshift(...unwritten)
-      await this.#waitForNewVersion(key, current?.version)
+      await awaitConflictingWrite(this.#core, error as StoreError, current?.version)
       return false
     }
   }
@@ -327,17 +215,20 @@ export class Updates {
         const result = this.#call(key, update, entry)
         const isSoon = !isPromiseLike(result) || (await this.#isSoon(update, result))
         if (!isSoon) {
-          void this.#finishSlow(key, update, result as Promise<Term>, results.length === 0 ? { current } : undefined)
+          void this.#finishSlow(
+            key,
+            update,
+            result as Promise<Term>,
+            results.length === 0 ? { current, entry } : undefined,
+          )
           queue.unshift(...updates.slice(i + 1))
           break
         }
-        const given = isPromiseLike(result) ? await result : result
-        const value = this.#asRead(given)
-        const lifetime =
-          update.by === undefined ? update.lifetime : lifetimeAfter(entry, update.lifetime, this.#core.wallClock())
-        results.push({ update, given, lifetime, value })
-        const { staleAt, expiresAt } = this.#timesOf(lifetime)
-        entry = { value, version: entry?.version ?? noVersion, staleAt, expiresAt }
+        const next = this.#result(update, isPromiseLike(result) ? await result : result, entry, results.at(-1))
+        results.push(next)
+        const { staleAt, expiresAt } = this.#timesOf(next.lifetime)
+        const version = entry?.version ?? noVersion
+        entry = next.normalized && { value: next.normalized.value, version, staleAt, expiresAt }
       } catch (error) {
         update.reject(error)
       }
@@ -347,11 +238,34 @@ export class Updates {
     return results
   }
 
-  #call(key: string, update: Update, entry: StoreEntry | undefined): Term | Promise<Term> {
+  /**
+   * @param entry the entry that `change` was called with
+   * @param previous the unwritten result that `entry` comes from; undefined if `entry` is the stored one
+   * @throws EncodeError
+   */
+  #result(update: Update, changed: Changed, entry: StoreEntry | undefined, previous?: Result): Result {
+    const { by, keepsExpiry, lifetime } = update
+    if (changed === DELETE) return { update, given: undefined, normalized: undefined, lifetime: {}, keep: undefined }
+    if (changed === KEEP_VALUE) {
+      if (previous !== undefined) return { ...previous, update, lifetime }
+      const value = entry?.value
+      return { update, given: value, normalized: { value, shared: false }, lifetime, keep: 'value' }
+    }
+
+    const next = { update, given: changed, normalized: this.#normalizer.normalize(changed, previous?.normalized) }
+    if (entry === undefined || (by === undefined && !keepsExpiry)) return { ...next, lifetime, keep: undefined }
+
+    // An increment gives its lifetime to a value that has none, whereas `ttl: 'keep'` leaves such a value alone.
+    const remaining = lifetimeAfter(entry, keepsExpiry ? {} : lifetime, this.#core.wallClock())
+    const keep = previous === undefined ? 'expiry' : previous.keep
+    return { ...next, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
+  }
+
+  #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Term> {
     const outer = this.#callingKey
     this.#callingKey = key
     try {
-      const call = (): Term | Promise<Term> => update.change(entry?.value, entry)
+      const call = (): Changed | Promise<Term> => update.change(entry?.value, entry)
       return update.wasSlow ? this.#asyncCallingKey.run(key, call) : call()
     } finally {
       this.#callingKey = outer
@@ -387,16 +301,14 @@ export class Updates {
     key: string,
     update: Update,
     result: Promise<Term>,
-    base: { readonly current: Entry | undefined } | undefined,
+    base: { readonly current: Entry | undefined; readonly entry: StoreEntry | undefined } | undefined,
   ): Promise<void> {
     try {
       const given = await result
       if (!update.wasSlow) update.startTimeout()
       update.wasSlow = true
-      const value = this.#asRead(given)
-      if (base !== undefined && !update.isSettled) {
-        return await this.#submit(key, base.current, [{ update, given, lifetime: update.lifetime, value }])
-      }
+      const next = this.#result(update, given, base?.entry)
+      if (base !== undefined && !update.isSettled) return await this.#submit(key, base.current, [next])
     } catch (error) {
       if (!isConflict(error)) return update.reject(error)
     }
@@ -407,52 +319,41 @@ export class Updates {
   /** Writes the last result. Each update resolves with its own. */
   async #submit(key: string, current: Entry | undefined, results: readonly Result[]): Promise<void> {
     const { engine } = this.#core
-    const { update, given, lifetime } = results.at(-1) as Result
+    const { update, given, normalized, lifetime, keep } = results.at(-1) as Result
     for (const { update } of results) update.isBeingWritten = true
-    const { version } = await engine.submit(
-      { kind: 'put', key, value: given, ...lifetime, expected: current?.version ?? 'absent' },
-      { ...update.options, timeout: update.timeLeft, signal: undefined },
-    )
+    const options = { ...update.options, timeout: update.timeLeft, signal: undefined }
+    const put: Put = { kind: 'put', key, value: given, ...lifetime, expected: current?.version ?? 'absent', keep }
+    const version =
+      normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
+
     const written = engine.read(key)
     const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#timesOf(lifetime)
     // The other results were replaced before they were written, so their version must not equal that of the key.
     const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
-    for (const [i, { update, value }] of results.entries()) {
+    for (const [i, { update, normalized }] of results.entries()) {
+      const value = normalized?.value
       update.resolve({ value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt })
     }
   }
 
-  /** @throws EncodeError */
-  #asRead(value: Term): Term {
-    // Most updates count something, and integers are read as they are written.
-    if (Number.isSafeInteger(value) && !Object.is(value, -0)) return value
-    return this.#values.read(encodeValue(value, this.#core.options.terms)).value
+  /**
+   * A key that is missing here may have a value that has not arrived yet. So the deletion is still submitted, with a
+   * version that no key has, and the resulting conflict reports whether there is a value.
+   */
+  async #delete(key: string, current: Entry | undefined, options: SubmitOptions): Promise<Version> {
+    const expected = current?.version ?? noVersion
+    try {
+      return (await this.#core.engine.submit({ kind: 'delete', key, expected }, options)).version
+    } catch (error) {
+      if (current === undefined && isConflict(error) && (error as StoreError).current === undefined) return noVersion
+      throw error
+    }
   }
 
   #timesOf({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {
     if (ttl === undefined) return NEVER_EXPIRES
     const staleAt = this.#core.wallClock() + ttl
     return { staleAt, expiresAt: staleAt + stale }
-  }
-
-  /** Resolves when this node has another version of a key than the one that conflicted, or after 5 s. */
-  async #waitForNewVersion(key: string, conflicting: Version | undefined): Promise<void> {
-    const core = this.#core
-    const isNew = (): boolean => {
-      if (core.closed) return true
-      const current = core.engine.read(key)?.version
-      return current === undefined ? conflicting !== undefined : !current.equals(conflicting)
-    }
-    const follow = (changed: () => void): (() => void) => {
-      const stop = [core.onChange((change) => void (change.key === key && changed())), core.onClose(changed)]
-      return () => {
-        for (const each of stop) each()
-      }
-    }
-    const limits = { clock: core.clock, timeout: CATCH_UP }
-    await withTimeout(limits, 'the new version did not arrive', (signal) => until(isNew, follow, signal)).catch(
-      () => {},
-    )
   }
 }
 

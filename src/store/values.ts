@@ -1,23 +1,33 @@
 import { describe, OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, defined, duration, fn, instance, integer, knownOnly } from '../base/options.ts'
-import { WAIT_OPTIONS } from '../base/wait.ts'
+import { boolean, duration, fn, instance, integer, knownOnly } from '../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../term/index.ts'
 import { clear, countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
-import type { Delete, Entry, Lifetime, Put, SubmitOptions } from './engine.ts'
+import { submitKeepingExpiry } from './conditional-writes.ts'
+import type { Delete, Entry, Put, SubmitOptions } from './engine.ts'
 import { sumOf } from './increment.ts'
-import { type Key, keyText, keyWithin, namespacePrefix } from './keys.ts'
+import { type Key, type KeyFilter, keyText, keyWithin, namespacePrefix, resolveKeyFilter } from './keys.ts'
+import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
-import { checkDurability } from './store-options.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
-import type { ChangeValue, Updates } from './updates.ts'
-import { Version } from './version.ts'
-
-/** What {@link Values.write} changes in one step. */
-export interface Changes {
-  readonly put?: Iterable<readonly [key: Key, value: Term, lifetime?: Lifetime]>
-  readonly delete?: Iterable<Key>
-}
+import type { Updates } from './updates.ts'
+import type { Version } from './version.ts'
+import {
+  type Changes,
+  checkComputeOptions,
+  checkVersion,
+  type DeleteOptions,
+  type ExpireOptions,
+  type IncrementOptions,
+  type PutOptions,
+  resolveEphemeral,
+  resolveLifetime,
+  resolveSubmitOptions,
+  SUBMIT_OPTIONS,
+  type UpdateOptions,
+  WRITE_OPTIONS,
+  type WriteLifetime,
+} from './write-options.ts'
 
 /** Options of `store.get` and `store.getMany`. */
 export interface ReadOptions {
@@ -25,33 +35,8 @@ export interface ReadOptions {
   readonly consistent?: boolean | undefined
 }
 
-/** Options of `store.put`. */
-export interface PutOptions extends Lifetime, SubmitOptions {
-  /** Write only if the key has this version or, with `'absent'`, no value. Otherwise it rejects with `ERR_VERSION`. */
-  readonly expected?: Version | 'absent' | undefined
-  /**
-   * The value ends with this node: the loader deletes it when its connection to this node ends, or when this node was
-   * silent for `lease`. Default false.
-   */
-  readonly ephemeral?: boolean | undefined
-}
-
-/** Options of `store.delete`. */
-export interface DeleteOptions extends SubmitOptions {
-  /** Delete only if the key has this version. Otherwise it rejects with `ERR_VERSION`. */
-  readonly expected?: Version | undefined
-}
-
-/** Options of `store.update`. */
-export interface UpdateOptions extends Lifetime, SubmitOptions {}
-
-/** Options of `store.increment`. To write with a fence, use `store.update`. */
-export interface IncrementOptions extends Lifetime, Omit<SubmitOptions, 'fence'> {}
-
-const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
-const WRITE_OPTIONS = ['fence', ...SUBMIT_OPTIONS] as const
-const PUT_OPTIONS = ['ttl', 'stale', 'expected', 'ephemeral', ...WRITE_OPTIONS] as const
-const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', 'consistent', ...SUBMIT_OPTIONS] as const
+const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
+const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
 
 /** The values of a store, or of one of its namespaces. */
 export class Values {
@@ -96,15 +81,22 @@ export class Values {
   }
 
   /**
-   * The keys that have a value, without those of namespaces. Changes during the iteration may be included.
+   * Iterates over the keys on this node, excluding nested namespaces. Changes during the iteration may be included.
+   * Every key is visited, even with a `prefix`.
+   *
+   * @throws OptionError for a pattern such as `'cache:*'`
+   * @example
+   * await store.deleteMany(store.keys({ prefix: 'cache:' }))
    */
-  *keys(): IterableIterator<string> {
-    for (const [key] of this.#all()) yield key
+  keys(filter: KeyFilter = {}): IterableIterator<string> {
+    return this.#scan(resolveKeyFilter(filter), (key) => key)
   }
 
-  /** Like {@link Values.keys}, but with the entries: those that {@link Values.entry} finds. */
-  *entries<T extends Sendable = Term>(): IterableIterator<[string, StoreEntry<T>]> {
-    for (const [key, entry] of this.#all()) if (entry.missingBytes === undefined) yield [key, toStoreEntry<T>(entry)]
+  /** Like {@link Values.keys}, but with each key's entry. Skips the values that {@link Values.entry} does not find. */
+  entries<T extends Sendable = Term>(filter: KeyFilter = {}): IterableIterator<[string, StoreEntry<T>]> {
+    return this.#scan<[string, StoreEntry<T>]>(resolveKeyFilter(filter), (key, entry) =>
+      entry.missingBytes === undefined ? [key, toStoreEntry<T>(entry)] : undefined,
+    )
   }
 
   /**
@@ -193,9 +185,15 @@ export class Values {
     knownOnly(options, PUT_OPTIONS)
     const { expected, ephemeral } = options
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
-    const lifetime = boolean(ephemeral ?? false, 'ephemeral') ? this.#ephemeral(options) : this.#lifetime(options)
+    const submitOptions = resolveSubmitOptions(this.#core, options)
+    const lifetime = boolean(ephemeral ?? false, 'ephemeral')
+      ? resolveEphemeral(this.#core, options)
+      : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#text(key), value: value as Term, ...lifetime, expected }
-    return (await this.#core.engine.submit(write, this.#submitOptions(options))).version
+    if (options.ttl !== 'keep') return (await this.#core.engine.submit(write, submitOptions)).version
+
+    if (expected === undefined) return (await this.#modify(key, () => value as Term, options)).version
+    return submitKeepingExpiry(this.#core, [{ ...write, keep: 'expiry' }], submitOptions)
   }
 
   /**
@@ -217,21 +215,66 @@ export class Values {
    */
   async write(changes: Changes, options: UpdateOptions = {}): Promise<Version | undefined> {
     knownOnly(changes, ['put', 'delete'])
-    knownOnly(options, ['ttl', 'stale', ...WRITE_OPTIONS])
-    const { ttl, stale } = options
-    const lifetime = this.#lifetime(options)
+    knownOnly(options, UPDATE_OPTIONS)
+    resolveLifetime(this.#core, options)
     const puts = Array.from(changes.put ?? [], ([key, value, own]): Put => {
-      const write: Put = { kind: 'put', key: this.#text(key), value: value as Term, ...lifetime }
-      if (own === undefined) return write
+      if (own === undefined) return this.#put(key, value, options)
       knownOnly(
         instance(own, 'entries', '{ ttl, stale } after a value', () => true),
         ['ttl', 'stale'],
       )
-      return { ...write, ttl: undefined, ...this.#lifetime({ ttl: own.ttl ?? ttl, stale: own.stale ?? stale }) }
+      const stale = own.ttl === 'keep' ? own.stale : (own.stale ?? options.stale)
+      return this.#put(key, value, { ttl: own.ttl ?? options.ttl, stale })
     })
     const writes = [...puts, ...this.#deletions(changes.delete ?? [])]
     if (writes.length === 0) return undefined
-    return (await this.#core.engine.submit({ kind: 'batch', writes }, this.#submitOptions(options))).version
+
+    const submitOptions = resolveSubmitOptions(this.#core, options)
+    if (puts.some(({ keep }) => keep !== undefined)) return submitKeepingExpiry(this.#core, writes, submitOptions)
+    return (await this.#core.engine.submit({ kind: 'batch', writes }, submitOptions)).version
+  }
+
+  /**
+   * Sets a new time to live for an existing key, like Redis's `PEXPIRE`. `Infinity` removes the expiry, and a `ttl` of
+   * zero or less deletes the key. The value is written again, so it gets a new version and watchers see a `put`.
+   *
+   * @param ttl milliseconds from now
+   * @returns whether the key had a value
+   * @throws like {@link Values.update}
+   * @example
+   * await store.expire(`cart:${user}`, 3_600_000)
+   */
+  async expire(key: Key, ttl: number, options: ExpireOptions = {}): Promise<boolean> {
+    if (typeof ttl !== 'number' || Number.isNaN(ttl)) throw new OptionError('ttl', ttl, 'milliseconds')
+    knownOnly(options, ['stale', ...WRITE_OPTIONS])
+
+    let exists = false
+    const change: UpdateRequest['change'] = (_value, entry) => {
+      exists = entry !== undefined
+      return exists && ttl > 0 ? KEEP_VALUE : DELETE
+    }
+    await this.#modify(key, change, { ...options, ttl: Math.max(0, ttl) })
+    return exists
+  }
+
+  /**
+   * Atomically deletes a key and returns its value, like Redis's `GETDEL`. If several nodes take the same key, one gets
+   * the value and the others get undefined. Finds a value that was just written on another node, unlike `peek`.
+   *
+   * @throws like {@link Values.update}. After `ERR_TIMEOUT`, the value may have been deleted
+   * @example
+   * const user = await store.take(`reset-token:${token}`)
+   */
+  async take<T extends Sendable = Term>(key: Key, options: SubmitOptions = {}): Promise<T | undefined> {
+    knownOnly(options, WRITE_OPTIONS)
+
+    let taken: Term
+    const change: UpdateRequest['change'] = (value) => {
+      taken = value
+      return DELETE
+    }
+    await this.#modify(key, change, options)
+    return taken as T | undefined
   }
 
   /** Deletes a value. Returns whether there was one. Throws like {@link Values.put}. */
@@ -240,7 +283,7 @@ export class Values {
     const { expected } = options
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#text(key), expected }
-    return (await this.#core.engine.submit(write, this.#submitOptions(options))).changed[0] === true
+    return (await this.#core.engine.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
   }
 
   /**
@@ -251,7 +294,9 @@ export class Values {
     knownOnly(options, WRITE_OPTIONS)
     const writes = this.#deletions(keys)
     if (writes.length === 0) return 0
-    return countChanged(await this.#core.engine.submit({ kind: 'batch', writes }, this.#submitOptions(options)))
+    return countChanged(
+      await this.#core.engine.submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)),
+    )
   }
 
   /**
@@ -264,7 +309,7 @@ export class Values {
     knownOnly(options, WRITE_OPTIONS)
     const { opening } = this.#core
     if (opening !== undefined) return this.clear(await opening(options))
-    return clear(this.#core, this.#prefix, this.#submitOptions(options))
+    return clear(this.#core, this.#prefix, resolveSubmitOptions(this.#core, options))
   }
 
   /**
@@ -289,17 +334,8 @@ export class Values {
     options: UpdateOptions = {},
   ): Promise<StoreEntry<T>> {
     fn(change, 'change')
-    knownOnly(options, ['ttl', 'stale', ...WRITE_OPTIONS])
-    const { opening } = this.#core
-    if (opening !== undefined) return this.update(key, change, await opening(options))
-    const updated = this.#updates.add(
-      this.#text(key),
-      keyText('', key),
-      change as unknown as ChangeValue,
-      this.#lifetime(options),
-      this.#submitOptions(options),
-    )
-    return (await updated) as StoreEntry<T>
+    knownOnly(options, UPDATE_OPTIONS)
+    return (await this.#modify(key, change as unknown as ChangeValue, options)) as StoreEntry<T>
   }
 
   /**
@@ -317,17 +353,14 @@ export class Values {
   async increment(key: Key, by = 1, options: IncrementOptions = {}): Promise<number> {
     if (!Number.isSafeInteger(by)) throw new OptionError('by', by, 'an integer')
     knownOnly(options, ['ttl', 'stale', ...SUBMIT_OPTIONS])
-    const { opening } = this.#core
-    if (opening !== undefined) return this.increment(key, by, await opening(options))
+    if (options.ttl !== undefined) duration(options.ttl, 'ttl')
     const name = keyText('', key)
     const add = (value: Term = 0): number => {
       const sum = sumOf(value, by)
       if (sum !== undefined) return sum
       throw new TsunagiError('ERR_NOT_INTEGER', `${name} is ${describe(value)}, and cannot be incremented by ${by}`)
     }
-    const lifetime = this.#lifetime(options)
-    return (await this.#updates.add(this.#text(key), name, add, lifetime, this.#submitOptions(options), by))
-      .value as number
+    return (await this.#modify(key, add, options, by)).value as number
   }
 
   /**
@@ -373,10 +406,11 @@ export class Values {
     return keyText(this.#prefix, key)
   }
 
-  *#all(): IterableIterator<[string, Entry]> {
+  *#scan<T>(prefix: string, select: (key: string, entry: Entry) => T | undefined): IterableIterator<T> {
     for (const [text, entry] of this.#core.table.entries()) {
-      const key = keyWithin(this.#prefix, text)
-      if (key !== undefined && !this.#core.isExpired(entry)) yield [key, entry]
+      const key = text.startsWith(prefix, this.#prefix.length) ? keyWithin(this.#prefix, text) : undefined
+      const selected = key === undefined || this.#core.isExpired(entry) ? undefined : select(key, entry)
+      if (selected !== undefined) yield selected
     }
   }
 
@@ -387,6 +421,26 @@ export class Values {
   ): Promise<T | undefined> {
     if (boolean(consistent, 'consistent')) await this.catchUp()
     return this.get(key, compute as Compute<T>, options)
+  }
+
+  /** Queues a read-modify-write operation behind the others of its key. */
+  #modify(key: Key, change: UpdateRequest['change'], options: UpdateOptions, by?: number): Promise<StoreEntry> {
+    const { opening } = this.#core
+    if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, by))
+
+    const lifetime = resolveLifetime(this.#core, options)
+    const request = { name: keyText('', key), change, lifetime, keepsExpiry: options.ttl === 'keep', by }
+    return this.#updates.add(this.#text(key), request, resolveSubmitOptions(this.#core, options))
+  }
+
+  #put(key: Key, value: Sendable, lifetime: WriteLifetime): Put {
+    const write: Put = {
+      kind: 'put',
+      key: this.#text(key),
+      value: value as Term,
+      ...resolveLifetime(this.#core, lifetime),
+    }
+    return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
   }
 
   async #miss<T extends Sendable>(text: string, key: Key, compute: Compute<T> | undefined, options: ComputeOptions) {
@@ -402,7 +456,7 @@ export class Values {
     this.#core.counts.misses++
     if (compute === undefined) return undefined
     fn(compute, 'compute')
-    this.#checkCompute(options)
+    checkComputeOptions(options)
     const entry = await this.#computations.value(text, keyText('', key), compute as Compute, options)
     return entry.missingBytes === undefined ? (entry.value as T) : this.#fetch(text, key, compute, options)
   }
@@ -420,47 +474,8 @@ export class Values {
 
   #refresh<T extends Sendable>(text: string, compute: Compute<T>, entry: Entry, options: ComputeOptions): void {
     fn(compute, 'compute')
-    this.#checkCompute(options)
+    checkComputeOptions(options)
     this.#computations.refresh(text, text.slice(this.#prefix.length), compute as Compute, entry, options)
-  }
-
-  #checkCompute(options: ComputeOptions): void {
-    knownOnly(options, COMPUTE_OPTIONS)
-    this.#lifetime(options)
-    if (options.computeTimeout !== undefined) duration(options.computeTimeout, 'computeTimeout')
-    if (options.durability !== undefined) checkDurability(options.durability, 'durability')
-  }
-
-  #lifetime({ ttl = this.#core.options.ttl, stale = this.#core.options.stale }: Lifetime): Lifetime {
-    if (ttl !== undefined) duration(ttl, 'ttl')
-    duration(stale, 'stale')
-    return ttl === undefined || ttl === Number.POSITIVE_INFINITY ? {} : { ttl, stale }
-  }
-
-  /** The store's default lifetime does not apply to ephemeral values. */
-  #ephemeral({ ttl, stale }: Lifetime): Pick<Put, 'ttl' | 'ephemeral'> {
-    this.#core.checkEphemeral('ephemeral')
-    if (stale !== undefined) throw new OptionError('stale', stale, 'no `stale` for an ephemeral value')
-    return { ttl: ttl === undefined ? undefined : duration(ttl, 'ttl'), ephemeral: true }
-  }
-
-  #submitOptions({ durability, fence, timeout, signal }: SubmitOptions): SubmitOptions {
-    // Most writes have none of them.
-    if ((durability ?? fence ?? timeout ?? signal) === undefined) return NO_OPTIONS
-    if (durability !== undefined) checkDurability(durability, 'durability')
-    if (fence !== undefined) {
-      this.#core.checkEphemeral('fence')
-      integer(1, Number.MAX_SAFE_INTEGER, 'the fence of a lock:')(fence, 'fence')
-    }
-    return defined({ durability, fence, timeout, signal })
-  }
-}
-
-const NO_OPTIONS: SubmitOptions = Object.freeze({})
-
-function checkVersion(version: unknown): void {
-  if (!(version instanceof Version)) {
-    throw new OptionError('expected', version, "the version of an entry or, for put, 'absent'")
   }
 }
 

@@ -42,6 +42,22 @@ describeOtp(
       expect(await elixir.eval(`:erpc.call(${there}, :tsunagi_store, :increment, ["hits"])`)).toBe('{:ok, 6}')
     })
 
+    it('sets, keeps and removes an expiry', async () => {
+      await using scene = await Scene.open(release)
+      const { elixir, store, there } = await open(scene)
+      const call = (request: string) => elixir.eval(`GenServer.call({:tsunagi_store, ${there}}, ${request})`)
+      await store.put('k', 1)
+
+      expect(await call('{:expire, "k", 3_600_000}')).toBe('{:ok, true}')
+      const { expiresAt } = store.entry('k')!
+      await call('{:put, "k", 2, ttl: :keep}')
+      expect(store.entry('k')).toMatchObject({ value: 2, expiresAt })
+      expect(expiresAt).toBeDefined()
+
+      expect(await call('{:expire, "k", :infinity}')).toBe('{:ok, true}')
+      expect(store.entry('k')?.expiresAt).toBeUndefined()
+    })
+
     it('says why it refuses', async () => {
       await using scene = await Scene.open(release)
       const { elixir, store, there } = await open(scene)

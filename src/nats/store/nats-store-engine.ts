@@ -220,13 +220,21 @@ export class NatsStoreEngine implements StoreEngine {
     return isSent ? new TsunagiError('ERR_TIMEOUT', text, { cause }) : new StoreError('ERR_NO_LOADER', text, { cause })
   }
 
-  async #put({ key, expected }: Put, value: RecordValue, signal: AbortSignal): Promise<Written> {
+  async #put({ key, expected, keep }: Put, value: RecordValue, signal: AbortSignal): Promise<Written> {
     const write = async (previous?: number): Promise<Written> => {
-      const revision = await this.bucket.put(key, record(value), signal, previous)
+      const revision = await this.bucket.put(key, record(this.#keeping(keep, key, value)), signal, previous)
       await this.bucket.reached(revision, signal)
       return { revision, changed: true }
     }
     return expected === undefined ? write() : this.#compareAndSet(key, expected, signal, write)
+  }
+
+  /** Copies the part that a put keeps from the current entry. The write's revision check confirms that entry. */
+  #keeping(keep: Put['keep'], key: string, value: RecordValue): RecordValue {
+    const current = keep === undefined ? undefined : this.#entries.get(key)
+    if (current === undefined) return value
+    if (keep === 'value') return { ...value, bytes: current.bytes }
+    return { ...value, staleAt: current.staleAt, expiresAt: current.expiresAt }
   }
 
   #delete({ key, expected }: Delete, signal: AbortSignal): Promise<Written> {

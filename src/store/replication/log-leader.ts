@@ -6,6 +6,7 @@ import type { EphemeralOwners } from './ephemeral.ts'
 import { Evictions } from './eviction.ts'
 import { type AppendHead, Followers } from './followers.ts'
 import { HeldRequests, isExact } from './held-requests.ts'
+import { keepExpiries } from './keep-expiry.ts'
 import { KeyLeases } from './key-leases.ts'
 import { LeaderExpiries } from './leader-expiries.ts'
 import {
@@ -305,7 +306,8 @@ export abstract class LogLeader {
       this.keyLeases.completed(node, lease, version)
     }
     const at = this.#expiries.wallTime(this.replica.now)
-    const appended = operation.kind === 'increment' ? this.#writeOf(request, operation, at) : operation
+    const appended =
+      operation.kind === 'increment' ? this.#writeOf(request, operation, at) : keepExpiries(operation, this.#tail, at)
     this.#append(request, appended, at)
     if (lease !== undefined || isExact(request)) this.exactIndex = log.last.sequence
     this.#awaitedBy(node, request)

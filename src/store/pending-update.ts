@@ -1,0 +1,125 @@
+import { TsunagiError } from '../base/errors.ts'
+import { Pending } from '../base/pending.ts'
+import type { Sendable, Term } from '../term/index.ts'
+import type { Lifetime, SubmitOptions } from './engine.ts'
+import type { StoreCore, StoreEntry } from './store-core.ts'
+import { defaultTimeout } from './timeout.ts'
+
+/** Returns the new value of a key. */
+export type ChangeValue<T extends Sendable = Term> = (
+  value: T | undefined,
+  entry: StoreEntry<T> | undefined,
+) => T | Promise<T>
+
+/** Returned by an internal `change` to delete the key. */
+export const DELETE = Symbol('delete')
+/** Returned by an internal `change` to write the existing value again with a new lifetime. */
+export const KEEP_VALUE = Symbol('keep value')
+
+export type Changed = Term | typeof DELETE | typeof KEEP_VALUE
+
+/** A read-modify-write operation on one key. */
+export interface UpdateRequest {
+  /** The key as the caller gave it, for error messages. */
+  readonly name: string
+  readonly change: (value: Term, entry: StoreEntry | undefined) => Changed | Promise<Term>
+  readonly lifetime: Lifetime
+  /** An existing value keeps its expiry, so `lifetime` applies only to a new key. */
+  readonly keepsExpiry?: boolean
+  /** For an increment: the amount that `change` adds. */
+  readonly by?: number | undefined
+}
+
+/** Extra time for a write that is in flight at the timeout, so that the engine's more specific error wins. */
+const GRACE_MS = 1000
+
+/** A queued {@link UpdateRequest} with its promise and its timeout. */
+export class Update extends Pending<StoreEntry> {
+  readonly change: UpdateRequest['change']
+  /** What an increment adds. */
+  readonly by: number | undefined
+  /** The loader can add it. Otherwise this node calls `change`. */
+  isForLoader: boolean
+  readonly lifetime: Lifetime
+  readonly keepsExpiry: boolean
+  readonly options: SubmitOptions
+  /** The other updates have not waited for its `change`. */
+  wasSlow = false
+  isBeingWritten = false
+  readonly #core: StoreCore
+  readonly #name: string
+  readonly #onSettled: () => void
+  #hasGrace = false
+  /** Milliseconds that are left of its timeout, counted from `#since`. */
+  #left: number
+  #since = 0
+
+  constructor(
+    core: StoreCore,
+    { name, change, lifetime, keepsExpiry = false, by }: UpdateRequest,
+    options: SubmitOptions,
+    [resolve, reject, onSettled]: [(entry: StoreEntry) => void, (error: unknown) => void, () => void],
+  ) {
+    super(resolve, reject)
+    this.#core = core
+    this.#name = name
+    this.change = change
+    this.by = by
+    this.isForLoader = by !== undefined && core.engine.increment !== undefined
+    this.lifetime = lifetime
+    this.keepsExpiry = keepsExpiry
+    this.options = options
+    this.#onSettled = onSettled
+    this.#left = this.#timeout
+    this.follow(options.signal)
+    this.startTimeout()
+  }
+
+  get #timeout(): number {
+    return this.options.timeout ?? defaultTimeout(this.#core.options.engineOptions)
+  }
+
+  /** Milliseconds until the timeout. */
+  get timeLeft(): number {
+    return Math.max(0, this.#left - (this.#core.clock.now() - this.#since))
+  }
+
+  startTimeout(): void {
+    this.#since = this.#core.clock.now()
+    this.expireAfter(this.#left, this.#core.clock, () => this.#timedOut(), { keepAlive: true })
+  }
+
+  /** Stops the timeout while `change` runs. */
+  pauseTimeout(): void {
+    this.#left = this.timeLeft
+    this.stopTimer()
+  }
+
+  /** Whether both updates can be written together. */
+  hasSameOptions({ by = 0, isForLoader, keepsExpiry, lifetime, options }: Update): boolean {
+    return (
+      isForLoader === this.isForLoader &&
+      // With the same sign, all sums in between are safe integers if the last one is.
+      by < 0 === (this.by ?? 0) < 0 &&
+      keepsExpiry === this.keepsExpiry &&
+      lifetime.ttl === this.lifetime.ttl &&
+      lifetime.stale === this.lifetime.stale &&
+      options.durability === this.options.durability &&
+      options.timeout === this.options.timeout &&
+      options.fence === this.options.fence
+    )
+  }
+
+  protected override settled(): void {
+    this.#onSettled()
+  }
+
+  #timedOut(): void {
+    if (this.isBeingWritten && !this.#hasGrace) {
+      this.#hasGrace = true
+      this.#left = GRACE_MS
+      return this.startTimeout()
+    }
+    this.reject(new TsunagiError('ERR_TIMEOUT', `${this.#name} was not updated within ${this.#timeout} ms`))
+  }
+}
