@@ -74,6 +74,10 @@ export class SimulatedLinks {
     timeline.at(arrival - timeline.now, arrive)
   }
 
+  isUp(a: string, b: string): boolean {
+    return this.#links.get(pair(a, b))?.up === true
+  }
+
   /** Cuts one direction: its messages arrive when it is restored, unless the connection breaks before. */
   mute(from: string, to: string): void {
     if (!this.#muted.has(`${from} ${to}`)) this.#muted.set(`${from} ${to}`, [])

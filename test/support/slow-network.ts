@@ -8,7 +8,10 @@ export class SlowPort implements AsyncDisposable {
   /** Ends all connections. New ones are possible. */
   readonly cut: () => void
 
-  private constructor(port: number, close: () => void, cut: () => void) {
+  readonly #sockets: ReadonlySet<Socket>
+
+  private constructor(port: number, close: () => void, cut: () => void, sockets: ReadonlySet<Socket>) {
+    this.#sockets = sockets
     this.port = port
     this.#close = close
     this.cut = cut
@@ -41,7 +44,16 @@ export class SlowPort implements AsyncDisposable {
       server.close()
       cut()
     }
-    return new SlowPort((server.address() as AddressInfo).port, close, cut)
+    return new SlowPort((server.address() as AddressInfo).port, close, cut, sockets)
+  }
+
+  /** Stalls the open connections, as if both ends were busy. */
+  pause(): void {
+    for (const socket of this.#sockets) socket.pause()
+  }
+
+  resume(): void {
+    for (const socket of this.#sockets) socket.resume()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

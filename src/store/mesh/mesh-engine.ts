@@ -28,7 +28,6 @@ import type { Replica } from '../replication/replica.ts'
 import { VoterReplica } from '../replication/voter-replica.ts'
 import { FrozenValues, type ValueReader } from '../stored-entry.ts'
 import { Admission } from './admission.ts'
-import { CatchUp } from './catch-up.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { Departure } from './departure.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
@@ -36,6 +35,7 @@ import { PackError, Packer } from './packer.ts'
 import { PendingCalls } from './pending-calls.ts'
 import { ReadIndex } from './read-index.ts'
 import { type Opening, Storage } from './storage.ts'
+import { StoreReadiness } from './store-readiness.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
 /** All mesh engines are the same, so one factory is enough. */
@@ -106,7 +106,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #fetcher: ValueFetcher
   readonly #readIndex: ReadIndex
   readonly #admission: Admission
-  readonly #catchUp: CatchUp
+  readonly #readiness: StoreReadiness
   /** Undefined with `members`, where a majority has every write anyway. */
   readonly #departure: Departure | undefined
   readonly #unregister: () => void
@@ -159,7 +159,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#calls = new PendingCalls(context, this.#replica, (event) => this.#handle(event, true))
     this.#fetcher = new ValueFetcher(context, this.#replica, (to, message) => this.#send(to, message))
     const replica = this.#replica
-    this.#catchUp = new CatchUp(context, { replica, isReady: () => this.#isReady, wake: this.#wake })
+    this.#readiness = new StoreReadiness(context, { replica, isReady: () => this.#isReady, wake: this.#wake })
     this.#departure =
       replica instanceof OpenReplica
         ? new Departure(context, replica, this.#storage, (event) => this.#handle(event))
@@ -176,7 +176,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   }
 
   get hasCaughtUp(): boolean {
-    return this.#catchUp.hasCaughtUp
+    return this.#readiness.hasCaughtUp
   }
 
   handOver(): HandoverState {
@@ -223,7 +223,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 
   async ready(given: ReadyOptions = {}): Promise<void> {
     const options = this.#opening === undefined ? given : await this.#opening.wait(given)
-    await this.#catchUp.wait(options)
+    await this.#readiness.wait(options)
     this.#checkOpen()
   }
 
@@ -292,7 +292,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#isClosed = true
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
-    this.#catchUp.close()
+    this.#readiness.close()
     this.#readIndex.close(this.#closedError())
     this.#process.end(SHUTDOWN)
     await this.#storage?.close()
@@ -347,7 +347,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       incarnation: Math.max(1, wall) * 1024 + randomInt(1024),
     }
     const sources: DataSources = {
-      awaitsPeers: (since) => this.#catchUp.awaitsPeers(since),
+      awaitsPeers: (since) => this.#readiness.awaitsPeers(since),
       awaitsDirectories: (orphanedAt) => this.#storage?.awaitsDirectories(orphanedAt) === true,
     }
     return options.members === undefined
@@ -396,7 +396,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#executeActions()
     this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
-    this.#catchUp.turnEnded(!this.#changes.isEmpty)
+    this.#readiness.turnEnded(!this.#changes.isEmpty)
   }
 
   #scheduleTick(delay: number): void {
@@ -477,7 +477,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#hasReceived = true
     this.#handle((now) => {
       if (unpacked.kind !== 'submit') {
-        this.#catchUp.received(unpacked, now)
+        this.#readiness.received(unpacked, now)
         this.#replica.receive(peer, unpacked, now)
         // It may have opened its store again, with other options.
         if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.#incompatible.delete(peer)

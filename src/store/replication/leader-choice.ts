@@ -1,7 +1,13 @@
 import type { Hello } from './messages.ts'
 
-/** The `openedAt` of a leaving node. It ranks last, also for nodes of earlier versions, so that a staying node leads. */
-export const OPENED_LAST = 2 ** 47
+/**
+ * The `openedAt` that a leaving node announces, which steers the choice on nodes of earlier versions too. A follower
+ * ranks last, so that a node that is staying takes over. A leader ranks first: it accepts no new connections, so it may
+ * never meet a rival leader, and can hand its writes over only to a peer that prefers it.
+ */
+export function rankWhileLeaving(isLeader: boolean): number {
+  return isLeader ? 0 : 2 ** 47
+}
 
 /** A node that could lead, with its hello. */
 export interface Candidate {

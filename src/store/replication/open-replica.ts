@@ -1,7 +1,7 @@
 import type { Version } from '../version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
 import { Acceptance } from './handover.ts'
-import { type Candidate, OPENED_LAST, preferredOf } from './leader-choice.ts'
+import { type Candidate, preferredOf, rankWhileLeaving } from './leader-choice.ts'
 import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
 import { type LogEntry, noTerm } from './log.ts'
 import { HISTORY } from './merge-history.ts'
@@ -53,7 +53,8 @@ export interface OpenOptions extends ReplicaOptions {
 export class OpenReplica extends MergingReplica {
   declare protected leading: OpenLeader | undefined
   readonly #guard: LeadershipGuard
-  #openedAt: number
+  readonly #openedAt: number
+  #isLeaving = false
   /** This replica has taken part in the store before, so its data counts. */
   #hasData = false
   #highestTerm = 0
@@ -267,7 +268,7 @@ export class OpenReplica extends MergingReplica {
       kind: 'hello',
       setup: JSON.stringify([null, loader]),
       client,
-      openedAt: this.#openedAt,
+      openedAt: this.#isLeaving ? rankWhileLeaving(this.leading !== undefined) : this.#openedAt,
       hasData: this.#hasData,
       isLeader: this.leading !== undefined,
       highestTerm: this.#highestTerm,
@@ -390,8 +391,8 @@ export class OpenReplica extends MergingReplica {
    * `pending`. A follower whose leader is leaving too outlasts that leader, because it may have the only other copy.
    */
   handOver(isStaying: (peer: string) => boolean): 'done' | 'pending' | 'no-successor' {
-    if (this.#openedAt !== OPENED_LAST) {
-      this.#openedAt = OPENED_LAST
+    if (!this.#isLeaving) {
+      this.#isLeaving = true
       this.#sendHello()
     }
 

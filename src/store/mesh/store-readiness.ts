@@ -10,8 +10,8 @@ import { defaultTimeout } from '../timeout.ts'
 /** The wait for silent peers ends this long before calls time out, so that a frozen peer does not fail every start. */
 const TIMEOUT_MARGIN_MS = 2_000
 
-/** What {@link CatchUp} needs of its engine. */
-export interface CatchUpHost {
+/** What {@link StoreReadiness} needs of its engine. */
+export interface ReadinessHost {
   readonly replica: Replica
   /** Whether the replica is ready and its changes have been delivered. */
   isReady(): boolean
@@ -20,16 +20,16 @@ export interface CatchUpHost {
 }
 
 /** Tracks whether a store has the cluster's data, for `store.ready()` and for the node's readiness. */
-export class CatchUp {
+export class StoreReadiness {
   readonly #context: EngineContext
-  readonly #host: CatchUpHost
+  readonly #host: ReadinessHost
   readonly #waiters = new Set<() => void>()
   readonly #openedAt: number
   #progressAt = Number.NEGATIVE_INFINITY
   #hasCaughtUp = false
   #isClosed = false
 
-  constructor(context: EngineContext, host: CatchUpHost) {
+  constructor(context: EngineContext, host: ReadinessHost) {
     this.#context = context
     this.#host = host
     this.#openedAt = context.clock.now()

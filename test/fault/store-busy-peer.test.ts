@@ -1,0 +1,56 @@
+/** @module-tag long */
+import { expect, it } from 'vitest'
+import { Cluster } from '../node/cluster.ts'
+import { ready, type StoreNode, StoreNodes } from './store-nodes.ts'
+
+const [A, B] = [{ name: 'a@127.0.0.1' }, { name: 'b@127.0.0.1' }]
+const OPTIONS = { heartbeat: 200, lease: 2000 }
+
+/** Serves the EPMD from this process, so that it keeps answering while a node is frozen. */
+async function startEpmd(): Promise<Cluster> {
+  const cluster = await Cluster.create()
+  await cluster.start('epmd')
+  return cluster
+}
+
+/** Writes a value, kills b, and returns a, which then has the only copy. */
+async function leaveOneCopy(nodes: StoreNodes): Promise<StoreNode> {
+  const [a, b] = nodes.all as [StoreNode, StoreNode]
+  await a.run(async ({ store }) => void (await store.put('cart', 3, { durability: 'all' })))
+  await b.process[Symbol.asyncDispose]()
+  await a.run(ready, 0)
+  return a
+}
+
+it('a node that starts next to a busy one waits for it instead of starting empty', async () => {
+  await using cluster = await startEpmd()
+  await using nodes = await StoreNodes.start(
+    [A, B],
+    { ...OPTIONS, lease: 10_000 },
+    { epmd: { port: cluster.epmdPort } },
+  )
+  const a = await leaveOneCopy(nodes)
+
+  a.process.kill('SIGSTOP')
+  const b = await nodes.start(B)
+  await expect(b.run(({ store }) => store.ready({ timeout: 2500 }))).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+  expect(await b.run(({ node }) => node.isReady())).toBe(false)
+
+  a.process.kill('SIGCONT')
+  expect(await b.run(({ store }) => store.get('cart'))).toBe(3)
+})
+
+it('a node that starts next to a frozen one can write before calls time out, but is not ready yet', async () => {
+  await using cluster = await startEpmd()
+  await using nodes = await StoreNodes.start([A, B], OPTIONS, { epmd: { port: cluster.epmdPort } })
+  const a = await leaveOneCopy(nodes)
+
+  a.process.kill('SIGSTOP')
+  const b = await nodes.start(B)
+  await b.run(async ({ store }) => void (await store.put('meanwhile', 1)))
+  expect(await b.run(({ node }) => node.unreadyReason())).toBe('store tsunagi_store is still catching up')
+
+  a.process.kill('SIGCONT')
+  await expect.poll(() => b.run(({ node }) => node.isReady()), { timeout: 30_000 }).toBe(true)
+  expect(await b.run(({ store }) => [store.peek('cart'), store.peek('meanwhile')])).toEqual([3, 1])
+})

@@ -1,0 +1,37 @@
+/** @module-tag long */
+import { describe, expect, it } from 'vitest'
+import { seed } from '../../support/seed.ts'
+import { checkDeploys } from '../simulation/deploy-checker.ts'
+import { ScheduleError } from '../simulation/store-checker.ts'
+
+/** Schedules of each kind: few here, many with `npm run check:store`. */
+const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 100)
+/** The number of schedules in which a missing rule must be noticed. */
+const DETECTION_RUNS = 200
+
+describe('random deploys', () => {
+  it.each([
+    ['without disks', false],
+    ['with disks', true],
+  ])('lose no acknowledged write %s', { timeout: 60_000 + RUNS * 500 }, (_name, durable) => {
+    const reports = Array.from({ length: RUNS }, (_, run) => checkDeploys({ seed: seed + run, durable }))
+    const average = (field: keyof (typeof reports)[0]): number =>
+      reports.reduce((sum, report) => sum + report[field], 0) / RUNS
+
+    // Schedules in which nothing happens would prove nothing.
+    expect(average('acknowledged')).toBeGreaterThan(80)
+    expect(average('leftDuringCopy')).toBeGreaterThan(0.5)
+    expect(average('startedBesideBusy')).toBeGreaterThan(0.05)
+  })
+
+  it.each([
+    ['nodes leave without handing over', { handsOver: false }],
+    ['a leader closes without waiting for its last writes', { seals: false }],
+    ['a node leads while its peers are busy', { awaitsPeers: false }],
+  ])('fail if %s', (_name, rules) => {
+    const check = (): void => {
+      for (let run = 0; run < DETECTION_RUNS; run++) checkDeploys({ seed: seed + run, durable: false, ...rules })
+    }
+    expect(check).toThrow(ScheduleError)
+  })
+})
