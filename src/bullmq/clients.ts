@@ -52,8 +52,13 @@ export class Clients {
     this.#withJobs = withJobs
     this.#ended = ended
     this.#signal = signal
-    const isHere = new Set([node.name, ...node.nodes()])
-    for (const client of withJobs()) if (!isHere.has(nodeOf(client))) this.#miss(client)
+    this.checkDisconnected()
+  }
+
+  /** Checks each process that has jobs and is not connected. */
+  checkDisconnected(): void {
+    const connected = new Set([this.#node.name, ...this.#node.nodes()])
+    for (const client of this.#withJobs()) if (!connected.has(nodeOf(client))) this.#miss(client)
   }
 
   /** A process has called. */

@@ -37,6 +37,12 @@ export class Origins {
     return tag === this.#tag || Number(serial) <= (this.#seen.get(tag) ?? 0)
   }
 
+  /** Whether an origin comes from a server that is not one of this state's predecessors. */
+  isUnrelated(origin: string | undefined): boolean {
+    const [tag] = origin?.split('.') ?? []
+    return tag !== undefined && tag !== this.#tag && !this.#seen.has(tag)
+  }
+
   /** Continues the previous server's vector. Afterwards, pass every restored origin to {@link Origins.observe}. */
   restore(vector: OriginVector): void {
     this.#seen = new Map(vector.slice(-MAX_SERVERS))

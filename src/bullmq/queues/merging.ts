@@ -1,0 +1,356 @@
+// After a partition, the store keeps one side's state and passes the other side's changes to the queue server. This file
+// merges them job by job, so that every acknowledged job runs at least once.
+//
+// Requests are served between the steps of a merge, and a merge that a crash interrupts is repeated from the start. So
+// each step leaves the queues consistent, reads the current state, and is idempotent.
+import { addJob, endDeduplication } from './adding.ts'
+import type { Job } from './job.ts'
+import { hasAutomaticId, hasIssued, replacementId, skipPast } from './job-ids.ts'
+import { JobLog } from './job-log.ts'
+import { Line } from './line.ts'
+import { appendLogs, putJob, retireId, setParent, settleDependency, withReplacementId } from './merge-jobs.ts'
+import { isFinished, isFurtherAlong, isNewerScheduler, isSameJob } from './merge-rules.ts'
+import { Operation } from './operation.ts'
+import { jobKey } from './parents.ts'
+import { type Child, type Deduplication, isExpired, type Scheduler } from './queue.ts'
+import type { Queues } from './queues.ts'
+import type { Steps } from './steps.ts'
+import { parseEntries, type StoredQueue } from './stored-queues.ts'
+
+/** The number of jobs that a merge has changed, by the kind of change. */
+export interface MergeSummary {
+  added: number
+  updated: number
+  removed: number
+  /** Jobs of either side that got a replacement id. */
+  renamed: number
+}
+
+/** The state that the queues of one merge share, because flows span queues. */
+interface MergeContext {
+  readonly queues: Queues
+  readonly summary: MergeSummary
+  /** Jobs with a higher order have moved since the merge started. */
+  readonly startOrder: number
+  /** The other side's jobs that get a replacement id, by their old keys. */
+  readonly renamed: Map<string, { readonly queueKey: string; readonly id: string }>
+  /** The dependencies to settle once all jobs are in place. */
+  readonly dependencies: (readonly [parentKey: string, childKey: string])[]
+  readonly onError: (error: unknown) => void
+}
+
+/**
+ * Merges what the losing side of a partition wrote or deleted.
+ *
+ * @param changes keys with their JSON values. An undefined value is a deletion of an entry that this side had not changed
+ * @param onError called for each item that could not be merged. The merge continues with the next item
+ */
+export function* mergeChanges(
+  queues: Queues,
+  changes: Iterable<readonly [key: string, json: string | undefined]>,
+  onError: (error: unknown) => void,
+): Steps<MergeSummary> {
+  const summary = { added: 0, updated: 0, removed: 0, renamed: 0 }
+  const startOrder = queues.nextOrder()
+  const context: MergeContext = { queues, summary, startOrder, renamed: new Map(), dependencies: [], onError }
+
+  const parsed = yield* parseEntries(changes)
+  const merges = Array.from(parsed.queues, ([key, other]) => new QueueMerge(context, key, other))
+
+  for (const merge of merges) yield* merge.plan()
+  // Dependencies and parents come first, because a child can run as soon as it is added.
+  for (const merge of merges) yield* merge.mergeParents()
+  for (const merge of merges) yield* merge.mergeRest()
+
+  yield* forEach(context, context.dependencies, ([parentKey, childKey]) => {
+    const parent = queues.find(parentKey)
+    if (parent !== undefined) settleDependency(operationOn(queues, parent.queue.key), parentKey, childKey)
+  })
+  return summary
+}
+
+function operationOn(queues: Queues, key: string): Operation {
+  return new Operation(queues, queues.get(key), { now: queues.now(), client: '' })
+}
+
+/** Runs one step per item. */
+function* forEach<T>({ onError }: MergeContext, items: Iterable<T>, step: (item: T) => void): Steps {
+  for (const item of items) {
+    try {
+      step(item)
+    } catch (error) {
+      onError(error)
+    }
+    yield
+  }
+}
+
+/** Merges the other side's changes to one queue. */
+class QueueMerge {
+  readonly #context: MergeContext
+  readonly #key: string
+  readonly #other: StoredQueue
+  /** The other side's jobs that take part in the merge, with their final ids. */
+  readonly #incoming = new Line()
+  /** For each of the other side's job ids: the job's final id, or undefined if the job is left out. */
+  readonly #finalIds = new Map<string, string | undefined>()
+  /** The next jobs of the schedulers that the other side changed. They are merged only with their scheduler. */
+  readonly #scheduledIds = new Set<string>()
+  /** The fields of the last `completed` or `failed` event that the other side stored, by job id. */
+  readonly #finalEvents = new Map<string, string[]>()
+
+  constructor(context: MergeContext, key: string, other: StoredQueue) {
+    this.#context = context
+    this.#key = key
+    this.#other = other
+  }
+
+  /** Looks the queue up for each step, because a sweep can replace an unused queue between two steps. */
+  get #at(): Operation {
+    return operationOn(this.#context.queues, this.#key)
+  }
+
+  /** Merges the settings and schedulers, and decides on the id of each job. */
+  *plan(): Steps {
+    const context = this.#context
+    const other = this.#other
+    const { lastId } = this.#at.queue
+
+    yield* forEach(context, [other], () => this.#mergeSettings())
+    yield* forEach(context, this.#deleted('scheduler'), (id) => this.#at.setScheduler(id, undefined))
+    yield* forEach(context, other.schedulers, ([id, scheduler]) => this.#mergeScheduler(id, scheduler))
+    yield* forEach(context, other.jobs.values(), (job) => this.#planJob(job, lastId))
+    yield* forEach(context, other.active, ([id, fields]) => this.#planActive(id, fields))
+    yield* forEach(context, other.eventBatches.values(), (events) => {
+      for (const [, fields] of events) {
+        const [, event, , id = ''] = fields
+        if (event === 'completed' || event === 'failed') this.#finalEvents.set(id, fields)
+      }
+    })
+  }
+
+  /** Merges the dependencies, and the jobs that wait for them. */
+  *mergeParents(): Steps {
+    const context = this.#context
+
+    yield* forEach(context, this.#deleted('deduplication'), (id) => this.#at.setDeduplication(id, undefined))
+    for (const [parentId, children] of this.#other.children) {
+      yield* forEach(context, children, ([key, child]) => this.#mergeChild(parentId, key, child))
+    }
+    for (const [parentId, keys] of this.#other.deleted.get('child') ?? []) {
+      yield* forEach(context, keys, (key) => this.#mergeChild(parentId, key, undefined))
+    }
+    yield* forEach(context, this.#incoming, (job) => {
+      if (job.place === 'waiting-children') this.#mergeJob(job)
+    })
+  }
+
+  *mergeRest(): Steps {
+    const context = this.#context
+
+    yield* forEach(context, this.#deleted('job'), (id) => this.#removeJob(id))
+    yield* forEach(context, this.#incoming, (job) => {
+      if (job.place !== 'waiting-children') this.#mergeJob(job)
+    })
+    yield* forEach(context, this.#other.logs, ([oldId, parts]) => {
+      const at = this.#at
+      const id = this.#finalId(oldId)
+      if (id === undefined || !at.queue.jobs.has(id)) return
+      appendLogs(at, id, (at.queue.logs.get(id) ?? new JobLog()).findMissing(parts))
+    })
+    yield* forEach(context, this.#other.deduplications, ([id, entry]) => this.#mergeDeduplication(id, entry))
+    this.#at.wakeAll()
+  }
+
+  #deleted(kind: 'job' | 'scheduler' | 'deduplication'): Iterable<string> {
+    return this.#other.deleted.get(kind)?.keys() ?? []
+  }
+
+  /** A job that the other side has not changed keeps its id. */
+  #finalId(id: string): string | undefined {
+    return this.#finalIds.has(id) ? this.#finalIds.get(id) : id
+  }
+
+  #mergeSettings(): void {
+    const at = this.#at
+    const { queue } = at
+    const { limiter, record } = this.#other
+
+    if (record !== undefined) {
+      const [, metrics, reservedIds] = record
+      const wasPaused = queue.isPaused
+      queue.mergeMeta(record)
+      if (queue.isPaused !== wasPaused) at.emit(wasPaused ? 'resumed' : 'paused')
+
+      for (const type of ['completed', 'failed'] as const) {
+        const metric = metrics[type]
+        if (metric !== undefined && metric.count > (queue.metrics[type]?.count ?? 0)) queue.metrics[type] = metric
+      }
+      skipPast(queue, reservedIds)
+      at.saveQueue()
+    }
+
+    // The stricter window applies.
+    if (limiter !== undefined && limiter.until > at.now) {
+      const own = queue.limiter.until > at.now ? queue.limiter : limiter
+      queue.limiter = { count: Math.max(own.count, limiter.count), until: Math.max(own.until, limiter.until) }
+      at.saveLimiter()
+    }
+  }
+
+  /** A scheduler and its next job come from the same side, so that exactly one chain of jobs continues. */
+  #mergeScheduler(id: string, scheduler: Scheduler): void {
+    const at = this.#at
+    const { jobs, schedulers } = at.queue
+    const { active, jobs: otherJobs } = this.#other
+    const own = schedulers.get(id)
+    const changed = otherJobs.get(scheduler.jobId)
+    const next = changed?.data === undefined ? undefined : changed
+
+    if (!isNewerScheduler(scheduler, own, at.queues.origins, next !== undefined)) {
+      if (next?.attemptsStarted === undefined) this.#scheduledIds.add(scheduler.jobId)
+      if (own !== undefined && own.origin !== scheduler.origin) this.#scheduledIds.add(own.jobId)
+      return
+    }
+
+    // If the other side has started this side's next job, that job is merged like any other.
+    const superseded = own && !otherJobs.has(own.jobId) && !active.has(own.jobId) ? jobs.get(own.jobId) : undefined
+    if (superseded !== undefined && superseded.attemptsStarted === undefined) at.remove(superseded)
+
+    at.setScheduler(id, scheduler)
+    this.#scheduledIds.add(scheduler.jobId)
+    if (next !== undefined) putJob(at, { ...next }, jobs.get(next.id))
+  }
+
+  /** @param lastId this side's id counter before the merge advanced it */
+  #planJob(job: Job, lastId: number): void {
+    if (this.#scheduledIds.has(job.id)) return
+
+    const planned = this.#resolveId(job, lastId)
+    this.#finalIds.set(job.id, planned?.id)
+    if (planned === undefined) return
+
+    this.#incoming.add(planned)
+    if (planned.id === job.id) return
+    this.#context.renamed.set(jobKey(this.#at, job.id), { queueKey: this.#key, id: planned.id })
+    this.#context.summary.renamed++
+  }
+
+  /** Returns the job with its final id, or undefined if the job is left out. */
+  #resolveId(job: Job, lastId: number): Job | undefined {
+    const at = this.#at
+    const { origins } = at.queues
+    const own = at.queue.jobs.get(job.id)
+    if (own !== undefined && isSameJob(own, job)) return job
+    if (at.queue.jobs.has(replacementId(job))) return withReplacementId(job)
+
+    // This side had the job and removed it. Long data that is missing from the changes also predates the partition.
+    if (job.data === undefined || (origins.hasSeen(job.origin) && job.reruns === undefined)) return undefined
+
+    if (!hasAutomaticId(job)) {
+      // The application uses one id for both jobs, so the later job replaces the earlier one.
+      if (own !== undefined && own.timestamp > job.timestamp) return undefined
+      if (own !== undefined) this.#discard(at, own)
+      return job
+    }
+
+    // An id that both sides handed out is retired, so that neither side's callers get the other side's job.
+    if (own !== undefined) {
+      retireId(at, own)
+      this.#context.summary.renamed++
+    }
+    const wasIssuedHere = origins.isUnrelated(job.origin) && hasIssued(lastId, Number(job.id))
+    return own !== undefined || wasIssuedHere ? withReplacementId(job) : job
+  }
+
+  /** Taking a job writes only an `active` entry, so the rest of that job is as this side has it. */
+  #planActive(id: string, fields: Partial<Job>): void {
+    const own = this.#at.queue.jobs.get(id)
+    if (own === undefined || own.origin !== fields.origin || this.#other.jobs.has(id)) return
+    if (!this.#scheduledIds.has(id)) this.#incoming.add({ ...own, ...fields })
+  }
+
+  #mergeChild(oldParentId: string, oldKey: string, child: Child | undefined): void {
+    const at = this.#at
+    const parentId = this.#finalId(oldParentId)
+    if (parentId === undefined || !(this.#finalIds.has(oldParentId) || at.queue.jobs.has(parentId))) return
+
+    const renamed = this.#context.renamed.get(oldKey)
+    const key = renamed === undefined ? oldKey : `${renamed.queueKey}:${renamed.id}`
+    const state = at.queue.children.get(parentId)?.stateOf(key) ?? 'unprocessed'
+    if (state === 'unprocessed' || child?.[0] === 'processed') at.setChild(parentId, key, child)
+    this.#context.dependencies.push([jobKey(at, parentId), key])
+  }
+
+  #mergeJob(incoming: Job): void {
+    const at = this.#at
+    const { dependencies, renamed, summary } = this.#context
+    const own = at.queue.jobs.get(incoming.id)
+    // A copy, because `incoming` must keep its position in `#incoming`.
+    const job = { ...incoming }
+
+    if (own === undefined) {
+      // A job that this side knows can have been removed since it was planned.
+      if (job.data === undefined || (at.queues.origins.hasSeen(job.origin) && job.reruns === undefined)) return
+    } else {
+      const hasRunEnded = this.#other.deleted.get('active')?.has(job.id) === true
+      if (!isSameJob(own, job) || !isFurtherAlong(job, own, hasRunEnded)) return
+      job.data ??= own.data
+      job.parent ??= own.parent
+      job.parentKey ??= own.parentKey
+    }
+
+    const parent = renamed.get(incoming.parentKey ?? '')
+    if (parent !== undefined) setParent(job, parent.queueKey, parent.id)
+    putJob(at, job, own)
+    summary[own === undefined ? 'added' : 'updated']++
+
+    const key = jobKey(at, job.id)
+    if (job.parentKey !== undefined) dependencies.push([job.parentKey, key])
+    // The last of the children may have finished on this side.
+    if (job.place === 'waiting-children') dependencies.push([key, ''])
+  }
+
+  /** The other side has finished the job and removed it, or its application has removed it. */
+  #removeJob(id: string): void {
+    const at = this.#at
+    const job = at.queue.jobs.get(id)
+    if (job === undefined || this.#scheduledIds.has(id)) return
+
+    // A separate run on this side may finish. A custom id may have been reused since the merge started.
+    if (job.place === 'active' && !this.#other.deleted.get('active')?.has(id)) return
+    if (!hasAutomaticId(job) && Math.abs(job.order) > this.#context.startOrder) return
+
+    this.#discard(at, job)
+    this.#context.summary.removed++
+
+    // Callers on this side may be waiting for the result.
+    const event = isFinished(job) ? undefined : this.#finalEvents.get(id)
+    if (event === undefined) at.emit('removed', { jobId: id, prev: job.place })
+    else at.publish(event)
+  }
+
+  #discard(at: Operation, job: Job): void {
+    endDeduplication(at, job)
+    at.remove(job)
+    if (job.parentKey !== undefined) this.#context.dependencies.push([job.parentKey, jobKey(at, job.id)])
+  }
+
+  /** If both sides added a job with one deduplication id, both jobs stay, and this side's job keeps the id. */
+  #mergeDeduplication(id: string, entry: Deduplication): void {
+    const at = this.#at
+    const { deduplications, jobs } = at.queue
+    const jobId = this.#finalId(entry.jobId) ?? entry.jobId
+    const own = deduplications.get(id)
+
+    const job = jobs.get(jobId)
+    const isLive = entry.until === undefined ? job !== undefined && !isFinished(job) : entry.until > at.now
+    const isFree = own === undefined || isExpired(own, at.now)
+    const isNewer = own?.jobId === jobId && (entry.next !== undefined || (entry.until ?? 0) > (own.until ?? 0))
+
+    if (isLive && (isFree || isNewer)) at.setDeduplication(id, { ...entry, jobId })
+    // A `keepLastIfActive` job that was waiting for this entry to end has been acknowledged, so it must not be dropped.
+    else if (entry.next !== undefined)
+      addJob(at, { ...entry.next.job, timestamp: at.now }, entry.next.jobId, entry.next.parent)
+  }
+}
