@@ -1,4 +1,4 @@
-# Three nodes that find each other by the name of their service, which has the addresses of all replicas:
+# Three nodes that find each other through their service name. Pack Tsunagi first, as the Dockerfile describes.
 #
 #   export TSUNAGI_COOKIE=$(openssl rand -hex 20)
 #   docker compose -f examples/deploy/compose.yaml up --build --scale app=3
@@ -6,17 +6,25 @@ services:
   app:
     build: .
     environment:
+      # Compose stops old containers before it starts new ones, so the data must be on disk.
+      DATA_DIR: /data
       TSUNAGI_PEERS: app
       TSUNAGI_COOKIE: ${TSUNAGI_COOKIE:?the secret that all nodes share}
+    volumes:
+      - data:/data
     healthcheck:
       test:
         [
           "CMD",
           "node",
           "-e",
-          "fetch('http://127.0.0.1:8080').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))",
+          "fetch('http://127.0.0.1:8080/ready').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))",
         ]
       interval: 5s
-    # Longer than the node takes to leave.
+      start_period: 60s
+    # node.leave() may need 25 s to hand over its data. The default is 10 s.
     stop_grace_period: 30s
     restart: unless-stopped
+
+volumes:
+  data:

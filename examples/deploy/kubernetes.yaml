@@ -1,16 +1,16 @@
-# Three nodes that find each other by the name of a headless service, which has the addresses of all pods:
+# Three nodes that keep their data in memory, and find each other through a headless Service:
 #
 #   kubectl create secret generic tsunagi --from-literal=cookie=$(openssl rand -hex 20)
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
-# The image is the one of the Dockerfile beside this file.
+# Build the image from the Dockerfile in this directory. For data that survives a full restart, use statefulset.yaml instead.
 apiVersion: v1
 kind: Service
 metadata:
   name: tsunagi-nodes
 spec:
   clusterIP: None
-  # A node looks for the others before it is ready.
+  # A pod must find its peers and copy their data before it can be ready.
   publishNotReadyAddresses: true
   selector:
     app: tsunagi
@@ -21,6 +21,10 @@ metadata:
   name: tsunagi
 spec:
   replicas: 3
+  strategy:
+    rollingUpdate:
+      # An old pod stops only after its replacement is ready.
+      maxUnavailable: 0
   selector:
     matchLabels:
       app: tsunagi
@@ -29,7 +33,7 @@ spec:
       labels:
         app: tsunagi
     spec:
-      # Longer than the node takes to leave.
+      # node.leave() may need 25 s to hand over its data.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -45,25 +49,31 @@ spec:
                 secretKeyRef:
                   name: tsunagi
                   key: cookie
-            # One is enough for the one node of a pod.
+            # A fixed port, for the NetworkPolicy below.
             - name: TSUNAGI_PORTS
               value: "4370"
           ports:
-            - name: probe
+            - name: http
               containerPort: 8080
           readinessProbe:
             httpGet:
-              path: /
-              port: probe
-            periodSeconds: 5
+              path: /ready
+              port: http
+            periodSeconds: 2
+          livenessProbe:
+            httpGet:
+              path: /alive
+              port: http
+            timeoutSeconds: 5
+          # Every pod holds all of the data.
           resources:
             requests:
-              cpu: 50m
-              memory: 96Mi
+              cpu: 250m
+              memory: 512Mi
             limits:
-              memory: 256Mi
+              memory: 512Mi
 ---
-# Only the nodes reach each other: what they send is not encrypted.
+# Traffic between nodes is not encrypted, so only these pods may reach the cluster ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -81,4 +91,4 @@ spec:
         - port: 4369
         - port: 4370
     - ports:
-        - port: probe
+        - port: http

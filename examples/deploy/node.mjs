@@ -1,19 +1,45 @@
-// One of several processes in containers. The variables that the manifests beside it set are those of docs/nodes.md. At port
-// 8080 it answers 200 when it belongs to the cluster, for a probe.
+// A visit counter that keeps its count through a deploy. The manifests in this directory run it; see docs/deployment.md.
 import { createServer } from 'node:http'
+import { setTimeout } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 
-const node = await startNode({ cluster: 'example' })
-console.log(`${node.name} runs`)
+// statefulset.yaml sets all three variables. Without them, nodes name themselves and keep the count in memory.
+const { DATA_DIR, MEMBERS, NODE_NAME } = process.env
+
+const node = await startNode({ cluster: 'example', name: NODE_NAME })
+console.log(`${node.name} started`)
 node.on('nodeup', (name) => console.log(`+ ${name}`))
 node.on('nodedown', (name, { reason }) => console.log(`- ${name}: ${reason}`))
 
-const probe = createServer((_request, response) => response.writeHead(node.isReady() ? 200 : 503).end()).listen(8080)
+// Open stores before answering probes: readiness covers only the stores that are open.
+const store = node.store({ directory: DATA_DIR, members: MEMBERS?.split(',') })
 
-// The others take over in good order: see "Leaving" in docs/nodes.md.
-for (const signal of ['SIGINT', 'SIGTERM']) {
-  process.once(signal, async () => {
-    await node.leave({ deadline: 20_000 })
-    probe.close()
-  })
+const probes = new Map([
+  ['/alive', () => true],
+  ['/ready', () => node.isReady()],
+  ['/ready?quorum=true', () => node.isReady({ quorum: true })],
+])
+
+const server = createServer(async (request, response) => {
+  const probe = probes.get(request.url)
+  if (probe !== undefined) return response.writeHead(probe() ? 200 : 503).end()
+
+  try {
+    response.end(`Visit ${await store.increment('visits')}\n`)
+  } catch (error) {
+    console.error(error)
+    response.writeHead(500).end()
+  }
+}).listen(8080)
+
+async function shutdown() {
+  // Requests in flight still need the store, so drain HTTP first.
+  const closed = new Promise((resolve) => server.close(resolve))
+  server.prependListener('request', (_, response) => response.setHeader('Connection', 'close'))
+  setInterval(() => server.closeIdleConnections(), 100).unref()
+  await Promise.race([closed, setTimeout(5000, null, { ref: false })])
+  server.closeAllConnections()
+
+  await node.leave()
 }
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutdown)

@@ -47,6 +47,8 @@ describe('examples/deploy', () => {
     Array.from(flyEnv.matchAll(/^(\w+) = "(.*)"$/gm), ([, name, value]) => [name, value]),
   )
   const program = read('node.mjs')
+  const members = client.loadAllYaml(read('statefulset.yaml')) as Document[]
+  const statefulSet = members.find(({ kind }) => kind === 'StatefulSet')
 
   it('kubernetes.yaml: its resources refer to each other correctly', () => {
     const { selector, template } = manifest('Deployment').spec
@@ -75,17 +77,34 @@ describe('examples/deploy', () => {
     ])
   })
 
+  it('statefulset.yaml: matches the schema of the API, and lists each replica as a member', () => {
+    expect(members.flatMap((document) => faults(document, `V1${document.kind}`, document.kind))).toEqual([])
+
+    const { env } = statefulSet.spec.template.spec.containers[0]
+    const replicas = Array.from(
+      { length: statefulSet.spec.replicas },
+      (_, i) => `app@${statefulSet.metadata.name}-${i}.$(DOMAIN)`,
+    )
+    expect(env).toContainEqual({ name: 'MEMBERS', value: replicas.join() })
+  })
+
   it('all of them set variables of docs/nodes.md, and allow enough time to leave', () => {
     const page = readFileSync(new URL('../../docs/nodes.md', import.meta.url), 'utf8')
     for (const variables of [pods, compose.environment, machines]) {
       expect(Object.keys(variables)).toContain('TSUNAGI_PEERS')
-      for (const name of Object.keys(variables)) expect(page).toContain(`**\`${name}\`**`)
+      const names = Object.keys(variables).filter((name) => name.startsWith('TSUNAGI_'))
+      for (const name of names) expect(page).toContain(`**\`${name}\`**`)
     }
-    const [, deadline] = /deadline: ([\d_]+)/.exec(program) ?? []
-    const seconds = Number(deadline?.replace('_', '')) / 1000
-    expect(manifest('Deployment').spec.template.spec.terminationGracePeriodSeconds).toBeGreaterThan(seconds)
-    expect(Number.parseInt(compose.stop_grace_period, 10)).toBeGreaterThan(seconds)
-    expect(Number(/kill_timeout = "(\d+)s"/.exec(fly)?.[1])).toBeGreaterThan(seconds)
+
+    // An explicit deadline would cut the handover short.
+    expect(program).toContain('node.leave()')
+    const killTimeouts = [
+      manifest('Deployment').spec.template.spec.terminationGracePeriodSeconds,
+      statefulSet.spec.template.spec.terminationGracePeriodSeconds,
+      Number.parseInt(compose.stop_grace_period, 10),
+      Number(/kill_timeout = "(\d+)s"/.exec(fly)?.[1]),
+    ]
+    expect(killTimeouts).toEqual([30, 30, 30, 30])
   })
 
   const containers = (): void => {
@@ -93,7 +112,11 @@ describe('examples/deploy', () => {
     const ipv6 = ['fd83::1', 'fd83::2']
     it.each([
       ['kubernetes.yaml: two pods', { ...pods, TSUNAGI_COOKIE: 'secret' }, ipv4],
-      ['compose.yaml: two replicas', { ...compose.environment, TSUNAGI_COOKIE: 'secret' }, ipv4],
+      [
+        'compose.yaml: two replicas',
+        { TSUNAGI_PEERS: compose.environment.TSUNAGI_PEERS, TSUNAGI_COOKIE: 'secret' },
+        ipv4,
+      ],
       ['fly.toml: two machines', { ...machines, TSUNAGI_COOKIE: 'secret' }, ipv6],
     ])('%s find each other by the name of their service, become ready, and leave', async (_, env, addresses) => {
       const name = env.TSUNAGI_PEERS
@@ -112,9 +135,9 @@ describe('examples/deploy', () => {
       await using second = start('right')
       expect(await first.waitForOutput(/^\+ /, { timeout: 60_000 })).toBe(`+ node-${second.pid}@${addresses[1]}`)
       expect(await second.waitForOutput(/^\+ /, { timeout: 60_000 })).toBe(`+ node-${first.pid}@${addresses[0]}`)
-      const probe = `fetch('http://127.0.0.1:8080').then(({ status }) => console.log('probe', status))`
+      const probe = `setInterval(() => fetch('http://127.0.0.1:8080/ready').then(({ status }) => console.log('probe', status), () => {}), 100)`
       await using health = within(networks, 'right', [process.execPath, '--eval', probe])
-      expect(await health.waitForOutput(/^probe/)).toBe('probe 200')
+      expect(await health.waitForOutput(/^probe 200/, { timeout: 45_000 })).toBe('probe 200')
       first.kill('SIGTERM')
       expect(await first.exited).toEqual({ code: 0, signal: null })
       await second.waitForOutput(/^- /)

@@ -5,12 +5,15 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { programs } from '../kubernetes/control-plane.mjs'
+import { rollouts } from '../kubernetes/rollouts.mjs'
 import { days, libfaketime } from './calendar.mjs'
 import { deploys } from './deploys.mjs'
 import { cache, install, installHosts } from './install.mjs'
 
 const PORTS_PER_LANE = 50
-const names = [...Object.keys(days), ...Object.keys(deploys)]
+const scenariosByScript = { 'live.mjs': days, 'run-deploy.mjs': deploys, '../kubernetes/run-rollout.mjs': rollouts }
+const names = Object.values(scenariosByScript).flatMap(Object.keys)
 
 function exitWithUsage(problem) {
   console.error(`${problem}
@@ -74,13 +77,16 @@ function missingFor(name) {
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
   if (name === 'cut-link' && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
+  if (name in rollouts && !has('ip', 'nsenter', 'openssl', 'unshare')) return 'root, iproute2, OpenSSL and util-linux'
+  if (name in rollouts && !existsSync(programs)) return 'test/kubernetes/setup.sh'
 }
 
 /** Runs a scenario in its own process, which kills its children when it exits. Resolves with whether it passed. */
 async function run(name, title, lane) {
   const logFile = join(cache, `${title.replace(/[^\w+]+/g, '-')}.log`)
-  const script = fileURLToPath(new URL(name in deploys ? 'run-deploy.mjs' : 'live.mjs', import.meta.url))
-  const [command, ...args] = [...(name === 'cut-link' ? ['unshare', '--net'] : []), process.execPath, script]
+  const script = Object.keys(scenariosByScript).find((file) => name in scenariosByScript[file])
+  const isolation = name === 'cut-link' || name in rollouts ? ['unshare', '--net'] : []
+  const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
 
   const child = spawn(command, [...args, JSON.stringify({ name, title, build, old, size, logFile })], {
     env: { ...process.env, DAYS_PORT: String(Number(process.env.DAYS_PORT ?? 28_000) + PORTS_PER_LANE * lane) },

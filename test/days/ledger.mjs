@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { get } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from './clock.mjs'
+import { now, until } from './clock.mjs'
 
 const CLIENTS = 4
 const THINK_TIME_MS = 20
@@ -23,6 +23,9 @@ export function request(url, timeoutMs = REQUEST_TIMEOUT_MS) {
   })
 }
 
+/** Whether a process closed its port just as the request was routed to it. Load balancers retry these requests. */
+export const isConnectionError = ({ code }) => code === 'ECONNREFUSED' || code === 'ECONNRESET'
+
 async function call(url, operation, parameters = {}) {
   const { status, body } = await request(`${url}/workload/${operation}?${new URLSearchParams(parameters)}`)
   if (status !== 200) throw new Error(`${operation} failed with ${body}`)
@@ -36,10 +39,9 @@ const summarize = (what, items) =>
     : [`${what}: ${items.length} (${items.slice(0, 3).join(', ')}${items.length > 3 ? ', …' : ''})`]
 
 export class Ledger {
-  /** The number of operations acknowledged since seeding. */
-  acknowledged = 0
-
   #options
+  #acknowledged = 0
+  #slowestMs = 0
   /** Session id → the versions that it may have. `undefined` means deleted. A write with no reply allows both outcomes. */
   #sessions = new Map()
   #mails = []
@@ -63,6 +65,10 @@ export class Ledger {
     writeFileSync(options.jobLog, '')
   }
 
+  get summary() {
+    return `${this.#acknowledged} operations, slowest ${Math.round(this.#slowestMs)} ms`
+  }
+
   /** Seeds the cluster, and starts the load. */
   async start() {
     const { size, targets } = this.#options
@@ -76,20 +82,17 @@ export class Ledger {
 
   /** Waits until `count` more operations are acknowledged. */
   async progress(count = 50) {
-    const goal = this.acknowledged + count
-    if (!(await until(() => this.acknowledged >= goal, 60_000))) {
+    const goal = this.#acknowledged + count
+    if (!(await until(() => this.#acknowledged >= goal, 60_000))) {
       throw new Error(`the application stopped serving requests: ${this.#failedRequests.at(-1)}`)
     }
   }
 
-  async stop() {
-    this.#isRunning = false
-    await Promise.all(this.#clients)
-  }
-
   /** Stops the load, and returns a description of each violated guarantee. */
   async audit() {
-    await this.stop()
+    this.#isRunning = false
+    await Promise.all(this.#clients)
+
     const { hasFaults, targets } = this.#options
     const urls = targets()
 
@@ -113,12 +116,13 @@ export class Ledger {
 
       const n = this.#sequence++
       const url = urls[Math.floor(n / operations.length) % urls.length]
+      const startedAt = now()
       try {
         await operations[n % operations.length].call(this, url, n)
-        this.acknowledged++
+        this.#acknowledged++
+        this.#slowestMs = Math.max(this.#slowestMs, now() - startedAt)
       } catch (error) {
-        // A process closed its port just as the request was routed to it. Load balancers retry these.
-        if (!['ECONNREFUSED', 'ECONNRESET'].includes(error.code)) this.#failedRequests.push(error.message)
+        if (!isConnectionError(error)) this.#failedRequests.push(error.message)
       }
     }
   }

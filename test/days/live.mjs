@@ -48,7 +48,4 @@ if (!isFine) shop.notice('status was not fine', status.text.split(/ {3}|\n/)[0])
 
 const lost = await ledger.audit()
 const noticed = shop.noticed()
-finish(
-  [...lost, ...(noticed.length === 0 ? [] : [noticed.join(', '), ...shop.reasons])],
-  `${ledger.acknowledged} operations`,
-)
+finish([...lost, ...(noticed.length === 0 ? [] : [noticed.join(', '), ...shop.reasons])], ledger.summary)

@@ -28,4 +28,4 @@ if (hasDirectory) {
 }
 
 log('auditing')
-finish(await ledger.audit(), `${ledger.acknowledged} operations`)
+finish(await ledger.audit(), ledger.summary)

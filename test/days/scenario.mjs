@@ -4,9 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './servers.mjs'
 
-const SCENARIO_TIMEOUT_MS = 240_000
-
-export async function openScenario() {
+export async function openScenario({ timeoutMs = 240_000 } = {}) {
   const settings = JSON.parse(process.argv[2])
   const { logFile, title } = settings
 
@@ -33,7 +31,7 @@ export async function openScenario() {
   })
   process.once('disconnect', () => process.exit(1)) // days.mjs has exited
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
-  setTimeout(() => finish([`timed out after ${SCENARIO_TIMEOUT_MS / 1000} s`]), SCENARIO_TIMEOUT_MS)
+  setTimeout(() => finish([`timed out after ${timeoutMs / 1000} s`]), timeoutMs)
 
   const jobLog = join(home, 'jobs')
   const env = {

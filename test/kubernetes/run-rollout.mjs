@@ -1,0 +1,53 @@
+// Runs one Kubernetes scenario for test/days/days.mjs, which gives it a network namespace with no route to the outside.
+import { randomBytes } from 'node:crypto'
+import { copyFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { until } from '../days/clock.mjs'
+import { Ledger } from '../days/ledger.mjs'
+import { openScenario } from '../days/scenario.mjs'
+import { ControlPlane } from './control-plane.mjs'
+import { Kubelet } from './kubelet.mjs'
+import { rollouts } from './rollouts.mjs'
+import { Visitor } from './visitor.mjs'
+
+const examples = fileURLToPath(new URL('../../examples/deploy/', import.meta.url))
+
+const { name, build, size, env, jobLog, log, logFile, finish } = await openScenario({ timeoutMs: 480_000 })
+const { hasDnsCache, isExample, manifest, resource } = rollouts[name]
+
+const controlPlane = new ControlPlane({
+  directory: join(env.HOME, 'control-plane'),
+  logFile: logFile.replace(/log$/, 'control-plane.log'),
+})
+await controlPlane.start({ hasDnsCache })
+
+copyFileSync(join(examples, 'node.mjs'), join(build, 'node.mjs'))
+const image = {
+  cwd: build,
+  command: [process.execPath, isExample ? 'node.mjs' : 'app.mjs'],
+  env: { JOB_LOG: jobLog, NODE_ENV: 'production', PATH: env.PATH },
+}
+const kubelet = new Kubelet({ controlPlane, directory: join(env.HOME, 'pods'), image, log })
+void kubelet.run()
+
+log('applying')
+const cookie = randomBytes(20).toString('hex')
+await controlPlane.kubectl('create', 'secret', 'generic', 'tsunagi', `--from-literal=cookie=${cookie}`)
+await controlPlane.kubectl('apply', '--filename', join(examples, manifest))
+
+// Traffic starts with the first ready pod, so pods that are ready before they have found each other lose writes.
+if (!(await until(() => kubelet.urls.length > 0, 120_000))) throw new Error('no pod became ready')
+log('seeding')
+const checker = new (isExample ? Visitor : Ledger)({ targets: () => kubelet.urls, size, jobLog })
+await checker.start()
+await controlPlane.kubectl('rollout', 'status', resource)
+
+log('rolling out')
+await controlPlane.kubectl('rollout', 'restart', resource)
+await controlPlane.kubectl('rollout', 'status', resource)
+await kubelet.terminated()
+await checker.progress()
+
+log('auditing')
+finish(await checker.audit(), checker.summary)
