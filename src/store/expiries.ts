@@ -10,6 +10,8 @@ export interface Expiry {
 /** Times at which values expire, in a binary heap. A value that is replaced stays in it until it would have expired. */
 export class Expiries {
   #heap: Expiry[] = []
+  /** Where {@link Expiries.prune} continues. */
+  #pruneAt = 0
 
   get size(): number {
     return this.#heap.length
@@ -22,52 +24,63 @@ export class Expiries {
 
   add({ key, version, expiresAt }: StoredEntry): void {
     if (expiresAt === undefined) return
-    const heap = this.#heap
     const added = { at: expiresAt, key, version }
-    let at = heap.length
-    heap.push(added)
-    while (at > 0) {
-      const parent = (at - 1) >> 1
-      const above = heap[parent] as Expiry
-      if (above.at <= added.at) break
-      heap[at] = above
-      at = parent
-    }
-    heap[at] = added
+    this.#siftUp(this.#heap.push(added) - 1, added)
   }
 
   /** Removes and returns at most `limit` values that have expired by `now`. */
   takeExpired(now: number, limit: number): Expiry[] {
     const expired: Expiry[] = []
-    while (expired.length < limit && (this.#heap[0]?.at ?? Number.POSITIVE_INFINITY) <= now) expired.push(this.#pop())
+    while (expired.length < limit && (this.#heap[0]?.at ?? Number.POSITIVE_INFINITY) <= now)
+      expired.push(this.#remove(0))
     return expired
   }
 
-  /** Removes the values that were replaced. */
-  prune(isCurrent: (expiry: Expiry) => boolean): void {
-    // A sorted array is a heap.
-    this.#heap = this.#heap.filter(isCurrent).sort((a, b) => a.at - b.at)
+  /** Checks the next `count` values, round-robin, and removes the ones that were replaced. */
+  prune(count: number, isCurrent: (expiry: Expiry) => boolean): void {
+    for (let checked = 0; checked < count && this.#heap.length > 0; checked++) {
+      if (this.#pruneAt >= this.#heap.length) this.#pruneAt = 0
+      if (!isCurrent(this.#heap[this.#pruneAt] as Expiry)) this.#remove(this.#pruneAt)
+      this.#pruneAt++
+    }
   }
 
   clear(): void {
     this.#heap = []
   }
 
-  #pop(): Expiry {
+  #remove(index: number): Expiry {
     const heap = this.#heap
-    const first = heap[0] as Expiry
+    const removed = heap[index] as Expiry
     const moved = heap.pop() as Expiry
-    if (heap.length === 0) return first
-    let at = 0
-    for (;;) {
-      let child = 2 * at + 1
-      if (child >= heap.length) break
-      if (child + 1 < heap.length && (heap[child + 1] as Expiry).at < (heap[child] as Expiry).at) child++
-      if ((heap[child] as Expiry).at >= moved.at) break
-      heap[at] = heap[child] as Expiry
-      at = child
+    if (index < heap.length) this.#siftUp(this.#siftDown(index, moved), moved)
+    return removed
+  }
+
+  /** Moves the gap at `index` up until `expiry` fits into it, and stores it there. */
+  #siftUp(index: number, expiry: Expiry): void {
+    const heap = this.#heap
+    let gap = index
+    while (gap > 0) {
+      const parent = (gap - 1) >> 1
+      const above = heap[parent] as Expiry
+      if (above.at <= expiry.at) break
+      heap[gap] = above
+      gap = parent
     }
-    heap[at] = moved
-    return first
+    heap[gap] = expiry
+  }
+
+  /** Moves the gap at `index` down until no child is earlier than `expiry`, and returns its position. */
+  #siftDown(index: number, expiry: Expiry): number {
+    const heap = this.#heap
+    let gap = index
+    for (let child = 2 * gap + 1; child < heap.length; child = 2 * gap + 1) {
+      if (child + 1 < heap.length && (heap[child + 1] as Expiry).at < (heap[child] as Expiry).at) child++
+      if ((heap[child] as Expiry).at >= expiry.at) break
+      heap[gap] = heap[child] as Expiry
+      gap = child
+    }
+    return gap
   }
 }

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { getHeapStatistics } from 'node:v8'
 import type { Clock, Timer } from '../base/clock.ts'
+import { heapLimitBytes, heapUsedBytes } from '../base/heap.ts'
 import { bufferOf } from '../base/layout.ts'
 import { isAtom } from '../term/atom.ts'
 import { located } from '../term/encode.ts'
@@ -50,8 +50,6 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
 
 /** Decodes stored values. */
 export interface ValueReader {
-  /** The size of all values of the store. */
-  keptBytes?: number
   /** `shared`: the value is deeply frozen, so all readers can get the same copy. */
   read(bytes: Uint8Array): { readonly value: Term; readonly shared: boolean }
   /** An entry keeps its decoded value, until {@link StoredEntry.forgetValue} is called. */
@@ -215,12 +213,30 @@ export function ownerIn(staleAt: number | undefined, expiresAt: number | undefin
 /** Values of up to so many bytes are always in memory, and keep their decoded form. */
 const SHORT = 128
 /**
- * Values of up to so many bytes are kept as text with one character per byte, because a buffer of its own takes 400
- * bytes more. Text counts towards V8's heap limit, so in a store that has reached an eighth of it, only short values
- * are.
+ * Values up to this size are stored as Latin-1 strings, because a separate buffer costs about 400 bytes more. Strings
+ * count towards V8's heap limit and buffers do not, so larger values than {@link SHORT} become strings only while the
+ * heap has plenty of room.
  */
-const LONGEST_TEXT = 4096
-const MOST_TEXT = getHeapStatistics().heap_size_limit / 8
+const MAX_STRING_BYTES = 4096
+const MAX_HEAP_SHARE_FOR_STRINGS = 0.25
+/** Reading the heap's size takes microseconds, so it is read again only after this many bytes of values. */
+const HEAP_CHECK_INTERVAL_BYTES = 512 * 1024
+
+// The heap is shared by all stores of the thread, and by snapshots that are still being received or loaded.
+let bytesUntilHeapCheck = 0
+let heapHasRoom = true
+
+function storesAsString(length: number): boolean {
+  if (length <= SHORT) return true
+  if (length > MAX_STRING_BYTES) return false
+
+  bytesUntilHeapCheck -= length
+  if (bytesUntilHeapCheck < 0) {
+    bytesUntilHeapCheck = HEAP_CHECK_INTERVAL_BYTES
+    heapHasRoom = heapUsedBytes() < MAX_HEAP_SHARE_FOR_STRINGS * heapLimitBytes()
+  }
+  return heapHasRoom
+}
 
 /** The bytes, or a copy if they would keep much more than themselves in memory, such as a whole message. */
 function alone(bytes: Uint8Array): Uint8Array {
@@ -279,9 +295,8 @@ export class StoredEntry implements Entry {
     this.#reader = reader
     this.key = key
     this.version = version
-    const longest = (reader.keptBytes ?? 0) < MOST_TEXT ? LONGEST_TEXT : SHORT
     if (typeof bytes === 'number') this.#bytes = bytes
-    else this.#bytes = bytes.length > longest ? alone(bytes) : bufferOf(bytes).toString('latin1')
+    else this.#bytes = storesAsString(bytes.length) ? bufferOf(bytes).toString('latin1') : alone(bytes)
     const owner = ownerIn(staleAt, expiresAt)
     if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NEVER ? staleAt : undefined
     this.staleAt = owner === undefined ? staleAt : expiresAt
@@ -345,6 +360,19 @@ export class StoredEntry implements Entry {
       this.#reader.kept?.(this)
     }
     return value
+  }
+
+  /** Returns `other` if it has the same contents, so that only one of the two stays in memory; otherwise this entry. */
+  orIdentical(other: StoredEntry | undefined): StoredEntry {
+    const isIdentical =
+      other !== undefined &&
+      this.version.equals(other.version) &&
+      this.origin.equals(other.origin) &&
+      this.staleAt === other.staleAt &&
+      this.expiresAt === other.expiresAt &&
+      this.owner === other.owner &&
+      Buffer.compare(this.bytes, other.bytes) === 0
+    return isIdentical ? other : this
   }
 
   /** This value replaces another one of its key. If that was in use, so is this one. */

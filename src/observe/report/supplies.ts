@@ -2,8 +2,8 @@ import { constants } from 'node:fs'
 import { access, readFile, stat, statfs } from 'node:fs/promises'
 import { freemem, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
-import { env, execArgv, platform } from 'node:process'
-import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8'
+import { platform } from 'node:process'
+import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
 import type { Fields } from '../shape.ts'
 import type { supplyFields } from './report.ts'
 
@@ -12,7 +12,7 @@ export type Supply = Fields<typeof supplyFields>
 
 /** Reads how much memory this process can still get. Asks the operating system for a few numbers, and never blocks. */
 export async function readMemory(): Promise<Supply[]> {
-  const found: Supply[] = [{ kind: 'heap', path: '', ...readHeap() }]
+  const found: Supply[] = [{ kind: 'heap', path: '', used: heapUsedBytes(), limit: heapLimitBytes() }]
   // Elsewhere, memory that holds files counts as used, so that there is never much of it left.
   if (platform === 'linux' || platform === 'win32') {
     const limit = totalmem()
@@ -24,18 +24,6 @@ export async function readMemory(): Promise<Supply[]> {
     if (used !== undefined) found.push({ kind: 'container', path: '', ...used })
   }
   return found
-}
-
-/**
- * The end comes when old objects need all that they may have. New ones have room of their own, which V8 adds to its
- * limit.
- */
-function readHeap(): { readonly used: number; readonly limit: number } {
-  const old = getHeapSpaceStatistics().filter(({ space_name }) => !space_name.startsWith('new_'))
-  const flags = `${env.NODE_OPTIONS ?? ''} ${execArgv.join(' ')}`
-  const megabytes = [...flags.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].at(-1)?.[1]
-  const limit = Number(megabytes ?? 0) * 2 ** 20 || getHeapStatistics().heap_size_limit
-  return { used: old.reduce((sum, { space_used_size }) => sum + space_used_size, 0), limit }
 }
 
 type ReadGroup = () => Promise<{ readonly used: number; readonly limit: number } | undefined>

@@ -1,9 +1,13 @@
+import { TsunagiError } from '../../base/errors.ts'
 import { bufferOf } from '../../base/layout.ts'
 import type { RaftTerm } from '../replication/log.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 
 const MAX_EPOCH = 2 ** 48
+/** The longest key and name, in UTF-16 code units. */
+const MAX_KEY_LENGTH = 4096
+const MAX_NAME_LENGTH = 1024
 /** Up to this length, texts and bytes are copied one by one: to call native code takes longer. Less than 128. */
 const SHORT = 64
 
@@ -75,10 +79,37 @@ export function union<T extends { readonly kind: string }>(what: string, formats
   }
 }
 
+function isKey(key: string): boolean {
+  return key !== '' && key.length <= MAX_KEY_LENGTH
+}
+
+function isInteger(value: number, max = Number.MAX_SAFE_INTEGER): boolean {
+  return Number.isInteger(value) && value >= 0 && value <= max
+}
+
+function unwritable(what: string): TsunagiError {
+  return new TsunagiError('ERR_LIMIT', `a store cannot write ${what}`)
+}
+
+/** Rejects a key that would not be read back as it is. @throws TsunagiError `ERR_LIMIT` */
+export function checkKey(key: string): void {
+  if (!isKey(key)) throw unwritable(`a key of ${key.length} characters: the limit is 1 to ${MAX_KEY_LENGTH}`)
+  if (!key.isWellFormed()) throw unwritable('a key with a lone surrogate')
+}
+
+/** Rejects a version that a reader would reject. No store has issued it. @throws TsunagiError `ERR_LIMIT` */
+export function checkVersion({ epoch, loader, sequence }: Version): void {
+  if (isInteger(epoch, MAX_EPOCH) && isInteger(sequence) && loader.length <= MAX_NAME_LENGTH) return
+  throw unwritable('this version: its epoch, loader or sequence is out of range')
+}
+
 /** The largest memory that a packer keeps for the next message. */
 const MOST_KEPT = 1024 * 1024
 
-/** Writes the binary format of messages between stores, and of files. */
+/**
+ * Writes the binary format of messages between stores, and of files. It throws `ERR_LIMIT` for anything that an
+ * {@link Unpacker} would reject, because one such field would exclude this node, or end the readable part of its log.
+ */
 export class Packer implements Codec {
   readonly reader = undefined
   #bytes: Buffer
@@ -114,6 +145,7 @@ export class Packer implements Codec {
 
   /** LEB128: seven bits per byte, the lowest first. */
   integer(value: number): number {
+    if (!isInteger(value)) throw unwritable(`${value} as an unsigned integer`)
     this.#reserve(8)
     const bytes = this.#bytes
     let rest = value
@@ -126,11 +158,13 @@ export class Packer implements Codec {
   }
 
   optional(value: number | undefined): number | undefined {
+    if (value === -1) throw unwritable('-1 as an unsigned integer')
     this.integer(value === undefined ? 0 : value + 1)
     return value
   }
 
   float(value: number): number {
+    if (!Number.isFinite(value)) throw unwritable(`the number ${value}`)
     this.#reserve(8)
     this.#at = this.#bytes.writeDoubleLE(value, this.#at)
     return value
@@ -147,6 +181,7 @@ export class Packer implements Codec {
   }
 
   key(value: string): string {
+    if (!isKey(value)) throw unwritable(`a key of ${value.length} characters`)
     return this.text(value)
   }
 
@@ -155,6 +190,7 @@ export class Packer implements Codec {
     const known = this.#names.get(value)
     this.integer(known ?? 0)
     if (known !== undefined) return value
+    if (value.length > MAX_NAME_LENGTH) throw unwritable(`a name of ${value.length} characters`)
     this.#names.set(value, this.#names.size + 1)
     return this.text(value)
   }
@@ -168,18 +204,19 @@ export class Packer implements Codec {
   }
 
   epoch(value: number): number {
+    if (value > MAX_EPOCH) throw unwritable(`the epoch ${value}`)
     return this.integer(value)
   }
 
   version(value: Version): Version {
-    this.integer(value.epoch)
+    this.epoch(value.epoch)
     this.name(value.loader)
     this.integer(value.sequence)
     return value
   }
 
   term(value: RaftTerm): RaftTerm {
-    this.integer(value.epoch)
+    this.epoch(value.epoch)
     this.name(value.loader)
     this.integer(0)
     return value
@@ -303,7 +340,7 @@ export class Unpacker implements Codec {
 
   key(): string {
     const key = this.text()
-    if (key === '' || key.length > 4096) throw new PackError('a key is empty or too long')
+    if (!isKey(key)) throw new PackError('a key is empty or too long')
     return key
   }
 
@@ -315,7 +352,7 @@ export class Unpacker implements Codec {
       return text
     }
     const text = this.text()
-    if (text.length > 1024) throw new PackError('a name is too long')
+    if (text.length > MAX_NAME_LENGTH) throw new PackError('a name is too long')
     this.#names.push(text)
     return text
   }

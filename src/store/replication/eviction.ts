@@ -30,24 +30,45 @@ export class Evictions {
    */
   #oldest = this.#sizes.keys()
   #bytes = 0
+  /**
+   * The keys used while a new leader is still indexing its table, in order. They are more recent than the keys that
+   * are indexed after them. Undefined once the index is complete.
+   */
+  #usedWhileIndexing: Set<string> | undefined = new Set()
 
   constructor(limits: CacheLimits) {
     this.#limits = limits
   }
 
   get isDue(): boolean {
+    if (this.#usedWhileIndexing !== undefined) return false
     return this.#sizes.size > this.#limits.maxEntries || this.#bytes > this.#limits.maxBytes
   }
 
-  /** A key was written or deleted. Ephemeral values are not evicted, because they stand for locks and nodes. */
-  changed(key: string, entry: StoredEntry | undefined): void {
-    this.#forget(key)
-    if (entry === undefined || entry.owner !== undefined || this.#limits.isExempt(key)) return
-    this.#sizes.set(key, entry.size)
+  /** Tracks an entry as the most recent one. Ephemeral values are never evicted: they stand for locks and nodes. */
+  add(entry: StoredEntry): void {
+    this.#forget(entry.key)
+    if (entry.owner !== undefined || this.#limits.isExempt(entry.key)) return
+    this.#sizes.set(entry.key, entry.size)
     this.#bytes += entry.size
   }
 
+  /** All entries that the table had when this node became the leader have been added. Eviction starts now. */
+  indexed(): void {
+    const used = this.#usedWhileIndexing ?? []
+    this.#usedWhileIndexing = undefined
+    for (const key of used) this.used(key)
+  }
+
+  /** A key was written or deleted. */
+  changed(key: string, entry: StoredEntry | undefined): void {
+    if (entry === undefined) return this.#forget(key)
+    this.add(entry)
+    this.#usedWhileIndexing?.add(key)
+  }
+
   used(key: string): void {
+    this.#usedWhileIndexing?.add(key)
     const size = this.#sizes.get(key)
     if (size === undefined) return
     this.#sizes.delete(key)

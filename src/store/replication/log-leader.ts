@@ -1,4 +1,5 @@
 import { writeOf } from '../increment.ts'
+import type { StoredEntry } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 import type { Refusal, ReplicaOptions } from './actions.ts'
 import { Backlog, type ClientRequests } from './client-requests.ts'
@@ -8,7 +9,7 @@ import { type AppendHead, Followers } from './followers.ts'
 import { HeldRequests, isExact } from './held-requests.ts'
 import { keepExpiries } from './keep-expiry.ts'
 import { KeyLeases } from './key-leases.ts'
-import { LeaderExpiries } from './leader-expiries.ts'
+import { LeaderExpiries, REMOVED_PER_ENTRY } from './leader-expiries.ts'
 import {
   compareTerms,
   type Increment,
@@ -18,7 +19,6 @@ import {
   type Operation,
   type Origin,
   type RaftTerm,
-  type Write,
 } from './log.ts'
 import type {
   Appended,
@@ -41,8 +41,8 @@ import { Tail } from './tail.ts'
 /** Entries that a leader has appended and not committed. Above that it refuses writes. */
 const MAX_UNCOMMITTED = 1_000_000
 const MAX_UNCOMMITTED_BYTES = 512 * 1024 * 1024
-/** Values that one log entry removes when they have expired. */
-const MAX_EXPIRED = 1000
+/** Entries that a new leader indexes for expiry and eviction in one turn of the event loop. */
+const INDEXED_PER_TURN = 10_000
 
 /** What a leader says about its term in each message. */
 export type TermFacts = Pick<AppendHead, 'acceptsWrites' | 'termStart' | 'unanimous'>
@@ -62,7 +62,7 @@ export interface LedReplica {
   readonly now: number
   commitIndex: number
   allIndex: number
-  tooLarge(writes: readonly Write[]): string | undefined
+  tooLarge(operation: Operation | Increment): string | undefined
   applyTo(index: number, source: string): void
   send(to: string, message: Message): void
   wakeAfter(delay: number): void
@@ -84,6 +84,8 @@ export abstract class LogLeader {
   readonly #backlog: Backlog
   readonly #expiries: LeaderExpiries
   readonly #evictions: Evictions | undefined
+  /** The rest of the table that this leader has inherited. Undefined once all of it is indexed. */
+  #unindexed: Iterator<[string, StoredEntry]> | undefined
   readonly #tail: Tail
   /** This node's own requests. */
   readonly #held = new HeldRequests()
@@ -108,11 +110,9 @@ export abstract class LogLeader {
       (key) => table.live(key, this.#expiries.wallTime(replica.now))?.version,
       (node, message) => this.#reply(node, message),
     )
-    for (const [key, entry] of table.entries()) {
-      this.#expiries.changed({ entry, previous: undefined })
-      this.#evictions?.changed(key, entry)
-    }
-    owners.lead(table.entries(), lastLeader, now)
+    this.#unindexed = table.entries()
+    this.#indexNext()
+    owners.lead(table.ephemeral, lastLeader, now)
     this.#tail.lead(log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY))
   }
 
@@ -144,7 +144,13 @@ export abstract class LogLeader {
 
   /** There is more to do in the next turn. */
   get busy(): boolean {
-    return this.#evictions?.isDue === true
+    if (!this.acceptsWrites) return false
+    return this.#unindexed !== undefined || this.#evictions?.isDue === true || this.#hasExpiryBacklog
+  }
+
+  get #hasExpiryBacklog(): boolean {
+    // Like leases, a stream of removals has to wait during a handover, so that the successor can catch up.
+    return this.#expiries.hasBacklog && this.grantsLeases
   }
 
   /** All followers were in contact since the first time, and no value or lease ends before the second one. */
@@ -168,8 +174,7 @@ export abstract class LogLeader {
   tick(): void {
     this.keyLeases.tick(this.replica.now)
     this.replica.owners.tick(this.replica.now)
-    const { at, expired } = this.#expiries.take(this.replica.now, this.replica.log.last.sequence + 1, MAX_EXPIRED)
-    if (expired.length > 0) this.appendOwn({ kind: 'expire', expired }, at)
+    this.#removeExpired()
   }
 
   // Requests
@@ -215,6 +220,8 @@ export abstract class LogLeader {
   takeRequests(): void {
     const { options, requests } = this.replica
     const { self } = options
+    this.#indexNext()
+    if (this.#hasExpiryBacklog) this.#removeExpired()
     this.#removeOrphans()
     this.#appendHeld()
     for (const request of requests.takeWrites(true)) this.#accept(self, request)
@@ -279,8 +286,8 @@ export abstract class LogLeader {
     // An earlier leader has appended it. Its outcome comes when it is applied.
     if (this.#tail.has(request)) return this.#awaitedBy(node, request)
     const refuse = (code: RefusalCode, message: string): void => this.#refuse(node, request.request, code, message)
-    const tooLarge = operation.kind === 'write' ? this.replica.tooLarge(operation.writes) : undefined
-    if (tooLarge !== undefined) return refuse('ERR_LIMIT', tooLarge)
+    const tooLarge = this.replica.tooLarge(operation)
+    if (tooLarge !== undefined && !table.isOver(request.client, request.request)) return refuse('ERR_LIMIT', tooLarge)
     if (diskRefusal !== undefined) return refuse('ERR_STORE_DISK', diskRefusal.message)
     if (request.all && !this.canReachAll()) return refuse('ERR_NO_QUORUM', 'not all members are connected')
     const uncommitted = log.last.sequence - table.lastApplied.sequence
@@ -330,10 +337,30 @@ export abstract class LogLeader {
     return write === undefined ? NO_WRITE : { kind: 'write', writes: [write] }
   }
 
+  #indexNext(): void {
+    for (let count = 0; this.#unindexed !== undefined && count < INDEXED_PER_TURN; count++) {
+      const { done, value } = this.#unindexed.next()
+      if (done) {
+        this.#unindexed = undefined
+        this.#evictions?.indexed()
+      } else {
+        this.#expiries.add(value[1])
+        this.#evictions?.add(value[1])
+      }
+    }
+  }
+
+  #removeExpired(): void {
+    const { at, expired } = this.#expiries.take(this.replica.now, this.replica.log.last.sequence + 1)
+    for (let start = 0; start < expired.length; start += REMOVED_PER_ENTRY) {
+      this.appendOwn({ kind: 'expire', expired: expired.slice(start, start + REMOVED_PER_ENTRY) }, at)
+    }
+  }
+
   /** Removes the least recently used values if there are too many. */
   #evict(): void {
     while (this.#evictions?.isDue) {
-      const evicted = this.#evictions.take(MAX_EXPIRED).flatMap((key) => this.replica.table.read(key) ?? [])
+      const evicted = this.#evictions.take(REMOVED_PER_ENTRY).flatMap((key) => this.replica.table.read(key) ?? [])
       this.appendOwn({ kind: 'expire', expired: evicted.map(({ key, version }) => ({ key, version })) })
     }
   }
@@ -341,7 +368,7 @@ export abstract class LogLeader {
   /** Removes the ephemeral values whose owners are gone. */
   #removeOrphans(): void {
     for (;;) {
-      const expired = this.replica.owners.takeOrphans(this.replica.now, MAX_EXPIRED)
+      const expired = this.replica.owners.takeOrphans(this.replica.now, REMOVED_PER_ENTRY)
       if (expired.length === 0) return
       this.appendOwn({ kind: 'expire', expired })
     }

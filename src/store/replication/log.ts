@@ -227,8 +227,11 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
       for (const lost of operation.discarded) bytes += 32 + lost.key.length + (lost.bytes?.length ?? 0)
       return bytes + 40 * operation.vector.length + 100 * operation.sessions.length
     }
-    case 'expire':
-      return 64 + 64 * operation.expired.length
+    case 'expire': {
+      let bytes = 64
+      for (const { key } of operation.expired) bytes += 32 + key.length
+      return bytes
+    }
     case 'none':
       return 64
   }

@@ -1,6 +1,7 @@
 import type { StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import type { SessionState, TermProgress } from './log.ts'
+import { TableEntries } from './table-entries.ts'
 
 /** The contents of a snapshot. */
 export interface TableState {
@@ -76,7 +77,7 @@ export class Snapshot {
     for (let room = bytes; entries.length < limit && room > 0; ) {
       const entry = this.#next()
       if (entry === undefined) break
-      room -= entry.key.length + entry.bytes.length
+      room -= entry.size
       entries.push(entry)
     }
     return entries
@@ -130,12 +131,16 @@ export interface TablePart {
 
 /** A snapshot that arrives in parts. */
 export class IncomingSnapshot {
+  /** The entries received so far. */
+  readonly entries = new TableEntries()
   readonly #from: string
   readonly #id: number
-  readonly #entries = new Map<string, StoredEntry>()
+  readonly #read: (key: string) => StoredEntry | undefined
   #next = 0
 
-  constructor(from: string, id: number) {
+  /** @param read looks up the table that the snapshot will replace. Unchanged entries are shared with that table */
+  constructor(from: string, id: number, read: (key: string) => StoredEntry | undefined) {
+    this.#read = read
     this.#from = from
     this.#id = id
   }
@@ -148,8 +153,8 @@ export class IncomingSnapshot {
   /** Adds the next part. Returns the snapshot when it is complete. */
   add({ lastIncluded, entries, last }: TablePart): TableState | undefined {
     this.#next++
-    for (const entry of entries) this.#entries.set(entry.key, entry)
+    for (const entry of entries) this.entries.add(entry.orIdentical(this.#read(entry.key)))
     if (last === undefined) return undefined
-    return { lastIncluded, entries: this.#entries, vector: last.vector, sessions: last.sessions }
+    return { lastIncluded, entries: this.entries, vector: last.vector, sessions: last.sessions }
   }
 }

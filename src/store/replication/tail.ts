@@ -27,7 +27,7 @@ export class Tail {
 
   /** This node becomes the leader. */
   lead(unapplied: readonly LogEntry[]): void {
-    for (const [, entry] of this.#table.entries()) this.changed(undefined, entry)
+    for (const entry of this.#table.ephemeral.values()) this.changed(undefined, entry)
     for (const entry of unapplied) {
       // An earlier leader may have appended a request twice. Then the second entry has no effect.
       if (this.has(entry)) continue

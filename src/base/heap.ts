@@ -1,0 +1,26 @@
+import { env, execArgv } from 'node:process'
+import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8'
+import { resourceLimits } from 'node:worker_threads'
+
+let limitBytes: number | undefined
+
+/**
+ * The size of V8's old generation at which this thread runs out of memory. V8's own `heap_size_limit` also includes
+ * the young generation, which long-lived data cannot use, and which is a large part of a small heap.
+ */
+export function heapLimitBytes(): number {
+  if (limitBytes !== undefined) return limitBytes
+
+  const flags = `${env.NODE_OPTIONS ?? ''} ${execArgv.join(' ')}`
+  const flag = [...flags.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].at(-1)?.[1]
+  const megabytes = Number(flag ?? 0) || resourceLimits.maxOldGenerationSizeMb || Number.POSITIVE_INFINITY
+  limitBytes = Math.min(megabytes * 2 ** 20, getHeapStatistics().heap_size_limit)
+  return limitBytes
+}
+
+/** The bytes in use in the old generation, including garbage that has not been collected yet. */
+export function heapUsedBytes(): number {
+  let bytes = 0
+  for (const space of getHeapSpaceStatistics()) if (!space.space_name.startsWith('new_')) bytes += space.space_used_size
+  return bytes
+}
