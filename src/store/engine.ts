@@ -219,6 +219,8 @@ export interface EngineStatus {
   readonly bytes?: number | undefined
   /** Why the store accepts no writes; undefined if it does, or only needs more time. */
   readonly missing?: string | undefined
+  /** Why writes that add data are rejected with `ERR_LIMIT`: a node is short of memory. Undefined if there is room. */
+  readonly full?: string | undefined
   /** Connected nodes that have a store of this name open and cannot share it, and why. */
   readonly excluded?: readonly { readonly node: string; readonly reason: string }[] | undefined
 }
@@ -293,6 +295,8 @@ export interface StoreEngine {
    * @throws StoreError `ERR_STORE_LOCKED`; the signal's reason
    */
   readonly opening?: (<T extends WaitOptions>(options: T) => Promise<T>) | undefined
+  /** Reads the rest of a directory now, for a caller that cannot wait. Returns false if none was being read. */
+  finishLoading?(): boolean
   /** Returns the entry of a key on this node, by one lookup. It may have expired, if it has not been removed yet. */
   read(key: string): Entry | undefined
   /** All keys with their entries, in no particular order. It may include changes that are made during the iteration. */

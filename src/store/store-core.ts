@@ -159,6 +159,16 @@ export class StoreCore {
     return entry === undefined || this.isExpired(entry) ? undefined : entry
   }
 
+  /** Like {@link StoreCore.live}, for synchronous reads, which cannot wait until a directory has been loaded. */
+  liveNow(key: string): Entry | undefined {
+    return this.live(key) ?? (this.finishLoading() ? this.live(key) : undefined)
+  }
+
+  /** See {@link StoreEngine.finishLoading}. */
+  finishLoading(): boolean {
+    return this.#engine?.finishLoading?.() === true
+  }
+
   /** Whether an entry has expired, even if the loader has not removed it yet. */
   isExpired({ expiresAt }: Entry): boolean {
     return expiresAt !== undefined && this.wallClock() >= expiresAt

@@ -61,12 +61,12 @@ export class Values {
    * @throws OptionError for an invalid key
    */
   peek<T extends Sendable = Term>(key: Key): T | undefined {
-    return this.#core.live(this.#text(key))?.value as T | undefined
+    return this.#core.liveNow(this.#text(key))?.value as T | undefined
   }
 
   /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
   has(key: Key): boolean {
-    return this.#core.live(this.#text(key)) !== undefined
+    return this.#core.liveNow(this.#text(key)) !== undefined
   }
 
   /**
@@ -76,7 +76,7 @@ export class Values {
    * @throws OptionError for an invalid key
    */
   entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined {
-    const entry = this.#core.live(this.#text(key))
+    const entry = this.#core.liveNow(this.#text(key))
     return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)
   }
 
@@ -407,6 +407,7 @@ export class Values {
   }
 
   *#scan<T>(prefix: string, select: (key: string, entry: Entry) => T | undefined): IterableIterator<T> {
+    this.#core.finishLoading()
     for (const [text, entry] of this.#core.table.entries()) {
       const key = text.startsWith(prefix, this.#prefix.length) ? keyWithin(this.#prefix, text) : undefined
       const selected = key === undefined || this.#core.isExpired(entry) ? undefined : select(key, entry)

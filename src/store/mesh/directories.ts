@@ -3,19 +3,20 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Saved } from '../replication/actions.ts'
 import { mergeSaved, vectorOf } from '../replication/merge-saved.ts'
+import { runToEnd, type Steps } from '../sliced-task.ts'
 import { StoreError } from '../store-error.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { DirectoryLock, Heartbeats, type Holder } from './directory-lock.ts'
 import { Disk } from './disk.ts'
+import { readLastVersion } from './disk-reader.ts'
+import type { Damage } from './disk-repair.ts'
 
 /** A directory that this process has locked and read. */
 export interface OpenDirectory {
   readonly lock: DirectoryLock
   readonly disk: Disk
   readonly saved: Saved | undefined
-  /** The files were damaged, and `saved` does not have what was in them. */
-  readonly damage: Error | undefined
   /**
    * The files do not have all of `saved`, or another process may still write to them: everything must be saved anew.
    */
@@ -32,6 +33,8 @@ export interface DirectoryOptions {
   readonly node: string
   readonly members: readonly string[] | undefined
   readonly reader: ValueReader
+  /** Called when damaged files have been repaired, in this process's directory or in a free one. */
+  readonly onDamage: (directory: string, damage: Damage) => void
 }
 
 /** The file with the name of the member whose vote a directory has. */
@@ -70,25 +73,24 @@ export class Directories {
    *
    * @throws StoreError `ERR_STORE_LOCKED` if another store uses the directory; an error of the file system
    */
-  open(): OpenDirectory | string {
-    const { members, path, reader, sync } = this.#options
+  *open(): Steps<OpenDirectory | string> {
+    const { members, path } = this.#options
     const isVote = members !== undefined && existsSync(join(path, MEMBER))
-    const lock = members === undefined ? this.#lockLatest() : this.#lockOwn()
+    const lock = members === undefined ? yield* this.#lockLatest() : this.#lockOwn()
     if (!(lock instanceof DirectoryLock)) return reasonToWait(lock)
+
+    let opened: OpenDirectory | undefined
     try {
-      const { disk, damage, saved: found } = Disk.open(lock.directory, sync, reader)
+      const { disk, saved: found } = yield* this.#read(lock.directory)
       if (lock.isContested) disk.skipNumber()
+
       // A new member starts with what a store without members has left.
-      const saved = isVote
-        ? found
-        : this.#mergeFree(
-            found,
-            this.#paths.filter((path) => path !== lock.directory),
-          )
-      return { lock, disk, saved, damage, mustSave: saved !== undefined && (lock.isContested || saved !== found) }
-    } catch (error) {
-      lock.release()
-      throw error
+      const others = isVote ? [] : this.#paths.filter((path) => path !== lock.directory)
+      const saved = yield* this.#mergeFree(found, others)
+      opened = { lock, disk, saved, mustSave: saved !== undefined && (lock.isContested || saved !== found) }
+      return opened
+    } finally {
+      if (opened === undefined) lock.release()
     }
   }
 
@@ -113,7 +115,7 @@ export class Directories {
   }
 
   /** Merges the unread directories that have become free. Returns `own` if they add nothing. */
-  readFreed(own: Saved | undefined): Saved | undefined {
+  readFreed(own: Saved | undefined): Steps<Saved | undefined> {
     return this.#mergeFree(own, [...this.#unread])
   }
 
@@ -123,13 +125,21 @@ export class Directories {
 
   /** Locks a directory without data. @throws an error of the file system */
   openEmpty(): OpenDirectory {
-    const { reader, sync } = this.#options
     for (let number = 2; ; number++) {
       const path = this.#path(number)
       if (Disk.hasData(path)) continue
       const lock = this.#take(path)
-      if (lock instanceof DirectoryLock) return { lock, ...Disk.open(path, sync, reader), mustSave: true }
+      if (lock instanceof DirectoryLock) return { lock, ...runToEnd(this.#read(path)), mustSave: true }
     }
+  }
+
+  /** @param known data that is already in memory, and that the directory probably has in part */
+  *#read(directory: string, known?: Saved): Steps<Pick<OpenDirectory, 'disk' | 'saved'>> {
+    const { members, onDamage, reader, sync } = this.#options
+    const options = { reader, isLogCommitted: members === undefined, shareWith: known?.state?.entries }
+    const { disk, saved, damage } = yield* Disk.open(directory, sync, options)
+    if (damage !== undefined) onDamage(directory, damage)
+    return { disk, saved }
   }
 
   #take(directory: string): DirectoryLock | Holder {
@@ -171,7 +181,7 @@ export class Directories {
   }
 
   /** Locks the free directory with the latest entry. */
-  #lockLatest(): DirectoryLock | Holder {
+  *#lockLatest(): Steps<DirectoryLock | Holder> {
     const { reader, store } = this.#options
     const used: Holder[] = []
     const free: DirectoryLock[] = []
@@ -186,7 +196,7 @@ export class Directories {
         else used.push(taken)
       }
       if (unchecked !== undefined) return unchecked
-      const latest = free.length > 1 ? latestOf(free, reader) : free[0]
+      const latest = free.length > 1 ? yield* latestOf(free, reader) : free[0]
       // Without data, this process would start empty, because the other one cannot answer yet, or does not any more.
       const busy = used.find(({ directory, busy }) => busy && Disk.hasData(directory))
       if (busy !== undefined && (latest === undefined || !Disk.hasData(latest.directory))) return busy
@@ -199,25 +209,29 @@ export class Directories {
   }
 
   /** Merges what other free directories have, and this one has not. */
-  #mergeFree(found: Saved | undefined, paths: readonly string[]): Saved | undefined {
-    const { node, reader, sync } = this.#options
+  *#mergeFree(found: Saved | undefined, paths: readonly string[]): Steps<Saved | undefined> {
+    const { node, reader } = this.#options
+    const read: string[] = []
     let saved = found
     for (const path of paths) {
       if (!Disk.hasData(path)) continue
       const lock = this.#take(path)
       if (!(lock instanceof DirectoryLock)) continue
-      this.#unread.delete(path)
+      read.push(path)
       try {
-        const last = Disk.lastVersion(path, reader)
+        const last = yield* readLastVersion(path, reader)
         if (last === undefined || (saved !== undefined && vectorOf(saved).covers(last))) continue
-        const other = Disk.open(path, sync, reader).saved
+        const { saved: other } = yield* this.#read(path, saved)
         if (other === undefined) continue
         if (saved === undefined || vectorOf(other).coversAll(vectorOf(saved).copy())) saved = other
-        else saved = mergeSaved(saved, other, `${node}#${randomUUID()}`, reader)
+        else saved = yield* mergeSaved(saved, other, `${node}#${randomUUID()}`, reader)
       } finally {
         lock.release()
       }
     }
+
+    // Not earlier, because the caller may abandon these steps.
+    for (const path of read) this.#unread.delete(path)
     return saved
   }
 }
@@ -226,11 +240,11 @@ const EACH_STORE = 'each store needs a directory of its own'
 const EACH_MEMBER = 'with `members`, each node needs a directory of its own'
 
 /** The directory with the latest entry. */
-function latestOf(locks: readonly DirectoryLock[], reader: ValueReader): DirectoryLock | undefined {
+function* latestOf(locks: readonly DirectoryLock[], reader: ValueReader): Steps<DirectoryLock | undefined> {
   let latest = locks[0]
   let last: Version | undefined
   for (const lock of locks) {
-    const version = Disk.lastVersion(lock.directory, reader)
+    const version = yield* readLastVersion(lock.directory, reader)
     if (version === undefined || (last !== undefined && version.compare(last) <= 0)) continue
     latest = lock
     last = version

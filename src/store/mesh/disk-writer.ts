@@ -1,5 +1,6 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { StoreError } from '../store-error.ts'
+import type { Version } from '../version.ts'
 import type { Directories, OpenDirectory } from './directories.ts'
 import type { Disk, Save } from './disk.ts'
 
@@ -12,6 +13,8 @@ const REST = 10
 export interface DiskObserver {
   /** Returns what a new log has to start with. */
   checkpoint(): Parameters<Disk['compact']>[0]
+  /** Returns the version of the last applied entry. */
+  lastApplied(): Version
   /** This save, and all before it, are on disk. */
   saved(id: number): void
   /** Nothing is written until {@link DiskObserver.retry} is called. */
@@ -95,7 +98,7 @@ export class DiskWriter {
         saves = this.#saves
         this.#saves = []
         const { disk, lock } = this.#opened
-        await disk.write(saves)
+        await disk.write(saves, this.#observer.lastApplied())
         if (!(await lock.isHeld())) this.#lost()
         this.#retriedAt = undefined
         this.#observer.saved((saves.at(-1) as (typeof saves)[number]).id)

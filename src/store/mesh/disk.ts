@@ -1,13 +1,15 @@
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { type FileHandle, open, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Meta, Saved } from '../replication/actions.ts'
-import { type LogEntry, noTerm } from '../replication/log.ts'
-import type { Snapshot, TableState } from '../replication/snapshot.ts'
-import { StoredEntry, type ValueReader } from '../stored-entry.ts'
+import type { Meta } from '../replication/actions.ts'
+import { type LogEntry, sizeOf } from '../replication/log.ts'
+import type { Snapshot } from '../replication/snapshot.ts'
+import type { Steps } from '../sliced-task.ts'
 import type { Version } from '../version.ts'
-import { PackError } from './packer.ts'
-import { type Content, DamagedError, lastVersionIn, readRecords, recordOf } from './records.ts'
+import { withMergeOrigins, withOrigin } from './disk-origins.ts'
+import { fileNumbers, type ReadOptions, readDirectory } from './disk-reader.ts'
+import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
+import { type Content, DamagedError, recordOf } from './records.ts'
 
 /** What is written together. See the action `save`. */
 export interface Save {
@@ -20,6 +22,8 @@ const VALUES_IN_RECORD = 2048
 const BYTES_IN_RECORD = 4 * 1024 * 1024
 /** Bytes of log files above which a new table is written, if the table is not larger than that itself. */
 const COMPACT_ABOVE = 64 * 1024 * 1024
+/** Bytes of log between two commit marks. */
+const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
 
 /**
  * The files of a store: a table, as it was after one log entry, and the log since. Both consist of {@link recordOf |
@@ -30,9 +34,8 @@ const COMPACT_ABOVE = 64 * 1024 * 1024
  * order. Older files are deleted when the table is complete. A crash can cut off the last record of a log, but nothing
  * in it was acknowledged.
  *
- * The origin of a merged value is written as an extra entry without bytes, because a value always has bytes: in a table
- * before the value itself, and in a log among the discarded values of the merge. So the format is still that of version
- * 0.1.0, which knew no origins.
+ * A `position` record in a log is a commit mark: the entries up to that version will never be replaced, so a member
+ * can apply them while it reads the log. Versions up to 0.3.0 ignore these records.
  */
 export class Disk {
   readonly #directory: string
@@ -41,6 +44,9 @@ export class Disk {
   #number: number
   #log: FileHandle | undefined
   #logBytes = 0
+  /** Bytes in the logs that earlier runs have written since the table. */
+  #inheritedLogBytes = 0
+  #bytesSinceCommitMark = 0
   /** The last write to the log has failed, so it can end with a part of a record. */
   #isTorn = false
   #tableBytes = 0
@@ -54,15 +60,8 @@ export class Disk {
     this.#number = number
   }
 
-  /**
-   * Opens a directory, and reads what it has. `saved` is undefined if the directory is empty or its files are damaged.
-   * Damaged files are renamed to `*.damaged`, and `damage` is the reason.
-   */
-  static open(
-    directory: string,
-    sync: boolean,
-    reader: ValueReader,
-  ): { readonly disk: Disk; readonly saved: Saved | undefined; readonly damage: Error | undefined } {
+  /** Opens a directory, reads its contents, and repairs damaged files. `saved` is undefined if it has no usable data. */
+  static *open(directory: string, sync: boolean, options: ReadOptions): Steps<Repaired & { readonly disk: Disk }> {
     mkdirSync(directory, { recursive: true })
     let highest = 0
     for (const name of readdirSync(directory)) {
@@ -70,30 +69,22 @@ export class Disk {
       if (number?.[3] !== undefined) rmSync(join(directory, name))
       if (number !== null) highest = Math.max(highest, Number(number[1]))
     }
+
     const disk = new Disk(directory, sync, highest)
     try {
-      return { disk, saved: disk.#load(highest, reader), damage: undefined }
+      const contents = yield* readDirectory(directory, options)
+      disk.#tableBytes = contents.tableBytes
+      disk.#inheritedLogBytes = contents.logBytes
+      return { disk, ...(yield* repairLog(directory, contents, sync)) }
     } catch (error) {
-      if (!(error instanceof DamagedError || error instanceof PackError)) throw error
-      for (const name of readdirSync(directory)) {
-        if (/^\d+\.(table|log)$/.test(name)) renameSync(join(directory, name), join(directory, `${name}.damaged`))
-      }
-      return { disk, saved: undefined, damage: error }
+      if (!(error instanceof DamagedError)) throw error
+      return { disk, ...discardFiles(directory, error) }
     }
   }
 
   /** Whether a directory has files of a store. */
   static hasData(directory: string): boolean {
-    return numbersIn(directory, 'log').length > 0 || numbersIn(directory, 'table').length > 0
-  }
-
-  /** The version of the last entry in a directory. It reads all files only if their ends do not show it. */
-  static lastVersion(directory: string, reader: ValueReader): Version | undefined {
-    const number = numbersIn(directory, 'log').at(-1)
-    const last = number === undefined ? undefined : lastVersionIn(join(directory, `${number}.log`), reader)
-    if (last !== undefined) return last
-    const { saved } = Disk.open(directory, false, reader)
-    return saved?.entries.at(-1)?.version ?? saved?.state?.lastIncluded
+    return fileNumbers(directory, 'log').length > 0 || fileNumbers(directory, 'table').length > 0
   }
 
   /** Another process may still begin a file with the next number. This one must use later numbers. */
@@ -103,11 +94,16 @@ export class Disk {
 
   /** The log has become so long that a new table should replace it. */
   get needsCompaction(): boolean {
-    return this.#compacting === undefined && this.#logBytes > Math.max(COMPACT_ABOVE, this.#tableBytes)
+    const logBytes = this.#inheritedLogBytes + this.#logBytes
+    return this.#compacting === undefined && logBytes > Math.max(COMPACT_ABOVE, this.#tableBytes)
   }
 
-  /** Resolves when all is on disk. Must not be called again before that. */
-  async write(saves: readonly Save[]): Promise<void> {
+  /**
+   * Resolves when all is on disk. Must not be called again before that.
+   *
+   * @param committed the version of an entry that is known to be committed
+   */
+  async write(saves: readonly Save[], committed?: Version): Promise<void> {
     let records: Buffer[] = []
     for (const { meta, state, entries } of saves) {
       if (state !== undefined) {
@@ -118,7 +114,7 @@ export class Disk {
         this.#incomplete = this.#number
       }
       if (meta !== undefined) records.push(recordOf({ kind: 'meta', ...meta }))
-      if (entries.length > 0) records.push(recordOf({ kind: 'entries', entries: entries.map(withMergeOrigins) }))
+      records.push(...entryRecords(entries))
       if (state === undefined) continue
       // Before the table is complete: then older logs are deleted, with the term and the entries that this node has
       // acknowledged.
@@ -127,6 +123,11 @@ export class Disk {
       await this.#writeTable(this.#number, state)
       this.#incomplete = undefined
       await this.#deleteBefore(this.#number)
+    }
+
+    if (committed !== undefined && this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES) {
+      records.push(recordOf({ kind: 'position', lastIncluded: committed }))
+      this.#bytesSinceCommitMark = 0
     }
     await this.#append(records)
   }
@@ -173,6 +174,7 @@ export class Disk {
     if (this.#sync) await log.datasync()
     this.#isTorn = false
     this.#logBytes += bytes.length
+    this.#bytesSinceCommitMark += bytes.length
   }
 
   async #startLog(): Promise<void> {
@@ -228,6 +230,7 @@ export class Disk {
     await rename(`${path}.new`, path)
     if (this.#sync) await syncDirectory(this.#directory)
     this.#tableBytes = written
+    this.#inheritedLogBytes = 0
   }
 
   async #deleteBefore(number: number): Promise<void> {
@@ -236,124 +239,17 @@ export class Disk {
       if (match !== null && Number(match[1]) < number) await rm(join(this.#directory, name), { force: true })
     }
   }
+}
 
-  #load(highest: number, reader: ValueReader): Saved | undefined {
-    let first = highest
-    while (first > 0 && !existsSync(join(this.#directory, `${first}.table`))) first--
-    const state = first === 0 ? undefined : this.#loadTable(first, reader)
-    const found: { meta: Meta | undefined; entries: LogEntry[] } = { meta: undefined, entries: [] }
-    for (let number = Math.max(first, 1); number <= highest; number++) {
-      this.#loadLog(number, number === highest, state, found, reader)
-    }
-    if (found.meta === undefined && found.entries.length === 0 && state === undefined) return undefined
-    return { meta: found.meta ?? noMeta, state, entries: found.entries }
+/** Splits entries into records that can each be read in one step, and stay far below the reader's size limit. */
+function entryRecords(entries: readonly LogEntry[]): Buffer[] {
+  const records: Buffer[] = []
+  for (let start = 0, end = 0; start < entries.length; start = end) {
+    for (let bytes = 0; end < entries.length && bytes < BYTES_IN_RECORD; end++)
+      bytes += sizeOf(entries[end] as LogEntry)
+    records.push(recordOf({ kind: 'entries', entries: entries.slice(start, end).map(withMergeOrigins) }))
   }
-
-  #loadTable(number: number, reader: ValueReader): TableState {
-    let lastIncluded: Version | undefined
-    let [size, read] = [-1, 0]
-    const entries = new Map<string, StoredEntry>()
-    let end: Pick<TableState, 'vector' | 'sessions'> | undefined
-    readRecords(join(this.#directory, `${number}.table`), false, reader, (record) => {
-      if (record.kind === 'position') lastIncluded = record.lastIncluded
-      else if (record.kind === 'values') {
-        for (const entry of record.values) {
-          entries.set(entry.key, takeOrigin(entry, entries.get(entry.key), reader))
-          read++
-        }
-      } else if (record.kind === 'end') {
-        const { vector, sessions } = record
-        size = record.size
-        end = { vector, sessions }
-      }
-    })
-    if (lastIncluded === undefined || end === undefined || size !== read) {
-      throw new DamagedError(`${number}.table is incomplete`)
-    }
-    return { lastIncluded, entries, ...end }
-  }
-
-  #loadLog(
-    number: number,
-    isLast: boolean,
-    state: TableState | undefined,
-    found: { meta: Meta | undefined; entries: LogEntry[] },
-    reader: ValueReader,
-  ): void {
-    const path = join(this.#directory, `${number}.log`)
-    if (!existsSync(path)) return
-    const base = state?.lastIncluded.sequence ?? 0
-    readRecords(path, isLast, reader, (record) => {
-      if (record.kind === 'meta') {
-        const { kind, ...meta } = record
-        found.meta = meta
-      }
-      if (record.kind !== 'entries') return
-      const entries = record.entries.filter(({ version }) => version.sequence > base)
-      const start = entries[0]?.version.sequence
-      if (start === undefined) return
-      const last = found.entries.at(-1)?.version.sequence ?? base
-      // These entries follow a table that was never completed.
-      if (start > last + 1) return
-      found.entries.splice(start - base - 1, Number.POSITIVE_INFINITY)
-      for (const entry of entries) found.entries.push(takeMergeOrigins(entry))
-    })
-  }
-}
-
-const noMeta: Meta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: false }
-
-const NO_BYTES = new Uint8Array()
-
-/** For entries that are only written. */
-const unread: ValueReader = { read: () => ({ value: undefined, shared: false }) }
-
-/** An entry, after an entry without bytes that has the version of its origin. */
-function withOrigin(entry: StoredEntry): StoredEntry[] {
-  const { key, origin, version } = entry
-  if (origin === version) return [entry]
-  const { bytes, lifetime } = entry
-  return [
-    new StoredEntry(unread, key, origin, NO_BYTES, undefined, undefined),
-    new StoredEntry(unread, key, version, bytes, lifetime.staleAt, lifetime.expiresAt),
-  ]
-}
-
-/** `before`: the entry of the same key that was read before, which may be the origin. */
-function takeOrigin(entry: StoredEntry, before: StoredEntry | undefined, reader: ValueReader): StoredEntry {
-  if (before?.bytes.length !== 0) return entry
-  const { key, version, bytes, lifetime } = entry
-  const { staleAt, expiresAt } = lifetime
-  return new StoredEntry(reader, key, version, bytes, staleAt, expiresAt, before.version)
-}
-
-/** Moves the origins of merged values to the discarded values. Discarded deletions are not kept. */
-function withMergeOrigins(entry: LogEntry): LogEntry {
-  const { operation } = entry
-  if (operation.kind !== 'merge') return entry
-  const origins = operation.writes.flatMap(({ key, origin }) =>
-    origin === undefined ? [] : [{ key, version: origin, bytes: NO_BYTES }],
-  )
-  const writes = operation.writes.map((write) => ({ ...write, origin: undefined }))
-  const discarded = [...operation.discarded.filter(({ bytes }) => bytes !== undefined), ...origins]
-  return { ...entry, operation: { ...operation, writes, discarded } }
-}
-
-function takeMergeOrigins(entry: LogEntry): LogEntry {
-  const { operation } = entry
-  if (operation.kind !== 'merge') return entry
-  const origins = new Map<string, Version>()
-  for (const { key, version, bytes } of operation.discarded) if (bytes?.length === 0) origins.set(key, version)
-  const writes = operation.writes.map((write) => ({ ...write, origin: origins.get(write.key) }))
-  const discarded = operation.discarded.filter(({ bytes }) => bytes?.length !== 0)
-  return { ...entry, operation: { ...operation, writes, discarded } }
-}
-
-/** The numbers of the files of this kind, in order. */
-function numbersIn(directory: string, kind: 'table' | 'log'): number[] {
-  const names = existsSync(directory) ? readdirSync(directory) : []
-  const found = names.map((name) => new RegExp(`^(\\d+)\\.${kind}$`).exec(name)?.[1])
-  return found.flatMap((number) => (number === undefined ? [] : [Number(number)])).sort((a, b) => a - b)
+  return records
 }
 
 async function writeAll(file: FileHandle, bytes: Buffer): Promise<void> {

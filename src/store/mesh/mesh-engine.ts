@@ -28,13 +28,15 @@ import type { Replica } from '../replication/replica.ts'
 import { VoterReplica } from '../replication/voter-replica.ts'
 import { FrozenValues, type ValueReader } from '../stored-entry.ts'
 import { Admission } from './admission.ts'
+import { Capacity } from './capacity.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { Departure } from './departure.ts'
+import type { Opening } from './opening.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
 import { PendingCalls } from './pending-calls.ts'
 import { ReadIndex } from './read-index.ts'
-import { type Opening, Storage } from './storage.ts'
+import { Storage } from './storage.ts'
 import { StoreReadiness } from './store-readiness.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
@@ -67,6 +69,8 @@ export function mesh(): EngineFactory {
 // A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` has the format of the bytes.
 const TAG = atom('tsunagi_store')
 const PROTOCOL = 1
+/** `{tsunagi_store, full, Reason}` is a notice of {@link Capacity}. Versions up to 0.3.0 ignore it. */
+const FULL = atom('full')
 /** Only links with this feature carry these messages. Nodes of version 0.1.0, which have another format, lack it. */
 const STORE_MESSAGES = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
@@ -107,6 +111,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #readIndex: ReadIndex
   readonly #admission: Admission
   readonly #readiness: StoreReadiness
+  readonly #capacity: Capacity
   /** Undefined with `members`, where a majority has every write anyway. */
   readonly #departure: Departure | undefined
   readonly #unregister: () => void
@@ -165,10 +170,15 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
         ? new Departure(context, replica, this.#storage, (event) => this.#handle(event))
         : undefined
     this.#readIndex = new ReadIndex(context, this.#replica, this.#calls, (to, message) => this.#send(to, message))
+    this.#capacity = new Capacity(context, replica, {
+      send: (to, notice) => this.#sendNotice(to, notice),
+      isLoading: () => this.#storage?.isLoading === true,
+    })
     try {
       if (this.#storage === undefined) this.#takePart()
       else this.#storage.open(() => this.#takePart())
     } catch (error) {
+      this.#capacity.close()
       this.#process.end(SHUTDOWN)
       throw error
     }
@@ -206,6 +216,10 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   /** This node does not take part in the store yet, because it waits for its directory. */
   get #opening(): Opening | undefined {
     return this.#storage?.opening
+  }
+
+  finishLoading(): boolean {
+    return this.#storage?.finishLoading() === true
   }
 
   async fetch(key: string, options: WaitOptions = {}): Promise<void> {
@@ -269,6 +283,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       size: table.size,
       bytes: table.bytes,
       missing: isClosed ? undefined : missing,
+      full: isClosed ? undefined : this.#replica.full,
       excluded: Array.from(this.#incompatible, ([node, reason]) => ({ node, reason })),
     }
   }
@@ -293,6 +308,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
     this.#readiness.close()
+    this.#capacity.close()
     this.#readIndex.close(this.#closedError())
     this.#process.end(SHUTDOWN)
     await this.#storage?.close()
@@ -396,6 +412,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#executeActions()
     this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
+    this.#capacity.turnEnded()
     this.#readiness.turnEnded(!this.#changes.isEmpty)
   }
 
@@ -410,6 +427,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#replica.reportReads()
     this.#calls.tick(now)
     this.#fetcher.tick(now)
+    this.#capacity.tick(now)
     if (now - this.#openedAt >= 2 * this.#context.options.heartbeat) this.#logMissing()
     const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
     const next = this.#replica.punctuality.tick(now, isQuiet, this.#replica.acceptsWrites)
@@ -452,10 +470,12 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 
   #receive(message: Term, peer: string): void {
     if (this.#isClosed) return
-    if (!isTuple(message) || message.length !== 3 || message[0] !== TAG || message[1] !== PROTOCOL) return
+    if (!isTuple(message) || message.length !== 3 || message[0] !== TAG) return
     const bytes = message[2]
     const link = this.#context.host.serviceHost.linkTo(atom(peer))
     if (!(bytes instanceof Uint8Array) || link === undefined) return
+    if (message[1] === FULL) return this.#capacity.noticeReceived(peer, bytes)
+    if (message[1] !== PROTOCOL) return
     if (!link.supports(STORE_MESSAGES)) {
       return this.#exclude(
         peer,
@@ -557,6 +577,16 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       this.#context.clock.after(this.#context.options.heartbeat, () => {
         if (this.#context.host.serviceHost.isConnected(atom(to))) this.#handle(() => this.#replica.peerUp(to))
       })
+    }
+  }
+
+  #sendNotice(to: string, notice: Uint8Array): void {
+    const link = this.#context.host.serviceHost.linkTo(atom(to))
+    try {
+      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, FULL, notice))
+    } catch (error) {
+      // A link that cannot take a notice fails the next message too, and the peer is then treated as disconnected.
+      if (!(error instanceof TsunagiError)) throw error
     }
   }
 

@@ -1,12 +1,13 @@
-import { closeSync, fstatSync, openSync, readSync, truncateSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { crc32 } from 'node:zlib'
 import type { Meta } from '../replication/actions.ts'
 import type { LogEntry, RaftTerm } from '../replication/log.ts'
 import type { TableState } from '../replication/snapshot.ts'
+import type { Steps } from '../sliced-task.ts'
 import type { StoredEntry, ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { entry, incarnations, sessions, stored, vector } from './log-format.ts'
-import { type Format, Packer, Unpacker, union } from './packer.ts'
+import { type Format, PackError, Packer, Unpacker, union } from './packer.ts'
 
 /** What a {@link recordOf | record} contains. A table has a position, any number of records with values, and an end. */
 export type Content =
@@ -44,8 +45,13 @@ export const content = union<Content>(
 
 const HEADER = 12
 const MAX_RECORD = 1 << 30
+/** Files are read in chunks of at least this size, so that small records need no system calls of their own. */
+const CHUNK_BYTES = 256 * 1024
 
-/** A complete record has changed since it was written. */
+/** Bytes that are neither a header nor the zeros that an interrupted write can leave. */
+export const INVALID_HEADER = Buffer.alloc(HEADER, 0xaa)
+
+/** A table has changed since it was written. */
 export class DamagedError extends Error {
   static {
     DamagedError.prototype.name = 'DamagedError'
@@ -63,6 +69,8 @@ export function recordOf(given: Content): Buffer {
   const to = new Packer(given.kind === 'values' ? 65_536 : 1024)
   content(to, given)
   const payload = to.finish()
+  if (payload.length > MAX_RECORD) throw new PackError(`a record of ${payload.length} bytes is too large`)
+
   const bytes = Buffer.allocUnsafe(HEADER + payload.length)
   bytes.writeUInt32LE(payload.length, 0)
   bytes.writeUInt32LE(crc32(payload), 4)
@@ -76,7 +84,7 @@ const END_BYTES = 1024 * 1024
 
 /**
  * The version of the last entry in a log, which is found from the end, because each header has a checksum of its own.
- * Undefined if a crash has cut off the log, or if there is no entry near its end.
+ * Undefined if the end of the log is damaged, or if there is no entry near its end.
  */
 export function lastVersionIn(path: string, reader: ValueReader): Version | undefined {
   const file = openSync(path, 'r')
@@ -87,7 +95,8 @@ export function lastVersionIn(path: string, reader: ValueReader): Version | unde
     for (let at = end - HEADER; at >= 0; at--) {
       if (at + HEADER + bytes.readUInt32LE(at) !== end) continue
       if (crc32(bytes.subarray(at, at + 8)) !== bytes.readUInt32LE(at + 8)) continue
-      const found = new Unpacker(bytes.subarray(at + HEADER, end), reader).whole(content)
+      const found = parse(bytes.subarray(at + HEADER, end), bytes.readUInt32LE(at + 4), reader)
+      if (typeof found === 'string') return undefined
       if (found.kind === 'entries') return found.entries.at(-1)?.version
       end = at
     }
@@ -97,59 +106,103 @@ export function lastVersionIn(path: string, reader: ValueReader): Version | unde
   }
 }
 
-/** `mayBeTorn`: a crash can have cut off the last record. The rest of it is removed from the file. */
-export function readRecords(
+/** The first part of a file that is not a valid record. */
+export interface InvalidRecord {
+  readonly offset: number
+  readonly reason: string
+  /** The file ends within the record, or has only zeros from there on. An interrupted write can leave either. */
+  readonly isIncomplete: boolean
+}
+
+/** Passes the records of a file to `take`, up to the first invalid one, which it returns. */
+export function* readRecords(
   path: string,
-  mayBeTorn: boolean,
   reader: ValueReader,
   take: (content: Content) => void,
-): void {
-  const file = openSync(path, 'r')
-  let end = 0
+): Steps<InvalidRecord | undefined> {
+  const file = new ChunkedFile(path)
   try {
-    const { size } = fstatSync(file)
-    const header = Buffer.allocUnsafe(HEADER)
-    while (end < size) {
-      const payload = readRecord(file, end, size, header)
-      if (payload === undefined) break
-      if (payload === 'damaged') {
-        // Some file systems leave zeros where a crash has interrupted a write.
-        if (isZero(file, end, size)) break
-        throw new DamagedError(`${path}: there is no record at byte ${end}`)
+    for (let offset = 0, yieldedAt = 0; offset < file.size; ) {
+      const header = file.read(offset, HEADER)
+      if (header === undefined) return { offset, reason: 'the file ends within a header', isIncomplete: true }
+
+      const length = header.readUInt32LE(0)
+      if (crc32(header.subarray(0, 8)) !== header.readUInt32LE(8) || length > MAX_RECORD) {
+        return { offset, reason: 'a header is invalid', isIncomplete: yield* isZeroFrom(file, offset) }
       }
-      const sum = header.readUInt32LE(4)
-      const next = end + HEADER + payload.length
-      if (crc32(payload) !== sum) {
-        if (next === size) break
-        throw new DamagedError(`${path}: the record at byte ${end} has changed since it was written`)
-      }
-      take(new Unpacker(payload, reader).whole(content))
-      end = next
+
+      const payload = file.read(offset + HEADER, length)
+      if (payload === undefined) return { offset, reason: 'the file ends within a record', isIncomplete: true }
+
+      const record = parse(payload, header.readUInt32LE(4), reader)
+      if (typeof record === 'string') return { offset, reason: record, isIncomplete: false }
+      take(record)
+
+      offset += HEADER + length
+      if (offset - yieldedAt < CHUNK_BYTES && offset < file.size) continue
+      yield offset - yieldedAt
+      yieldedAt = offset
     }
-    if (end === size) return
+    return undefined
   } finally {
-    closeSync(file)
+    file.close()
   }
-  if (!mayBeTorn) throw new DamagedError(`${path}: the last record is incomplete`)
-  truncateSync(path, end)
 }
 
-/** Undefined: the file ends within the record. */
-function readRecord(file: number, at: number, size: number, header: Buffer): Buffer | 'damaged' | undefined {
-  if (readSync(file, header, 0, HEADER, at) < HEADER) return undefined
-  if (crc32(header.subarray(0, 8)) !== header.readUInt32LE(8)) return 'damaged'
-  const length = header.readUInt32LE(0)
-  if (length > MAX_RECORD || at + HEADER + length > size) return undefined
-  const payload = Buffer.allocUnsafe(length)
-  return readSync(file, payload, 0, length, at + HEADER) < length ? undefined : payload
+/** Returns the content of a record, or the reason why it is invalid. */
+function parse(payload: Buffer, checksum: number, reader: ValueReader): Content | string {
+  if (crc32(payload) !== checksum) return 'a record does not match its checksum'
+  try {
+    return new Unpacker(payload, reader).whole(content)
+  } catch (error) {
+    if (!(error instanceof PackError)) throw error
+    return `a record cannot be decoded (${error.message})`
+  }
 }
 
-function isZero(file: number, start: number, size: number): boolean {
-  const part = Buffer.allocUnsafe(65_536)
-  for (let at = start; at < size; ) {
-    const length = readSync(file, part, 0, part.length, at)
-    if (length === 0 || part.subarray(0, length).some((byte) => byte !== 0)) return false
-    at += length
+function* isZeroFrom(file: ChunkedFile, start: number): Steps<boolean> {
+  for (let offset = start; offset < file.size; offset += CHUNK_BYTES) {
+    const chunk = file.read(offset, Math.min(CHUNK_BYTES, file.size - offset))
+    if (!chunk?.equals(Buffer.alloc(chunk.length))) return false
+    yield chunk.length
   }
   return true
+}
+
+/** Reads a file from front to back. Chunks are never reused, because decoded entries can keep views of them. */
+class ChunkedFile {
+  readonly size: number
+  readonly #file: number
+  #chunk = Buffer.alloc(0)
+  #chunkOffset = 0
+
+  constructor(path: string) {
+    this.#file = openSync(path, 'r')
+    this.size = fstatSync(this.#file).size
+  }
+
+  /** Returns undefined if the file ends earlier. `offset` must not be lower than in the previous call. */
+  read(offset: number, length: number): Buffer | undefined {
+    if (offset + length > this.size) return undefined
+    if (offset + length > this.#chunkOffset + this.#chunk.length) {
+      this.#fill(offset, Math.min(Math.max(length + HEADER, CHUNK_BYTES), this.size - offset))
+    }
+
+    const start = offset - this.#chunkOffset
+    return this.#chunk.subarray(start, start + length)
+  }
+
+  close(): void {
+    closeSync(this.#file)
+  }
+
+  #fill(offset: number, length: number): void {
+    this.#chunk = Buffer.allocUnsafeSlow(length)
+    this.#chunkOffset = offset
+    for (let filled = 0; filled < length; ) {
+      const read = readSync(this.#file, this.#chunk, filled, length - filled, offset + filled)
+      if (read === 0) throw new Error('a file of the store was truncated while it was being read')
+      filled += read
+    }
+  }
 }

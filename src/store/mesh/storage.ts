@@ -1,19 +1,23 @@
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
-import { type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { EngineContext } from '../engine.ts'
-import { noTerm } from '../replication/log.ts'
-import { copyState } from '../replication/merge-saved.ts'
+import type { Saved } from '../replication/actions.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
+import { runUpTo, runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
 import { StoreError } from '../store-error.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { Directories, type OpenDirectory } from './directories.ts'
 import type { Save } from './disk.ts'
+import { noMeta } from './disk-reader.ts'
+import type { Damage } from './disk-repair.ts'
 import { DiskWriter } from './disk-writer.ts'
+import { Opening } from './opening.ts'
 
 /** Milliseconds until a store that waits for its directory looks at it again. */
 const OPEN_AGAIN = 250
+/** Directories up to this size are read before `open` returns. Larger ones are read in the background. */
+const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
 /** How long to wait for the directory of a lost loader. The lock of a process in another container expires in 10 s. */
 const LOST_LOADER_TIMEOUT_MS = 12_000
 /** How long to wait for a process that is opening or closing its directory. */
@@ -21,9 +25,10 @@ const BUSY_DIRECTORY_TIMEOUT_MS = 30_000
 
 /** What this node has of a store on disk. It waits for its directory, reads it into the replica, and writes to it. */
 export class Storage {
-  /** This node does not take part in the store yet, because it waits for its directory. */
+  /** This node does not take part in the store yet, because it is waiting for its directory or reading it. */
   opening: Opening | undefined
   readonly #context: EngineContext
+  readonly #path: string
   readonly #replica: Replica
   readonly #directories: Directories
   readonly #handle: (event: (now: number) => void) => void
@@ -35,7 +40,10 @@ export class Storage {
   #waitingSince: number | undefined
   /** When a freed directory was last read. */
   #adoptedAt = Number.NEGATIVE_INFINITY
-  #isAdopting = false
+  /** Reads this process's directory. */
+  #loading: SlicedTask<OpenDirectory | string> | undefined
+  /** Reads the directories that other processes have freed. */
+  #adopting: SlicedTask<Saved | undefined> | undefined
   #isCloseAnnounced = false
 
   /** @param handle runs a function that changes the replica */
@@ -50,20 +58,33 @@ export class Storage {
     const { members, sync } = options
     this.#context = context
     this.#replica = replica
-    this.#directories = new Directories({ path, sync, store, node: host.name, members, reader })
+    this.#path = path
+    const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
+    this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage })
     this.#handle = handle
   }
 
+  /** Whether a directory is being read in the background. */
+  get isLoading(): boolean {
+    return this.#loading !== undefined || this.#adopting !== undefined
+  }
+
   /**
-   * Reads what is on disk, and then calls `opened`. That is later if this node has to wait for its directory.
+   * Reads what is on disk, and then calls `opened`. That is later if the directory is locked or large.
    *
    * @throws StoreError `ERR_STORE_LOCKED`; an error of the file system
    */
   open(opened: () => void): void {
-    const found = this.#directories.open()
-    if (typeof found === 'string') return this.#openLater(found, opened)
-    this.#load(found)
-    opened()
+    this.#attempt(opened, (error) => {
+      throw error
+    })
+  }
+
+  /** Reads the rest of this process's directory now. Returns false if it was not being read. */
+  finishLoading(): boolean {
+    const task = this.#loading
+    task?.finish()
+    return task !== undefined
   }
 
   /**
@@ -71,14 +92,13 @@ export class Storage {
    * one had its data. Its directory is then read into the replica.
    */
   awaitsDirectories(orphanedAt: number | undefined): boolean {
-    if (this.#isAdopting) return true
+    if (this.#adopting !== undefined) return true
     const { clock } = this.#context
     const now = clock.now()
-    const state = this.#unlessUnreadable(() => this.#directories.unread)
+    const state = this.#unreadState()
 
     if (state === 'free') {
-      this.#isAdopting = true
-      this.#timer = clock.after(0, () => this.#handle((at) => this.#adoptFreed(at)))
+      this.#adoptFreed()
       return true
     }
     if (state === 'changing') {
@@ -107,68 +127,113 @@ export class Storage {
 
   async close(): Promise<void> {
     this.#timer?.cancel()
+    this.#loading?.cancel()
+    this.#adopting?.cancel()
+    this.#loading = undefined
     this.opening?.end()
     this.opening = undefined
     await this.#writer?.close()
   }
 
-  #adoptFreed(now: number): void {
-    this.#isAdopting = false
+  #adoptFreed(): void {
     const replica = this.#replica
-    // A node with the data may have connected in the meantime.
-    if (!(replica instanceof OpenReplica) || replica.role !== 'alone') return
+    const own = { meta: noMeta, state: replica.table.state(), entries: [] }
+    // A node with the data may connect in the meantime.
+    const isWanted = (): boolean => replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded
 
-    const meta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: true }
-    const own = { meta, state: copyState(replica.table), entries: [] }
-    const saved = this.#unlessUnreadable(() => this.#directories.readFreed(own))
-    this.#adoptedAt = now
-    if (saved !== undefined && saved !== own) replica.adopt(saved, now)
-    replica.wakeAfter(0)
+    const finish = (saved: Saved | undefined): void => {
+      this.#adopting = undefined
+      this.#handle((now) => {
+        if (isWanted()) this.#adoptedAt = now
+        if (saved !== undefined && saved !== own && replica instanceof OpenReplica) replica.adopt(saved, now)
+        replica.wakeAfter(0)
+      })
+    }
+    this.#adopting = new SlicedTask(runWhile(this.#directories.readFreed(own), isWanted), finish, (error) => {
+      this.#giveUpOnOthers(error)
+      finish(undefined)
+    })
   }
 
-  /** Another process's directory must not keep this store from starting. */
-  #unlessUnreadable<T>(read: () => T): T | undefined {
+  #unreadState(): Directories['unread'] {
     try {
-      return read()
-    } catch (err) {
-      const { logger, name } = this.#context
-      logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${messageOf(err)}`)
-      this.#directories.forgetUnread()
+      return this.#directories.unread
+    } catch (error) {
+      this.#giveUpOnOthers(error)
       return undefined
     }
   }
 
-  #openLater(reason: string, opened: () => void): void {
-    const { clock, host, logger, name } = this.#context
+  /** Another process's directory must not keep this store from starting. */
+  #giveUpOnOthers(err: unknown): void {
+    const { logger, name } = this.#context
+    logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${messageOf(err)}`)
+    this.#directories.forgetUnread()
+  }
+
+  /** @param failed called for an error that occurs before this method returns */
+  #attempt(opened: () => void, failed: (error: unknown) => void): void {
+    const steps = this.#directories.open()
+    let finished: { readonly result: OpenDirectory | string } | undefined
+    try {
+      finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
+    } catch (error) {
+      return failed(error)
+    }
+
+    if (finished === undefined) this.#continueInBackground(steps, opened)
+    else this.#attempted(finished.result, opened)
+  }
+
+  #continueInBackground(steps: Steps<OpenDirectory | string>, opened: () => void): void {
+    this.#beginOpening().loading(this.#path)
+    const finish = (found: OpenDirectory | string): void => {
+      this.#loading = undefined
+      this.#attempted(found, opened)
+    }
+    this.#loading = new SlicedTask(steps, finish, (error) => finish(messageOf(error)))
+  }
+
+  /** @param found the directory, or the reason why it cannot be used yet */
+  #attempted(found: OpenDirectory | string, opened: () => void): void {
+    const { clock, host } = this.#context
+    if (typeof found === 'string') {
+      this.#beginOpening().blocked(found)
+      const failed = (error: unknown): void => this.#attempted(messageOf(error), opened)
+      this.#timer = clock.after(OPEN_AGAIN, () => this.#attempt(opened, failed))
+      return
+    }
+
+    const { opening } = this
+    this.opening = undefined
+    this.#load(found)
+    // The application has seen the store without its values.
+    if (opening !== undefined) this.#replica.table.announce(host.name)
+    opened()
+    opening?.end()
+  }
+
+  #beginOpening(): Opening {
+    const { clock, logger, name } = this.#context
     this.opening ??= new Opening(clock, (why) => logger.warn({ store: name }, `store ${name} is not ready: ${why}`))
-    this.opening.setReason(reason)
-    this.#timer = clock.after(OPEN_AGAIN, () => {
-      let found: OpenDirectory | string
-      try {
-        found = this.#directories.open()
-      } catch (error) {
-        found = messageOf(error)
-      }
-      if (typeof found === 'string') return this.#openLater(found, opened)
-      const { opening } = this
-      this.opening = undefined
-      this.#load(found)
-      // The program has seen the store without its values.
-      this.#replica.table.announce(host.name)
-      opened()
-      opening?.end()
-    })
+    return this.opening
+  }
+
+  #logDamage(directory: string, { message, ...details }: Damage): void {
+    const { logger, name, options } = this.#context
+    const data = { store: name, directory, ...details }
+    if (details.copies.length === 0) return logger.info(data, `store ${name}: ${message}`)
+
+    const outlook =
+      options.members === undefined
+        ? 'The dropped writes are lost unless another process has them'
+        : 'This member does not vote until it has caught up'
+    logger.error(data, `store ${name}: ${message}. ${outlook}`)
   }
 
   #load(found: OpenDirectory): void {
-    const { logger, name } = this.#context
-    const { damage, lock, mustSave, saved } = found
+    const { lock, mustSave, saved } = found
     this.#writer = this.#createWriter(found)
-    if (damage !== undefined) {
-      const lost = saved === undefined ? 'the store starts without data' : 'the data is that of another process'
-      const what = `the files in ${lock.directory} are damaged. They were renamed to *.damaged, and ${lost}`
-      logger.error({ err: damage, directory: lock.directory }, `store ${name}: ${what}`)
-    }
     if (saved !== undefined) this.#replica.restore(saved)
     // Changes that were read from disk are not reported.
     this.#replica.actions = []
@@ -179,6 +244,7 @@ export class Storage {
   #createWriter(found: OpenDirectory): DiskWriter {
     const writer = new DiskWriter(this.#directories, found, this.#context.clock, {
       checkpoint: () => this.#replica.checkpoint(),
+      lastApplied: () => this.#replica.table.lastApplied,
       saved: (id) => {
         this.#handle((now) => this.#replica.saved(id, now))
         this.#report(undefined)
@@ -198,53 +264,5 @@ export class Storage {
     const isNew = (error === undefined) !== (this.#error === undefined)
     this.#error = error
     if (isNew) this.#context.observer.failed?.(error)
-  }
-}
-
-/** Milliseconds that a call without a `timeout` waits for the directory. After that, its usual time begins. */
-const PATIENCE = 15_000
-/** Milliseconds until the wait is reported. Until then, another process that runs has sent a heartbeat. */
-const REPORT_AFTER = 3000
-
-/** A node waits for its directory, and the calls that are made meanwhile wait with it. */
-export class Opening {
-  #reason = ''
-  #isReported = false
-  /** Ends the wait. */
-  end = (): void => {}
-  readonly #clock: Clock
-  readonly #report: (reason: string) => void
-  readonly #since: number
-  readonly #ended = new Promise<void>((resolve) => {
-    this.end = resolve
-  })
-
-  /** @param report called once, if the wait is long */
-  constructor(clock: Clock, report: (reason: string) => void) {
-    this.#clock = clock
-    this.#report = report
-    this.#since = clock.now()
-  }
-
-  /** Why it takes so long, for people. */
-  get reason(): string {
-    return this.#reason
-  }
-
-  setReason(reason: string): void {
-    this.#reason = reason
-    if (this.#isReported || this.#clock.now() - this.#since < REPORT_AFTER) return
-    this.#isReported = true
-    this.#report(reason)
-  }
-
-  /** Resolves when the wait is over, with the options of the call and what is left of its timeout. */
-  readonly wait = async <T extends WaitOptions>(options: T): Promise<T> => {
-    const { timeout = PATIENCE, signal } = options
-    const since = this.#clock.now()
-    const late = (): Error => new StoreError('ERR_STORE_LOCKED', this.#reason)
-    await withTimeout({ clock: this.#clock, timeout, signal }, late, this.#ended)
-    if (options.timeout === undefined) return options
-    return { ...options, timeout: Math.max(0, timeout - (this.#clock.now() - since)) }
   }
 }

@@ -1,13 +1,18 @@
+import { runToEnd, type Steps } from '../sliced-task.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 import type { Saved } from './actions.ts'
-import { type LogEntry, type Operation, VersionVector } from './log.ts'
+import { type Operation, sizeOf, VersionVector } from './log.ts'
 import { Merge } from './merge.ts'
 import { Tombstones } from './merge-history.ts'
 import type { Join } from './messages.ts'
 import type { TableState } from './snapshot.ts'
-import { StateUpload } from './state-upload.ts'
+import { AT_ONCE, StateUpload } from './state-upload.ts'
 import { Table } from './table.ts'
+import { TableEntries } from './table-entries.ts'
+
+/** The work of one step that copies or compares a few thousand entries, expressed as bytes read. */
+const STEP_BYTES = 256 * 1024
 
 /** What a replica without members has seen, as far as it has saved it. */
 export function vectorOf({ state, entries }: Saved): VersionVector {
@@ -21,12 +26,14 @@ export function vectorOf({ state, entries }: Saved): VersionVector {
 
 /**
  * Merges what two replicas without members have saved, as a leader does when the other one joins it. If both have
- * written a key without knowledge of each other, the value of the first one stays.
+ * written a key without knowledge of each other, the value of the first one stays. `first` is not changed.
  *
  * @param client names the term of the merge. Never used before
  */
-export function mergeSaved(first: Saved, second: Saved, client: string, reader: ValueReader): Saved {
-  const [table, other] = [tableOf(first, reader), tableOf(second, reader)]
+export function* mergeSaved(first: Saved, second: Saved, client: string, reader: ValueReader): Steps<Saved> {
+  const table = yield* replay({ ...first, state: first.state && (yield* copy(first.state)) }, reader)
+  const other = yield* replay(second, reader)
+
   const join: Join = { kind: 'join', joinId: 1, lastApplied: other.lastApplied, vector: other.vector.copy() }
   const merge = new Merge('', join, table, new Tombstones(), () => true, 0)
   const epoch = Math.max(table.vector.highest, merge.highestTerm) + 1
@@ -34,35 +41,45 @@ export function mergeSaved(first: Saved, second: Saved, client: string, reader: 
     const version = new Version(epoch, client, table.lastApplied.sequence + 1)
     table.apply({ version, at: 0, client: '', request: 0, floor: 0, operation })
   }
+
   const upload = new StateUpload(other, { kind: 'merge-request', joinId: 1, vector: table.vector.copy() })
   while (!merge.isComplete) {
     for (const part of upload.nextParts()) {
       for (const operation of merge.add(part) ?? []) apply(operation)
       upload.partReceived(part.index)
+      yield STEP_BYTES
     }
   }
   for (let done = false; !done; ) {
     const step = merge.finish()
     for (const operation of step.operations) apply(operation)
     done = step.done
+    yield STEP_BYTES
   }
+
   const currentTerm = { epoch, loader: client }
-  return { meta: { ...first.meta, currentTerm }, state: copyState(table), entries: [] }
+  return { meta: { ...first.meta, currentTerm }, state: table.state(), entries: [] }
 }
 
-/** The table that results from what a replica has saved. */
+/** The table that results from what a replica has saved. It takes ownership of the saved entries. */
 export function stateOf(saved: Saved, reader: ValueReader): TableState {
-  return copyState(tableOf(saved, reader))
+  return runToEnd(replay(saved, reader)).state()
 }
 
-export function copyState(table: Table): TableState {
-  const { lastApplied: lastIncluded, vector } = table
-  return { lastIncluded, entries: new Map(table.entries()), vector: vector.copy(), sessions: table.sessions() }
-}
-
-function tableOf({ state, entries }: Saved, reader: ValueReader): Table {
-  const table = new Table(reader, { change() {}, replaced() {}, conflict() {} })
-  if (state !== undefined) table.load(state)
-  for (const entry of entries as readonly LogEntry[]) table.apply(entry)
+function* replay({ state, entries }: Saved, reader: ValueReader): Steps<Table> {
+  const table = Table.detached(reader, state)
+  for (const entry of entries) {
+    table.apply(entry)
+    yield sizeOf(entry)
+  }
   return table
+}
+
+function* copy(state: TableState): Steps<TableState> {
+  const entries = new TableEntries()
+  for (const entry of state.entries.values()) {
+    entries.add(entry)
+    if (entries.size % AT_ONCE === 0) yield STEP_BYTES
+  }
+  return { ...state, entries }
 }

@@ -34,6 +34,12 @@ export abstract class Voter extends Replica {
   /** See {@link Meta.incarnation}. */
   #incarnation: number
   #recovered = false
+  /**
+   * This voter started with a log that may lack acknowledged entries, such as the valid beginning of a damaged file.
+   * Its vote does not count towards a majority. But if a majority is in this state, only a unanimous election is
+   * possible, and that must choose the longest log, which may be this one.
+   */
+  #hasPartialLog = false
   /** The end of the recovery is being saved. */
   #isSavingRecovery = false
   #recovery: Recovery
@@ -54,11 +60,13 @@ export abstract class Voter extends Replica {
   restore(saved: Saved): void {
     if (!this.options.durable) return
     const { meta } = saved
-    this.#incarnation = meta.incarnation
+    // A voter that has lost a part of its state continues as a new incarnation.
+    if (meta.recovered || meta.incarnation > 0) this.#incarnation = meta.incarnation
     this.members.learn(meta.incarnations)
     this.restoreLog(saved)
     this.currentTerm = laterTerm(meta.currentTerm, this.log.last)
     this.#recovered = meta.recovered
+    this.#hasPartialLog = !meta.recovered && this.log.last.sequence > 0
     this.commitIndex = this.table.lastApplied.sequence
   }
 
@@ -107,8 +115,8 @@ export abstract class Voter extends Replica {
     this.#electionAt ??= this.now + heartbeat + this.#delay
     if (this.leading !== undefined || this.now < this.#electionAt) return
     if (!this.members.includesSelf || this.persistence.failed) return
-    // A voter that has not recovered needs the votes of all members, so it is enough if the first candidate tries.
-    if (this.recovered || this.#earlier.length === 0) this.startElection(true, undefined)
+    // A voter without a log needs the votes of all members, so it is enough if the first candidate tries.
+    if (this.recovered || this.#hasPartialLog || this.#earlier.length === 0) this.startElection(true, undefined)
   }
 
   /** Whether no leader was in contact for the time of a lease. */
@@ -194,7 +202,7 @@ export abstract class Voter extends Replica {
   protected voteRequested(peer: string, { term, preVote, last, transferredFrom }: VoteRequest): void {
     if (this.persistence.failed || term.loader !== peer) return
     const isLater = compareTerms(term, this.currentTerm) > 0
-    const isUpToDate = !this.recovered || last.compare(this.log.last) >= 0
+    const isUpToDate = !(this.recovered || this.#hasPartialLog) || last.compare(this.log.last) >= 0
     const granted = isLater && this.#mayLeaveLeader(transferredFrom) && isUpToDate
     const reply = (): void => {
       this.send(peer, { kind: 'vote', term, preVote, granted, currentTerm: this.currentTerm, ...this.#ballot })

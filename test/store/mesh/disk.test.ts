@@ -1,6 +1,5 @@
 import {
   appendFileSync,
-  copyFileSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -16,6 +15,8 @@ import { Disk } from '../../../src/store/mesh/disk.ts'
 import type { Meta } from '../../../src/store/replication/actions.ts'
 import type { LogEntry } from '../../../src/store/replication/log.ts'
 import { Snapshot } from '../../../src/store/replication/snapshot.ts'
+import { TableEntries } from '../../../src/store/replication/table-entries.ts'
+import { runToEnd } from '../../../src/store/sliced-task.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/stored-entry.ts'
 import { Version } from '../../../src/store/version.ts'
 import * as vectors from './vectors.ts'
@@ -64,7 +65,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true }))
 
 function open() {
-  return Disk.open(directory, true, reader)
+  return runToEnd(Disk.open(directory, true, { reader }))
 }
 
 function sequences(): number[] | undefined {
@@ -146,7 +147,8 @@ describe('a disk', () => {
       return { ...rest, operation: { ...operation, discarded } }
     })
     expect(damage).toBeUndefined()
-    expect(saved).toEqual({ meta: vectors.meta, state: { lastIncluded, entries, vector, sessions }, entries: kept })
+    const state = { lastIncluded, entries: TableEntries.of(entries), vector, sessions }
+    expect(saved).toEqual({ meta: vectors.meta, state, entries: kept })
     for (const [key, { bytes }] of entries) expect(saved?.state?.entries.get(key)?.bytes).toEqual(bytes)
   })
 
@@ -214,23 +216,5 @@ describe('a disk', () => {
     appendFileSync(path, Buffer.alloc(100))
     expect(sequences()).toEqual([1, 2, 3])
     expect(readFileSync(path)).toEqual(whole)
-  })
-
-  it('renames its files if any byte before the last record has changed', async () => {
-    const { disk } = open()
-    for (const each of [1, 2, 3]) await disk.write([save([entry(each)])])
-    await disk.close()
-    const path = join(directory, '1.log')
-    copyFileSync(path, join(directory, 'copy'))
-    const whole = readFileSync(path)
-    for (let at = 0; at < (whole.length / 3) * 2; at++) {
-      const changed = Buffer.from(whole)
-      changed[at] = (changed[at] as number) ^ 0x55
-      writeFileSync(path, changed)
-      const { saved, damage } = open()
-      expect(saved).toBeUndefined()
-      expect(damage).toBeInstanceOf(Error)
-      rmSync(`${path}.damaged`)
-    }
   })
 })

@@ -6,6 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { Disk } from '../../../src/store/mesh/disk.ts'
 import type { LogEntry } from '../../../src/store/replication/log.ts'
 import { Snapshot } from '../../../src/store/replication/snapshot.ts'
+import { runToEnd } from '../../../src/store/sliced-task.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/stored-entry.ts'
 import { Version } from '../../../src/store/version.ts'
 import { missingForSmallDisk, SmallDisk } from '../../support/small-disk.ts'
@@ -33,7 +34,7 @@ function table(sequence: number, size: number): Snapshot {
 const save = (entries: readonly LogEntry[], state?: Snapshot) => ({ meta: undefined, state, entries })
 
 function found(directory: string) {
-  const { saved, damage } = Disk.open(directory, true, reader)
+  const { saved, damage } = runToEnd(Disk.open(directory, true, { reader }))
   const log = saved?.entries.map(({ version }) => version.sequence)
   return { damage, table: saved?.state?.lastIncluded.sequence ?? 0, log }
 }
@@ -76,7 +77,7 @@ describeDisk('a disk that is full', () => {
 
   it('has no damaged files, whatever part of a write was done', async () => {
     using small = new SmallDisk(1024)
-    const { disk } = Disk.open(small.path, true, reader)
+    const { disk } = runToEnd(Disk.open(small.path, true, { reader }))
     await disk.write([save([entry(1, 1000)])])
     small.fill(50)
     await expect(disk.write([save([entry(2, 200_000)])])).rejects.toMatchObject({ code: 'ENOSPC' })

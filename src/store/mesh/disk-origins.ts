@@ -1,0 +1,53 @@
+import type { LogEntry } from '../replication/log.ts'
+import { StoredEntry, type ValueReader } from '../stored-entry.ts'
+import type { Version } from '../version.ts'
+
+// Version 0.1.0 had no origins. To keep its file format, the origin of a merged value is written as an extra entry
+// without bytes, which no real value is: in a table before the value itself, and in a log among the discarded values
+// of the merge.
+
+const NO_BYTES = new Uint8Array()
+
+/** For entries that are only written. */
+const unread: ValueReader = { read: () => ({ value: undefined, shared: false }) }
+
+/** An entry, after an entry without bytes that has the version of its origin. */
+export function withOrigin(entry: StoredEntry): StoredEntry[] {
+  const { key, origin, version } = entry
+  if (origin === version) return [entry]
+  const { bytes, lifetime } = entry
+  return [
+    new StoredEntry(unread, key, origin, NO_BYTES, undefined, undefined),
+    new StoredEntry(unread, key, version, bytes, lifetime.staleAt, lifetime.expiresAt),
+  ]
+}
+
+/** `before`: the entry of the same key that was read before, which may be the origin. */
+export function takeOrigin(entry: StoredEntry, before: StoredEntry | undefined, reader: ValueReader): StoredEntry {
+  if (before?.bytes.length !== 0) return entry
+  const { key, version, bytes, lifetime } = entry
+  const { staleAt, expiresAt } = lifetime
+  return new StoredEntry(reader, key, version, bytes, staleAt, expiresAt, before.version)
+}
+
+/** Moves the origins of merged values to the discarded values. Discarded deletions are not kept. */
+export function withMergeOrigins(entry: LogEntry): LogEntry {
+  const { operation } = entry
+  if (operation.kind !== 'merge') return entry
+  const origins = operation.writes.flatMap(({ key, origin }) =>
+    origin === undefined ? [] : [{ key, version: origin, bytes: NO_BYTES }],
+  )
+  const writes = operation.writes.map((write) => ({ ...write, origin: undefined }))
+  const discarded = [...operation.discarded.filter(({ bytes }) => bytes !== undefined), ...origins]
+  return { ...entry, operation: { ...operation, writes, discarded } }
+}
+
+export function takeMergeOrigins(entry: LogEntry): LogEntry {
+  const { operation } = entry
+  if (operation.kind !== 'merge') return entry
+  const origins = new Map<string, Version>()
+  for (const { key, version, bytes } of operation.discarded) if (bytes?.length === 0) origins.set(key, version)
+  const writes = operation.writes.map((write) => ({ ...write, origin: origins.get(write.key) }))
+  const discarded = operation.discarded.filter(({ bytes }) => bytes?.length !== 0)
+  return { ...entry, operation: { ...operation, writes, discarded } }
+}

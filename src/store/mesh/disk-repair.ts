@@ -1,0 +1,159 @@
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  ftruncateSync,
+  openSync,
+  readSync,
+  renameSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
+import { basename, join } from 'node:path'
+import type { Saved } from '../replication/actions.ts'
+import type { Steps } from '../sliced-task.ts'
+import { type DirectoryContents, fileNumbers, noMeta } from './disk-reader.ts'
+import { type DamagedError, INVALID_HEADER, recordOf } from './records.ts'
+
+/** Data that had to be dropped when a directory was opened. */
+export interface Damage {
+  /** Describes the damage, what was kept and what was dropped. */
+  readonly message: string
+  readonly droppedBytes: number
+  /** The paths at which the original files are kept. Empty for an interrupted write, which was never acknowledged. */
+  readonly copies: readonly string[]
+}
+
+/** The contents of a directory after a repair. */
+export interface Repaired {
+  readonly saved: Saved | undefined
+  readonly damage: Damage | undefined
+}
+
+const COPY_CHUNK_BYTES = 1024 * 1024
+
+/**
+ * Truncates the log at its first invalid record, so that the directory holds exactly what was read from it.
+ *
+ * With `sync`, an incomplete record at the very end is a write that a crash interrupted before it was acknowledged.
+ * Anything else may have been acknowledged. Then the original files are kept, and the log ends with a `meta` record
+ * that makes a member recover before it votes again.
+ */
+export function* repairLog(directory: string, { saved, invalid }: DirectoryContents, sync: boolean): Steps<Repaired> {
+  if (invalid === undefined) return { saved, damage: undefined }
+
+  const { logNumber, offset, reason, isIncomplete } = invalid
+  const path = join(directory, `${logNumber}.log`)
+  const laterPaths = pathsOf(directory, 'log', logNumber + 1)
+  const droppedBytes = totalSize([path, ...laterPaths]) - offset
+
+  if (isIncomplete && sync && laterPaths.length === 0) {
+    truncateSync(path, offset)
+    const message = `${path} ends with an interrupted write. Its ${droppedBytes} bytes were dropped`
+    return { saved, damage: { message, droppedBytes, copies: [] } }
+  }
+
+  const copies = [yield* copyAside(path)]
+  const meta = { ...(saved?.meta ?? noMeta), incarnation: 0, recovered: false }
+  const file = openSync(path, 'r+')
+  try {
+    // If the repair is interrupted, the next start must not mistake what is left for a harmless incomplete write.
+    overwrite(file, offset, INVALID_HEADER)
+    copies.push(...laterPaths.map(moveAside))
+    syncDirectory(directory)
+
+    const record = recordOf({ kind: 'meta', ...meta })
+    overwrite(file, offset, record)
+    ftruncateSync(file, offset + record.length)
+    fsyncSync(file)
+  } finally {
+    closeSync(file)
+  }
+
+  const last = saved?.entries.at(-1)?.version ?? saved?.state?.lastIncluded
+  const kept = last === undefined ? 'No write precedes it' : `The writes up to version ${last} were kept`
+  const message =
+    `${path} is damaged at byte ${offset}: ${reason}. ${kept}, and the remaining ${droppedBytes} bytes were ` +
+    `dropped. ${describeCopies(copies)}`
+  return {
+    saved: { meta, state: saved?.state, entries: saved?.entries ?? [] },
+    damage: { message, droppedBytes, copies },
+  }
+}
+
+/** Sets all files aside. A part of a table is useless, because a merge would treat its missing keys as deleted. */
+export function discardFiles(directory: string, error: DamagedError): Repaired {
+  // Logs go first: without their table, they would look like a complete store.
+  const paths = [...pathsOf(directory, 'log'), ...pathsOf(directory, 'table')]
+  const droppedBytes = totalSize(paths)
+  const copies = paths.map(moveAside)
+
+  const message = `${error.message}. All ${droppedBytes} bytes in the directory were dropped. ${describeCopies(copies)}`
+  return { saved: undefined, damage: { message, droppedBytes, copies } }
+}
+
+function describeCopies(copies: readonly string[]): string {
+  return `The original data is in ${copies.map((path) => basename(path)).join(', ')}`
+}
+
+function pathsOf(directory: string, kind: 'table' | 'log', first = 0): string[] {
+  const numbers = fileNumbers(directory, kind).filter((number) => number >= first)
+  return numbers.map((number) => join(directory, `${number}.${kind}`))
+}
+
+function totalSize(paths: readonly string[]): number {
+  return paths.reduce((sum, path) => sum + statSync(path).size, 0)
+}
+
+/** A path for the original of a damaged file, which does not replace an earlier one. */
+function asidePath(path: string): string {
+  let aside = `${path}.damaged`
+  for (let attempt = 2; existsSync(aside); attempt++) aside = `${path}.${attempt}.damaged`
+  return aside
+}
+
+function moveAside(path: string): string {
+  const aside = asidePath(path)
+  renameSync(path, aside)
+  return aside
+}
+
+function* copyAside(path: string): Steps<string> {
+  // `Disk.open` deletes an incomplete copy by this name.
+  const temporary = `${path}.new`
+  const chunk = Buffer.allocUnsafe(COPY_CHUNK_BYTES)
+  const source = openSync(path, 'r')
+  try {
+    writeFileSync(temporary, '')
+    for (let length = readSync(source, chunk); length > 0; length = readSync(source, chunk)) {
+      // Flushing each chunk avoids one long flush at the end.
+      writeFileSync(temporary, chunk.subarray(0, length), { flag: 'a', flush: true })
+      yield length
+    }
+  } finally {
+    closeSync(source)
+  }
+
+  const aside = asidePath(path)
+  renameSync(temporary, aside)
+  return aside
+}
+
+function overwrite(file: number, offset: number, bytes: Buffer): void {
+  for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at, bytes.length - at, offset + at)
+  fsyncSync(file)
+}
+
+/** Makes renames survive a crash. Windows cannot do this, and does not need it. */
+function syncDirectory(directory: string): void {
+  if (process.platform === 'win32') return
+
+  const handle = openSync(directory, 'r')
+  try {
+    fsyncSync(handle)
+  } finally {
+    closeSync(handle)
+  }
+}

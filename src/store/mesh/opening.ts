@@ -1,0 +1,71 @@
+import type { Clock } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { deferred, type WaitOptions, withTimeout } from '../../base/wait.ts'
+import { StoreError } from '../store-error.ts'
+
+/** How long a call without a `timeout` waits for a locked directory. Its usual timeout starts afterwards. */
+const LOCK_TIMEOUT_MS = 15_000
+/** How long a wait for a lock stays unreported. A running process sends a heartbeat within this time. */
+const REPORT_DELAY_MS = 3000
+
+/** A store is waiting for its directory or reading it. Calls that are made in the meantime wait too. */
+export class Opening {
+  readonly #clock: Clock
+  readonly #report: (reason: string) => void
+  readonly #since: number
+  readonly #ended = deferred()
+  #reason = ''
+  #isLoading = false
+  #isReported = false
+
+  /** @param report called once, if the wait for a lock is long */
+  constructor(clock: Clock, report: (reason: string) => void) {
+    this.#clock = clock
+    this.#report = report
+    this.#since = clock.now()
+  }
+
+  /** Why the store is not open yet, for people. */
+  get reason(): string {
+    return this.#reason
+  }
+
+  /** The directory cannot be used yet. */
+  blocked(reason: string): void {
+    this.#reason = reason
+    this.#isLoading = false
+    if (this.#isReported || this.#clock.now() - this.#since < REPORT_DELAY_MS) return
+    this.#isReported = true
+    this.#report(reason)
+  }
+
+  /** The directory is being read. That always makes progress, so only an explicit `timeout` ends a wait for it. */
+  loading(directory: string): void {
+    this.#reason = `it is still loading ${directory}`
+    this.#isLoading = true
+  }
+
+  end(): void {
+    this.#ended.resolve()
+  }
+
+  /** Resolves when the wait is over, with the options of the call and what is left of its timeout. */
+  readonly wait = async <T extends WaitOptions>(options: T): Promise<T> => {
+    const { timeout = LOCK_TIMEOUT_MS, signal } = options
+    const since = this.#clock.now()
+    const late = (): Error =>
+      this.#isLoading
+        ? new TsunagiError('ERR_TIMEOUT', `the store was not ready within ${timeout} ms: ${this.#reason}`)
+        : new StoreError('ERR_STORE_LOCKED', this.#reason)
+
+    try {
+      await withTimeout({ clock: this.#clock, timeout, signal }, late, this.#ended.promise)
+    } catch (error) {
+      if (this.#isLoading && options.timeout === undefined && !signal?.aborted) return this.wait(options)
+      throw error
+    }
+
+    if (options.timeout === undefined) return options
+    return { ...options, timeout: Math.max(0, timeout - (this.#clock.now() - since)) }
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * A long computation that can be paused. It yields the approximate number of bytes that it has processed since its
+ * previous yield.
+ */
+export type Steps<T> = Generator<number, T, void>
+
+/** How long a task may occupy one turn of the event loop. */
+const SLICE_MS = 10
+
+/** Runs all steps without pausing. */
+export function runToEnd<T>(steps: Steps<T>): T {
+  for (;;) {
+    const step = steps.next()
+    if (step.done) return step.value
+  }
+}
+
+/** Runs steps until they have processed `maxBytes`. Returns undefined if there are steps left. */
+export function runUpTo<T>(steps: Steps<T>, maxBytes: number): { readonly result: T } | undefined {
+  for (let bytes = 0; bytes <= maxBytes; ) {
+    const step = steps.next()
+    if (step.done) return { result: step.value }
+    bytes += step.value
+  }
+  return undefined
+}
+
+/** Abandons the steps, and returns undefined, as soon as `isWanted` returns false. */
+export function* runWhile<T>(steps: Steps<T>, isWanted: () => boolean): Steps<T | undefined> {
+  try {
+    while (isWanted()) {
+      const step = steps.next()
+      if (step.done) return step.value
+      yield step.value
+    }
+    return undefined
+  } finally {
+    steps.return(undefined as never)
+  }
+}
+
+/** Runs steps in the background, one slice per turn of the event loop. It keeps the process alive until it is done. */
+export class SlicedTask<T> {
+  readonly #steps: Steps<T>
+  readonly #onResult: (result: T) => void
+  readonly #onError: (error: unknown) => void
+  #nextSlice: NodeJS.Immediate
+
+  constructor(steps: Steps<T>, onResult: (result: T) => void, onError: (error: unknown) => void) {
+    this.#steps = steps
+    this.#onResult = onResult
+    this.#onError = onError
+    this.#nextSlice = this.#schedule()
+  }
+
+  /** Runs the remaining steps now. */
+  finish(): void {
+    clearImmediate(this.#nextSlice)
+    this.#runUntil(Number.POSITIVE_INFINITY)
+  }
+
+  /** Stops without calling back. The `finally` blocks of the steps run, so that they release their files and locks. */
+  cancel(): void {
+    clearImmediate(this.#nextSlice)
+    this.#steps.return(undefined as never)
+  }
+
+  #schedule(): NodeJS.Immediate {
+    return setImmediate(() => this.#runUntil(performance.now() + SLICE_MS))
+  }
+
+  #runUntil(deadline: number): void {
+    let step: IteratorResult<number, T>
+    try {
+      do step = this.#steps.next()
+      while (!step.done && performance.now() < deadline)
+    } catch (error) {
+      return this.#onError(error)
+    }
+
+    if (step.done) this.#onResult(step.value)
+    else this.#nextSlice = this.#schedule()
+  }
+}
