@@ -1,5 +1,30 @@
+// \0rolldown/runtime.js
+var __create = Object.create;
+var __defProp = Object.defineProperty;
+var __getOwnPropDesc = Object.getOwnPropertyDescriptor;
+var __getOwnPropNames = Object.getOwnPropertyNames;
+var __getProtoOf = Object.getPrototypeOf;
+var __hasOwnProp = Object.prototype.hasOwnProperty;
+var __copyProps = (to, from, except, desc) => {
+	if (from && typeof from === "object" || typeof from === "function") for (var keys = __getOwnPropNames(from), i = 0, n = keys.length, key; i < n; i++) {
+		key = keys[i];
+		if (!__hasOwnProp.call(to, key) && key !== except) __defProp(to, key, {
+			get: ((k) => from[k]).bind(null, key),
+			enumerable: !(desc = __getOwnPropDesc(from, key)) || desc.enumerable
+		});
+	}
+	return to;
+};
+var __toESM = (mod, isNodeMode, target) => (target = mod != null ? __create(__getProtoOf(mod)) : {}, __copyProps(isNodeMode || !mod || !mod.__esModule || !__hasOwnProp.call(mod, "default") ? __defProp(target, "default", {
+	value: mod,
+	enumerable: true
+}) : target, mod));
 let node_buffer = process.getBuiltinModule("node:buffer");
 let node_util = process.getBuiltinModule("node:util");
+let node_perf_hooks = process.getBuiltinModule("node:perf_hooks");
+let node_timers = process.getBuiltinModule("node:timers");
+node_timers = __toESM(node_timers, 1);
+let node_timers_promises = process.getBuiltinModule("node:timers/promises");
 let node_async_hooks = process.getBuiltinModule("node:async_hooks");
 let node_fs = process.getBuiltinModule("node:fs");
 let node_module = process.getBuiltinModule("node:module");
@@ -7,7 +32,6 @@ let node_path = process.getBuiltinModule("node:path");
 let node_url = process.getBuiltinModule("node:url");
 let node_net = process.getBuiltinModule("node:net");
 let node_stream = process.getBuiltinModule("node:stream");
-let node_timers_promises = process.getBuiltinModule("node:timers/promises");
 // src/base/promise-like.ts
 function isPromiseLike(value) {
 	return typeof value?.then === "function";
@@ -1816,9 +1840,40 @@ var EncodedTerm = class {
 		this.keys = keys;
 	}
 };
+// src/base/timers.ts
+function isFake(timer) {
+	return "clock" in timer || "mock" in timer || timer.name.startsWith("bound #");
+}
+var afterYield = (callback, ...args) => void node_timers_promises.scheduler.yield().then(() => callback(...args));
+var setImmediate$1 = isFake(node_timers.default.setImmediate) ? afterYield : node_timers.default.setImmediate;
+isFake(process.nextTick) || process.nextTick;
+isFake(globalThis.queueMicrotask) || globalThis.queueMicrotask.bind(globalThis);
+var { setTimeout, clearTimeout } = node_timers.default;
+var timeouts = isFake(setTimeout) || isFake(clearTimeout) ? {
+	start(ms, keepAlive, callback, argument) {
+		const controller = new AbortController();
+		const { wait } = Object.getPrototypeOf(node_timers_promises.scheduler);
+		wait.call(node_timers_promises.scheduler, ms, {
+			ref: keepAlive,
+			signal: controller.signal
+		}).then(() => callback(argument), () => {});
+		return controller;
+	},
+	cancel: (controller) => controller.abort()
+} : {
+	start(ms, keepAlive, callback, argument) {
+		const timeout = setTimeout(callback, ms, argument);
+		return keepAlive ? timeout : timeout.unref();
+	},
+	cancel: (timeout) => clearTimeout(timeout)
+};
+var { now = node_perf_hooks.performance.now } = Object.getPrototypeOf(node_perf_hooks.performance);
+var monotonicNow = now.bind(node_perf_hooks.performance);
+node_perf_hooks.performance.timeOrigin;
+Function.prototype.toString.call(Date.now).includes("[native code]") ? Date.now : process.getBuiltinModule("node:vm").runInNewContext("Date.now");
 // src/base/clock.ts
 var systemClock = {
-	now: () => performance.now(),
+	now: monotonicNow,
 	after(ms, callback, options) {
 		return new SystemTimer(Math.min(ms, 2147483647), callback, options?.keepAlive === true);
 	}
@@ -1826,18 +1881,20 @@ var systemClock = {
 var SystemTimer = class SystemTimer {
 	#callback;
 	#timeout;
-	#immediate;
 	constructor(ms, callback, keepAlive) {
 		this.#callback = callback;
-		this.#timeout = setTimeout(SystemTimer.#expire, ms, this);
-		if (!keepAlive) this.#timeout.unref();
+		this.#timeout = timeouts.start(ms, keepAlive, SystemTimer.#expire, this);
 	}
 	cancel() {
-		clearTimeout(this.#timeout);
-		clearImmediate(this.#immediate);
+		this.#callback = void 0;
+		timeouts.cancel(this.#timeout);
 	}
 	static #expire(timer) {
-		timer.#immediate = setImmediate(timer.#callback);
+		setImmediate$1(SystemTimer.#fire, timer);
+	}
+	static #fire(timer) {
+		const callback = timer.#callback;
+		callback?.();
 	}
 };
 // src/term/writer.ts

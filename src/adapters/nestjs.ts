@@ -1,5 +1,4 @@
 import { createRequire } from 'node:module'
-import { setImmediate } from 'node:timers/promises'
 import type {
   Deserializer,
   IncomingRequest,
@@ -11,6 +10,7 @@ import type {
 import { messageOf, TsunagiError } from '../base/errors.ts'
 import { onNode } from '../base/given-node.ts'
 import { requireOptional } from '../base/optional-package.ts'
+import { yieldToEventLoop } from '../base/timers.ts'
 import type { LocalNodeEvents, Process, TsunagiNode } from '../index.ts'
 import { atom, type Pid, type Term, type Tuple, tuple } from '../term/index.ts'
 
@@ -239,7 +239,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
       errors.push(error)
     }
     // Nest subscribes to the result a little later, and would miss one that is there already.
-    await setImmediate()
+    await yieldToEventLoop()
     if (errors.length === 0) return undefined as never
     // Most programs ignore the result.
     logFailure(await this.#started, errors[0], 'an event could not be sent')

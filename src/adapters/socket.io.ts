@@ -1,4 +1,3 @@
-import { setImmediate } from 'node:timers/promises'
 import type { Namespace } from 'socket.io'
 import type {
   BroadcastOptions,
@@ -11,6 +10,7 @@ import { messageOf } from '../base/errors.ts'
 import { checkNode, onNode } from '../base/given-node.ts'
 import { stderrLogger } from '../base/logger.ts'
 import { duration, knownOnly, plainObject } from '../base/options.ts'
+import { queueMicrotask, yieldToEventLoop } from '../base/timers.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Delivery, EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
 import { jsonTerm, type Term } from '../term/index.ts'
@@ -310,7 +310,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       this.#unsent = undefined
     }
     // Messages that have waited for this are sent before later ones.
-    void setImmediate().then(() => {
+    void yieldToEventLoop().then(() => {
       this.#connecting = undefined
     })
   }

@@ -1,3 +1,5 @@
+import { monotonicNow, setImmediate, timeouts } from './timers.ts'
+
 /** A timer that can be cancelled. */
 export interface Timer {
   cancel(): void
@@ -14,9 +16,9 @@ export interface Clock {
   after(ms: number, callback: () => void, options?: { keepAlive?: boolean }): Timer
 }
 
-/** Real time. Node.js limits timers to 24.8 days, so longer ones fire after that time. */
+/** Real time, even under fake timers. Node.js limits timers to 24.8 days, so longer ones fire after that time. */
 export const systemClock: Clock = {
-  now: () => performance.now(),
+  now: monotonicNow,
   after(ms, callback, options) {
     return new SystemTimer(Math.min(ms, 0x7fffffff), callback, options?.keepAlive === true)
   },
@@ -28,22 +30,36 @@ export const systemClock: Clock = {
  * class needs less memory than closures.
  */
 class SystemTimer implements Timer {
-  readonly #callback: () => void
-  readonly #timeout: NodeJS.Timeout
-  #immediate: NodeJS.Immediate | undefined
+  /** Undefined once the timer is cancelled. */
+  #callback: (() => void) | undefined
+  readonly #timeout: unknown
 
   constructor(ms: number, callback: () => void, keepAlive: boolean) {
     this.#callback = callback
-    this.#timeout = setTimeout(SystemTimer.#expire, ms, this)
-    if (!keepAlive) this.#timeout.unref()
+    this.#timeout = timeouts.start(ms, keepAlive, SystemTimer.#expire, this)
   }
 
   cancel(): void {
-    clearTimeout(this.#timeout)
-    clearImmediate(this.#immediate)
+    this.#callback = undefined
+    timeouts.cancel(this.#timeout)
   }
 
   static #expire(timer: SystemTimer): void {
-    timer.#immediate = setImmediate(timer.#callback)
+    setImmediate(SystemTimer.#fire, timer)
   }
+
+  static #fire(timer: SystemTimer): void {
+    const callback = timer.#callback
+    callback?.()
+  }
+}
+
+/** Calls `callback` every `ms` milliseconds until it is cancelled. Takes the options of {@link Clock.after}. */
+export function every(ms: number, clock: Clock, callback: () => void, options?: { keepAlive?: boolean }): Timer {
+  const tick = (): void => {
+    timer = clock.after(ms, tick, options)
+    callback()
+  }
+  let timer = clock.after(ms, tick, options)
+  return { cancel: () => timer.cancel() }
 }

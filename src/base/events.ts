@@ -1,5 +1,6 @@
 import type { EventEmitter } from 'node:events'
 import { AsyncQueue } from './queue.ts'
+import { nextTick } from './timers.ts'
 
 type EventMap<Events> = Record<keyof Events, unknown[]>
 
@@ -8,7 +9,7 @@ export function callSafely(callback: () => void): void {
   try {
     callback()
   } catch (error) {
-    process.nextTick(() => {
+    nextTick(() => {
       throw error
     })
   }

@@ -12,6 +12,7 @@
  */
 
 import { callSafely } from './events.ts'
+import { monotonicNow, setImmediate } from './timers.ts'
 
 const turnTime = 20
 /**
@@ -36,7 +37,7 @@ export function takeTurn(): boolean {
     left--
     return true
   }
-  const now = performance.now()
+  const now = monotonicNow()
   if (!running) start()
   if (deadline === 0) {
     deadline = now + turnTime

@@ -1,4 +1,5 @@
 import type { Clock } from '../base/clock.ts'
+import { setImmediate } from '../base/timers.ts'
 import type { Carrier, CarrierHandler } from './carrier.ts'
 
 /** Options of {@link memoryCarriers}. */

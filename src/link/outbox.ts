@@ -1,3 +1,4 @@
+import { nextTick, queueMicrotask } from '../base/timers.ts'
 import { bufferPool, Writer } from '../term/writer.ts'
 import type { Carrier } from './carrier.ts'
 
@@ -136,7 +137,7 @@ export class Outbox {
     queueMicrotask(this.#deferred)
   }
 
-  readonly #deferred = (): void => process.nextTick(this.#flush)
+  readonly #deferred = (): void => nextTick(this.#flush)
 
   readonly #flush = (): void => {
     this.#scheduled = false

@@ -2,6 +2,7 @@ import { connect, createServer, isIPv6, type Server, type Socket } from 'node:ne
 import { type Clock, systemClock, type Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { plainAddress } from '../base/node-name.ts'
+import { nextTick, queueMicrotask, setImmediate } from '../base/timers.ts'
 import { withTimeout } from '../base/wait.ts'
 import type { Carrier, CarrierHandler, LinkTls } from './carrier.ts'
 import { ConnectError } from './errors.ts'
@@ -253,7 +254,7 @@ export class SocketCarrier implements Carrier {
     if (!this.#isCorked) {
       this.#isCorked = true
       this.#socket.cork()
-      process.nextTick(this.#uncork)
+      nextTick(this.#uncork)
     }
     return this.#socket.write(chunk, written)
   }

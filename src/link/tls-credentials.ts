@@ -5,6 +5,7 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { messageOf, TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { decodeFile } from '../base/text-file.ts'
+import { wallClock } from '../base/timers.ts'
 import { type Certificate, certificatesOf, describeCertificate } from './tls-certificate.ts'
 import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
 
@@ -68,7 +69,7 @@ export class TlsCredentials implements Disposable {
 
   private constructor(options: CredentialsOptions) {
     this.#options = options
-    this.#expiry = new ExpiryWatch(options.logger, options.wallClock ?? Date.now)
+    this.#expiry = new ExpiryWatch(options.logger, options.wallClock ?? wallClock)
   }
 
   /** The current settings, for new links. */

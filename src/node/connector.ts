@@ -1,6 +1,7 @@
 import { Backoff } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
+import { queueMicrotask } from '../base/timers.ts'
 import { type Deferred, deferred } from '../base/wait.ts'
 import { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'

@@ -5,6 +5,7 @@ import { callSafely } from '../base/events.ts'
 import { onNode } from '../base/given-node.ts'
 import { boolean, knownOnly } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
+import { wallClock as systemWallClock } from '../base/timers.ts'
 import { CHART_STEP, Charts } from './charts.ts'
 import { ClusterModel, OddPairs } from './cluster-model.ts'
 import { namesIn } from './found.ts'
@@ -110,7 +111,7 @@ class ClusterObservatory implements Observatory {
   #columnAt: number
   #closed = false
 
-  constructor(node: ObservedNode, { actions = false, tail = true, wallClock = Date.now }: ObservatoryOptions) {
+  constructor(node: ObservedNode, { actions = false, tail = true, wallClock = systemWallClock }: ObservatoryOptions) {
     this.actions = boolean(actions, 'actions')
     this.tails = boolean(tail, 'tail')
     this.self = node.name

@@ -1,5 +1,6 @@
 import { channel, subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { onCompletion } from '../base/promise-like.ts'
+import { monotonicNow } from '../base/timers.ts'
 import { atom } from '../term/atom.ts'
 import { isTuple, type Term, tuple } from '../term/term.ts'
 
@@ -71,7 +72,7 @@ const served = channelsOf('serve')
 export class OutgoingCall {
   readonly #call: TracedCall
   readonly #span: CallSpan | undefined
-  readonly #began = performance.now()
+  readonly #began = monotonicNow()
 
   private constructor(call: TracedCall, span: CallSpan | undefined) {
     this.#call = call
@@ -114,7 +115,7 @@ export function serveCall<T>(
   carrier: TraceCarrier | undefined,
   run: () => T,
 ): T {
-  const began = performance.now()
+  const began = monotonicNow()
   served.start.publish(call)
   return onCompletion(
     () => (tracer === undefined ? run() : tracer.serve(call, carrier, run)),
@@ -128,7 +129,7 @@ function publishEnd(
   began: number,
   failure: { readonly error: unknown } | undefined,
 ): void {
-  const duration = performance.now() - began
+  const duration = monotonicNow() - began
   if (failure === undefined) ok.publish({ ...call, duration })
   else error.publish({ ...call, duration, error: failure.error })
 }

@@ -1,3 +1,4 @@
+import { queueMicrotask } from '../base/timers.ts'
 import type { Atom } from '../term/atom.ts'
 import { type Pid, Reference } from '../term/identifiers.ts'
 import { isTuple, type Term } from '../term/term.ts'

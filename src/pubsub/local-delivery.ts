@@ -1,6 +1,7 @@
 import type { Limits } from '../base/limits.ts'
 import { defined } from '../base/options.ts'
 import { onRejection } from '../base/promise-like.ts'
+import { setImmediate } from '../base/timers.ts'
 import { type Atom, DecodeError, type DecodeOptions } from '../term/index.ts'
 import { received } from '../term/json-values.ts'
 import {

@@ -1,3 +1,4 @@
+import { wallClock } from '../base/timers.ts'
 import { encodeTerm } from '../term/encode.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { type DecodeOptions, decode, type Term } from '../term/index.ts'
@@ -45,7 +46,7 @@ export class RetainedValues {
   #latest = 0
 
   /** @param wall returns milliseconds since 1970 */
-  constructor(limits: Required<RetainOptions>, wall: () => number = Date.now) {
+  constructor(limits: Required<RetainOptions>, wall: () => number = wallClock) {
     this.#limits = limits
     this.#wall = wall
   }

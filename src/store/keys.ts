@@ -1,6 +1,7 @@
 import { types } from 'node:util'
 import { describe, OptionError } from '../base/errors.ts'
 import { knownOnly, plainObject } from '../base/options.ts'
+import { yieldToEventLoop } from '../base/timers.ts'
 import { type Atom, isAtom, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
 import type { StoreCore } from './store-core.ts'
@@ -121,7 +122,7 @@ const SLICE = 5000
  */
 export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
   const search = new KeySearch(core, options)
-  while (!search.step(SLICE)) await new Promise(setImmediate)
+  while (!search.step(SLICE)) await yieldToEventLoop()
   return search.page
 }
 

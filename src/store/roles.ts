@@ -3,6 +3,7 @@ import { Backoff } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
+import { queueMicrotask } from '../base/timers.ts'
 import { deferred, ignoreAbort, listenToAbort, pause, until, type WaitOptions, withTimeout } from '../base/wait.ts'
 import {
   type CandidateAction,

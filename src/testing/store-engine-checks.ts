@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { follow } from '../base/events.ts'
+import { wallClock, yieldToEventLoop } from '../base/timers.ts'
 import { deferred, until as waitUntil } from '../base/wait.ts'
 import type { Change, Durability, EngineFactory } from '../store/engine.ts'
 import type { Store } from '../store/store.ts'
@@ -315,7 +315,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         ['forever', 1, { ttl: Number.POSITIVE_INFINITY }],
       ]
       await a.putMany([...own, ['short', 1]], { ...wait, ttl: 60_000 })
-      const left = (key: string): number => Math.round(((a.entry(key)?.expiresAt ?? Number.NaN) - Date.now()) / 60_000)
+      const left = (key: string): number => Math.round(((a.entry(key)?.expiresAt ?? Number.NaN) - wallClock()) / 60_000)
       deepStrictEqual(['short', 'long', 'longer', 'forever'].map(left), [1, 60, 61, Number.NaN])
     },
   },
@@ -365,7 +365,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         ...others.map((other) => rejects(other, { code: 'ERR_COMPUTE', message: /too far/, node: trial.name(0) })),
       ]
       // Gives the other callers time to start waiting, which cannot be observed.
-      for (let i = 0; i < 50; i++) await nextTurn()
+      for (let i = 0; i < 50; i++) await yieldToEventLoop()
       failing.value.reject(failure)
       await Promise.all(heard)
       deepStrictEqual(
@@ -423,7 +423,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       const computed = a.get('k', computation.run, wait)
       const signal = await computation.begun.promise
       const waited = c.get('k', never, wait)
-      await nextTurn()
+      await yieldToEventLoop()
       await b.put('k', 'written', wait)
       deepStrictEqual(await Promise.all([computed, waited]), ['written', 'written'])
       ok(signal.aborted, 'the computation was not aborted')

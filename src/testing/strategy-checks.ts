@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { every, systemClock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
+import { yieldToEventLoop } from '../base/timers.ts'
 import { DiscoveredNodes, type SelectedNodes } from '../cluster/answer.ts'
 import type { Strategy, StrategyContext } from '../cluster/strategy.ts'
 import { type ConformanceCheck, conformanceChecks, type Expectation, soon } from './conformance.ts'
@@ -114,11 +115,11 @@ class StrategyTrial {
     const end = new AbortController()
     const either = signal === undefined ? end.signal : AbortSignal.any([end.signal, signal])
     const given = strategyContext({ ...context, signal: either, clock: this.#clock, logger: this.#logger })
-    const moment = setInterval(() => this.#clock.advance(tick), 5)
+    const moment = every(5, systemClock, () => this.#clock.advance(tick), { keepAlive: true })
     try {
       return await soon(read(this.#answers(given)), complaint)
     } finally {
-      clearInterval(moment)
+      moment.cancel()
       end.abort()
     }
   }
@@ -230,7 +231,7 @@ const CHECKS: readonly Check[] = [
 ]
 
 async function turns(): Promise<void> {
-  for (let i = 0; i < 10; i++) await nextTurn()
+  for (let i = 0; i < 10; i++) await yieldToEventLoop()
 }
 
 function safeJson(data: object): string {

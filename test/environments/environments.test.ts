@@ -28,6 +28,7 @@ const packages = [
   'typescript@5',
   '@types/node@20',
   'jest@30',
+  'sinon@22',
   'esbuild',
   '@swc/core',
   'webpack@5',
@@ -59,7 +60,8 @@ const environments: Readonly<Record<string, Environment>> = {
     build: `${tsc} --module nodenext`,
     run: 'node job.js',
   },
-  'Jest, without a flag': { run: 'npx jest --ci', once: true },
+  'Jest, without a flag, and with fake timers': { run: 'npx jest --ci', once: true },
+  "Sinon's fake timers": { run: 'node fake-timers-sinon.cjs', once: true },
   'esbuild, ES module': {
     build: `${esbuild} job.mjs --format=esm --outfile=out/job.mjs`,
     bundled: 'out',

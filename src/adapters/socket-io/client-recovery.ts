@@ -1,3 +1,4 @@
+import { monotonicNow } from '../../base/timers.ts'
 import { type BroadcastMessage, isEvent, type Message, MessageType, type SavedSession, SESSION } from './messages.ts'
 
 /** What a client gets that comes back. */
@@ -62,7 +63,7 @@ export class ClientRecovery {
    * clients can get later.
    */
   note(message: Message): string | undefined {
-    const now = performance.now()
+    const now = monotonicNow()
     this.#sweep(now)
     const name = senderOf(message.uid)
     const sender = this.#senders.get(name)
@@ -96,7 +97,7 @@ export class ClientRecovery {
    */
   restore(pid: string, offset: string, session = this.#sessionOf(pid)): Restored | undefined {
     if (session === undefined) return undefined
-    const oldest = performance.now() - this.#keep
+    const oldest = monotonicNow() - this.#keep
     const seen = readOffset(offset)
     for (const [name, { first, gone, at }] of this.#senders) {
       if (first > (seen.get(name) ?? 0) + 1 && !(gone && at < oldest)) return undefined
@@ -113,7 +114,7 @@ export class ClientRecovery {
 
   #sessionOf(pid: string): SavedSession | undefined {
     const saved = this.#sessions.get(pid)
-    return saved === undefined || saved.at < performance.now() - this.#keep ? undefined : saved.session
+    return saved === undefined || saved.at < monotonicNow() - this.#keep ? undefined : saved.session
   }
 
   #remember(sender: string, number: number, { data: { packet, opts } }: BroadcastMessage, at: number): string {

@@ -1,5 +1,4 @@
-import { performance } from 'node:perf_hooks'
-import { setImmediate } from 'node:timers/promises'
+import { monotonicNow, yieldToEventLoop } from '../../base/timers.ts'
 
 /** Long-running work that yields wherever it can safely be paused. */
 export type Steps<Result = void> = Generator<undefined, Result, undefined>
@@ -16,12 +15,12 @@ export async function runInSlices<Result>(steps: Steps<Result>, signal: AbortSig
   for (;;) {
     signal.throwIfAborted()
 
-    const deadline = performance.now() + SLICE_MS
+    const deadline = monotonicNow() + SLICE_MS
     do {
       const step = steps.next()
       if (step.done) return step.value
-    } while (performance.now() < deadline)
+    } while (monotonicNow() < deadline)
 
-    await setImmediate()
+    await yieldToEventLoop()
   }
 }

@@ -7,6 +7,7 @@ import { Backoff } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
+import { wallClock } from '../../base/timers.ts'
 import { abortable, pause, withTimeout } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 
@@ -166,7 +167,7 @@ async function accepted(response: IncomingMessage, limit: AbortSignal): Promise<
 /** Converts seconds or a date to milliseconds from now. The minimum prevents a busy loop. */
 function retryAfter(header: string | undefined): number | undefined {
   if (header === undefined) return undefined
-  const wait = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now()
+  const wait = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - wallClock()
   return Number.isNaN(wait) ? undefined : Math.min(Math.max(wait, 500), MAX_RETRY_AFTER)
 }
 

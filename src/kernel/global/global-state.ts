@@ -1,6 +1,7 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { splitNodeName } from '../../base/node-name.ts'
+import { queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { castMessage } from '../../process/gen.ts'

@@ -5,6 +5,7 @@ import { Backoff } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
+import { wallClock } from '../../base/timers.ts'
 import { pause, until } from '../../base/wait.ts'
 import { type NatsError, NatsSession, type Source } from '../connection.ts'
 import {
@@ -349,7 +350,7 @@ export class Bucket {
     const known = this.#slots.get(text)
     this.#others.delete(text)
     if (bytes === undefined) {
-      if (resync) this.#markers.addOld(text, revision, Date.now() - time)
+      if (resync) this.#markers.addOld(text, revision, wallClock() - time)
       this.#forget(text, cause)
       this.#others.set(text, { revision })
     } else if (isAnother || known?.revision !== revision) {

@@ -1,6 +1,7 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
 import { TsunagiError } from '../../base/errors.ts'
 import { follow } from '../../base/events.ts'
+import { wallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { LinkInfo, LocalNodeEvents } from '../../kernel/local-node.ts'
 import type { AcceptCounts } from '../../link/listener.ts'
@@ -125,7 +126,7 @@ export class Metrics {
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
       viewers,
       refusals,
-      now: Date.now(),
+      now: wallClock(),
     }
   }
 }

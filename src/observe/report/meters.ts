@@ -1,5 +1,6 @@
 import { type IntervalHistogram, monitorEventLoopDelay, performance } from 'node:perf_hooks'
 import type { Clock } from '../../base/clock.ts'
+import { monotonicNow } from '../../base/timers.ts'
 import type { LocalNode } from '../../kernel/local-node.ts'
 import { atom, tuple } from '../../term/index.ts'
 import type { Rtt, Traffic } from '../view.ts'
@@ -177,12 +178,12 @@ export class EventLoopMeter {
     if (users++ > 0) return
     histogram = monitorEventLoopDelay({ resolution: RESOLUTION })
     histogram.enable()
-    lastDelayAt = performance.now()
+    lastDelayAt = monotonicNow()
   }
 
   /** The delay over the last second or more; undefined during the first second. */
   get delay(): LoopDelay | undefined {
-    const now = performance.now()
+    const now = monotonicNow()
     if (histogram === undefined || now - lastDelayAt < LOOP_WINDOW || histogram.count === 0) return lastDelay
     const ms = (ns: number): number => Math.round(Math.max(0, ns / 1e6 - RESOLUTION) * 100) / 100
     lastDelay = { p50: ms(histogram.percentile(50)), p99: ms(histogram.percentile(99)), max: ms(histogram.max) }

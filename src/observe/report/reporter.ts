@@ -3,6 +3,7 @@ import { arch, availableParallelism, hostname, platform, release } from 'node:os
 import { cpuUsage, memoryUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
+import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { LinkInfo } from '../../kernel/local-node.ts'
 import type { PeerInfo } from '../../node/peers.ts'
@@ -50,7 +51,7 @@ const ROUND_TRIP_INTERVAL = { watched: 2000, unwatched: 3 * SAMPLE_STEP }
 const reporters = new WeakMap<ObservedNode, Reporter>()
 
 /** The reporter of a node. Created on first use, and closed with the node. */
-export function reporterOf(node: ObservedNode, wallClock: () => number = Date.now): Reporter {
+export function reporterOf(node: ObservedNode, wallClock: () => number = systemWallClock): Reporter {
   let reporter = reporters.get(node)
   if (reporter === undefined) {
     reporter = new Reporter(node, wallClock)

@@ -1,4 +1,5 @@
 import { cwd } from 'node:process'
+import { wallClock } from '../../base/timers.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
 import type { Store } from '../../store/store.ts'
 import { atom } from '../../term/index.ts'
@@ -75,7 +76,7 @@ export class Vitals {
     const { serviceHost } = node
     const { clock } = serviceHost
     this.#node = node
-    this.#offset = Date.now() - clock.now()
+    this.#offset = wallClock() - clock.now()
     this.clockSetAt = clock.now()
     serviceHost.follow({
       up: (peer) => {
@@ -129,7 +130,7 @@ export class Vitals {
   }
 
   #look(now: number): void {
-    const offset = Date.now() - now
+    const offset = wallClock() - now
     if (Math.abs(offset - this.#offset) > CLOCK_SET) this.clockSetAt = now
     this.#offset = offset
     this.#listen(now)

@@ -1,3 +1,4 @@
+import { monotonicNow, timeOrigin } from '../../base/timers.ts'
 import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../../term/index.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
 
@@ -114,7 +115,7 @@ let made = 0
 
 /** A version that no earlier tracker of this node had: microseconds since 1970, plus a counter. */
 export function freshVersion(): number {
-  return Math.floor((performance.timeOrigin + performance.now()) * 1000) + made++
+  return Math.floor((timeOrigin + monotonicNow()) * 1000) + made++
 }
 
 export function replicaKey(name: string, version: number | bigint): ReplicaKey {

@@ -1,6 +1,7 @@
 import { randomInt, randomUUID } from 'node:crypto'
 import type { Timer } from '../../base/clock.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { nextTick } from '../../base/timers.ts'
 import { nextTurn } from '../../base/turn.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import type { DataHolder, HandoverState } from '../../kernel/replicated-data.ts'
@@ -400,7 +401,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#isFlushDue = true
     if (own && this.#hasReceived) {
       this.#hasReceived = false
-      process.nextTick(this.#flush)
+      nextTick(this.#flush)
     } else nextTurn(this.#flush)
   }
 

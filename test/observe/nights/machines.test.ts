@@ -13,7 +13,8 @@ it('a clock is ten minutes ahead', async () => {
   await night.start(a)
   await night.watch()
   await night.start(c, { connectTo: a })
-  const ahead = 'const { now } = Date; Date.now = () => now() + 600_000'
+  // A bound function passes for native code, so the node does not dismiss it as a fake timer.
+  const ahead = 'const { now } = Date; Date.now = (() => now() + 600_000).bind()'
   await night.start(b, { connectTo: a, flags: ['--import', `data:text/javascript,${encodeURIComponent(ahead)}`] })
   await night.says(/^(⚠ )?the clock of b is wrong: it is 10 min ahead/, a)
   await night.end(b, 'SIGTERM')

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { systemClock } from '../../../src/base/clock.ts'
 import { DirectoryLock, Heartbeats, type Holder } from '../../../src/store/mesh/directory-lock.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import type { OsProcess } from '../../support/os-process.ts'
@@ -41,12 +42,8 @@ function take(): DirectoryLock {
 
 /** A lock whose process sends no heartbeats, because it sleeps. */
 function takeAsleep(): DirectoryLock {
-  vi.useFakeTimers({ toFake: ['setInterval'] })
-  try {
-    return take()
-  } finally {
-    vi.useRealTimers()
-  }
+  using _neverFires = vi.spyOn(systemClock, 'after').mockReturnValue({ cancel: () => {} })
+  return take()
 }
 
 /** Makes the last heartbeat so many milliseconds old. */
