@@ -9,7 +9,7 @@ import { boolean, flagOf, knownOnly, plainObject } from '../base/options.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
 import type { PullStrategy } from './strategy.ts'
-import { belongTogether, clusterMark, isTestRun } from './test-run.ts'
+import { belongTogether, clusterMark, isBuildStep, isTestRun } from './test-run.ts'
 
 /** The option `cluster` of `startNode`, in its long form. */
 export interface ClusterOptions {
@@ -23,7 +23,7 @@ export interface ClusterOptions {
   readonly peers?: string | readonly string[]
   /**
    * Whether the node finds only those of its own test run, so that tests do not take part in the cluster of a
-   * development server. Default: `TSUNAGI_APART`, then true in a test run. See `docs/nodes.md`.
+   * development server. Default: `TSUNAGI_APART`, then true in a test run or `next build`. See `docs/testing.md`.
    */
   readonly apart?: boolean
 }
@@ -48,7 +48,7 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
     throw new OptionError(option, name, 'a name of 1 to 64 letters, digits, ".", "_" and "-"')
   }
   const peers = peersOf(options.peers)
-  const apart = isApart(options.apart) ?? isTestRun(peers.length === 0)
+  const apart = isApart(options.apart) ?? (isTestRun(peers.length === 0) || isBuildStep())
   return { name, peers, apart, mark: clusterMark(name, apart) }
 }
 

@@ -21,17 +21,25 @@ export function isTestRun(isAlone: boolean): boolean {
 }
 
 /**
+ * Whether this process belongs to `next build`, whose workers import the application to prerender pages. Their nodes
+ * must not become replicas in a cluster that is running on the same machine or at `TSUNAGI_PEERS`.
+ */
+export function isBuildStep(): boolean {
+  return process.env.NEXT_PHASE === 'phase-production-build'
+}
+
+/**
  * The text by which nodes with a `cluster` find each other. They register it with EPMD.
  *
  *     shop                     outside test runs
  *     shop/test/4f1c09aa/2     in a test run: "shop/test/" checkout "/" worker
  *
  * `checkout` is a hash of the folder. `worker` is the number that the test runner gave to one of the processes that run
- * test files at the same time. Both can be empty.
+ * test files at the same time. Both can be empty. The nodes of a build step have the worker `build`.
  */
 export function clusterMark(name: string, inTestRun: boolean): string {
   if (!inTestRun) return name
-  const worker = WORKERS.map((variable) => process.env[variable]).find(Boolean) ?? ''
+  const worker = isBuildStep() ? 'build' : (WORKERS.map((variable) => process.env[variable]).find(Boolean) ?? '')
   const folder = checkoutOf(process.cwd())
   const checkout = folder === undefined ? '' : createHash('sha256').update(folder).digest('hex').slice(0, 8)
   return `${name}/test/${checkout}/${worker.replace(/\W/g, '').slice(0, 20)}`

@@ -103,12 +103,14 @@ describe('a process', () => {
     [{ NODE_TEST_CONTEXT: 'child-v8' }, true],
     // The workers of Next.js, also in production.
     [{ JEST_WORKER_ID: '1' }, false],
+    [{ NEXT_PHASE: 'phase-production-build', JEST_WORKER_ID: '1', TSUNAGI_PEERS: 'app.internal' }, true],
+    [{ NEXT_PHASE: 'phase-production-server' }, false],
     // An installation for tests, on several machines.
     [{ NODE_ENV: 'test', TSUNAGI_PEERS: 'app.internal' }, false],
     [{ NODE_ENV: 'test', TSUNAGI_PEERS: 'app.internal', JEST_WORKER_ID: '1' }, true],
     [{ NODE_ENV: 'test', TSUNAGI_APART: 'false' }, false],
     [{ TSUNAGI_APART: 'true' }, true],
-  ])('with %o is in a test run: %s', (variables, apart) => {
+  ])('with %o stays apart from other nodes: %s', (variables, apart) => {
     for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value)
     const { mark, ...cluster } = resolveCluster('shop')
     expect(cluster.apart).toBe(apart)
