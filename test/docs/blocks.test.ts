@@ -93,7 +93,7 @@ describe('the TypeScript of the pages', () => {
 
   const withScripts = pages.filter((page) => of(...scripts).some((block) => block.page === page))
 
-  it.each(withScripts)('in %s type-checks against the built package, and its runnable blocks run', async (page) => {
+  it.each(withScripts)('in %s type-checks against the built package, and its examples run', async (page) => {
     expect(errors.filter((error) => error.startsWith(`${page}:`))).toEqual([])
 
     const name = `${page.replace(/\.md$/, '')}/run`

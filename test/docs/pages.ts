@@ -40,6 +40,7 @@ export const pages: readonly string[] = [
   'CONTRIBUTING.md',
   'SECURITY.md',
   'examples/README.md',
+  'bench/README.md',
   ...['docs', 'docs/internals'].flatMap((directory) =>
     readdirSync(join(top, directory))
       .filter((file) => file.endsWith('.md'))

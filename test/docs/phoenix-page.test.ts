@@ -1,5 +1,5 @@
 /** docs/phoenix.md: the service beside a node of Elixir, and what the page does with both, in its order. */
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -30,10 +30,16 @@ describeOtp(
         await startPubSub(elixir, 'MyApp.PubSub')
         const env = { ERL_EPMD_PORT: String(scene.epmdPort), TSUNAGI_COOKIE: 'secret' }
 
-        // Ten lines.
+        // The service, with the LiveDashboard example added.
         mkdirSync(join(folder, 'node_modules'))
         symlinkSync(top, join(folder, 'node_modules/tsunagi'))
-        writeFileSync(join(folder, 'service.mjs'), blocks.find(({ file }) => file === 'service.mjs')?.text ?? '')
+        copyFileSync(join(top, 'examples/live-dashboard.mjs'), join(folder, 'live-dashboard.mjs'))
+        const source = [
+          "import { exposeLiveDashboard } from './live-dashboard.mjs'",
+          blocks.find(({ file }) => file === 'service.mjs')?.text,
+          'exposeLiveDashboard(node)',
+        ]
+        writeFileSync(join(folder, 'service.mjs'), source.join('\n'))
         const NAME = scene.name('service')
         await using service = startNodeProcess(['service.mjs'], {
           cwd: folder,
@@ -64,7 +70,7 @@ describeOtp(
 
         // What LiveDashboard calls for its Home page, and what it reads of the answers.
         const home = `
-          node = ${other}
+          node = :"${NAME}"
           info = Phoenix.LiveDashboard.SystemInfo
           {:file, _} = :erpc.call(node, :code, :is_loaded, [info])
           %{dashboard_running?: true, system_info: _, applications: [], modules: [], processes: []} =

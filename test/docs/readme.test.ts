@@ -1,18 +1,25 @@
-import { describe, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { read } from './pages.ts'
 
-describe('README.md', () => {
-  it('has the numbers of docs/benchmarks.md', () => {
-    const cellsOfTable = (page: string): string[][] => {
-      const [table = ''] = /^\| {2}\| small tuple[\s\S]*?\n\n/m.exec(read(page)) ?? []
-      return table.split('\n').map((row) => row.split('|').map((cell) => cell.trim()))
-    }
-    const [columns = [], , ...own] = cellsOfTable('README.md')
-    expect(own.length).toBeGreaterThan(3)
-    const [all = [], ...measured] = cellsOfTable('docs/benchmarks.md')
-    for (const [, name = '', ...numbers] of own.filter((row) => row.length > 1)) {
-      const row = measured.find((it) => it[1] === name) ?? []
-      expect(columns.slice(2).map((column) => row[all.lastIndexOf(column)])).toEqual(numbers)
-    }
-  })
+/** The rows of the first table that has a column for small messages, without the separator row. */
+function messageTable(page: string): string[][] {
+  const [table = ''] = /^\| \| Small messages\/s[\s\S]*?(?=\n\n)/m.exec(read(page)) ?? []
+  const rows = table.split('\n').filter((row) => !row.startsWith('|---'))
+  return rows.map((row) =>
+    row
+      .split('|')
+      .slice(1, -1)
+      .map((cell) => cell.trim()),
+  )
+}
+
+it('README.md quotes the figures in docs/benchmarks.md', () => {
+  const [columns = [], ...quoted] = messageTable('README.md')
+  const [allColumns = [], ...measured] = messageTable('docs/benchmarks.md')
+  expect(quoted.length).toBeGreaterThan(2)
+
+  for (const row of quoted) {
+    const source = measured.find(([name]) => name === row[0]) ?? []
+    expect(row).toEqual(columns.map((column) => source[allColumns.indexOf(column)]))
+  }
 })

@@ -94,6 +94,7 @@ export class Programs {
       '@opentelemetry',
       '@nats-io/transport-node',
       'hono',
+      'pino',
       'keyv',
       'node-cron',
       'bullmq',

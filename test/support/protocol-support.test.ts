@@ -7,25 +7,33 @@ import { isTestOf } from './test-titles.ts'
 
 const top = new URL('../../', import.meta.url)
 const read = (path: string) => readFileSync(new URL(path, top), 'utf8')
-const page = read('docs/internals/protocol.md')
 
-/** The rows of a section's table, as cells. */
-function rows(section: string): string[][] {
-  const text = page.split(/^## /m).find((part) => part.startsWith(`${section}\n`))
-  if (text === undefined) throw new Error(`there is no section ${section}`)
-  const lines = text.split('\n').filter((line) => line.startsWith('| '))
-  return lines.slice(1).map((line) => line.slice(2, -2).split(' | '))
+/** A flag, tag or message of a protocol. */
+interface Row {
+  /** Identifiers and message forms are in backticks. */
+  readonly name: string
+  /** The number on the wire, or the bit of a capability flag. */
+  readonly number?: number
+  /** Each is a path below `test/`, a colon and a test title. */
+  readonly tests: readonly string[]
 }
 
-const sections = Array.from(page.matchAll(/^## (.+)$/gm), ([, title]) => title as string)
-const withoutTicks = (cell: string | undefined) => cell?.replace(/^`(.*)`$/, '$1')
+const coverage: Readonly<Record<string, readonly Row[]>> = JSON.parse(
+  read('test/support/fixtures/protocol-coverage.json'),
+)
 
-/** The names and numbers in a table's first two columns. */
-const numbered = (section: string) => rows(section).map(([name, number]) => [withoutTicks(name), Number(number)])
+function rows(section: string): readonly Row[] {
+  const found = coverage[section]
+  if (found === undefined) throw new Error(`there is no section ${section}`)
+  return found
+}
 
-/** The labels in a table's first column, once each: `{label, …}` or `label`. */
+/** The names and numbers of a section. */
+const numbered = (section: string) => rows(section).map(({ name, number }) => [name.replaceAll('`', ''), number])
+
+/** The distinct labels of a section's messages: `{label, …}` or `label`. */
 const labels = (section: string) => [
-  ...new Set(rows(section).flatMap(([cell]) => /^`\{?(?:tsunagi_mesh, 1, )?(\w+)/.exec(cell ?? '')?.[1] ?? [])),
+  ...new Set(rows(section).flatMap(({ name }) => /^`\{?(?:tsunagi_mesh, 1, )?(\w+)/.exec(name)?.[1] ?? [])),
 ]
 
 const exported = (constants: Readonly<Record<string, unknown>>) =>
@@ -43,7 +51,7 @@ function kindsIn(path: string): string[] {
   return forms.flatMap(([text]) => Array.from(text.matchAll(/^ {2}(\w+): /gm), ([, name]) => name as string))
 }
 
-describe('docs/internals/protocol.md', () => {
+describe('the protocol coverage table', () => {
   it('has a row for every capability flag with its bit, and no other', () => {
     const bits = Object.entries(DFLAG).map(([name, flag]) => [name, flag.toString(2).length - 1])
     expect(numbered('Capability flags')).toEqual(bits)
@@ -56,7 +64,7 @@ describe('docs/internals/protocol.md', () => {
 
   it('has a row for every tag of frames and terms, and no other', () => {
     const { DIST_HEADER, FIRST_FRAGMENT, NEXT_FRAGMENT, PASS_THROUGH, ...ofTerms } = tags
-    const frames = rows('Frames').flatMap(([frame]) => /(\d+)`/.exec(frame ?? '')?.[1] ?? [])
+    const frames = rows('Frames').flatMap(({ name }) => /(\d+)`/.exec(name)?.[1] ?? [])
     expect(frames.map(Number)).toEqual([PASS_THROUGH, DIST_HEADER, FIRST_FRAGMENT, NEXT_FRAGMENT])
     expect(numbered('Terms')).toEqual(exported(ofTerms).sort(([, a], [, b]) => a - b))
   })
@@ -108,14 +116,13 @@ describe('docs/internals/protocol.md', () => {
     expect(all.sort()).toEqual([...kinds, ...bare].sort())
   })
 
-  it.each(sections)('names an existing test for each row of %s', (section) => {
+  it.each(Object.keys(coverage))('names an existing test for each row of %s', (section) => {
     const table = rows(section)
     expect(table.length).toBeGreaterThan(2)
-    for (const cells of table) {
-      const [name] = cells
-      const proofs = (cells.at(-1) ?? '').split('<br>')
-      for (const proof of proofs) {
-        const [, file, title] = /^`([\w/-]+\.test\.ts)` (.+)$/.exec(proof) ?? []
+    for (const { name, tests } of table) {
+      expect(tests, name).not.toEqual([])
+      for (const proof of tests) {
+        const [, file, title] = /^([\w/-]+\.test\.ts): (.+)$/.exec(proof) ?? []
         if (file === undefined || title === undefined) throw new Error(`${name} has no proof: ${proof}`)
         expect(isTestOf(`test/${file}`, title), `${name}: ${file} has no test "${title}"`).toBe(true)
       }

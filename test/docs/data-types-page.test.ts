@@ -13,7 +13,7 @@ const page = 'docs/data-types.md'
 
 /** Follows the page's functions for dates. */
 const asking = `
-import { atom, startNode, tuple } from 'tsunagi'
+import { atom, startNode, type Term, tuple } from 'tsunagi'
 const [, , app = ''] = process.argv
 const node = await startNode({ name: \`dates\${process.pid}@127.0.0.1\`, connectTo: app })
 await node.ready()
@@ -23,7 +23,7 @@ await inspect({ __struct__: atom('Elixir.Date'), calendar: atom('Elixir.Calendar
 await inspect([undefined, null])
 const set = { __struct__: atom('Elixir.MapSet'), map: new Map([[1, []], [2, []]]) }
 console.log(await node.rpc(app, 'Elixir.MapSet', 'to_list', [set]))
-const there = (await node.rpc(app, 'Elixir.DateTime', 'from_unix!', [1_798_135_200_250, atom('millisecond')])) as DateTime
+const there = (await node.rpc(app, 'Elixir.DateTime', 'from_unix!', [1_798_135_200_250, atom('millisecond')])) as ReturnType<typeof toDateTime>
 console.log(fromDateTime(there).toISOString())
 await node.close()`
 
@@ -45,8 +45,7 @@ describeOtp(
         await using program = startNodeProcess([programs.compiled('dates'), elixir.name], { env, cwd: folder })
         await program.exited
         expect(program.output).toEqual([
-          '2026-12-24T18:00:00.250Z',
-          '~U[2026-12-24 18:00:00.250Z]',
+          '~U[2026-12-24 18:00:00.250000Z]',
           '~D[2026-12-24]',
           '[:undefined, nil]',
           '[ 1, 2 ]',

@@ -16,7 +16,7 @@ const steps = 'docs/getting-started.md'
 
 /** A folder with the files of the page, in which the package is installed. */
 class Project implements Disposable {
-  readonly folder = mkdtempSync(join(tmpdir(), 'tsunagi-first-steps-'))
+  readonly folder = mkdtempSync(join(tmpdir(), 'tsunagi-getting-started-'))
   readonly #page: string
   readonly #epmdPort: number
 
@@ -50,28 +50,29 @@ describe(steps, () => {
   it('opens a shop that answers, crashes, and is found again', async () => {
     using project = new Project(steps, await freePort())
     const open = 'shop@127.0.0.1 is open'
-    const there = 'shop@127.0.0.1 is there'
+    const up = 'shop@127.0.0.1 is up'
     shown(open)
-    shown(`${there}\nstock: 9`)
+    shown(`${up}\nstock: 99\nstock: 98`)
     await using shop = project.run('node shop.mjs')
     await shop.waitForOutput(new RegExp(`^${open}$`))
     await using names = project.run('npx tsunagi names')
     await names.waitForOutput(/^shop {2}\d+$/)
-    await using stock = project.run(`npx tsunagi call shop@127.0.0.1 shop '<<"stock">>' --cookie hello`)
-    await stock.waitForOutput(/^10$/)
+    await using stock = project.run(`npx tsunagi call shop@127.0.0.1 stock '<<"count">>'`)
+    await stock.waitForOutput(/^100$/)
 
     await using customer = project.run('node customer.mjs')
-    await customer.waitForOutput(/^stock: 9$/)
-    await using crash = project.run(`npx tsunagi call shop@127.0.0.1 shop '<<"crash">>' --cookie hello`)
+    await customer.waitForOutput(/^stock: 99$/)
+    await using crash = project.run(`npx tsunagi call shop@127.0.0.1 stock '<<"crash">>'`)
     expect((await crash.exited).code).toBe(1)
-    expect(crash.output).toEqual(['tsunagi: call to shop on shop@127.0.0.1: no connection to shop@127.0.0.1'])
+    expect(crash.output).toEqual(['tsunagi: call to stock on shop@127.0.0.1: no connection to shop@127.0.0.1'])
     shown(crash.output.join('\n'))
-    await customer.waitForOutput(/^shop@127\.0\.0\.1 is gone: connection_closed$/)
+    await customer.waitForOutput(/^shop@127\.0\.0\.1 is down: connection_closed$/)
+    await customer.waitForOutput(/^stock: ERR_NOCONNECTION$/)
 
     const from = customer.output.length
     await using _again = project.run('node shop.mjs')
-    await customer.waitForOutput(new RegExp(`^${there}$`), { from })
-    await customer.waitForOutput(/^stock: 9$/, { from })
+    await customer.waitForOutput(new RegExp(`^${up}$`), { from })
+    await customer.waitForOutput(/^stock: 99$/, { from })
   })
 
   it('brings a sale to the board', async () => {
@@ -86,9 +87,9 @@ describe(steps, () => {
 
   it('computes a value once for both', async () => {
     using project = new Project(steps, await freePort())
-    await using one = project.run('node cache.mjs one two')
-    await using two = project.run('node cache.mjs two one')
-    expect([(await one.exited).code, (await two.exited).code]).toEqual([0, 0])
+    await using one = project.run('node cache.mjs one')
+    await using two = project.run('node cache.mjs two')
+    await Promise.all([one.waitForOutput(/^one: /), two.waitForOutput(/^two: /)])
     const lines = [...one.output, ...two.output].filter((line) => !line.startsWith('tsunagi: '))
     expect(lines.filter((line) => /^(one|two) computes$/.test(line))).toHaveLength(1)
     expect(lines.filter((line) => !line.endsWith('computes')).sort()).toEqual(['one: 42', 'two: 42'])
@@ -96,14 +97,17 @@ describe(steps, () => {
 })
 
 describe('README.md', () => {
-  it('has two nodes that find each other, and commands for them', async () => {
+  it('has a first example that prints what it shows', async () => {
     using project = new Project('README.md', await freePort())
-    await using b = project.run('node b.mjs')
-    await using a = project.run('node a.mjs')
-    await b.waitForOutput(/^you said hello$/)
-    await using call = project.run(`npx tsunagi call  a@127.0.0.1 parrot '<<"hello">>' --cookie hello`)
-    await call.waitForOutput(/^<<"you said hello">>$/)
-    a.kill('SIGKILL')
-    await b.waitForOutput(/^a@127\.0\.0\.1 is gone: connection_closed$/)
+    const greets = async (name: string, node: OsProcess): Promise<void> => {
+      const greeting = `Hello ${name}@127.0.0.1, this is a@127.0.0.1`
+      expect(read('README.md')).toContain(`# ${greeting}\n`)
+      expect(await node.waitForOutput(/^Hello /)).toBe(greeting)
+    }
+
+    await using a = project.run('node hello.mjs a')
+    await greets('a', a)
+    await using b = project.run('node hello.mjs b')
+    await greets('b', b)
   })
 })
