@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { defineConfig } from 'vitepress'
 import { outsideLinks, plainCode } from './markdown.ts'
+import { miniSearch } from './search.ts'
 import { slug } from './slug.ts'
 
 /** Where the source is on the web, such as https://github.com/owner/tsunagi: with it come edit links and a link to it. */
@@ -109,8 +110,8 @@ const sidebar = [
 
 export default defineConfig({
   title: 'Tsunagi',
-  description: 'Node.js processes as first-class nodes of an Erlang cluster',
-  lang: 'en-GB',
+  description: 'Erlang-style clustering for Node.js',
+  lang: 'en-US',
   cleanUrls: true,
   // Once for all pages, not within each: there are hundreds, most of the reference.
   metaChunk: true,
@@ -126,13 +127,13 @@ export default defineConfig({
       { text: manifest('version'), link: '/changelog' },
     ],
     sidebar: { '/': sidebar, ...apiSidebars() },
-    search: { provider: 'local' },
+    search: { provider: 'local', options: { miniSearch } },
     outline: [2, 3],
     ...(repository !== undefined && {
       editLink: { pattern: `${repository}/edit/main/docs/:path`, text: 'Edit this page' },
       socialLinks: [{ icon: 'github', link: repository }],
     }),
-    footer: { message: 'MIT licence' },
+    footer: { message: 'MIT licensed' },
   },
 })
 

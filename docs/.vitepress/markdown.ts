@@ -1,3 +1,4 @@
+import { posix } from 'node:path'
 import type { MarkdownRenderer } from 'vitepress'
 
 /** Files at the top of the repository that are pages of the site. */
@@ -8,17 +9,17 @@ const pages: Readonly<Record<string, string>> = {
 }
 
 /**
- * Links are written for people who read the repository. On the site those to pages, from wherever, become links to pages;
- * those to other files, such as examples, lead to the repository, or are plain text where its address is not known.
+ * Rewrites links, which are written to work in the repository. Links to pages become site links. Links to other files,
+ * such as examples, point to the repository, or become plain text if its URL is not configured.
  */
 export function outsideLinks(md: MarkdownRenderer, repository: string | undefined): void {
-  md.core.ruler.push('outside-links', ({ tokens }) => {
+  md.core.ruler.push('outside-links', ({ tokens, env }) => {
     for (const { children } of tokens) {
       // An opening link ends with the next closing one: links do not nest.
       let lost = false
       for (const token of children ?? []) {
         if (token.type === 'link_open') {
-          const href = siteLink(token.attrGet('href') ?? '', repository)
+          const href = siteLink(token.attrGet('href') ?? '', env.relativePath ?? '', repository)
           lost = href === undefined
           if (href !== undefined) token.attrSet('href', href)
         }
@@ -32,15 +33,17 @@ export function outsideLinks(md: MarkdownRenderer, repository: string | undefine
   })
 }
 
-function siteLink(href: string, repository: string | undefined): string | undefined {
+function siteLink(href: string, page: string, repository: string | undefined): string | undefined {
   if (/^([a-z]+:|#|\/)/.test(href)) return href
+
+  // Links in an included file are relative to the repository root.
+  const directory = Object.values(pages).includes(page) ? '.' : posix.join('docs', posix.dirname(page))
   const [path = '', hash = ''] = href.split(/(?=#)/)
-  const own = path.replace(/^(\.\.?\/)+/, '')
-  if (own.startsWith('docs/')) return `./${own.slice('docs/'.length)}${hash}`
-  if (own in pages) return `./${pages[own]}${hash}`
-  const outside = path.startsWith('../') || /^(examples|src|test|bench|scripts|\.ci)\//.test(own)
-  if (!outside) return href
-  return repository === undefined ? undefined : `${repository}/blob/main/${own}${hash}`
+  const target = posix.join(directory, path)
+
+  if (target in pages) return `/${pages[target]}${hash}`
+  if (/^docs\/.*(\.md|\/)$/.test(target)) return `${target.slice('docs'.length)}${hash}`
+  return repository === undefined ? undefined : `${repository}/blob/main/${target}${hash}`
 }
 
 /** Inline code: Erlang's `{{a, b}, c}` is not for Vue to fill in, and long paths and names may be broken at their joints. */

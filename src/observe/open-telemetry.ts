@@ -26,8 +26,8 @@ export interface OpenTelemetryOptions {
  * nodes see an ordinary call.
  *
  * Spans follow the stable semantic conventions for RPC: `rpc.system.name` is `erlang`, `rpc.method` is `shop/call` or
- * `math:double/1`, and `server.address` is the host of the answering node. Until version 0.4, they also have the
- * earlier `rpc.system` and `rpc.service`, unless the environment variable `OTEL_SEMCONV_STABILITY_OPT_IN` is `rpc`.
+ * `math:double/1`, and `server.address` is the host of the answering node. They also have the earlier
+ * `rpc.system` and `rpc.service` attributes, unless the `OTEL_SEMCONV_STABILITY_OPT_IN` environment variable is `rpc`.
  * Arguments and results are never recorded.
  *
  * `open` rejects with TsunagiError `ERR_PACKAGE_MISSING` if the optional peer dependency `@opentelemetry/api` is

@@ -33,7 +33,20 @@ import type { Fields } from './shape.ts'
 
 export type { ProblemKind } from './problem-kinds.ts'
 
-/** All sections by name: `GET /api/<name>`, and the events of `GET /api/events`. */
+/**
+ * All sections by name. The dashboard serves them, and the rest of the observatory, over HTTP:
+ *
+ * - `GET /api/<name>` returns one section as JSON.
+ * - `GET /api/events` streams each section as a server-sent event, and again when it changes.
+ *   `?sections=overview,timeline` selects sections, and `Last-Event-ID` or `?since=` resumes the timeline. `charts` is
+ *   sent once, followed by `column` events. Slow clients skip outdated versions.
+ * - `GET /api/page?list=…` pages through `processes`, `names` or `supervisors` (with `node`), `keys` (with `store`),
+ *   `topics` (with `pubsub`) or `search` results. It accepts `filter`, `limit` and `after`.
+ * - `GET /api/tail?pubsub=…&topic=…` streams a topic's messages as server-sent events.
+ * - `POST /api/actions` performs an action, such as `{"action":"refresh","topology":"app"}`, if `actions` is enabled.
+ *
+ * Errors have the form `{ "error": { "code", "message" } }`.
+ */
 export interface View {
   readonly overview: Overview
   readonly nodes: NodesView

@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
-// The rooms of CONTRIBUTING.md, written down a second time on purpose: biome.json is what is tested.
+// The layers of docs/internals/architecture.md, repeated on purpose: biome.json is what is tested.
 const toNats = ['base', 'term', 'epmd', 'link', 'process', 'node', 'kernel', 'cluster', 'pubsub', 'store', 'nats']
 const rooms: Readonly<Record<string, readonly string[]>> = {
   base: [],

@@ -21,6 +21,15 @@ export interface DnsOptions extends CommonDnsOptions {
  * others still count, and the nodes found before are kept. A name that does not exist is an error. A name without
  * addresses has no nodes.
  *
+ * Names are resolved as glibc's `getaddrinfo` resolves them, except that `/etc/hosts` is not read:
+ *
+ * - `/etc/resolv.conf` is reread for every lookup. The `ndots`, `timeout`, `attempts`, `rotate`, `no-tld-query` and
+ *   `no-aaaa` options apply, from that file or from `RES_OPTIONS`.
+ * - Search domains are tried in order, moving on after NXDOMAIN or SERVFAIL. If the servers refuse the query or do not
+ *   respond, the name is tried without a domain.
+ * - Servers are tried in order, moving on after a failure, or after 1 s (or a shorter `timeout` in `resolv.conf`).
+ * - An address type that the servers always reject with REFUSED or NOTIMP is treated as having no records.
+ *
  * Source: libcluster's `DNSPoll` and `Kubernetes.DNS`, gen_cluster's `dns`, Barnacle's `dns`.
  *
  * @throws OptionError
