@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -7,9 +7,9 @@ import { describe, expect, it } from 'vitest'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
-// The layers of docs/internals/architecture.md, repeated on purpose: biome.json is what is tested.
+// Repeats the table in scripts/layers.mjs on purpose, because the generated lint rules are under test.
 const toNats = ['base', 'term', 'epmd', 'link', 'process', 'node', 'kernel', 'cluster', 'pubsub', 'store', 'nats']
-const rooms: Readonly<Record<string, readonly string[]>> = {
+const layers: Readonly<Record<string, readonly string[]>> = {
   base: [],
   term: ['base'],
   epmd: ['base'],
@@ -29,17 +29,17 @@ const rooms: Readonly<Record<string, readonly string[]>> = {
   config: ['base', 'term', 'cluster', 'tsunagi'],
   cli: [...toNats, 'observe', 'serve', 'testing', 'config', 'tsunagi'],
 }
-const names = [...Object.keys(rooms), 'tsunagi']
+const names = [...Object.keys(layers), 'tsunagi']
 
 /**
- * Lints files that exist nowhere else under the project's rules; answers the numbers of the lines with a forbidden
- * import.
+ * Lints the given files with the project's rules, and returns the line numbers of forbidden imports.
  */
 function forbidden(planted: Readonly<Record<string, readonly string[]>>): Record<string, number[]> {
-  const folder = mkdtempSync(join(tmpdir(), 'tsunagi-house-'))
+  const folder = mkdtempSync(join(tmpdir(), 'tsunagi-layers-'))
   try {
     const { vcs: _, $schema: __, ...config } = JSON.parse(readFileSync(join(top, 'biome.json'), 'utf8'))
     writeFileSync(join(folder, 'biome.json'), JSON.stringify(config))
+    copyFileSync(join(top, 'biome.layers.json'), join(folder, 'biome.layers.json'))
     for (const [file, lines] of Object.entries(planted)) {
       mkdirSync(dirname(join(folder, file)), { recursive: true })
       writeFileSync(join(folder, file), `${lines.join('\n')}\n`)
@@ -78,21 +78,21 @@ it('no two classes of the source share a name', () => {
   expect(names.filter((name, i) => names.indexOf(name) !== i)).toEqual([])
 })
 
-describe('the rooms', () => {
-  it('has a row for every room there is', () => {
+describe('the layer rules', () => {
+  it('cover every source folder', () => {
     const folders = readdirSync(join(top, 'src'), { withFileTypes: true }).filter((entry) => entry.isDirectory())
     expect(names).toEqual(expect.arrayContaining(folders.map((entry) => entry.name)))
   })
 
-  it('import only what their row names, from the room itself and from a folder in it', () => {
+  it('reject imports of other layers, in subfolders too', () => {
     const planted: Record<string, string[]> = {}
     const expected: Record<string, number[]> = {}
-    for (const [room, allowed] of Object.entries(rooms)) {
-      const others = names.filter((name) => name !== room)
+    for (const [layer, allowed] of Object.entries(layers)) {
+      const others = names.filter((name) => name !== layer)
       const lines = others.flatMap((name, index) => (allowed.includes(name) ? [] : [index + 1]))
       for (const [file, up] of [
-        [`src/${room}/planted.ts`, '../'],
-        [`src/${room}/inner/planted.ts`, '../../'],
+        [`src/${layer}/planted.ts`, '../'],
+        [`src/${layer}/inner/planted.ts`, '../../'],
       ] as const) {
         planted[file] = others.map((name) => `import '${up}${name === 'tsunagi' ? 'tsunagi.ts' : `${name}/a.ts`}'`)
         expected[file] = lines
@@ -101,7 +101,7 @@ describe('the rooms', () => {
     expect(forbidden(planted)).toEqual(expected)
   })
 
-  it('see types, exports and imports on demand, and leave a room its own files and Node.js', () => {
+  it('check type imports, re-exports and dynamic imports, and allow local files and Node.js modules', () => {
     expect(
       forbidden({
         'src/link/kinds.ts': [
@@ -121,7 +121,7 @@ describe('the rooms', () => {
     ).toEqual({ 'src/link/kinds.ts': [1, 2, 3, 4], 'src/link/own.ts': [], 'src/link/inner/own.ts': [] })
   })
 
-  it('leave the composition root to itself and to what stands above it', () => {
+  it('allow only higher layers to import the composition root', () => {
     expect(
       forbidden({
         'src/node/planted.ts': ["import '../index.ts'", "import 'tsunagi'", "import 'tsunagi/term'"],
@@ -141,7 +141,7 @@ describe('the rooms', () => {
     })
   })
 
-  it('keep the page to types of what it is told', () => {
+  it('limit the dashboard page to the types that the server shares', () => {
     expect(
       forbidden({
         'web/src/panels/planted.tsx': [
@@ -157,7 +157,7 @@ describe('the rooms', () => {
     ).toEqual({ 'web/src/panels/planted.tsx': [5, 6, 7] })
   })
 
-  it('load the packages that are theirs and no others', () => {
+  it('allow each layer only its own packages', () => {
     const packages = [
       "import 'commander'",
       "import '@nats-io/transport-node'",
