@@ -32,7 +32,7 @@ const server = createServer(async (request, response) => {
   }
 }).listen(8080)
 
-async function shutdown() {
+async function shutDown() {
   // Requests in flight still need the store, so drain HTTP first.
   const closed = new Promise((resolve) => server.close(resolve))
   server.prependListener('request', (_, response) => response.setHeader('Connection', 'close'))
@@ -42,4 +42,4 @@ async function shutdown() {
 
   await node.leave()
 }
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutdown)
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutDown)

@@ -22,13 +22,13 @@ const server = createServer((request, response) => {
   else response.writeHead(check() ? 200 : 503).end()
 }).listen(PORT, HOST)
 
-async function shutdown() {
+async function shutDown() {
   await once(server.close(), 'close')
   await workload.close()
   await node.leave()
   process.exit()
 }
-for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutdown)
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutDown)
 
 // The readiness probe of pm2 (`wait_ready`).
 while (!node.isReady()) await sleep(100)
