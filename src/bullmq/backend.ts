@@ -8,81 +8,52 @@ import type {
   KeysMap,
   MinimalJob,
   QueueBaseOptions,
+  RedisQueueBackend,
   RetryOptions,
   StreamReadRaw,
   WorkerOptions,
 } from 'bullmq'
 import { hasCode } from '../base/errors.ts'
-import { onNode } from '../base/given-node.ts'
-import { checkNodeName } from '../base/node-name.ts'
 import { checkPackage } from '../base/optional-package.ts'
-import { boolean, type Check, listOf, plainObject, resolveOptions, string } from '../base/options.ts'
-import type { TsunagiNode } from '../index.ts'
-import { QueueClient, type QueueStoreOptions } from './queue-client.ts'
+import { type Connection, connect, type TsunagiConnection } from './connection.ts'
+import { normalize, workerFacts } from './normalize.ts'
+import type { QueueClient } from './queue-client.ts'
 import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
 import { QueueError, type WorkerFacts } from './queues/operation.ts'
 import { type Arguments, type OperationName, operationNames, type Result } from './queues/operations.ts'
 import type { Marker } from './queues/queue.ts'
+import { splitBulk } from './request-size.ts'
 
 checkPackage('bullmq', 'tsunagi/bullmq')
-
-/** Where the queues are: a node, and how it keeps them. */
-export interface QueuesConnection extends QueueStoreOptions {
-  /** Returned by `startNode`, with or without `await`. */
-  readonly node: TsunagiNode | Promise<TsunagiNode>
-}
-
-/** What the option `connection` of BullMQ's classes is. */
-export type TsunagiConnection = TsunagiNode | Promise<TsunagiNode> | QueuesConnection
 
 /** The options of BullMQ's classes that its contract does not list. */
 type GivenOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerOptions, 'connection'>>
 
-/** How many jobs are added at once. */
-const TOGETHER = 500
+/** What a backend is for: a `Worker` with its options, `QueueEvents`, or (undefined) anything else. */
+type Role = WorkerFacts | 'reader' | undefined
 
 /** BullMQ takes this text for a lost connection, and reports no error. */
 const CLOSED = 'Connection is closed.'
 
 /**
- * Keeps the queues of BullMQ in the cluster, so that they need no Redis. Give it to each `Queue`, `Worker`,
- * `QueueEvents` and `FlowProducer`, or once to `setDefaultBackendFactory`.
+ * With explicit job types, as in `new Queue<Mail>(…)`, TypeScript infers no other type arguments and BullMQ assumes its
+ * Redis backend. The first signature accepts that. Only the result of `getBackend()` is then mistyped.
+ */
+type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<TsunagiBackend, TsunagiConnection>
+
+/**
+ * Keeps BullMQ's queues in the cluster, so that they need no Redis. Pass it once to `setDefaultBackendFactory`, or to
+ * each `Queue`, `Worker`, `QueueEvents` and `FlowProducer`.
  *
  * @throws OptionError
  * @example
- * const mails = new Queue('mails', { connection: node }, createTsunagiBackend)
+ * const mails = new Queue<Mail>('mails', { connection: { cluster: 'shop' } }, createTsunagiBackend)
  */
-export const createTsunagiBackend: BackendFactory<TsunagiBackend, TsunagiConnection> = (name, opts, kind = {}) => {
+export const createTsunagiBackend = ((name, opts, kind = {}) => {
   const given = opts as GivenOptions
-  const open = connect(given.connection)
-  const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? 'worker' : undefined
-  return new TsunagiBackend(open, name, given.prefix ?? 'bull', given, role)
-}
-
-const CONNECTION = 'a node, as `startNode()` returns it, or { node, directory }'
-const nodeName: Check<string> = (value, option) => checkNodeName(value, option).full
-const RULES = { directory: [string], members: [listOf(nodeName, 'names of nodes')], serve: [boolean] } as const
-
-/** @throws OptionError */
-function connect(given: TsunagiConnection): Promise<QueueClient> {
-  const connection = plainObject<TsunagiConnection>(given, 'connection', CONNECTION)
-  const isNode = 'serviceHost' in connection || 'then' in connection
-  const { node, ...options }: QueuesConnection = isNode ? { node: connection } : connection
-  const resolved = resolveOptions(options, CONNECTION, RULES, 'connection.')
-  return onNode(node, (it) => QueueClient.of(it, resolved))
-}
-
-function factsOf({ limiter, ...opts }: GivenOptions): WorkerFacts {
-  return {
-    name: opts.name,
-    lock: opts.lockDuration,
-    maxStalled: opts.maxStalledCount,
-    limiter,
-    keepCompleted: opts.removeOnComplete,
-    keepFailed: opts.removeOnFail,
-    metricPoints: opts.metrics?.maxDataPoints,
-  }
-}
+  const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerFacts(given) : undefined
+  return new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
+}) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
 
 /**
  * Operations that BullMQ does not ask for by these names, or with other arguments. All others are passed on as they
@@ -108,49 +79,64 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   closing: Promise<void> | undefined
   readonly #name: string
   readonly #prefix: string
-  readonly #connected: Promise<QueueClient>
+  readonly #connection: Connection
   readonly #ready: Promise<void>
   readonly #worker: WorkerFacts | undefined
   readonly #names = new Set<string>()
+  /** Requests that must be answered before a node that this backend owns may leave. */
+  readonly #inFlight = new Set<Promise<unknown>>()
   #waits = new AbortController()
   #isClosed = false
   /** Where a reader begins. */
   #start = '$'
 
   /** Use {@link createTsunagiBackend}. */
-  constructor(
-    connected: Promise<QueueClient>,
-    name: string,
-    prefix: string,
-    options: GivenOptions,
-    role?: 'reader' | 'worker',
-  ) {
+  constructor(connection: Connection, name: string, prefix: string, role?: Role) {
     super()
     this.setMaxListeners(0)
     this.qualifiedName = `${prefix}:${name}`
     this.#name = name
     this.#prefix = prefix
-    this.#connected = connected
-    if (role === 'worker') this.#worker = factsOf(options)
-    this.#ready = this.#prepare(role, options.name)
+    this.#connection = connection
+    if (role !== 'reader') this.#worker = role
+    this.#ready = this.#prepare(role)
     this.#ready.then(
       () => this.emit('ready'),
       (error) => !this.#isClosed && this.emit('error', error),
     )
   }
 
-  async #prepare(role: 'reader' | 'worker' | undefined, workerName: string | undefined): Promise<void> {
-    await this.#connected
-    // A reader gets all events from the moment on at which it is ready.
-    if (role === 'reader') this.#start = await this.#do('lastEvent')
-    if (role !== 'worker') return
-    // A worker is ready when the queues have answered.
-    await this.isMaxed()
-    await this.setName(this.clientName(workerName === undefined ? '' : `:w:${workerName}`))
+  async #prepare(role: Role): Promise<void> {
+    const client = await this.#connection.client
+    if (role === 'reader') {
+      // A reader gets every event from this moment on.
+      this.#start = await this.#do('lastEvent')
+    } else if (role !== undefined) {
+      // A worker is ready when the queues have answered.
+      await this.isMaxed()
+      await this.setName(this.clientName(role.name === undefined ? '' : `:w:${role.name}`))
+    }
+    await client.replicated
   }
 
   async #do<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<Result<Name>> {
+    return await this.#send(name, normalize(name, args))
+  }
+
+  #send<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
+    const reply = this.#request(name, args)
+    // A worker's requests have no timeout, and `Worker.close` has already waited for those that matter.
+    if (this.#connection.release === undefined || this.#worker !== undefined) return reply
+
+    this.#inFlight.add(reply)
+    return reply.finally(() => this.#inFlight.delete(reply))
+  }
+
+  async #request<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
     const client = await this.#open()
+    // BullMQ waits until the backend is ready before it reports a result, and does not renew the job's lock meanwhile.
+    if (name === 'moveToActive') await client.replicated
+
     // What a worker has to say about its jobs must not get lost.
     const options = this.#worker && { worker: this.#worker, patience: Number.POSITIVE_INFINITY }
     try {
@@ -172,7 +158,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   async #open(): Promise<QueueClient> {
     if (this.#isClosed) throw new Error(CLOSED)
-    return await this.#connected
+    return await this.#connection.client
   }
 
   async #wait(timeout: number, after?: string): Promise<unknown> {
@@ -185,6 +171,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     }
   }
 
+  /** Resolves when the node has started and, if it is a replica, has received the queues from the other nodes. */
   waitUntilReady(): Promise<void> {
     return this.#ready
   }
@@ -197,8 +184,11 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   async #close(): Promise<void> {
     this.#isClosed = true
     this.#waits.abort()
-    const client = await this.#connected.catch(() => undefined)
+    const client = await this.#connection.client.catch(() => undefined)
     for (const name of this.#names) client?.names.delete(name)
+
+    await Promise.allSettled(this.#inFlight)
+    await this.#connection.release?.()
     this.emit('close')
   }
 
@@ -226,7 +216,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   /** A backend with the same connection for another queue. */
   forQueue(name: string, prefix = this.#prefix): TsunagiBackend {
-    return new TsunagiBackend(this.#connected, name, prefix, {} as GivenOptions)
+    return new TsunagiBackend({ client: this.#connection.client }, name, prefix)
   }
 
   toKey(type: string): string {
@@ -234,19 +224,22 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   parseNodeKey(key: string): { prefix: string; queueName: string; id: string } {
-    const [prefix = '', queueName = '', ...id] = key.split(':')
-    return { prefix, queueName, id: id.join(':') }
+    // A prefix can contain colons, and BullMQ allows ids of three parts. Those are recognized after our own prefix.
+    const parts = key.split(':')
+    const afterPrefix = key.startsWith(`${this.#prefix}:`) ? key.slice(this.#prefix.length + 1) : ''
+    const id = parts.splice(afterPrefix.split(':').length === 4 ? -3 : -1).join(':')
+    const queueName = parts.pop() ?? ''
+    return { prefix: parts.join(':'), queueName, id }
   }
 
   clientName(suffix = ''): string {
     return `${this.#prefix}:${Buffer.from(this.#name).toString('base64')}${suffix}`
   }
 
-  /** Adds many jobs in parts, since a request has a limit. */
+  /** Checks all jobs before it adds any, and then sends them in parts, as the Redis backend's pipeline does. */
   async addJobs(entries: BulkEntry[], onJobAdded?: (index: number, id: string) => void): Promise<string[]> {
-    const parts = Array.from({ length: Math.ceil(entries.length / TOGETHER) }, (_, i) => {
-      return this.#do('addJobs', entries.slice(i * TOGETHER, (i + 1) * TOGETHER))
-    })
+    const [normalized] = normalize('addJobs', [entries])
+    const parts = splitBulk(normalized).map((part) => this.#send('addJobs', [part]))
     const added = (await Promise.all(parts)).flat()
     for (const [i, it] of added.entries()) if ('id' in it) onJobAdded?.(i, it.id)
     return added.map((it) => {
@@ -280,7 +273,16 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     fields?: Record<string, unknown>,
   ): ReturnType<IQueueBackend['moveToFailed']> {
     const kept = job.opts.removeOnFail ?? keep
-    return this.#do('finish', job.id ?? '', 'failed', reason, kept, token, fetchNext, fields)
+    return this.#do(
+      'finish',
+      job.id ?? '',
+      'failed',
+      reason === undefined ? 'null' : reason,
+      kept,
+      token,
+      fetchNext,
+      fields,
+    )
   }
 
   async waitForJob(seconds: number): Promise<Marker | null> {
@@ -295,12 +297,14 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     return this.#do('retryFinishedJob', job.id ?? '', state, opts)
   }
 
-  updateData<T, R, N extends string>(job: MinimalJob<T, R, N>, data: T): Promise<void> {
-    return this.#do('updateData', job.id ?? '', JSON.stringify(data))
+  async updateData<T, R, N extends string>(job: MinimalJob<T, R, N>, data: T): Promise<void> {
+    await this.#do('updateData', job.id ?? '', JSON.stringify(data))
   }
 
   async getJobData(id: string): Promise<JobJson | undefined> {
-    return ((await this.#do('getJobData', id)) as JobJson | null) ?? undefined
+    const json = (await this.#do('getJobData', id)) as JobJson | null
+    // As with Redis, the job has the id that was asked for, even if that is a number.
+    return json === null ? undefined : { ...json, id }
   }
 
   getProcessedChildrenValues(id: string): Promise<Record<string, string>> {

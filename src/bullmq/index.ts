@@ -1,2 +1,3 @@
-export { createTsunagiBackend, type QueuesConnection, type TsunagiBackend, type TsunagiConnection } from './backend.ts'
+export { createTsunagiBackend, type TsunagiBackend } from './backend.ts'
+export type { ClusterConnection, QueuesConnection, TsunagiConnection } from './connection.ts'
 export type { QueueStoreOptions } from './queue-client.ts'

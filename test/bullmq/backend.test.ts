@@ -109,7 +109,8 @@ const members: Record<string, (scene: Scene) => Promise<unknown>> = {
     expect(backend.toKey('7:processed')).toBe(`bull:${queue.name}:7:processed`)
   },
   async parseNodeKey({ backend }) {
-    expect(backend.parseNodeKey('bull:mails:a:b')).toEqual({ prefix: 'bull', queueName: 'mails', id: 'a:b' })
+    expect(backend.parseNodeKey('bull:mails:a:b:c')).toEqual({ prefix: 'bull', queueName: 'mails', id: 'a:b:c' })
+    expect(backend.parseNodeKey('shop:live:mails:7')).toEqual({ prefix: 'shop:live', queueName: 'mails', id: '7' })
   },
   async clientName({ backend, queue }) {
     expect(backend.clientName(':x')).toBe(`bull:${Buffer.from(queue.name).toString('base64')}:x`)

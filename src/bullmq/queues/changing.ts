@@ -2,21 +2,22 @@
 
 import type { JobProgress } from 'bullmq'
 import { getOrAdd } from '../../base/maps.ts'
+import { freeDeduplication, liveDeduplication } from './deduplication.ts'
 import { JobLog } from './job-log.ts'
 import { type Operation, QueueError } from './operation.ts'
 
-export function updateData(at: Operation, id: string, data: string): void {
+export function updateData(at: Operation, id: string, data = '{}'): void {
   const job = at.job(id, 'updateData')
   const before = job.data
   job.data = data
   at.saveData(job, before)
 }
 
-export function updateProgress(at: Operation, id: string, progress: JobProgress): void {
+export function updateProgress(at: Operation, id: string, progress?: JobProgress): void {
   const job = at.job(id, 'updateProgress')
-  job.progress = progress
+  job.progress = progress ?? 0
   at.save(job)
-  at.emit('progress', { jobId: id, data: JSON.stringify(progress) })
+  at.emit('progress', { jobId: id, data: JSON.stringify(progress ?? null) })
 }
 
 /** Rows are stored together, and what is stored has a limit. */
@@ -49,7 +50,7 @@ export function changeDelay(at: Operation, id: string, delay: number): void {
   const job = at.job(id, 'changeDelay', 'delayed')
   at.take(job)
   job.delay = delay || undefined
-  at.postpone(job, at.now + delay)
+  at.postpone(job, at.now + Math.max(0, delay))
 }
 
 export function changePriority(at: Operation, id: string, priority = 0, isFirst = false): void {
@@ -63,13 +64,18 @@ export function changePriority(at: Operation, id: string, priority = 0, isFirst 
 
 /** Lets a delayed job begin now. */
 export function promote(at: Operation, id: string): void {
-  at.promote(at.job(id, 'promote', 'delayed'), true)
+  const job = at.queue.jobs.get(id)
+  if (job?.place !== 'delayed') throw new QueueError(-3, `Job ${id} is not in the delayed state. promote`)
+  at.promote(job)
 }
 
 /** Returns 1 if there are more. */
 export function promoteJobs(at: Operation, count = 1000): number {
   const { delayed } = at.queue.lines
-  for (const job of delayed.slice(0, count - 1)) at.promote(job)
+  for (const job of delayed.slice(0, count - 1)) {
+    at.take(job)
+    at.enqueueUnprioritized(job, false, 'delayed')
+  }
   return delayed.size > 0 ? 1 : 0
 }
 
@@ -78,14 +84,13 @@ export function removeDeduplicationKey(at: Operation, id: string, jobId: string)
 }
 
 export function deleteDeduplicationKey(at: Operation, id: string): number {
-  if (!at.queue.deduplications.has(id)) return 0
-  at.setDeduplication(id, undefined)
+  if (liveDeduplication(at, id) === undefined) return 0
+  freeDeduplication(at, id)
   return 1
 }
 
-export function getDeduplicationJobId({ queue, queues }: Operation, id: string): string | null {
-  const known = queue.deduplications.get(id)
-  return known === undefined || (known.until !== undefined && known.until <= queues.now()) ? null : known.jobId
+export function getDeduplicationJobId(at: Operation, id: string): string | null {
+  return liveDeduplication(at, id)?.jobId ?? null
 }
 
 // --- The queue ---

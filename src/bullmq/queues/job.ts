@@ -98,7 +98,7 @@ export function toJson(job: Job): Partial<JobJson> {
     opts,
     timestamp,
     progress: job.progress ?? 0,
-    delay: job.delay ?? 0,
+    delay: Math.trunc(job.delay ?? 0),
     priority: job.priority ?? 0,
     attemptsStarted: job.attemptsStarted ?? 0,
     attemptsMade: job.attemptsMade ?? 0,
@@ -111,4 +111,9 @@ export function toJson(job: Job): Partial<JobJson> {
 /** Both names of the line are in use. */
 export function placeOf(type: string): Place {
   return type === 'waiting' ? 'wait' : (type as Place)
+}
+
+/** Whether a job goes to the front of the queue. A priority overrides `lifo`. */
+export function isLifo({ opts, priority }: Job): boolean {
+  return Boolean(opts.lifo) && !priority
 }

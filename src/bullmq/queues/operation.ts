@@ -24,6 +24,15 @@ export interface Asker {
   readonly worker?: WorkerFacts | undefined
 }
 
+/** A job in any queue, with the operation on that queue. */
+export interface Located {
+  readonly at: Operation
+  readonly job: Job
+}
+
+/** The error code for a parent that cannot proceed because a child has failed. */
+export const FAILED_CHILD = -9
+
 /** An error that BullMQ knows by its code. */
 export class QueueError extends Error {
   readonly code: number
@@ -31,6 +40,8 @@ export class QueueError extends Error {
   constructor(code: number, message: string) {
     super(message)
     this.code = code
+    // BullMQ recognizes this name, and does not retry the job.
+    if (code === FAILED_CHILD) this.name = 'UnrecoverableError'
   }
 }
 
@@ -70,7 +81,7 @@ export class Operation implements Asker {
   }
 
   /** Finds a job by its full key, which consists of the key of its queue and its id. */
-  find(key: string): { readonly at: Operation; readonly job: Job } | undefined {
+  find(key: string): Located | undefined {
     const found = this.queues.find(key)
     return found && { at: this.in(found.queue), job: found.job }
   }
@@ -81,6 +92,11 @@ export class Operation implements Asker {
     this.queues.changes.set(entryKey('job', this.queue.key, job.id), () =>
       job.data.length > LONG ? { ...job, data: undefined } : job,
     )
+  }
+
+  /** Saves only the fields that change when a worker takes a job. */
+  saveTaken(job: Job): void {
+    this.queues.changes.set(entryKey('active', this.queue.key, job.id), () => takenFields(job))
   }
 
   /** Saves the data of a job, which are new. */
@@ -170,7 +186,7 @@ export class Operation implements Asker {
     job.rank = rank
     job.order = isFirst ? -order : order
     this.queue.lines[place].add(job)
-    if (place === 'active') this.queues.changes.set(entryKey('active', this.queue.key, job.id), () => takenFields(job))
+    if (place === 'active') this.saveTaken(job)
     else this.save(job)
   }
 
@@ -181,13 +197,20 @@ export class Operation implements Asker {
     this.wake()
   }
 
+  /** Like `enqueue`, but ignores the job's priority, as Redis does for bulk moves and stalled jobs. */
+  enqueueUnprioritized(job: Job, isFirst: boolean, prev: string): void {
+    this.place(job, 'wait', 0, isFirst)
+    this.emit('waiting', { jobId: job.id, prev })
+    this.wake()
+  }
+
   postpone(job: Job, due: number): void {
     const { lines } = this.queue
-    this.place(job, 'delayed', due)
+    this.place(job, 'delayed', Math.floor(due))
     this.emit('delayed', { jobId: job.id, delay: due })
     if (lines.delayed.first !== job) return
-    if (this.queue.workers.length > 0) this.#wakeOne({ member: '1', score: due })
-    else this.queue.nextDue = due
+    if (this.queue.workers.length > 0) this.#wakeOne({ member: '1', score: job.rank })
+    else this.queue.nextDue = job.rank
   }
 
   /** Takes a job out of its line, to put it into another. */
@@ -207,10 +230,10 @@ export class Operation implements Asker {
   }
 
   /** Lets a delayed job wait for a worker. */
-  promote(job: Job, isFirst = false): void {
+  promote(job: Job): void {
     this.take(job)
     job.delay = undefined
-    this.enqueue(job, isFirst, 'delayed')
+    this.enqueue(job, false, 'delayed')
   }
 
   /** Removes a job with all that belongs to it. */

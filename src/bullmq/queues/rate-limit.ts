@@ -6,7 +6,7 @@ function limitOf({ queue: { meta }, worker }: Operation): { max: number; duratio
   return worker?.limiter
 }
 
-/** A limit that was set by hand lets no job begin. */
+/** The count after `rateLimit()`, which stops even the workers that have no limit. */
 const CLOSED = Number.MAX_SAFE_INTEGER
 
 function remaining({ queue, queues }: Operation): number {
@@ -43,10 +43,14 @@ export function removeRateLimitKey(at: Operation): number {
   return was ? 1 : 0
 }
 
-/** @param max with it: 0 unless that many jobs have begun. Returns -2 if there is no window */
+/**
+ * Returns the time left in the current window, or -2 if there is none. With `max` or a global limit, returns 0 unless
+ * that many jobs have started.
+ */
 export function getRateLimitTtl(at: Operation, max?: number): number {
-  const { count } = at.queue.limiter
+  const { limiter, meta } = at.queue
   const left = remaining(at)
-  if (max) return count >= max ? left : 0
-  return left > 0 && count > 0 ? left : -2
+  const limit = max || meta.max
+  if (limit !== undefined) return limiter.count >= Number(limit) ? left : 0
+  return left > 0 ? left : -2
 }

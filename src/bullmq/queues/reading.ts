@@ -54,16 +54,17 @@ export function getJobLogs(
 /** @param before counts only the delayed jobs that are due before this time */
 export function getCounts({ queue }: Operation, types: readonly string[], before?: number): number[] {
   return types.map((type) => {
-    if (type === 'delayed' && before) return queue.lines.delayed.slice().filter(({ rank }) => rank < before).length
+    if (type === 'repeat') return queue.schedulers.size
+    if (type === 'delayed' && before !== undefined) return queue.lines.delayed.countBelow(before)
     return queue.lines[placeOf(type)]?.size ?? 0
   })
 }
 
 export function getCountsPerPriority({ queue }: Operation, priorities: readonly number[]): number[] {
   const { prioritized, wait } = queue.lines
-  const counts = new Map([[0, wait.size]])
-  for (const { rank } of prioritized.slice()) counts.set(rank, (counts.get(rank) ?? 0) + 1)
-  return priorities.map((priority) => counts.get(priority) ?? 0)
+  return priorities.map((priority) =>
+    priority === 0 ? wait.size : prioritized.countBelow(priority + 1) - prioritized.countBelow(priority),
+  )
 }
 
 /** The ids of jobs. Waiting and active ones come latest first in any case: BullMQ turns them around itself. */
@@ -91,13 +92,13 @@ export type Dependencies = Partial<Record<string, unknown>>
 
 /** Without options: all children. Otherwise a page of those in each state that the options name. */
 export function getDependencies({ queue }: Operation, id: string, opts: DependenciesOpts = {}): Dependencies {
-  const isWhole = Object.keys(opts).length === 0
+  const isWhole = !Object.values(opts).some(Boolean)
   const found: Dependencies = {}
   const add = (state: ChildState, cursorName: string, convert: (page: [string, string][]) => unknown): void => {
     const wanted: DependencyOpts | undefined = opts[state]
-    if (!isWhole && wanted === undefined) return
+    if (!isWhole && !wanted) return
     const all = queue.children.get(id)?.in(state) ?? []
-    const { cursor = 0, count = 20 } = wanted ?? {}
+    const { cursor = 0, count = 20 } = wanted || {}
     found[state] = convert(isWhole ? all : all.slice(cursor, cursor + count))
     if (!isWhole) found[cursorName] = cursor + count < all.length ? cursor + count : 0
   }

@@ -1,36 +1,60 @@
-import { type Job, placeOf } from './job.ts'
-import { type Operation, QueueError } from './operation.ts'
-import { drop, jobKey, release } from './parents.ts'
+import { dropDeduplication } from './deduplication.ts'
+import { type Job, type Place, placeOf } from './job.ts'
+import { type Located, type Operation, QueueError } from './operation.ts'
+import { detach, drop, jobKey } from './parents.ts'
 import type { ChildState } from './queue.ts'
 import { isScheduled } from './schedulers.ts'
 
+/** Redis keeps these states in lists, which its scripts visit from the newest job to the oldest. */
+function isList(place: Place): boolean {
+  return place === 'wait' || place === 'active'
+}
+
 /** Removes the jobs that wait for a worker. */
 export function drain(at: Operation, alsoDelayed: boolean): void {
-  const { delayed, prioritized, wait } = at.queue.lines
-  const jobs = [...wait.slice(), ...prioritized.slice(), ...(alsoDelayed ? delayed.slice() : [])]
-  for (const job of jobs) if (!isScheduled(at, job)) drop(at, job, true)
+  const places: Place[] = alsoDelayed ? ['wait', 'delayed', 'prioritized'] : ['wait', 'prioritized']
+  for (const place of places) {
+    for (const job of at.queue.lines[place].slice(0, -1, !isList(place))) if (!isScheduled(at, job)) drop(at, job, true)
+  }
 }
 
 function isLocked({ queue, queues }: Operation, { id }: Job): boolean {
   return (queue.locks.get(id) ?? 0) > queues.now()
 }
 
-/** Removes jobs that have been in a state since `timestamp` or longer. Returns their ids. */
+/** The time from which `clean` measures a job's age. */
+function lastActivity(job: Job): number {
+  if (job.place === 'waiting-children') return job.rank
+  if (job.place === 'prioritized') return job.timestamp
+  return job.finishedOn ?? job.processedOn ?? job.timestamp
+}
+
+/** Removes the jobs that have been idle since `timestamp`, among the first `limit` of a state. Returns their ids. */
 export function cleanJobsByState(at: Operation, type: string, timestamp: number, limit = 0): string[] {
   const place = placeOf(type)
-  const hasEnded = place === 'completed' || place === 'failed'
-  const since = (job: Job): number =>
-    (hasEnded ? job.finishedOn : place === 'active' ? job.processedOn : undefined) ?? job.timestamp
-  const removed: string[] = []
-  for (const job of at.queue.lines[place].slice()) {
-    if (limit > 0 && removed.length >= limit) break
-    if (since(job) > timestamp || isLocked(at, job) || (!hasEnded && isScheduled(at, job))) continue
-    drop(at, job, true)
-    removed.push(job.id)
-  }
+  const hasFinished = place === 'completed' || place === 'failed'
+  // There is no line for the `paused` state: the jobs of a paused queue are waiting.
+  const candidates = at.queue.lines[place]?.slice(0, Math.max(limit, 0) - 1) ?? []
+  if (isList(place)) candidates.reverse()
+
+  const removed = candidates.filter(
+    (job) => lastActivity(job) <= timestamp && !isLocked(at, job) && (hasFinished || !isScheduled(at, job)),
+  )
+  for (const job of removed) drop(at, job, true)
   at.emit('cleaned', { count: removed.length })
-  return removed
+  return removed.map(({ id }) => id)
 }
+
+/** Parents come last, because removing their children usually removes them too. */
+const OBLITERATION_ORDER: readonly Place[] = [
+  'active',
+  'delayed',
+  'completed',
+  'wait',
+  'prioritized',
+  'failed',
+  'waiting-children',
+]
 
 /** Removes the queue with all that belongs to it, `count` jobs at a time. Returns 1 if there are more. */
 export function obliterate(
@@ -40,8 +64,15 @@ export function obliterate(
   const { queue, queues } = at
   if (!queue.isPaused) throw new QueueError(-1, 'Cannot obliterate non-paused queue')
   if (queue.lines.active.size > 0 && !force) throw new QueueError(-2, 'Cannot obliterate queue with active jobs')
-  for (const job of [...queue.jobs.values()].slice(0, count)) drop(at, job, true)
+
+  let left = Math.max(count, 1)
+  for (const place of OBLITERATION_ORDER) {
+    const jobs = left > 0 ? queue.lines[place].slice(0, left - 1, !isList(place)) : []
+    for (const job of jobs) drop(at, job, true)
+    left -= jobs.length
+  }
   if (queue.jobs.size > 0) return 1
+
   for (const id of queue.deduplications.keys()) at.setDeduplication(id, undefined)
   for (const id of queue.schedulers.keys()) at.setScheduler(id, undefined)
   queues.reset(queue)
@@ -55,60 +86,65 @@ export function removeOrphanedJobs(): number {
 
 // --- One job ---
 
-/** The jobs of its children, which can be in any queue. */
-function childJobs(at: Operation, id: string, state?: ChildState): { readonly at: Operation; readonly job: Job }[] {
+/** The children of a job that still exist, in any queue. */
+function childJobs(at: Operation, id: string, states: readonly ChildState[]): Located[] {
   const children = at.queue.children.get(id)
-  return (children?.keys ?? []).flatMap((key) => {
-    const child = state === undefined || children?.stateOf(key) === state ? at.find(key) : undefined
-    return child ?? []
-  })
+  return states.flatMap((state) => (children?.in(state) ?? []).flatMap(([key]) => at.find(key) ?? []))
 }
 
-/** Whether a worker has the job or, with `deep`, one of those below it. */
-function isBusy(at: Operation, job: Job, deep: boolean): boolean {
-  return isLocked(at, job) || (deep && childJobs(at, job.id).some((child) => isBusy(child.at, child.job, true)))
+/** Whether a worker has the job, or a job that it waits for. */
+function isBusy(at: Operation, job: Job): boolean {
+  return isLocked(at, job) || childJobs(at, job.id, ['unprocessed']).some((child) => isBusy(child.at, child.job))
 }
 
-function removeTree(at: Operation, job: Job, deep: boolean): void {
-  const prev = job.place
-  for (const child of deep ? childJobs(at, job.id) : []) {
-    child.job.parentKey = undefined
-    removeTree(child.at, child.job, true)
+/** Which descendants are removed with a job. `pending` spares those that are running or have finished. */
+type Descendants = 'none' | 'pending' | 'all'
+
+function removeChildren(at: Operation, id: string, descendants: Exclude<Descendants, 'none'>): void {
+  const states: ChildState[] =
+    descendants === 'all' ? ['processed', 'ignored', 'failed', 'unprocessed'] : ['unprocessed']
+  for (const { at: there, job } of childJobs(at, id, states)) {
+    const isSpared = descendants === 'pending' && (job.place === 'failed' || isLocked(there, job))
+    const exists = there.queue.jobs.has(job.id)
+    if (exists && !isSpared) removeTree(there, job, descendants, jobKey(at, id))
   }
-  drop(at, job, false)
-  at.emit('removed', { jobId: job.id, prev })
+}
+
+function removeTree(at: Operation, job: Job, descendants: Descendants, parentKey?: string): void {
+  detach(at, job, false, parentKey)
+  if (descendants !== 'none') removeChildren(at, job.id, descendants)
+
+  dropDeduplication(at, job)
+  at.remove(job)
+  at.emit('removed', { jobId: job.id, prev: job.place })
 }
 
 /** Returns 0 if a worker has the job. */
-export function remove(at: Operation, id: string, removeChildren: boolean): number {
+export function remove(at: Operation, id: string, withChildren: boolean): number {
   const job = at.queue.jobs.get(id)
   if (job === undefined) return 1
-  if (job.place !== 'active' && isScheduled(at, job)) {
-    throw new QueueError(-8, `Job ${id} belongs to a job scheduler and cannot be removed directly. remove`)
+  if (isScheduled(at, job)) {
+    throw new QueueError(-8, `Job ${id} belongs to a job scheduler and cannot be removed directly. removeJob`)
   }
-  if (isBusy(at, job, removeChildren)) return 0
-  removeTree(at, job, removeChildren)
+  if (withChildren ? isBusy(at, job) : isLocked(at, job)) return 0
+
+  removeTree(at, job, withChildren ? 'all' : 'none')
   return 1
 }
 
 export function removeUnprocessedChildren(at: Operation, id: string): void {
-  for (const { at: there, job } of childJobs(at, id, 'unprocessed')) {
-    if (job.place !== 'completed' && job.place !== 'failed' && !isBusy(there, job, true)) removeTree(there, job, true)
-  }
+  removeChildren(at, id, 'pending')
 }
 
-/** Returns whether the job was a child of the parent. */
-export function removeChildDependency(at: Operation, id: string, parentKey: string): boolean {
+/** Returns whether the parent was waiting for the job. */
+export function removeChildDependency(at: Operation, id: string, parentKey?: string): boolean {
   const job = at.job(id, 'removeChildDependency')
-  const parent = at.find(parentKey)
-  if (parent === undefined) {
+  if (parentKey === undefined || at.find(parentKey) === undefined) {
     throw new QueueError(-5, `Missing key for parent job ${parentKey}. removeChildDependency`)
   }
-  const key = jobKey(at, id)
-  if (parent.at.queue.children.get(parent.job.id)?.stateOf(key) === undefined) return false
-  parent.at.setChild(parent.job.id, key, undefined)
+  if (!detach(at, job, false, parentKey)) return false
+
   job.parentKey = job.parent = undefined
   at.save(job)
-  release(parent.at, parent.job.id)
   return true
 }

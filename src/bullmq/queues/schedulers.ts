@@ -1,6 +1,6 @@
 // A scheduler adds a job, and the next one as soon as a worker takes the first.
 import type { JobsOptions, RepeatableOptions } from 'bullmq'
-import { addJob } from './adding.ts'
+import { addFollowUp } from './adding.ts'
 import type { Job } from './job.ts'
 import { range } from './line.ts'
 import { checkName, type Operation, QueueError } from './operation.ts'
@@ -30,66 +30,86 @@ function pendingJob({ queue }: Operation, scheduler: Scheduler | undefined): Job
   return job !== undefined && ['delayed', 'wait', 'prioritized'].includes(job.place) ? job : undefined
 }
 
-type RepeatOptions = RepeatableOptions & { readonly jobSchedulerId?: string }
+/** How many consecutive slots of an interval are tried when their job ids are taken. */
+const MAX_SLOT_SCANS = 32
 
-/** Adds or changes a scheduler. Returns the id of its next job, and how long that waits. */
+/** Adds or changes a scheduler. Returns the id of its next job, and that job's delay. */
 export function addJobScheduler(
   at: Operation,
   id: string,
   nextMillis: number,
   templateData: string,
   templateOpts: JobsOptions | undefined,
-  repeat: RepeatOptions,
+  repeat: RepeatableOptions,
   jobOpts: JobsOptions,
 ): [jobId: string, delay: number] {
   const { now, queue } = at
-  const old = queue.schedulers.get(checkName(id, 'the id of the scheduler'))
+  const old = queue.schedulers.get(checkName(id, 'the scheduler id'))
+  const every = Number(repeat.every) || undefined
   const pending = pendingJob(at, old)
-  const every = repeat.every ? Number(repeat.every) : undefined
+  const isReplaced = pending !== undefined && !(pending.place === 'wait' && queue.isPaused)
+
   let next = nextMillis
-  let offset = repeat.offset ?? 0
-  if (every !== undefined) {
-    next = firstOf(at, every, repeat, old, pending !== undefined)
-    // What BullMQ does not know is null or missing.
-    if (typeof repeat.offset !== 'number') offset = Number(old?.fields.offset ?? next % every)
+  let offset = Number(repeat.offset ?? 0)
+  if (every === undefined) {
+    if (old === undefined && queue.jobs.has(jobIdOf(id, next))) {
+      throw new QueueError(-10, 'Cannot create job scheduler iteration - job ID already exists. addJobScheduler')
+    }
+  } else {
+    const previous = Number(old?.fields.every) === every ? old?.next : undefined
+    const computed =
+      previous === undefined ? firstSlot(now, every, offset, repeat) : slotAfter(previous, now, every, offset)
+    offset ||= computed % every
+    next = freeSlot(at, id, isReplaced ? (previous ?? computed) : computed, every, isReplaced ? pending : undefined)
   }
-  const fields: Record<string, string> = { name: repeat.name }
-  const texts = { every, pattern: every === undefined ? repeat.pattern : undefined, tz: repeat.tz, limit: repeat.limit }
-  const more = { startDate: repeat.startDate, endDate: repeat.endDate, offset }
-  for (const [name, value] of Object.entries({ ...texts, ...more })) {
-    if (value !== undefined && value !== null) fields[name] = `${value}`
+  if (isReplaced) drop(at, pending, true)
+
+  const { endDate, limit, name, pattern, startDate, tz } = repeat
+  const storedOffset = isReplaced ? (repeat.offset ?? old?.fields.offset) : offset
+  const settings = {
+    name,
+    tz,
+    limit,
+    pattern,
+    startDate,
+    endDate,
+    every,
+    offset: storedOffset,
+    ic: old?.fields.ic ?? 1,
+  }
+  const fields: Record<string, string> = {}
+  for (const [field, value] of Object.entries(settings)) {
+    if (value !== undefined && value !== null) fields[field] = `${value}`
   }
   if (templateData && templateData !== '{}') fields.data = templateData
   if (templateOpts !== undefined && Object.keys(templateOpts).length > 0) fields.opts = JSON.stringify(templateOpts)
-  fields.ic = old?.fields.ic ?? '1'
-  if (pending !== undefined && !(pending.place === 'wait' && queue.isPaused)) drop(at, pending, false)
-  if (queue.jobs.has(jobIdOf(id, next))) {
-    if (old === undefined) {
-      const text = 'Cannot create job scheduler iteration - job ID already exists. addJobScheduler'
-      throw new QueueError(-10, text)
-    }
-    // The job of this time runs, or has run.
-    if (every !== undefined) next += every
-  }
-  return [
-    addNext(at, id, { fields, origin: at.queues.origins.next() }, next, templateData, jobOpts),
-    Math.max(0, next - now),
-  ]
+  return [addNext(at, id, { fields, origin: at.queues.origins.next() }, next, jobOpts), Math.max(0, next - now)]
 }
 
-/** When the first job is due of a scheduler that repeats after a fixed time. */
-function firstOf(
-  { now }: Operation,
-  every: number,
-  { offset, startDate }: RepeatOptions,
-  old: Scheduler | undefined,
-  isPending: boolean,
-): number {
-  const aligned = (to: number): number => Math.ceil((now - to) / every) * every + to
-  if (typeof offset === 'number') return aligned(offset)
-  if (startDate && Number(startDate) > now) return Number(startDate)
-  if (old === undefined || Number(old.fields.every) !== every) return now
-  return isPending ? old.next : aligned(old.next)
+/** The first time after `now` that lies `offset` after a multiple of `every`. */
+function alignedSlot(now: number, every: number, offset: number): number {
+  const aligned = Math.floor(now / every) * every + offset
+  return Math.floor(aligned > now ? aligned : aligned + every)
+}
+
+function firstSlot(now: number, every: number, offset: number, { startDate }: RepeatableOptions): number {
+  if (startDate) return Math.max(Number(startDate), now)
+  return offset > 0 ? alignedSlot(now, every, offset) : now
+}
+
+/** Slots that were missed are skipped. */
+function slotAfter(previous: number, now: number, every: number, offset: number): number {
+  return previous + every < now ? alignedSlot(now, every, offset) : Math.floor(previous + every)
+}
+
+/** Skips the slots whose job is running or has run. @throws QueueError */
+function freeSlot({ queue }: Operation, id: string, from: number, every: number, replaced: Job | undefined): number {
+  for (let scans = 0; scans <= MAX_SLOT_SCANS; scans++) {
+    const job = queue.jobs.get(jobIdOf(id, from + scans * every))
+    if (job === undefined || job === replaced) return from + scans * every
+  }
+  const reason = 'current and next time slots already have jobs'
+  throw new QueueError(-11, `Cannot create job scheduler iteration - ${reason}. addJobScheduler`)
 }
 
 /** Adds the next job of a scheduler, and returns its id. */
@@ -98,47 +118,41 @@ function addNext(
   id: string,
   { fields, origin }: Pick<Scheduler, 'fields' | 'origin'>,
   due: number,
-  data: string,
   jobOpts: JobsOptions,
 ): string {
-  const { every, name = '', offset } = fields
-  const { repeat, ...others } = jobOpts as JobsOptions & { repeat?: Record<string, unknown> }
+  const { data = '{}', name = '' } = fields
   const jobId = freeIdOf(at, id, due)
-  const opts = { ...others, jobId, delay: Math.max(0, due - at.now), prevMillis: due }
-  const own = every !== undefined && typeof repeat?.offset !== 'number' ? { offset: Number(offset) } : {}
-  const withRepeat = repeat === undefined && every === undefined ? opts : { ...opts, repeat: { ...repeat, ...own } }
-  addJob(at, { name, data, opts: withRepeat, timestamp: at.now, repeatJobKey: id }, jobId)
+  addFollowUp(at, jobId, {
+    name,
+    data,
+    opts: { ...jobOpts, jobId, delay: Math.max(0, due - at.now) },
+    repeatJobKey: id,
+  })
   at.setScheduler(id, { fields, next: due, jobId, origin })
   return jobId
 }
 
-/**
- * A worker has taken the job `producerId`, so the scheduler adds the next one. Returns its id; null if there is none.
- */
+/** Adds the next job after a worker has taken the job `producerId`. Returns the new id, or null if there is none. */
 export function updateJobSchedulerNextMillis(
   at: Operation,
   id: string,
   nextMillis: number,
-  templateData: string,
+  _producerData: string,
   jobOpts: JobsOptions,
   producerId?: string,
 ): string | null {
   const scheduler = at.queue.schedulers.get(id)
-  if (scheduler === undefined) return null
+  if (scheduler === undefined || (producerId !== undefined && producerId !== scheduler.jobId)) return null
+
   const { fields } = scheduler
-  if (producerId !== undefined && producerId !== scheduler.jobId) return null
-  let next = nextMillis
-  if (fields.every !== undefined) {
-    const every = Number(fields.every)
-    const missed = Math.max(0, Math.floor((at.now - scheduler.next) / every))
-    next = scheduler.next + (missed + 1) * every
-  }
+  const every = Number(fields.every)
+  const next = every ? slotAfter(scheduler.next, at.now, every, Number(fields.offset ?? 0)) : nextMillis
   if (at.queue.jobs.has(jobIdOf(id, next))) {
     at.emit('duplicated', { jobId: jobIdOf(id, next) })
     return null
   }
   fields.ic = `${Number(fields.ic ?? 1) + 1}`
-  return addNext(at, id, scheduler, next, fields.data ?? templateData, jobOpts)
+  return addNext(at, id, scheduler, next, jobOpts)
 }
 
 /** Returns 1 if there is no such scheduler. */

@@ -4,7 +4,7 @@ import { World } from './world.ts'
 describe('adding a job', () => {
   it('gives it the next number as its id, or the given id', () => {
     const world = new World()
-    expect([world.add(), world.add({ jobId: 'mine' }), world.add()]).toEqual(['1', 'mine', '2'])
+    expect([world.add(), world.add({ jobId: 'mine' }), world.add()]).toEqual(['1', 'mine', '3'])
     expect(world.events().slice(0, 2)).toEqual(['added', 'waiting'])
   })
 

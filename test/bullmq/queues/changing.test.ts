@@ -16,12 +16,12 @@ describe('a job', () => {
     expect(() => world.do('updateData', 'gone', '1')).toThrow('Missing key')
   })
 
-  it('is promoted before others', () => {
+  it('is promoted to the back of the queue', () => {
     const world = new World()
     world.add()
     const ids = [world.add({ delay: 100 }), world.add({ delay: 100 }), world.add({ delay: 100 })]
     world.do('promote', ids[0] as string)
-    expect(world.take()).toBe(ids[0])
+    expect([world.take(), world.take()]).toEqual(['1', ids[0]])
     expect([world.do('promoteJobs', 1), world.do('promoteJobs')]).toEqual([1, 0])
     expect(() => world.do('promote', ids[0] as string)).toThrow('not in the delayed state')
   })

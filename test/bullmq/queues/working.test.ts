@@ -173,7 +173,7 @@ describe('a rate limit', () => {
     expect([world.take(), world.do('moveToActive', 'token')[2]]).toEqual(['2', 100])
     expect([world.do('getRateLimitTtl'), world.do('getRateLimitTtl', 3)]).toEqual([100, 0])
     world.now += 100
-    expect([world.do('getRateLimitTtl'), world.take()]).toEqual([-2, '3'])
+    expect([world.do('getRateLimitTtl'), world.take()]).toEqual([0, '3'])
   })
 
   it('that was set by hand stops all, until it is over or removed', () => {
