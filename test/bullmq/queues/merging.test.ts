@@ -211,6 +211,6 @@ describe('a merge of two unrelated states', () => {
       const id = winner.do('getDeduplicationJobId', name) as string
       expect([winner.nameOf(id), winner.do('getJobLogs', id, 0, -1, true).logs]).toEqual([`${name} parent`, [name]])
     }
-    expect(winner.runAll()).toEqual(['own child', 'other child', 'own parent', 'other parent'])
+    expect(winner.runAll()).toEqual(['own child', 'own parent', 'other child', 'other parent'])
   })
 })
