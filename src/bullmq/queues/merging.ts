@@ -32,6 +32,8 @@ interface MergeContext {
   readonly summary: MergeSummary
   /** Jobs with a higher order have moved since the merge started. */
   readonly startOrder: number
+  /** The other side's changes, by queue. */
+  readonly others: ReadonlyMap<string, StoredQueue>
   /** The other side's jobs that get a replacement id, by their old keys. */
   readonly renamed: Map<string, { readonly queueKey: string; readonly id: string }>
   /** The dependencies to settle once all jobs are in place. */
@@ -52,10 +54,10 @@ export function* mergeChanges(
 ): Steps<MergeSummary> {
   const summary = { added: 0, updated: 0, removed: 0, renamed: 0 }
   const startOrder = queues.nextOrder()
-  const context: MergeContext = { queues, summary, startOrder, renamed: new Map(), dependencies: [], onError }
 
-  const parsed = yield* parseEntries(changes)
-  const merges = Array.from(parsed.queues, ([key, other]) => new QueueMerge(context, key, other))
+  const { queues: others } = yield* parseEntries(changes)
+  const context: MergeContext = { queues, summary, startOrder, others, renamed: new Map(), dependencies: [], onError }
+  const merges = Array.from(others, ([key, other]) => new QueueMerge(context, key, other))
 
   for (const merge of merges) yield* merge.plan()
   // Dependencies and parents come first, because a child can run as soon as it is added.
@@ -278,7 +280,8 @@ class QueueMerge {
     const renamed = this.#context.renamed.get(oldKey)
     const key = renamed === undefined ? oldKey : `${renamed.queueKey}:${renamed.id}`
     const state = at.queue.children.get(parentId)?.stateOf(key) ?? 'unprocessed'
-    if (state === 'unprocessed' || child?.[0] === 'processed') at.setChild(parentId, key, child)
+    // A deleted dependency is only settled: if its parent survives the merge, the parent still needs the child's result.
+    if (child !== undefined && (state === 'unprocessed' || child[0] === 'processed')) at.setChild(parentId, key, child)
     this.#context.dependencies.push([jobKey(at, parentId), key])
   }
 
@@ -316,6 +319,10 @@ class QueueMerge {
     const at = this.#at
     const job = at.queue.jobs.get(id)
     if (job === undefined || this.#scheduledIds.has(id)) return
+
+    // A parent that survives the merge needs the result, which the other side may have deleted with its copy.
+    const parent = isFinished(job) || job.parentKey === undefined ? undefined : at.find(job.parentKey)
+    if (parent && !this.#context.others.get(parent.at.queue.key)?.deleted.get('job')?.has(parent.job.id)) return
 
     // A separate run on this side may finish. A custom id may have been reused since the merge started.
     if (job.place === 'active' && !this.#other.deleted.get('active')?.has(id)) return
