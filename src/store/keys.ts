@@ -149,6 +149,7 @@ class KeySearch {
   #whole = true
 
   constructor(core: StoreCore, { after, filter, limit = 100, scan = 100_000 }: KeyPageOptions) {
+    core.finishLoading()
     this.#core = core
     this.#after = after === filter ? undefined : after
     this.#filter = filter?.toLowerCase()

@@ -72,6 +72,7 @@ export class StoreWatch<T extends Sendable = Term>
     this.#core = core
     this.#scope = scope
     this.#inSnapshot = scope.snapshot
+    if (scope.snapshot) core.finishLoading()
     this.#snapshot = scope.snapshot ? core.engine.entries()[Symbol.iterator]() : undefined
     const removeListener = core.onChange((change) => this.#changed(change))
     const removeCloser = core.onClose(() => this.close())

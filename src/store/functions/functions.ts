@@ -71,6 +71,8 @@ export class Functions {
   #engine!: StoreEngine
   /** The keys of functions in the engine. */
   readonly #keys = new Set<string>()
+  /** The engine has not read its directory yet, which may contain definitions. */
+  #awaitsDirectory = false
   /** Resolved by the next change of a key. */
   readonly #changes = new Map<string, Deferred<void>>()
 
@@ -118,6 +120,7 @@ export class Functions {
     options?: RunOptions,
   ): Promise<Awaited<R>> {
     warnOfUnknown(options, RUN_OPTIONS, 'call')
+    this.#loadDirectory()
     if (this.#library.definition(name) === undefined) {
       this.#checkOn(name)
       if (typeof make !== 'function')
@@ -140,6 +143,7 @@ export class Functions {
    */
   run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
     warnOfUnknown(options, RUN_OPTIONS, 'run')
+    this.#loadDirectory()
     return this.#library.run(name, args, options)
   }
 
@@ -148,6 +152,7 @@ export class Functions {
    * missing, or runs in a worker.
    */
   local(name: string): CompiledFunction | undefined {
+    this.#loadDirectory()
     return this.#library.local(name)
   }
 
@@ -164,11 +169,13 @@ export class Functions {
 
   /** Whether a function of this name is defined. */
   has(name: string): boolean {
+    this.#loadDirectory()
     return this.#library.definition(name) !== undefined
   }
 
   /** All functions, with their state on this node. */
   list(): FunctionInfo[] {
+    this.#loadDirectory()
     return this.#library.list()
   }
 
@@ -236,6 +243,18 @@ export class Functions {
   attach(engine: StoreEngine): void {
     this.#engine = engine
     for (const [key, entry] of engine.entries()) this.changed({ key, entry, source: this.#context.self })
+
+    const { opening } = engine
+    this.#awaitsDirectory = opening !== undefined && this.#from !== undefined
+    // This runs before any message of a peer is handled, so no received definition is taken for one from the disk.
+    if (this.#awaitsDirectory) void opening?.({ timeout: Number.POSITIVE_INFINITY }).then(() => this.#loadDirectory())
+  }
+
+  /** Installs the definitions of a directory that was being loaded in the background, finishing the load if needed. */
+  #loadDirectory(): void {
+    if (!this.#awaitsDirectory) return
+    this.#engine.finishLoading?.()
+    if (this.#engine.opening === undefined) this.attach(this.#engine)
   }
 
   /** Handles a change of the engine if it concerns a function. Returns whether it does. */

@@ -52,10 +52,11 @@ describe('a large directory', () => {
     await using cluster = await Cluster.create()
     const store = (await cluster.start('a')).store({ directory, functions })
 
-    const calls = Promise.all([store.get('key0'), store.increment('counter'), store.run('double', [2])])
+    const calls = Promise.all([store.get('key0'), store.increment('counter')])
     expect(store.status).toMatchObject({ size: 0, role: 'joining', missing: `it is still loading ${directory}` })
 
-    expect(await calls).toEqual([VALUE, 1, 4])
+    expect(await calls).toEqual([VALUE, 1])
+    expect(await store.run('double', [2])).toBe(4)
     await store.ready()
     expect(store.status.size).toBe(KEYS + 1)
   })
@@ -65,11 +66,14 @@ describe('a large directory', () => {
     ['has', (store) => store.has('key0'), true],
     ['entry', (store) => store.entry('key0')?.value, VALUE],
     ['keys', (store) => [...store.keys()].length, KEYS],
-  ])('is loaded immediately for %s(), which cannot wait', async (_, read, expected) => {
+    ['findKeys', async (store) => (await store.findKeys({ limit: 1 })).keys[0]?.key, 'key0'],
+    ['watch', async (store) => (await store.watch().next()).value?.type, 'put'],
+    ['run', (store) => store.run('double', [2]), 4],
+  ])('is loaded immediately for %s(), which does not wait for ready()', async (_, read, expected) => {
     await using cluster = await Cluster.create()
-    const store = (await cluster.start('a')).store({ directory })
+    const store = (await cluster.start('a')).store({ directory, functions })
 
-    expect(read(store)).toBe(expected)
+    expect(await read(store)).toBe(expected)
     await store.put('after', 1)
   })
 
