@@ -1,12 +1,11 @@
 import { createHash } from 'node:crypto'
 import { fenceOf } from './replication/ephemeral.ts'
+import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from './replication/role-rules.ts'
 import type { Version } from './version.ts'
 
 /** What only one node does at a time. */
 export type RoleKind = 'lock' | 'leader' | 'singleton'
 
-/** Keys of users cannot begin like this. */
-const PREFIX = '\0role\0'
 /** The longest name in a key. Of a longer one, the key has only the SHA-256. */
 const LONGEST_NAME = 3000
 
@@ -18,12 +17,16 @@ export type Loss =
   | 'frozen'
   /** This node has lost its loader, and has found no other one. */
   | 'no-loader'
+  /** With members: no renewal was committed in time. */
+  | 'unconfirmed'
 
 /** What the owner of {@link Candidates} has to do. */
 export type CandidateAction =
   /** Write this key again, as after {@link Candidates.join}. */
   | { readonly kind: 'put'; readonly key: string }
   | { readonly kind: 'delete'; readonly key: string }
+  /** Commit a write that changes nothing, and then call {@link Candidates.renewed}. */
+  | { readonly kind: 'renew' }
   /** The candidate holds the role. */
   | { readonly kind: 'granted'; readonly key: string; readonly fence: number }
   /** The candidate holds the role no longer. It must stop what it does, and then leave. */
@@ -55,6 +58,10 @@ interface Own {
   readonly queue: string
   state: 'joining' | 'waiting' | 'holding' | 'lost'
   version: Version | undefined
+  /** When this node sent the last write that was committed while the candidate was in the queue. */
+  confirmedAt: number
+  /** The loader has been told that the holder may block its event loop. */
+  isStarting: boolean
 }
 
 /** Options of {@link Candidates}. Times are in milliseconds. */
@@ -63,6 +70,8 @@ export interface CandidateOptions {
   readonly client: string
   readonly heartbeat: number
   readonly lease: number
+  /** Reads the node's monotonic clock. */
+  readonly now: () => number
   /** The current version of a key in the table. */
   readonly read: (key: string) => Version | undefined
   /**
@@ -79,7 +88,11 @@ export interface CandidateOptions {
  * order of the log is the order of the queue. The first candidate holds the role. Every node sees this in its own
  * table, so that only the next candidate acts when a key is deleted.
  *
- * This is a state machine without a clock or network. Its owner passes it each change of the table, and carries out
+ * With members, a role is a lease that its holder renews with a write in each heartbeat. Without a committed renewal,
+ * the holder gives up before any leader may revoke the role: see `role-rules.ts`. Receiving heartbeats would not be
+ * enough, because it does not show that the leader hears the holder, or that it still is the leader.
+ *
+ * This is a state machine without timers or a network. Its owner passes it each change of the table, and carries out
  * `actions`.
  */
 export class Candidates {
@@ -89,6 +102,8 @@ export class Candidates {
   /** The candidates of each role, the first one first. */
   readonly #queues = new Map<string, Queued[]>()
   readonly #own = new Map<string, Own>()
+  /** The keys of this node's candidates that hold their roles. */
+  readonly #held = new Set<string>()
   /** All keys in the queues. */
   readonly #keys = new Set<string>()
   #lastId = 0
@@ -97,6 +112,8 @@ export class Candidates {
   /** Since when there is no loader. Undefined if there is one. */
   #noLoaderSince: number | undefined = Number.NEGATIVE_INFINITY
   #tickedAt = Number.POSITIVE_INFINITY
+  /** When the renewal that is in flight was requested. */
+  #renewingSince: number | undefined
 
   constructor(options: CandidateOptions) {
     this.#options = options
@@ -113,13 +130,15 @@ export class Candidates {
    */
   join(kind: RoleKind, name: string): string {
     const queue = queueOf(kind, name)
-    const key = `${PREFIX}${queue}\0${++this.#lastId}\0${this.#options.client}`
-    this.#own.set(key, { queue, state: 'joining', version: undefined })
+    const key = `${ROLE_PREFIX}${queue}\0${++this.#lastId}\0${this.#options.client}`
+    const confirmedAt = this.#options.now()
+    this.#own.set(key, { queue, state: 'joining', version: undefined, confirmedAt, isStarting: false })
     return key
   }
 
   /** Removes a candidate of this node. If it holds the role, the next one gets it. */
   leave(key: string): void {
+    this.#held.delete(key)
     if (this.#own.delete(key)) this.#do({ kind: 'delete', key })
   }
 
@@ -163,9 +182,9 @@ export class Candidates {
   }
 
   /** The loader has changed; undefined: none is known. */
-  loaderChanged(name: string | undefined, now: number): void {
+  loaderChanged(name: string | undefined): void {
     if (name === undefined) {
-      this.#noLoaderSince ??= now
+      this.#noLoaderSince ??= this.#options.now()
       return
     }
     this.#noLoaderSince = undefined
@@ -173,15 +192,46 @@ export class Candidates {
   }
 
   /** To be called four times per heartbeat. */
-  tick(now: number): void {
-    const { heartbeat, lease } = this.#options
+  tick(): void {
+    const { hasMembers, heartbeat, lease } = this.#options
+    const now = this.#options.now()
     // The loader may have heard from this node a heartbeat and a tick before it was frozen.
     const wasFrozen = now - this.#tickedAt >= lease - 1.25 * heartbeat
     this.#tickedAt = now
     if (this.#isGrantDue) this.#grantAll()
+
     const hasNoLoader = this.#noLoaderSince !== undefined && now - this.#noLoaderSince >= 3 * heartbeat
-    if (!wasFrozen && !hasNoLoader) return
-    for (const [key, own] of this.#own) this.#lose(key, own, wasFrozen ? 'frozen' : 'no-loader')
+    for (const key of this.#held) {
+      const own = this.#own.get(key) as Own
+      // The loader has waited. If not, the holder finds out before it serves: its next write needs the fence.
+      if (wasFrozen && own.isStarting) own.confirmedAt = now
+
+      const hasExpired = hasMembers ? this.#age(own) >= tenureMs(this.#options) : wasFrozen && !own.isStarting
+      if (hasExpired) this.#lose(key, own, wasFrozen ? 'frozen' : 'unconfirmed')
+      else if (hasNoLoader) this.#lose(key, own, 'no-loader')
+      else if (hasMembers && this.#age(own) >= heartbeat) this.#renew()
+    }
+  }
+
+  /** The write of a `renew` action is committed and applied here, or has failed. */
+  renewed(isCommitted: boolean): void {
+    const sentAt = this.#renewingSince
+    this.#renewingSince = undefined
+    if (!isCommitted || sentAt === undefined) return
+
+    for (const [key, own] of this.#own) {
+      // The table can be ahead of the changes that were passed on.
+      if (own.version?.equals(this.#options.read(key))) own.confirmedAt = Math.max(own.confirmedAt, sentAt)
+    }
+    if (this.#isGrantDue) this.#grantAll()
+  }
+
+  /** While a holder is starting, it keeps its role if this node freezes. */
+  setStarting(key: string, isStarting: boolean): void {
+    // A freeze that has just ended is judged by the previous setting.
+    this.tick()
+    const own = this.#own.get(key)
+    if (own !== undefined) own.isStarting = isStarting
   }
 
   /** Who holds a role. Undefined if nobody does, or if this node has lost it and not left yet. */
@@ -192,7 +242,7 @@ export class Candidates {
   /** Whether a node is a candidate for a role and does not hold it. */
   waits(kind: RoleKind, name: string, node: string): boolean {
     const [, ...waiting] = this.#queues.get(queueOf(kind, name)) ?? []
-    return waiting.some(({ key }) => nodeIn(key) === node)
+    return waiting.some(({ key }) => candidateNode(key) === node)
   }
 
   /** All roles that a node holds. */
@@ -210,7 +260,7 @@ export class Candidates {
     if (first === undefined) return undefined
     const isOwn = first.key.endsWith(`\0${this.#options.client}`)
     if (isOwn && this.#own.get(first.key)?.state !== 'holding') return undefined
-    return { node: nodeIn(first.key), fence: fenceOf(first.version) }
+    return { node: candidateNode(first.key), fence: fenceOf(first.version) }
   }
 
   #ownChanged(key: string, version: Version | undefined): void {
@@ -248,15 +298,33 @@ export class Candidates {
       return false
     }
     if (!first.version.equals(this.#options.read(first.key))) return false
+    // Candidates do not renew while they wait, so the loader may be about to remove this one.
+    if (this.#options.hasMembers && this.#age(own) >= tenureMs(this.#options) / 2) {
+      this.#isGrantDue = true
+      this.#renew()
+      return false
+    }
     own.state = 'holding'
+    this.#held.add(first.key)
     this.#do({ kind: 'granted', key: first.key, fence: fenceOf(first.version) })
     this.#do({ kind: 'changed', queue })
     return true
   }
 
+  #age({ confirmedAt }: Own): number {
+    return this.#options.now() - confirmedAt
+  }
+
+  #renew(): void {
+    if (this.#renewingSince !== undefined) return
+    this.#renewingSince = this.#options.now()
+    this.#do({ kind: 'renew' })
+  }
+
   #lose(key: string, own: Own, loss: Loss): void {
     if (own.state !== 'holding') return
     own.state = 'lost'
+    this.#held.delete(key)
     this.#do({ kind: 'lost', key, loss })
     this.#do({ kind: 'changed', queue: own.queue })
   }
@@ -266,24 +334,13 @@ export class Candidates {
   }
 }
 
-// A key is the prefix, and then kind, name, number and `client` of the candidate, with U+0000 between them.
-
 /** Identifies the queue of a role. */
 export function queueOf(kind: RoleKind, name: string): string {
   return `${kind}\0${name.length > LONGEST_NAME ? createHash('sha256').update(name).digest('hex') : name}`
 }
 
-/** Whether a key belongs to a candidate. */
-export function isRoleKey(key: string): boolean {
-  return key.startsWith(PREFIX)
-}
-
 function queueIn(key: string): string | undefined {
   if (!isRoleKey(key)) return undefined
-  const name = key.indexOf('\0', PREFIX.length) + 1
-  return key.slice(PREFIX.length, key.indexOf('\0', name))
-}
-
-function nodeIn(key: string): string {
-  return key.slice(key.lastIndexOf('\0') + 1, key.lastIndexOf('#'))
+  const name = key.indexOf('\0', ROLE_PREFIX.length) + 1
+  return key.slice(ROLE_PREFIX.length, key.indexOf('\0', name))
 }

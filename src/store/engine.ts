@@ -142,6 +142,8 @@ export interface Change {
  * `members`.
  */
 export interface Conflict {
+  /** Set if the key belongs to the state of this service, whose instance has not merged the change. */
+  readonly service?: string | undefined
   readonly key: string
   /** The discarded entry; undefined if a deletion was discarded. */
   readonly discarded: Entry | undefined

@@ -15,6 +15,7 @@ import {
   type RoleKind,
 } from './candidates.ts'
 import type { Change, Durability, SubmitOptions } from './engine.ts'
+import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from './replication/role-rules.ts'
 import type { StoreCore } from './store-core.ts'
 import { StoreError } from './store-error.ts'
 
@@ -45,6 +46,7 @@ const LOSSES: Readonly<Record<Loss, string>> = {
   taken: 'its loader had lost the connection to this node',
   frozen: 'this process was frozen, or busy, for too long',
   'no-loader': 'this node has lost its loader',
+  unconfirmed: 'this node could not reach a majority of the members in time',
 }
 
 /** A candidate of this node, from when it joins the queue until it leaves. */
@@ -115,9 +117,10 @@ export class Roles {
     const { heartbeat, lease, members } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
     const isCurrent = (): boolean => core.engine.isCurrent !== false
+    const now = (): number => core.clock.now()
     const client = `${self}#${randomUUID()}`
     const hasMembers = members !== undefined
-    this.#candidates = new Candidates({ client, heartbeat, lease, hasMembers, read, isCurrent })
+    this.#candidates = new Candidates({ client, heartbeat, lease, hasMembers, now, read, isCurrent })
   }
 
   /** The number of keys that candidates have in the store. */
@@ -150,7 +153,7 @@ export class Roles {
   }
 
   loaderChanged(name: string | undefined): void {
-    this.#candidates.loaderChanged(name, this.#core.clock.now())
+    this.#candidates.loaderChanged(name)
     this.#actSoon()
   }
 
@@ -160,7 +163,7 @@ export class Roles {
 
   /** Whether this node still holds a role with this fence, as far as it can know now. */
   check(kind: RoleKind, name: string, fence: number): boolean {
-    this.#candidates.tick(this.#core.clock.now())
+    this.#candidates.tick()
     this.#act()
     return this.holder(kind, name)?.fence === fence
   }
@@ -217,6 +220,30 @@ export class Roles {
     return this.hold(kind, name, use, options)
   }
 
+  /**
+   * Runs the startup of a holder. Meanwhile, the holder keeps its role even if it blocks the event loop, for up to
+   * {@link STARTUP_GRACE_MS}. Otherwise, a slow start would cost each candidate in turn its role, forever.
+   *
+   * @throws what `start` throws; what `store.put` throws
+   */
+  async whileStarting({ fence, signal }: Tenure, start: () => Promise<void>): Promise<void> {
+    const { engine } = this.#core
+    const [holder] = [...this.#applicants].find(([, applicant]) => applicant.fence === fence) ?? ['']
+    const key = startupKey(fence)
+    const options = { fence, signal, timeout: Number.POSITIVE_INFINITY }
+
+    try {
+      await engine.submit({ kind: 'put', key, value: null, ephemeral: true, ttl: STARTUP_GRACE_MS }, options)
+      this.#candidates.setStarting(holder, true)
+      await start()
+      // The fence shows whether the role has survived.
+      await engine.submit({ kind: 'delete', key }, options)
+    } finally {
+      this.#candidates.setStarting(holder, false)
+      this.#act()
+    }
+  }
+
   /** Aborts everything that runs under a role of this node, and hands the roles over when it has ended. */
   async close(): Promise<void> {
     this.#isClosing = true
@@ -259,6 +286,18 @@ export class Roles {
     this.#act()
   }
 
+  async #renew(): Promise<void> {
+    try {
+      // No candidate has this key, so nothing changes.
+      const write = { kind: 'delete', key: ROLE_PREFIX } as const
+      await this.#core.engine.submit(write, { durability: 'majority', timeout: Number.POSITIVE_INFINITY })
+      this.#candidates.renewed(true)
+    } catch {
+      this.#candidates.renewed(false)
+    }
+    this.#act()
+  }
+
   #actSoon(): void {
     if (this.#isActionDue || this.#candidates.actions.length === 0) return
     this.#isActionDue = true
@@ -292,6 +331,8 @@ export class Roles {
           this.#leaving--
           this.#onLeft?.()
         })
+      case 'renew':
+        return void this.#renew()
       case 'granted':
         return this.#applicants.get(action.key)?.grant(action.fence)
       case 'lost': {
@@ -311,7 +352,7 @@ export class Roles {
 
   #tick(): void {
     const { clock, options } = this.#core
-    this.#candidates.tick(clock.now())
+    this.#candidates.tick()
     this.#act()
     this.#timer = clock.after(options.engineOptions.heartbeat / 4, () => this.#tick())
   }

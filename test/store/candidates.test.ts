@@ -6,10 +6,10 @@ it('a candidate is in the queue once, however often its key is announced', () =>
   const versions = new Map<string, Version>()
   const [a, b] = ['a', 'b'].map((name) => {
     const read = (key: string) => versions.get(key)
-    const fixed = { heartbeat: 1000, lease: 5000, hasMembers: true, isCurrent: () => true }
+    const fixed = { heartbeat: 1000, lease: 5000, hasMembers: true, now: () => 0, isCurrent: () => true }
     return new Candidates({ client: `${name}@host#1`, read, ...fixed })
   }) as [Candidates, Candidates]
-  b.loaderChanged('a@host', 0)
+  b.loaderChanged('a@host')
   const [first, second] = [a.join('lock', 'x'), b.join('lock', 'x')]
   for (const [i, key] of [first, first, second].entries()) {
     const version = new Version(1, 'a', key === first ? 1 : i)

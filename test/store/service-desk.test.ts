@@ -10,12 +10,14 @@ function scene(handle: (desk: Desk, request: Term) => unknown, stored = new Map<
   const later: (() => void)[] = []
   const writes: { changes: DraftChanges; done: () => void }[] = []
   const host: DeskHost = {
+    fence: 1,
     id: 1,
+    wallClock: () => 0,
     read: (key) => stored.get(key),
-    entries: () => stored,
+    keys: () => stored.keys(),
     handle: (request) => handle(desk, request),
     recall: (note) => `recalled ${note}`,
-    toAnswer: (value, isError) => ({ isError, value: value as Term }),
+    toAnswer: (value, isError) => ({ isError, value: value as Term, size: 0 }),
     answer: (_client, number, { value }) => answers.push([number, value]),
     write: (changes, _head, done) => {
       writes.push({ changes, done: () => done({} as never) })

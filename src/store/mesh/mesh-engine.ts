@@ -32,6 +32,7 @@ import { Admission } from './admission.ts'
 import { Capacity } from './capacity.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { Departure } from './departure.ts'
+import { ExitWatcher } from './exit-watcher.ts'
 import type { Opening } from './opening.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
@@ -319,7 +320,9 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   #takePart(): void {
     const { clock, host } = this.#context
     this.#openedAt = clock.now()
+    const exits = new ExitWatcher(host.serviceHost, this.#replica, (event) => this.#handle(event))
     const connected = (peer: Atom): void => {
+      exits.connected(peer)
       const link = host.serviceHost.linkTo(peer)
       if (link?.supports(STORE_MESSAGES)) this.#handle(() => this.#replica.peerUp(peer.name))
     }
@@ -327,6 +330,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       up: connected,
       greeted: connected,
       down: (peer) => {
+        exits.disconnected(peer)
         this.#incompatible.delete(peer.name)
         this.#handle((now) => this.#replica.peerDown(peer.name, now))
       },

@@ -1,7 +1,7 @@
-import { isRoleKey } from '../candidates.ts'
 import type { CacheLimits } from './eviction.ts'
 import { SERVICE_PREFIX } from './kept-together.ts'
 import type { Increment, Operation } from './log.ts'
+import { isRoleKey } from './role-rules.ts'
 import type { Table } from './table.ts'
 
 /** What an entry costs in addition to its key and value, roughly. */

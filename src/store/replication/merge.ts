@@ -1,8 +1,10 @@
+import { getOrAdd } from '../../base/maps.ts'
 import { ownerIn, type StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { headOf } from './kept-together.ts'
 import { type Discarded, type MergedWrite, type Operation, type SessionState, VersionVector } from './log.ts'
 import type { Tombstones } from './merge-history.ts'
+import { type MergeSteps, mergeServices } from './merge-service.ts'
 import type { Join, MergeEntry, MergePart } from './messages.ts'
 import { AT_ONCE } from './state-upload.ts'
 import type { Table } from './table.ts'
@@ -43,7 +45,8 @@ export class Merge {
   /** The keys of the other side, and whether this side had no value. */
   readonly #theirKeys = new Map<string, boolean>()
   /** The entries of each service, by its head: see {@link headOf}. */
-  readonly #services = new Map<string, MergeEntry[]>()
+  readonly #services = new Map<string, Map<string, MergeEntry>>()
+  #serviceSteps: MergeSteps | undefined
   /** Values that neither replace those of this side, nor are replaced by them, as far as the versions show. */
   readonly #undecided: MergeEntry[] = []
   /** As they were before the merge took over those of the other side. */
@@ -95,9 +98,7 @@ export class Merge {
         this.#compare(entry, merged)
         continue
       }
-      const entries = this.#services.get(head) ?? []
-      this.#services.set(head, entries)
-      entries.push(entry)
+      if (this.#trusts(head)) getOrAdd(this.#services, head, () => new Map()).set(entry.key, entry)
     }
     if (part.last !== undefined) {
       this.#last = part.last
@@ -131,22 +132,20 @@ export class Merge {
     else this.#undecided.push(entry)
   }
 
-  /** Takes over the state of a service, or keeps that of this side, as a whole: so in one turn, also if it is large. */
-  #mergeService(head: string, entries: readonly MergeEntry[], merged: MergedValues): void {
-    const { vector } = this.#table
-    const [own, theirs] = [this.#table.read(head), entries.find(({ key }) => key === head)]
-    if (theirs === undefined || vector.covers(theirs.origin) || !this.#trusts(head)) return
-    // The other side does not send what this one has seen. After an earlier merge, that does not mean that this side
-    // has it.
-    const isWhole = entries.every(
-      ({ key, bytes, origin, expiresAt }) =>
-        bytes !== undefined || expiresAt !== undefined || origin.equals(this.#table.read(key)?.origin),
-    )
-    const isNewer = own === undefined || this.#theirs.covers(own.origin) || this.#isTheirs(own, theirs)
-    if (own !== undefined && !(isWhole && isNewer)) return merged.keep(own, theirs)
-    const found = new Set(entries.map(({ key }) => key))
-    for (const entry of entries) if (entry.bytes !== undefined) merged.take(entry)
-    for (const [key] of this.#table.entries()) if (headOf(key) === head && !found.has(key)) merged.delete(key)
+  /** Does one turn's work on the services, and adds the results to `operations`. Returns whether they are merged. */
+  #mergeServices(operations: Operation[]): boolean {
+    this.#serviceSteps ??= mergeServices(this.#services, {
+      table: this.#table,
+      theirs: this.#theirs,
+      keysPerTurn: this.#atOnce,
+      isOutdated: (own, theirs) => this.#isTheirs(own, theirs),
+    })
+    for (;;) {
+      const { done, value } = this.#serviceSteps.next()
+      if (done) this.#services.clear()
+      if (value === undefined) return done === true
+      operations.push(value)
+    }
   }
 
   /**
@@ -157,10 +156,11 @@ export class Merge {
   finish(): { readonly operations: Operation[]; readonly discarded: readonly Discarded[]; readonly done: boolean } {
     const merged = new MergedValues()
     if (!this.isDecided) {
-      for (const [head, entries] of this.#services) this.#mergeService(head, entries, merged)
-      this.#services.clear()
+      const operations: Operation[] = []
+      if (!this.#mergeServices(operations)) return { operations, discarded: [], done: false }
+
       for (const entry of this.#undecided.splice(0, this.#atOnce)) this.#decide(entry, merged)
-      const operations = [...merged.operations()]
+      operations.push(...merged.operations())
       if (this.#undecided.length === 0) {
         this.isDecided = true
         operations.push({ kind: 'merge', writes: [], discarded: [], vector: [], sessions: this.#last?.sessions ?? [] })

@@ -1,6 +1,7 @@
 import type { StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
-import type { MergeOperation, TermProgress } from './log.ts'
+import { headOf, isServiceKey } from './kept-together.ts'
+import { type MergeOperation, type TermProgress, VersionVector } from './log.ts'
 import { HISTORY, MergeHistory, Tombstones } from './merge-history.ts'
 import type { MergeDiscarded, MergePartReceived, MergeRequest } from './messages.ts'
 import { Replica } from './replica.ts'
@@ -22,6 +23,8 @@ export abstract class MergingReplica extends Replica {
   #upload: StateUpload | undefined
   /** Values that the leader discarded. They are reported when the leader's state is here. */
   #discarded: StoredEntry[] = []
+  /** What this node had seen when it started the upload. */
+  #uploadedVector = new VersionVector()
 
   protected override tableChanged(change: TableChange): void {
     super.tableChanged(change)
@@ -70,7 +73,7 @@ export abstract class MergingReplica extends Replica {
 
   /** Reports that a deletion was discarded, unless the key's value was written after it. */
   #reportDeletion(deletion: Version, kept: StoredEntry): void {
-    if (!this.#history.isConflict(kept.origin, deletion)) return
+    if (isServiceKey(kept.key) || !this.#history.isConflict(kept.origin, deletion)) return
     this.emit({ kind: 'conflict', conflict: { key: kept.key, discarded: undefined, kept } })
   }
 
@@ -78,6 +81,7 @@ export abstract class MergingReplica extends Replica {
     this.#history.add(this.table.vector.copy())
     this.#history.add(request.vector)
     this.sendHistory(leader, request.vector)
+    this.#uploadedVector = VersionVector.of(this.table.vector.copy())
     this.#upload = new StateUpload(this.table, request, this.options.mergedAtOnce)
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
@@ -105,6 +109,7 @@ export abstract class MergingReplica extends Replica {
   /** Reports what the merge discarded. To be called when the leader's state is here. */
   protected reportConflicts(): void {
     for (const discarded of this.#discarded) {
+      if (headOf(discarded.key) === discarded.key) this.#reportServiceChanges(discarded.key)
       const kept = this.table.read(discarded.key)
       this.emit({ kind: 'conflict', conflict: { key: discarded.key, discarded, kept } })
     }
@@ -115,5 +120,24 @@ export abstract class MergingReplica extends Replica {
       this.#reportDeletion(deletion, kept)
     }
     this.#discarded = []
+  }
+
+  /**
+   * Only a leader of version 0.3.0 discards the state of a service. This node then reports each of its changes before
+   * the conflict of the head, so that its store can set them aside. It knows only the deletions that have tombstones.
+   */
+  #reportServiceChanges(head: string): void {
+    const upload = this.#upload
+    if (upload === undefined) return
+
+    for (const discarded of upload.serviceWrites.get(head) ?? []) {
+      const { key } = discarded
+      if (key !== head) this.emit({ kind: 'conflict', conflict: { key, discarded, kept: this.table.read(key) } })
+    }
+    for (const [key, deletion] of this.tombstones.entries()) {
+      const kept = headOf(key) === head ? this.table.read(key) : undefined
+      if (kept === undefined || upload.known.covers(deletion) || !this.#uploadedVector.covers(kept.origin)) continue
+      this.emit({ kind: 'conflict', conflict: { key, discarded: undefined, kept } })
+    }
   }
 }

@@ -1,4 +1,6 @@
+import { getOrAdd } from '../../base/maps.ts'
 import type { StoredEntry } from '../stored-entry.ts'
+import { headOf, isHistoryKey } from './kept-together.ts'
 import { VersionVector } from './log.ts'
 import type { MergeEntry, MergePart, MergeRequest } from './messages.ts'
 import type { Table } from './table.ts'
@@ -18,9 +20,11 @@ const PARTS_IN_FLIGHT = 4
  */
 export class StateUpload {
   readonly joinId: number
-  readonly #table: Table
   /** What the leader knows. Values that it covers are not sent. */
-  readonly #known: VersionVector
+  readonly known: VersionVector
+  /** The entries of each service that the leader has not seen, by the key of the service's head. */
+  readonly serviceWrites = new Map<string, StoredEntry[]>()
+  readonly #table: Table
   readonly #atOnce: number
   #unsent: Iterator<readonly [string, StoredEntry]>
   /**
@@ -38,7 +42,7 @@ export class StateUpload {
     this.joinId = joinId
     this.#atOnce = atOnce
     this.#table = table
-    this.#known = VersionVector.of(vector)
+    this.known = VersionVector.of(vector)
     this.#unsent = table.entries()
     this.#outcomes = new Set(
       table.sessions().flatMap(({ outcomes }) => outcomes.map(([, { version }]) => `${version}`)),
@@ -71,12 +75,17 @@ export class StateUpload {
         this.#unsent = this.#recent.values()
         break
       }
-      const [key, { version, bytes: value, lifetime, origin }] = next.value
+      const [key, entry] = next.value
+      const { version, lifetime, origin } = entry
       if (this.#outcomes?.has(`${origin}`)) {
         this.#recent.push(next.value)
         continue
       }
-      const bytes = this.#known.covers(version) ? undefined : value
+      const isNew = !this.known.covers(version)
+      const head = isNew && !this.known.covers(origin) ? headOf(key) : undefined
+      if (head !== undefined) getOrAdd(this.serviceWrites, head, () => []).push(entry)
+
+      const bytes = isNew || isHistoryKey(key) ? entry.bytes : undefined
       room -= key.length + (bytes?.length ?? 0)
       entries.push({ key, version, bytes, ...lifetime, origin })
     }

@@ -229,6 +229,7 @@ export class VoterReplica extends Voter {
       if (this.members.includesSelf && !this.persistence.failed) this.#saveTerm()
     }
     this.leaderContacted()
+    this.owners.logReceived(this.now)
     return true
   }
 

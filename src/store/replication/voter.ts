@@ -48,6 +48,7 @@ export abstract class Voter extends Replica {
   constructor(options: VoterOptions, saved: Saved | undefined) {
     super(options)
     const { loader, members, self } = options
+    this.owners.protectRoles(options)
     this.members = new Members(members, self)
     this.loaders = loader ?? members
     const candidates = [...new Set([...this.loaders, ...members])]

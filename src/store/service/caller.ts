@@ -1,14 +1,19 @@
-import type { Term } from '../../term/index.ts'
 import type { Answer, ServiceCall } from './desk.ts'
+import type { Payload } from './messages.ts'
+
+/** A call with the size of its encoded request. */
+export interface SizedCall extends ServiceCall {
+  readonly size: number
+}
 
 /** How a {@link Caller} reaches the instance of a service. */
 export interface CallerHost<Place> {
-  send(instance: Place, calls: readonly ServiceCall[]): void
+  send(instance: Place, calls: readonly SizedCall[]): void
   /** Calls `run` when the current turn is over. */
   later(run: () => void): void
 }
 
-interface Waiting extends ServiceCall {
+interface Waiting extends SizedCall {
   readonly answered: (answer: Answer) => void
 }
 
@@ -25,7 +30,7 @@ export class Caller<Place> {
   #lastNumber = 0
   #instance: Place | undefined
   /** Calls of this turn, which travel together. */
-  #unsent: ServiceCall[] = []
+  #unsent: SizedCall[] = []
 
   constructor(host: CallerHost<Place>) {
     this.#host = host
@@ -36,10 +41,10 @@ export class Caller<Place> {
   }
 
   /** Returns a number for {@link Caller.forget}. */
-  call(request: Term, answered: (answer: Answer) => void): number {
+  call({ value: request, size }: Payload, answered: (answer: Answer) => void): number {
     const slot = this.#freeSlots.pop() ?? this.#slots++
     const number = ++this.#lastNumber
-    const call = { slot, number, request, answered }
+    const call = { slot, number, request, size, answered }
     this.#waiting.set(number, call)
     if (this.#instance === undefined) return number
     if (this.#unsent.push(call) === 1) this.#host.later(() => this.#sendNew())

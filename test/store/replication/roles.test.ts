@@ -29,8 +29,8 @@ describe.each([
   it.each([
     { fault: 'killed', loader: false, time: 100 },
     { fault: 'killed', loader: true, time: 100 },
-    { fault: 'frozen', loader: false, time: 6000 },
-    { fault: 'frozen', loader: true, time: 6000 },
+    { fault: 'frozen', loader: false, time: voters ? 10_000 : 6000 },
+    { fault: 'frozen', loader: true, time: voters ? 10_000 : 6000 },
   ])('are taken over within $time ms when their holder is $fault (loader: $loader)', ({ fault, loader, time }) => {
     for (let run = 0; run < 20; run++) {
       const taken = takeover({ voters, seed: seed + run }, fault, loader)

@@ -1,6 +1,7 @@
 import { Candidates, type Holder, type RoleKind } from '../../../src/store/candidates.ts'
 import { fenceOf } from '../../../src/store/replication/ephemeral.ts'
 import type { LogEntry, Outcome } from '../../../src/store/replication/log.ts'
+import { ROLE_PREFIX } from '../../../src/store/replication/role-rules.ts'
 import type { TableChange } from '../../../src/store/replication/table.ts'
 import { NEVER } from '../../../src/store/stored-entry.ts'
 import { Random } from '../../support/random.ts'
@@ -29,8 +30,10 @@ class Actor {
   /** The keys of its requests. */
   readonly puts = new Map<number, string>()
   readonly deletes = new Map<number, string>()
+  /** The request of the renewal that is in flight. */
+  renewal: number | undefined
 
-  constructor(process: SimulatedProcess, hasMembers: boolean) {
+  constructor(process: SimulatedProcess, hasMembers: boolean, now: () => number) {
     this.process = process
     const { replica } = process
     const read = (key: string) => replica.table.read(key)?.version
@@ -40,6 +43,7 @@ class Actor {
       heartbeat: 1000,
       lease: 5000,
       hasMembers,
+      now,
       read,
       isCurrent,
     })
@@ -56,6 +60,7 @@ export interface RoleObserver {
   /** The end of a request that the observer has submitted. @param outcome or the code of why it was refused */
   ended?(process: SimulatedProcess, request: number, outcome: Outcome | string): void
   down?(process: SimulatedProcess, peer: string): void
+  applied?(process: SimulatedProcess, entry: LogEntry): void
 }
 
 /**
@@ -72,8 +77,11 @@ export class RoleCluster implements SimulationObserver {
   readonly #actors = new Map<SimulatedProcess, Actor>()
   /** The last fence with which each process has seen a write, by role. */
   readonly #seen = new Map<string, number>()
+  readonly #isOneMachine: boolean
 
-  constructor(options: SimulationOptions, observer: RoleObserver) {
+  /** @param isOneMachine whether the nodes can see that a process has exited */
+  constructor(options: SimulationOptions, observer: RoleObserver, isOneMachine = true) {
+    this.#isOneMachine = isOneMachine
     this.#observer = observer
     this.simulation = new StoreSimulation(options, this)
   }
@@ -122,7 +130,7 @@ export class RoleCluster implements SimulationObserver {
   /** Whether a process holds a role, as far as it can know. */
   isHolder(process: SimulatedProcess, role: Role): boolean {
     const actor = this.#actorOf(process)
-    actor.candidates.tick(this.simulation.clock(process))
+    actor.candidates.tick()
     this.#act(actor)
     return actor.candidates.holder(...role)?.node === process.name
   }
@@ -132,13 +140,13 @@ export class RoleCluster implements SimulationObserver {
   }
 
   started(process: SimulatedProcess): void {
-    const actor = new Actor(process, this.simulation.members !== undefined)
+    const actor = new Actor(process, this.simulation.members !== undefined, () => this.simulation.clock(process))
     this.#actors.set(process, actor)
     for (const [key, { version }] of process.replica.table.entries()) actor.candidates.changed(key, version)
     const tick = (): void => {
       if (!process.alive) return
-      this.simulation.handle(process, (now) => {
-        actor.candidates.tick(now)
+      this.simulation.handle(process, () => {
+        actor.candidates.tick()
         this.#act(actor)
       })
       this.simulation.at(250 / process.rate, tick)
@@ -153,8 +161,12 @@ export class RoleCluster implements SimulationObserver {
   }
 
   #delete(actor: Actor, key: string): void {
+    actor.deletes.set(this.#submitDeletion(actor, key), key)
+  }
+
+  #submitDeletion({ process }: Actor, key: string): number {
     const write = { key, bytes: undefined, ttl: undefined, stale: 0, expected: undefined }
-    actor.deletes.set(this.simulation.submit(actor.process, { kind: 'write', writes: [write] }, 'majority'), key)
+    return this.simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
   }
 
   #act(actor: Actor): void {
@@ -168,6 +180,7 @@ export class RoleCluster implements SimulationObserver {
         for (const action of actions) {
           if (action.kind === 'put' && roles.has(action.key)) this.#put(actor, action.key)
           if (action.kind === 'delete') this.#delete(actor, action.key)
+          if (action.kind === 'renew') actor.renewal = this.#submitDeletion(actor, ROLE_PREFIX)
           const role = 'key' in action ? roles.get(action.key) : undefined
           if (role === undefined) continue
           if (action.kind === 'granted') this.#granted(actor, action.key, role, action.fence)
@@ -208,7 +221,9 @@ export class RoleCluster implements SimulationObserver {
 
   // Events of the simulation
 
-  applied({ client, replica }: SimulatedProcess, { client: from, operation, request }: LogEntry): void {
+  applied(process: SimulatedProcess, entry: LogEntry): void {
+    this.#observer.applied?.(process, entry)
+    const [{ client, replica }, { client: from, operation, request }] = [process, entry]
     if (operation.kind !== 'write' || replica.table.outcome(from, request) !== undefined) return
     const [write] = operation.writes
     if (write?.bytes === undefined || !write.key.startsWith('data ')) return
@@ -237,12 +252,13 @@ export class RoleCluster implements SimulationObserver {
   leader(process: SimulatedProcess, name: string | undefined): void {
     this.#observer.log?.(`${process.client} follows ${name}`)
     const actor = this.#actorOf(process)
-    actor.candidates.loaderChanged(name, this.simulation.clock(process))
+    actor.candidates.loaderChanged(name)
     this.#act(actor)
   }
 
   settled(process: SimulatedProcess, request: number, outcome: Outcome): void {
     const actor = this.#actorOf(process)
+    if (request === actor.renewal) return this.#renewed(actor, true)
     const key = actor.puts.get(request)
     actor.puts.delete(request)
     actor.deletes.delete(request)
@@ -255,6 +271,7 @@ export class RoleCluster implements SimulationObserver {
     if (code === 'ERR_LOCK_LOST') this.writes.refused++
     this.#observer.ended?.(process, request, code)
     const actor = this.#actorOf(process)
+    if (request === actor.renewal) return this.#renewed(actor, false)
     const [put, deletion] = [actor.puts.get(request), actor.deletes.get(request)]
     actor.puts.delete(request)
     actor.deletes.delete(request)
@@ -265,6 +282,11 @@ export class RoleCluster implements SimulationObserver {
     })
   }
 
+  #renewed(actor: Actor, isCommitted: boolean): void {
+    actor.candidates.renewed(isCommitted)
+    this.#act(actor)
+  }
+
   conflict(): void {}
   lease(): void {}
   leaseLost(): void {}
@@ -273,6 +295,11 @@ export class RoleCluster implements SimulationObserver {
   down(process: SimulatedProcess, peer: string): void {
     this.#observer.log?.(`${process.client} loses the connection to ${peer}`)
     this.#observer.down?.(process, peer)
+
+    // As an `ExitWatcher` does.
+    const client = process.replica.peers.get(peer)?.client
+    if (!this.#isOneMachine || client === undefined || this.simulation.processes.get(peer)?.client === client) return
+    this.simulation.at(2, () => this.simulation.handle(process, () => process.replica.owners.exited(client)))
   }
 }
 
@@ -310,18 +337,13 @@ const LOCKS: readonly Role[] = [
 export const STARTUP = 20_000
 export const FAULTS = 40_000
 export const RECOVERY = 40_000
-/**
- * Milliseconds for which a node can take itself for the holder after the role was given to another one, if the store
- * has members: a lease until it notices that its loader is silent, three heartbeats without a loader, and a tick.
- */
-const MOMENT = 8500
 
 /**
  * Runs a random schedule: nodes take locks, lead, and run singletons, and write with their fences, while they are
  * killed, paused, disconnected, replaced and restarted, and while messages arrive late.
  *
  * It checks that by the order of the log, a write with a fence takes effect only while its role is held, and that
- * fences rise. With members, a node notices in time that it has lost a role. After the faults, each role has one
+ * fences rise. With members, a node that is not paused is told of its loss before its successor starts. After the faults, each role has one
  * holder, and all nodes get each lock.
  *
  * @throws ScheduleError with the timeline
@@ -357,7 +379,7 @@ export abstract class ScheduledCluster implements RoleObserver {
     const random = new Random(seed ^ salt)
     const cluster = randomCluster(random, voters)
     this.random = random
-    this.cluster = new RoleCluster({ seed, mutation, ...cluster }, this)
+    this.cluster = new RoleCluster({ seed, mutation, ...cluster }, this, random.chance(0.5))
     const { simulation } = this.cluster
     this.faults = new ScheduleFaults({ simulation, random, ...cluster })
     for (const name of cluster.names) simulation.at(random.below(2000), () => this.cluster.start(name))
@@ -398,7 +420,7 @@ class RoleSchedule extends ScheduledCluster {
     this.#checkHolders()
     this.#checkLocks()
     const { overlap } = this.cluster
-    if (this.options.voters && overlap > MOMENT) this.fail(`two nodes took themselves for a holder for ${overlap} ms`)
+    if (this.options.voters && overlap > 0) this.fail(`two nodes took themselves for a holder for ${overlap} ms`)
     return { granted: this.#granted, lost: this.#lost, ...writes, overlap, faults: this.faults.counts }
   }
 

@@ -1,50 +1,52 @@
 import { setImmediate } from 'node:timers/promises'
-import { HEAD, SERVICE_PREFIX } from '../../../src/store/replication/kept-together.ts'
-import type { Outcome } from '../../../src/store/replication/log.ts'
+import { messageOf } from '../../../src/base/errors.ts'
+import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../../../src/store/replication/kept-together.ts'
+import type { LogEntry, Outcome } from '../../../src/store/replication/log.ts'
+import { isIncomplete } from '../../../src/store/replication/service-history.ts'
 import type { TableChange } from '../../../src/store/replication/table.ts'
-import { noted } from '../../../src/store/service/answer-marks.ts'
-import { Caller } from '../../../src/store/service/caller.ts'
 import { type Answer, Desk, type DeskHost, type ServiceCall } from '../../../src/store/service/desk.ts'
-import type { Term } from '../../../src/term/index.ts'
+import { MergeDelivery, STALLED_MERGE_MS } from '../../../src/store/service/merge-delivery.ts'
+import type { CallMessage } from '../../../src/store/service/messages.ts'
+import type { ServiceInstance } from '../../../src/store/service/service.ts'
+import { ServiceState } from '../../../src/store/service/service-state.ts'
+import { decode, encode, type Term, tuple } from '../../../src/term/index.ts'
 import { FAULTS, RECOVERY, type Role, type RoleScheduleOptions, ScheduledCluster, STARTUP } from './role-checker.ts'
+import { Ledger, type LedgerCall } from './service-ledger.ts'
+import { SimulatedClient } from './simulated-client.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
+import { ScheduleError } from './store-checker.ts'
 
 const ROLE: Role = ['singleton', 'service x']
-/** Begins the keys of the service. */
-const PREFIX = `${SERVICE_PREFIX}x\0`
+const PREFIX = statePrefix('x')
+/** Promises settle, and process groups are updated, between steps of this length. */
+const STEP_MS = 100
+/** Calls start when the cluster has formed, and pause before the first fault, so that all nodes have the same state. */
+const FIRST_CALL_MS = STARTUP - 6000
+const PAUSE_MS = STARTUP - 2000
 
 /** Statistics of a schedule. They show whether enough has happened in it to prove something. */
 export interface ServiceReport {
   readonly answered: number
   readonly instances: number
+  readonly merged: number
   readonly faults: Readonly<Record<string, number>>
 }
 
-/** Some calls are answered later. */
-type Call = readonly [client: string, number: number, isLater: boolean]
-
-/** An instance of the service: it counts the calls of each client, and all of them. */
 interface Instance {
+  readonly number: number
   readonly process: SimulatedProcess
   readonly desk: Desk
-  readonly fence: number
-  readonly key: string
+  readonly merges: MergeDelivery
   readonly writes: Map<number, Parameters<DeskHost['write']>[2]>
 }
 
-interface Client {
-  readonly process: SimulatedProcess
-  readonly caller: Caller<Instance>
-  /** The instance, as the client sees it. */
-  view: string
-}
-
 /**
- * Runs a random schedule: nodes call a service, while they are killed, paused, disconnected and replaced, and while
- * messages arrive late.
+ * Runs a random schedule: real service clients call a {@link Ledger}, while nodes are killed, paused, disconnected and
+ * replaced, and while messages arrive late.
  *
- * It checks that each call takes effect once, and those of a client in their order; that no answer is lost; and that
- * the keys of the state always belong together, also after a partition. With members, no acknowledged call is undone.
+ * It checks that each call gets a reply and takes effect once, in its client's order; that a failed call changes
+ * nothing; and that the keys of the state always belong together. With members, no acknowledged call is undone. Without
+ * them, a merge keeps the writes and deletions of all sides, and invents none.
  *
  * @throws ScheduleError
  */
@@ -53,10 +55,16 @@ export async function checkService(options: RoleScheduleOptions): Promise<Servic
 }
 
 class ServiceSchedule extends ScheduledCluster {
+  readonly #ledger = new Ledger(PREFIX, this.options.voters, (message) => this.#failSoon(message))
+  /** The key with which each process holds the role. */
+  readonly #holders = new Map<SimulatedProcess, string>()
   readonly #instances = new Map<SimulatedProcess, Instance>()
-  readonly #clients = new Map<SimulatedProcess, Client>()
-  /** How many calls of each client were answered. */
-  readonly #answered = new Map<string, number>()
+  readonly #clients = new Map<SimulatedProcess, SimulatedClient>()
+  readonly #unanswered = new Map<number, SimulatedProcess>()
+  /** Acknowledged items that no call has removed yet. */
+  readonly #removable: number[] = []
+  /** A check that failed inside the service, which catches errors. */
+  #failure: string | undefined
   #numbers = 0
   #started = 0
   #answers = 0
@@ -66,66 +74,99 @@ class ServiceSchedule extends ScheduledCluster {
   }
 
   async run(): Promise<ServiceReport> {
-    const { simulation } = this.cluster
-    simulation.at(0, () => this.#look())
     await this.#runUntil(STARTUP)
+    this.#ledger.markCommon()
     this.faults.start(STARTUP + FAULTS)
     await this.#runUntil(STARTUP + FAULTS)
     this.faults.heal()
-    await this.#runUntil(STARTUP + FAULTS + RECOVERY)
+
+    // An interrupted merge can be waited for twice: by the instance before it starts, and for a seal.
+    const { simulation } = this.cluster
+    const deadline = simulation.now + RECOVERY + 2 * STALLED_MERGE_MS
+    await this.#runUntil(simulation.now + RECOVERY / 2)
+    while (this.#unfinished() !== undefined && simulation.now < deadline) await this.#runUntil(simulation.now + 5000)
+
     this.#checkEnd()
-    return { answered: this.#answers, instances: this.#started, faults: this.faults.counts }
+    const { merged } = this.#ledger
+    return { answered: this.#answers, instances: this.#started, merged, faults: this.faults.counts }
   }
 
-  /** Promises of answers settle between the steps. */
   async #runUntil(time: number): Promise<void> {
     const { simulation } = this.cluster
     while (simulation.now < time) {
-      simulation.run(Math.min(time, simulation.now + 100))
+      simulation.run(Math.min(time, simulation.now + STEP_MS))
+      this.#updateClients()
       await setImmediate()
+      if (this.#failure !== undefined) this.fail(this.#failure)
     }
+  }
+
+  #failSoon(message: string): never {
+    this.#failure ??= message
+    throw new ScheduleError(this.options.seed, message)
   }
 
   // The role
 
   granted(process: SimulatedProcess, _role: Role, key: string, fence: number): void {
-    this.#started++
-    this.#instances.set(process, this.#open(process, key, fence))
+    const { simulation } = this.cluster
+    const deadline = simulation.now + STALLED_MERGE_MS
+    this.#holders.set(process, key)
+
+    const start = (): void => {
+      if (this.#holders.get(process) !== key) return
+      const isWaiting = isIncomplete(process.replica.table.read(PREFIX + HEAD)?.bytes)
+      if (isWaiting && simulation.now < deadline) return this.#after(process, STEP_MS, start)
+      this.#ledger.isMixed ||= isWaiting
+      this.#start(process, key, fence)
+    }
+    start()
   }
 
   lost(process: SimulatedProcess, _role: Role, key: string): void {
-    this.#close(process, key)
+    this.#stop(process, key)
   }
 
   ended(process: SimulatedProcess, request: number, outcome: Outcome | string): void {
     const writes = this.#instances.get(process)?.writes
     const done = writes?.get(request)
     writes?.delete(request)
-    if (typeof outcome === 'string' || outcome.refused !== undefined) done?.(undefined, outcome)
-    else done?.(outcome.version)
+    // A real store settles a promise, so the instance continues after the current event.
+    this.#after(process, 0, () => {
+      if (typeof outcome === 'string' || outcome.refused !== undefined) done?.(undefined, outcome)
+      else done?.(outcome.version)
+    })
   }
 
   change(process: SimulatedProcess, { key, entry, version }: TableChange): void {
-    if (key !== `${PREFIX}${HEAD}`) return
-    this.#instances.get(process)?.desk.headChanged(entry && valueIn(entry.bytes), version)
-  }
-
-  /** A client knows at once that it has lost the connection, and sends all again when it has the next one. */
-  down(process: SimulatedProcess): void {
-    const client = this.#clients.get(process)
-    if (client === undefined) return
-    client.view = ''
-    client.caller.instanceChanged(undefined)
-  }
-
-  #close(process: SimulatedProcess, key: string): void {
     const instance = this.#instances.get(process)
-    if (instance?.key !== key) return
-    instance.desk.end()
+    if (key === PREFIX + HEAD) instance?.desk.headChanged(entry && decode(entry.bytes), version)
+    else if (entry !== undefined) instance?.merges.added(key)
+  }
+
+  applied(process: SimulatedProcess, entry: LogEntry): void {
+    const { table } = process.replica
+    if (entry.operation.kind !== 'write' || table.isOver(entry.client, entry.request)) return
+    const expected = entry.operation.writes.find(({ key }) => key === PREFIX + HEAD)?.expected
+    const head = table.read(PREFIX + HEAD)
+    if (expected === 'absent' ? head === undefined : expected?.equals(head?.version)) this.#ledger.applied(entry)
+  }
+
+  /** The members of a disconnected node leave the process group immediately. */
+  down(process: SimulatedProcess, peer: string): void {
+    const client = this.#clients.get(process)
+    const remaining = [...this.#instances.values()].filter((instance) => instance.process.name !== peer)
+    client?.setMembers(client.members.filter((member) => remaining.some(({ number }) => number === member)))
+  }
+
+  #stop(process: SimulatedProcess, key: string): void {
+    if (this.#holders.get(process) !== key) return
+    this.#instances.get(process)?.desk.end()
+    this.#instances.get(process)?.merges.end()
     this.#instances.delete(process)
-    const { simulation } = this.cluster
-    simulation.at(this.random.below(50), () => {
-      if (!process.alive) return
+    this.#holders.delete(process)
+
+    this.#after(process, this.random.below(50), () => {
       this.cluster.leave(process, key)
       this.cluster.join(process, ROLE)
     })
@@ -133,164 +174,168 @@ class ServiceSchedule extends ScheduledCluster {
 
   // The service
 
-  #open(process: SimulatedProcess, key: string, fence: number): Instance {
+  #start(process: SimulatedProcess, key: string, fence: number): void {
     const { simulation } = this.cluster
-    const { replica } = process
+    const { table } = process.replica
+    const number = ++this.#started
     const writes: Instance['writes'] = new Map()
-    this.log(`${process.client} starts an instance with ${fence}`)
+    const later = (run: () => void): void => this.#after(process, 0, run)
+    this.log(`${process.client} starts instance ${number} with ${fence}`)
+
     const host: DeskHost = {
-      id: fence,
-      read: (key) => valueIn(replica.table.read(`${PREFIX}${key}`)?.bytes),
-      entries: () => [],
-      handle: (request) => this.#handle(desk, request as Call),
-      recall: (note) => Number(note),
-      toAnswer: (value, isError) => ({ isError, value: (isError ? `${value}` : value) as Term }),
+      fence,
+      id: number,
+      wallClock: () => process.replica.options.wallOffset() + simulation.clock(process),
+      read: (name) => decoded(table.read(PREFIX + name)?.bytes),
+      keys: () => stateKeys(process),
+      handle: (request) => service.handleCall(request, { node: '' }),
+      recall: (note, request) => service.recall?.(note, request, { node: '' }),
+      toAnswer: (value, isError) => ({ isError, value: (isError ? messageOf(value) : value) as Term, size: 0 }),
       answer: (client, number, answer) => this.#answer(process, client, number, answer),
       write: (changes, head, done) => {
-        const list = Array.from(changes, ([key, value]) => ({
-          key: `${PREFIX}${key}`,
-          bytes: value === undefined ? undefined : Buffer.from(JSON.stringify(value)),
+        const list = Array.from(changes, ([name, value]) => ({
+          key: name.startsWith(SET_ASIDE_PREFIX) ? name : PREFIX + name,
+          bytes: value === undefined ? undefined : encode(value),
           ttl: undefined,
           stale: 0,
-          expected: key === HEAD ? head : undefined,
+          expected: name === HEAD ? head : undefined,
         }))
         writes.set(simulation.submit(process, { kind: 'write', writes: list }, 'majority', { fence }), done)
       },
       isCurrent: () => this.cluster.isHolder(process, ROLE),
-      later: (run) => simulation.at(0, () => simulation.handle(process, run)),
-      lost: () => this.#close(process, key),
+      later,
+      lost: () => this.#stop(process, key),
     }
-    const desk: Desk = new Desk(host, replica.table.read(`${PREFIX}${HEAD}`)?.version ?? 'absent')
-    return { process, desk, fence, key, writes }
+    const desk = new Desk(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
+    const state = new ServiceState(desk.draft, {
+      prefix: PREFIX,
+      terms: {},
+      changed: () => desk.changed(),
+      full: () => undefined,
+    })
+    const service: ServiceInstance = this.#ledger.start(state, this.random.chance(0.5))
+
+    const merges = new MergeDelivery(
+      {
+        service: 'x',
+        merge: service.merge,
+        storeKeys: () => Array.from(table.entries(), ([key]) => key),
+        readBytes: (key) => table.read(key)?.bytes,
+        decode,
+        discarded: () => {},
+        failed: (_count, error) => {
+          this.#failure ??= `a merge failed: ${messageOf(error)}`
+        },
+        takeTurn: () => this.random.chance(0.8),
+        later: (run) => this.#after(process, this.random.below(20), run),
+        after: (delay, run) => this.#after(process, delay, run),
+      },
+      desk,
+    )
+    this.#instances.set(process, { number, process, desk, merges, writes })
+    merges.start()
   }
 
-  /** A call adds its number to the list of its client, and counts. */
-  #handle({ draft }: Desk, [client, number, isLater]: Call): unknown {
-    const add = (): Term => {
-      const key = `of ${client}`
-      const [calls, last, ...later] = (draft.read(key) ?? [0, 0]) as readonly [number, number, ...number[]]
-      const isRepeated = isLater === true ? later.includes(number) : number <= last
-      if (isRepeated) this.fail(`${client}/${number} takes effect twice, or after ${last}`)
-      const count = ((draft.read('count') ?? 0) as number) + 1
-      draft.set(key, isLater === true ? [calls + 1, last, ...later.slice(-20), number] : [calls + 1, number, ...later])
-      draft.set('count', count)
-      draft.set(`last ${count % 5}`, client)
-      return count
-    }
-    if (isLater === true) return Promise.resolve().then(add)
-    const count = add()
-    return number % 2 === 0 ? count : noted(count, `${count}`)
+  #after(process: SimulatedProcess, delay: number, run: () => void): void {
+    const { simulation } = this.cluster
+    simulation.at(delay, () => simulation.handle(process, run))
   }
 
   // Clients
 
-  /** Each process calls the service, and follows where its instance is. */
-  #look(): void {
-    const { simulation } = this.cluster
-    for (const process of simulation.processes.values()) {
-      if (!this.#clients.has(process)) this.#startClient(process)
-      const client = this.#clients.get(process) as Client
+  /** Each client sees the instances on all connected nodes, including those that have not noticed their loss yet. */
+  #updateClients(): void {
+    for (const process of this.cluster.simulation.processes.values()) {
+      const client = this.#clients.get(process) ?? this.#startClient(process)
       if (process.paused) continue
-      const instance = this.#instanceFor(process)
-      const view = `${instance?.process.client} ${instance?.fence}`
-      if (view === client.view) continue
-      client.view = view
-      client.caller.instanceChanged(instance)
+      const isVisible = ({ process: host }: Instance): boolean =>
+        host === process || (host.alive && process.replica.peers.get(host.name)?.client === host.client)
+      client.setMembers([...this.#instances.values()].filter(isVisible).map(({ number }) => number))
     }
-    simulation.at(20, () => this.#look())
   }
 
-  #instanceFor(process: SimulatedProcess): Instance | undefined {
-    const holder = this.cluster.holder(process, ROLE)
-    if (holder === undefined) return undefined
-    if (holder.node !== process.name && !process.replica.nodes.includes(holder.node)) return undefined
-    const found = this.cluster.simulation.processes.get(holder.node)
-    const instance = found && this.#instances.get(found)
-    return instance?.fence === holder.fence ? instance : undefined
-  }
-
-  #startClient(process: SimulatedProcess): void {
+  #startClient(process: SimulatedProcess): SimulatedClient {
     const { simulation } = this.cluster
-    const random = this.random
+    const client = new SimulatedClient(process.client, 'x', (to, message) => this.#send(process, to, message))
+    this.#clients.set(process, client)
     this.cluster.join(process, ROLE)
-    const caller = new Caller<Instance>({
-      send: (instance, calls) => this.#send(process, instance, calls),
-      later: (run) => simulation.at(0, () => simulation.handle(process, run)),
-    })
-    this.#clients.set(process, { process, caller, view: '' })
-    const call = (): void => {
-      if (!process.alive || simulation.now >= STARTUP + FAULTS) return
-      const number = ++this.#numbers
-      const isLater = random.chance(0.2)
-      simulation.handle(process, () => {
-        caller.call([process.client, number, isLater], ({ isError, value }) => {
-          if (isError) this.fail(`${process.client}/${number} failed: ${value}`)
-          this.#answers++
-          this.#answered.set(process.client, (this.#answered.get(process.client) ?? 0) + 1)
-        })
-      })
-      simulation.at(random.next() ** 2 * 800, call)
+
+    const next = (): void => {
+      if (simulation.now >= STARTUP + FAULTS) return
+      if (simulation.now < PAUSE_MS || simulation.now >= STARTUP) void this.#call(process, client)
+      this.#after(process, this.random.next() ** 2 * 1500, next)
     }
-    simulation.at(random.below(1000), call)
+    this.#after(process, Math.max(0, FIRST_CALL_MS - simulation.now) + this.random.below(1000), next)
+    return client
   }
 
-  #send(from: SimulatedProcess, to: Instance, calls: readonly ServiceCall[]): void {
-    const receive = (): void => {
-      const { simulation } = this.cluster
-      simulation.handle(to.process, () => {
-        if (this.#instances.get(to.process) === to) to.desk.receive(from.client, calls)
-      })
+  async #call(process: SimulatedProcess, client: SimulatedClient): Promise<void> {
+    const random = this.random
+    const number = ++this.#numbers
+    const isRemoval = this.cluster.simulation.now >= STARTUP && random.chance(0.2)
+    const [removed] = isRemoval
+      ? this.#removable.splice(Math.floor(random.next() ** 3 * this.#removable.length), 1)
+      : []
+    const action = removed !== undefined ? 'remove' : random.chance(0.1) ? 'fail' : 'add'
+    const call: LedgerCall = [action, removed ?? number, process.client, number, random.chance(0.3)]
+
+    this.#unanswered.set(number, process)
+    try {
+      await client.service.call(call, { timeout: Number.POSITIVE_INFINITY })
+      this.#ledger.acknowledged(call)
+      if (action === 'add') this.#removable.push(number)
+    } catch (error) {
+      if (action !== 'fail') this.#failure ??= `${process.client}/${number} failed: ${messageOf(error)}`
     }
-    this.#deliver(from, to.process, receive)
+    this.#answers++
+    this.#unanswered.delete(number)
   }
 
-  #answer(from: SimulatedProcess, client: string, number: number, answer: Answer): void {
-    const to = [...this.#clients.values()].find(({ process }) => process.client === client)
+  #send(from: SimulatedProcess, number: number, [, , list]: CallMessage): void {
+    const to = [...this.#instances.values()].find((instance) => instance.number === number)
     if (to === undefined) return
-    this.#deliver(from, to.process, () => {
-      this.cluster.simulation.handle(to.process, () => to.caller.answered(number, answer))
-    })
+    const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)
+    this.#deliver(from, to.process, () => to.desk.receive(from.client, calls))
+  }
+
+  #answer(from: SimulatedProcess, name: string, number: number, { isError, value }: Answer): void {
+    for (const [process, client] of this.#clients) {
+      if (process.client === name) this.#deliver(from, process, () => client.receive([tuple(number, isError, value)]))
+    }
   }
 
   #deliver(from: SimulatedProcess, to: SimulatedProcess, run: () => void): void {
     const { simulation } = this.cluster
-    if (from === to) simulation.at(0, run)
-    else {
-      simulation.links.send(from.name, to.name, () => {
-        if (simulation.processes.get(to.name) === to) run()
-      })
-    }
+    if (from === to) this.#after(to, 0, run)
+    else if (from.alive) simulation.links.send(from.name, to.name, () => simulation.handle(to, run))
   }
 
   // Checks
 
-  #checkEnd(): void {
-    const alive = [...this.cluster.simulation.processes.values()]
-    for (const process of alive) {
-      if (this.#clients.get(process)?.caller.isIdle !== true) this.fail(`${process.client} waits for an answer`)
-      this.#checkState(process)
+  /** Describes what has not come to rest yet. */
+  #unfinished(): string | undefined {
+    for (const [number, { alive, client }] of this.#unanswered) if (alive) return `${client}/${number} has no reply`
+    for (const { client, replica } of this.cluster.simulation.processes.values()) {
+      if (isIncomplete(replica.table.read(PREFIX + HEAD)?.bytes) && !this.#ledger.isMixed) return `${client} is merging`
+      for (const [key] of replica.table.entries()) if (key.startsWith(SET_ASIDE_PREFIX)) return `${key} is not merged`
     }
+    return undefined
   }
 
-  #checkState(process: SimulatedProcess): void {
-    const counts = new Map<string, number>()
-    const { table } = process.replica
-    for (const [key, { bytes }] of table.entries()) {
-      if (!key.startsWith(`${PREFIX}of `)) continue
-      counts.set(key.slice(PREFIX.length + 3), (valueIn(bytes) as readonly number[])[0] as number)
-    }
-    const sum = [...counts.values()].reduce((a, b) => a + b, 0)
-    const count = valueIn(table.read(`${PREFIX}count`)?.bytes) ?? 0
-    if (sum !== count) this.fail(`${process.client} has ${sum} calls, and a count of ${count}`)
-    if (!this.options.voters) return
-    for (const [client, answered] of this.#answered) {
-      const found = counts.get(client) ?? 0
-      if (found < answered)
-        this.fail(`${answered} calls of ${client} were answered, and ${process.client} has ${found}`)
+  #checkEnd(): void {
+    const unfinished = this.#unfinished()
+    if (unfinished !== undefined) this.fail(unfinished)
+    for (const process of this.cluster.simulation.processes.values()) {
+      const { table } = process.replica
+      this.#ledger.checkEnd(new Set(stateKeys(process)), decoded(table.read(`${PREFIX}count`)?.bytes), table.vector)
     }
   }
 }
 
-function valueIn(bytes: Uint8Array | undefined): Term | undefined {
-  return bytes === undefined ? undefined : (JSON.parse(Buffer.from(bytes).toString()) as Term)
+function* stateKeys({ replica }: SimulatedProcess): Generator<string> {
+  for (const [key] of replica.table.entries()) if (key.startsWith(PREFIX)) yield key.slice(PREFIX.length)
+}
+
+function decoded(bytes: Uint8Array | undefined): Term | undefined {
+  return bytes && decode(bytes)
 }

@@ -1,0 +1,57 @@
+// What the holder of a role (a lock, leader, singleton or service) and the leader that can revoke it must agree on.
+
+import { SERVICE_PREFIX } from './kept-together.ts'
+
+/** Prefix of the candidates' keys. Kind, name, number and client follow, separated by U+0000. */
+export const ROLE_PREFIX = '\0role\0'
+
+/** No service has an empty name. Version 0.3.0 hides these keys, too. */
+const STARTUP_PREFIX = `${SERVICE_PREFIX}\0starting\0`
+
+/** How long a holder may be unresponsive while it starts, as long as it stays connected. */
+export const STARTUP_GRACE_MS = 30_000
+
+/** The part of a period that a holder relies on, because the clocks of two nodes can differ in speed by a tenth. */
+const CLOCK_MARGIN = 0.9
+
+/** The store's options, in milliseconds. */
+interface Timing {
+  readonly heartbeat: number
+  readonly lease: number
+}
+
+/** Whether a key belongs to a candidate. */
+export function isRoleKey(key: string): boolean {
+  return key.startsWith(ROLE_PREFIX)
+}
+
+/** The name of the node in a candidate's key. */
+export function candidateNode(key: string): string {
+  return key.slice(key.lastIndexOf('\0') + 1, key.lastIndexOf('#'))
+}
+
+/** The ephemeral key which announces that the holder with this fence is starting, and may block its event loop. */
+export function startupKey(fence: number): string {
+  return `${STARTUP_PREFIX}${fence}`
+}
+
+/** Whether a key is a {@link startupKey}. */
+export function isStartupKey(key: string): boolean {
+  return key.startsWith(STARTUP_PREFIX)
+}
+
+/**
+ * With members: how long the leader waits after its last contact with a node before it revokes that node's roles. The
+ * period includes time for an election, so that a holder keeps its roles when the leader freezes.
+ */
+export function revocationDelayMs({ heartbeat, lease }: Timing): number {
+  return lease + 4 * heartbeat
+}
+
+/**
+ * With members: how long a node may hold a role after it sent a write that was then committed. Any leader that can
+ * revoke the role has received that write, so its delay starts later. The holder needs one tick to notice the end.
+ */
+export function tenureMs(timing: Timing): number {
+  return revocationDelayMs(timing) * CLOCK_MARGIN - timing.heartbeat / 4
+}

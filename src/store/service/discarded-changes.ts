@@ -1,0 +1,53 @@
+import { getOrAdd } from '../../base/maps.ts'
+import type { Conflict, Put } from '../engine.ts'
+import { HEAD, isInternal, SERVICE_PREFIX, splitStateKey } from '../replication/kept-together.ts'
+import { changeSetEntries, type StateChange, sealKey, TERM_HEADER_BYTES } from '../replication/set-aside.ts'
+import type { StoreCore } from '../store-core.ts'
+import type { Version } from '../version.ts'
+
+const BATCH_KEYS = 5000
+const BATCH_BYTES = 1024 * 1024
+
+/**
+ * Sets aside the changes of a service that a leader of version 0.3.0 has discarded in a merge. The node that had them
+ * reports each as a conflict, and then the conflict of the head.
+ */
+export class DiscardedChanges {
+  readonly #core: StoreCore
+  readonly #failed: (service: string, error: unknown) => void
+  readonly #changes = new Map<string, StateChange[]>()
+
+  constructor(core: StoreCore, failed: (service: string, error: unknown) => void) {
+    this.#core = core
+    this.#failed = failed
+  }
+
+  /** Handles the conflict of a key that belongs to a service. */
+  add({ key: storeKey, discarded }: Conflict): void {
+    if (!storeKey.startsWith(SERVICE_PREFIX)) return
+    const [service, key] = splitStateKey(storeKey)
+    if (!isInternal(key)) getOrAdd(this.#changes, service, () => []).push({ key, bytes: discarded?.bytes })
+    if (key !== HEAD || discarded === undefined) return
+
+    const changes = this.#changes.get(service) ?? []
+    this.#changes.delete(service)
+    this.#store(service, discarded.version, changes).catch((error) => this.#failed(service, error))
+  }
+
+  async #store(service: string, head: Version, changes: readonly StateChange[]): Promise<void> {
+    // An observer of the engine must not submit a command before it returns.
+    await Promise.resolve()
+
+    const seal = sealKey(service, head)
+    let [writes, size]: [Put[], number] = [[], 0]
+    for (const { key, bytes } of changeSetEntries(seal, changes)) {
+      writes.push({ kind: 'put', key, value: bytes.subarray(TERM_HEADER_BYTES) })
+      size += bytes.length
+      if (key !== seal && writes.length < BATCH_KEYS && size < BATCH_BYTES) continue
+
+      await this.#core.engine.submit({ kind: 'batch', writes }, { timeout: Number.POSITIVE_INFINITY })
+      writes = []
+      size = 0
+    }
+  }
+}

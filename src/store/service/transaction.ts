@@ -1,0 +1,51 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+
+/** The changes of one call to a service's state, which are undone together if the call fails. */
+export class Transaction {
+  /** The keys that it has written. */
+  readonly keys: string[] = []
+  /** The transactions that have read its changes since the last write started. They are rolled back with it. */
+  readers: Set<Transaction> | undefined
+  /** It has read a change that can still be rolled back. */
+  isDependent = false
+  /** It has read a change that was rolled back, so neither its result nor its error is valid. */
+  isInvalid = false
+  /** About how many bytes it has written. */
+  size = 0
+  /** A change did not fit into the next write, only because of the changes of other calls. */
+  wasCrowdedOut = false
+  /** Its handler has not returned yet, or the returned promise has not settled. */
+  isRunning = true
+  outcome: 'open' | 'final' | 'rolled-back' = 'open'
+}
+
+/** Finds the transaction that the running code belongs to. */
+export class TransactionContext {
+  /** Undefined: only synchronous code is attributed to a transaction. */
+  readonly #storage: AsyncLocalStorage<Transaction> | undefined
+  #synchronous: Transaction | undefined
+
+  constructor(followsAsyncCode: boolean) {
+    this.#storage = followsAsyncCode ? new AsyncLocalStorage() : undefined
+  }
+
+  /** A timer that a handler has started keeps its context, but no longer belongs to the call once that has settled. */
+  get current(): Transaction | undefined {
+    const transaction = this.#synchronous ?? this.#storage?.getStore()
+    return transaction?.isRunning ? transaction : undefined
+  }
+
+  run<T>(transaction: Transaction, code: () => T): T {
+    this.#synchronous = transaction
+    try {
+      return this.#storage === undefined ? code() : this.#storage.run(transaction, code)
+    } finally {
+      this.#synchronous = undefined
+    }
+  }
+
+  /** To be called while no transaction is running. Before Node.js 24, an enabled storage slows down all promises. */
+  suspend(): void {
+    this.#storage?.disable()
+  }
+}
