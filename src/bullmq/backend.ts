@@ -22,7 +22,7 @@ import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
 import { QueueError, type WorkerFacts } from './queues/operation.ts'
 import { type Arguments, type OperationName, operationNames, type Result } from './queues/operations.ts'
 import type { Marker } from './queues/queue.ts'
-import { splitBulk } from './request-size.ts'
+import { checkJobSize, splitBulk } from './request-size.ts'
 
 checkPackage('bullmq', 'tsunagi/bullmq')
 
@@ -249,6 +249,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   async addFlow(entries: FlowEntry[]): Promise<[Error | null, string | number][]> {
+    entries.forEach(checkJobSize)
     const added = await this.#do('addFlow', entries)
     return added.map((it) => ('error' in it ? [errorOf(it), it.code] : [null, it.id]))
   }

@@ -1,6 +1,6 @@
 // How large requests can be, and how they are grouped into messages.
 import { TsunagiError } from '../base/errors.ts'
-import type { BulkEntry } from './queues/adding.ts'
+import type { BulkEntry, FlowEntry } from './queues/adding.ts'
 import type { OperationName } from './queues/operations.ts'
 
 const MiB = 1024 * 1024
@@ -55,15 +55,20 @@ export function countFitting(requests: readonly SizedRequest[]): number {
   return end < 0 ? requests.length : end
 }
 
+/** Returns the size of one job of a bulk or flow, in characters. @throws TsunagiError `ERR_LIMIT` */
+export function checkJobSize(entry: BulkEntry | FlowEntry, index: number): number {
+  const { length } = JSON.stringify(entry)
+  const limit = MAX_REQUEST_CHARACTERS - ENVELOPE_CHARACTERS
+  if (length > limit) throw tooLarge(`the job at index ${index}`, `${length} characters`, limit)
+  return length
+}
+
 /** Splits the jobs of `addBulk` into requests. @throws TsunagiError `ERR_LIMIT` if any job is too large */
 export function splitBulk(entries: readonly BulkEntry[]): BulkEntry[][] {
   const parts: BulkEntry[][] = []
   let characters = 0
   for (const [i, entry] of entries.entries()) {
-    const { length } = JSON.stringify(entry)
-    const limit = MAX_REQUEST_CHARACTERS - ENVELOPE_CHARACTERS
-    if (length > limit) throw tooLarge(`job ${i} of addBulk`, `${length} characters`, limit)
-
+    const length = checkJobSize(entry, i)
     const part = parts.at(-1)
     if (part !== undefined && part.length < MAX_PART_JOBS && characters + length <= MAX_MESSAGE_CHARACTERS) {
       part.push(entry)
