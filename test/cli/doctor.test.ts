@@ -33,7 +33,7 @@ describeOtp('tsunagi doctor', (release) => {
   })
 })
 
-/** The tests that cover the table: by file and title, the steps and error codes they check. */
+/** The tests that cover the diagnosis: by file and title, the steps and error codes they check. */
 const staged: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   'interop/diagnose': {
     'tells long and short names apart': ['names ERR_CONNECT_SPLIT_NAMES'],
@@ -89,43 +89,26 @@ const staged: Readonly<Record<string, Readonly<Record<string, readonly string[]>
   },
 }
 
-describe('the table of problems in the documentation', () => {
+describe('the diagnosis', () => {
   const read = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
-  const section = /\n## doctor\n([\s\S]*?)\n## /.exec(read('docs/cli.md'))?.[1] ?? ''
-  const rows = section
-    .split('\n')
-    .filter((line) => line.startsWith('| ') && !line.startsWith('| what happened'))
-    .map((line) => line.slice(2, -2).split(' | ') as [string, string, string, string])
-  const words = (cell: string): string[] => Array.from(cell.matchAll(/`([^`]+)`/g), ([, word]) => word as string)
+  const tested = Object.values(staged).flatMap((titles) => Object.values(titles).flat())
 
-  it('has exactly the steps and error codes of the diagnosis', () => {
-    const steps = new Set(rows.flatMap(([, step]) => words(step)))
-    expect([...steps]).toEqual([...STEPS])
-    const codes = new Set(rows.flatMap(([, , code]) => words(code)))
+  it('has a test for every step and error code', () => {
     const sources = ['find.ts', 'connect.ts'].map((file) => read(`src/cluster/diagnosis/${file}`)).join()
-    const used = Array.from(sources.matchAll(/ERR_CONNECT_\w+/g), ([code]) => code)
-    expect([...codes].sort()).toEqual([...new Set(used)].sort())
-    for (const [code, { step }] of Object.entries(findings)) {
-      expect(
-        rows.some((row) => words(row[1]).includes(step) && words(row[2]).includes(code)),
-        code,
-      ).toBe(true)
-    }
+    expect(new Set(tested.map((finding) => finding.split(' ')[0]))).toEqual(new Set(STEPS))
+    expect(new Set(tested.flatMap((finding) => finding.split(' ')[1] ?? []))).toEqual(
+      new Set(sources.match(/ERR_CONNECT_\w+/g)),
+    )
+    for (const [code, { step }] of Object.entries(findings)) expect(tested).toContain(`${step} ${code}`)
   })
 
-  it('has only rows that a test covers', () => {
-    expect(rows.length).toBeGreaterThan(20)
-    const tested = new Set<string>()
+  it('is covered by tests that still exist', () => {
     for (const [file, titles] of Object.entries(staged)) {
-      for (const [title, findings] of Object.entries(titles)) {
-        expect(read(`test/${file}.test.ts`).includes(title), `${file}: ${title}`).toBe(true)
-        for (const finding of findings) tested.add(finding)
-      }
+      const source = read(`test/${file}.test.ts`)
+      expect(
+        Object.keys(titles).filter((title) => !source.includes(title)),
+        file,
+      ).toEqual([])
     }
-    const found = rows.flatMap(([, step, code]) => {
-      const codes = words(code)
-      return codes.length === 0 ? words(step) : codes.map((each) => `${words(step)} ${each}`)
-    })
-    expect([...new Set(found)].sort()).toEqual([...tested].sort())
   })
 })

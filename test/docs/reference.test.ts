@@ -1,9 +1,10 @@
 /** The tables of the pages have a row for each thing there is, and for nothing else. */
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Command } from 'commander'
+import type { Command, Option } from 'commander'
 import { describe, expect, it } from 'vitest'
 import { defaultLimits } from '../../src/base/limits.ts'
+import { OPTIONAL_PACKAGES } from '../../src/base/optional-package.ts'
 import { createProgram } from '../../src/cli/program.ts'
 import { TERM_OPTIONS } from '../../src/term/term.ts'
 import { membersOf, read, top } from './pages.ts'
@@ -18,27 +19,24 @@ const sources = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8
 )
 
 describe('docs/cli.md', () => {
-  const section = (heading: string): string =>
-    read('docs/cli.md')
-      .split(/^## /m)
-      .find((it) => it.startsWith(`${heading}\n`)) ?? ''
-  const flagsIn = (text: string): string[] => Array.from(text.matchAll(/`(--[\w-]+)/g), ([, flag]) => flag as string)
-  const flagsOf = (command: Command): string[] => [
-    ...command.options.flatMap(({ long }) => long ?? []),
-    ...command.commands.flatMap(flagsOf),
-  ]
-  const shared = flagsIn(section('Rules for all commands'))
+  const page = read('docs/cli.md')
+  const { commands } = createProgram()
+  const optionsOf = (command: Command): Option[] => [...command.options, ...command.commands.flatMap(optionsOf)]
+  const options = commands.flatMap(optionsOf)
 
-  it.each(createProgram().commands.map((command) => [command.name(), command] as const))(
-    'has a section for tsunagi %s, with its options and no others',
-    (name, command) => {
-      const known = new Set(flagsOf(command))
-      const described = new Set(flagsIn(section(name)))
-      expect(section(name)).not.toBe('')
-      expect([...known].filter((flag) => !described.has(flag) && !shared.includes(flag))).toEqual([])
-      expect([...described].filter((flag) => !known.has(flag))).toEqual([])
-    },
-  )
+  it('has a heading for every command, and no other', () => {
+    const documented = Array.from(page.matchAll(/^### (.*)/gm), ([, names]) => (names as string).split(', ')).flat()
+    expect(documented.sort()).toEqual(commands.map((command) => command.name()).sort())
+  })
+
+  it('mentions only flags that exist', () => {
+    const flags = Array.from(page.matchAll(/`(--[\w-]+)/g), ([, flag]) => flag)
+    expect(flags.filter((flag) => !options.some(({ long }) => long === flag))).toEqual([])
+  })
+
+  it('can leave the other flags to --help, which describes all of them', () => {
+    expect(options.filter(({ description }) => description === '').map(({ long }) => long)).toEqual([])
+  })
 })
 
 describe('docs/errors.md', () => {
@@ -67,33 +65,71 @@ describe('docs/limits.md', () => {
   })
 })
 
-describe('docs/nodes.md', () => {
+describe('docs/configuration.md', () => {
   it('has an entry for every option of startNode, and no other', () => {
-    const own = membersOf('src/node/node-options.ts', 'NodeOptions')
-    expect(own.length).toBeGreaterThan(10)
-    expect(firstCells('docs/nodes.md').sort()).toEqual([...own, ...TERM_OPTIONS].sort())
+    const [, section = ''] = read('docs/configuration.md').split(/^## /m)
+    const documented = Array.from(section.matchAll(/^\| `(\w+)` \|/gm), ([, option]) => option)
+    const options = new Set([
+      ...membersOf('src/node/node-options.ts', 'NodeOptions'),
+      ...membersOf('src/tsunagi-node.ts', 'StartOptions'),
+    ])
+    expect(documented.sort()).toEqual([...options].sort())
+    expect(TERM_OPTIONS.filter((option) => !section.includes(`\`${option}\``))).toEqual([])
   })
 })
 
-describe('the options of startNode', () => {
-  it('that are built upon a node are named in docs/nodes.md', () => {
-    const options = membersOf('src/tsunagi-node.ts', 'StartOptions')
-    expect(options).toContain('topologies')
-    const text = read('docs/nodes.md')
-    expect(options.filter((option) => !text.includes(`\`${option}\``))).toEqual([])
+describe('docs/from-redis.md', () => {
+  it('lists the library versions that the adapters accept', () => {
+    const rows = Array.from(read('docs/from-redis.md').matchAll(/^\| \[`([^`]+)`\]\S+ \| (\S+) to (\d+)\.x/gm))
+    expect(rows.length).toBeGreaterThan(8)
+    for (const [, name = '', oldest, newest] of rows) {
+      expect(OPTIONAL_PACKAGES[name], name).toMatchObject({ oldest, newest: Number(newest) })
+    }
   })
 })
 
 describe('docs/failure-modes.md', () => {
-  it('names for each row code and a test that are there', () => {
-    const rows = read('docs/failure-modes.md')
-      .split('\n')
-      .filter((line) => line.startsWith('|') && line.includes('test/'))
-    expect(rows.length).toBeGreaterThan(20)
-    for (const row of rows) {
-      const paths = Array.from(row.matchAll(/`((?:test|src)\/[^`]+)`/g), ([, path]) => path as string)
-      for (const path of paths) expect(existsSync(join(top, path)), path).toBe(true)
-    }
+  /** The tests that demonstrate each section. */
+  const evidence: Readonly<Record<string, readonly string[]>> = {
+    'A node crashes or disconnects': [
+      'process/calls',
+      'process/monitors',
+      'process/links',
+      'kernel/rpc/calls',
+      'interop/failures',
+      'interop/pg',
+      'interop/presence-faults',
+      'node/connector',
+    ],
+    'A node hangs': [
+      'interop/failures',
+      'store/replication/open-replica',
+      'fault/store-locks',
+      'fault/store-computing',
+    ],
+    'A receiver is too slow': ['fault/slow-reader', 'process/mailbox', 'pubsub/mesh', 'pubsub/local-delivery'],
+    'A network partition': [
+      'fault/partition',
+      'fault/store-partition',
+      'fault/unreachable',
+      'interop/global-partitions',
+    ],
+    'Discovery or a server fails': [
+      'epmd/takeover',
+      'epmd/registration',
+      'cluster/topology',
+      'link/tls',
+      'nats/store',
+      'nats/pubsub',
+    ],
+    'A GenServer crashes': ['process/calls', 'process/supervisor', 'process/process'],
+  }
+
+  it('has tests for every section', () => {
+    const headings = Array.from(read('docs/failure-modes.md').matchAll(/^## (.*)/gm), ([, heading]) => heading)
+    expect(headings).toEqual(Object.keys(evidence))
+    const files = Object.values(evidence).flat()
+    expect(files.filter((file) => !existsSync(join(top, `test/${file}.test.ts`)))).toEqual([])
   })
 })
 

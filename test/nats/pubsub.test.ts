@@ -515,10 +515,10 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(inbox.messages).toHaveLength(1000)
   })
 
-  it('is set up as docs/pubsub.md says', async () => {
+  it('is set up as docs/nats.md says', async () => {
     await using scene = await Scene.create('authorization { token: "secret" }')
     const node = await scene.cluster.start('a')
-    const page = readFileSync(new URL('../../docs/pubsub.md', import.meta.url), 'utf8')
+    const page = readFileSync(new URL('../../docs/nats.md', import.meta.url), 'utf8')
     const [, block = ''] = /^```js\nimport \{ nats \}.*\n([\s\S]*?)^```$/m.exec(page) ?? []
     const AsyncFunction = (async () => {}).constructor as new (
       ...words: string[]
@@ -530,8 +530,8 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await pubsub.ready({ timeout: patience })
   })
 
-  it('needs only the permissions in docs/pubsub.md', async () => {
-    const page = blocksOf('docs/pubsub.md').find(({ text }) => text.startsWith('authorization:'))
+  it('needs only the permissions in docs/nats.md', async () => {
+    const page = blocksOf('docs/nats.md').find(({ text }) => text.startsWith('authorization:'))
     await using scene = await Scene.create(page?.text)
     const as = (user: string): NatsOptions => ({ user, pass: 'change-me' })
     const publisher = await scene.pubsub('a', as('publisher'), { publishOnly: true })

@@ -31,8 +31,8 @@ async function scene(authorization: string) {
 }
 
 describeTools('permissions of a store on NATS', ['nats-server'], () => {
-  it('are enough as docs/store.md gives them, and a write that they forbid is refused', async () => {
-    const page = blocksOf('docs/store.md').find(({ text }) => text.startsWith('authorization:'))
+  it('are enough as docs/nats.md gives them, and a write that they forbid is refused', async () => {
+    const page = blocksOf('docs/nats.md').findLast(({ text }) => text.startsWith('authorization:'))
     await using nodes = await scene(page?.text ?? '')
     const writer = await nodes.store('writer')
     // More than a server sends without an answer.
