@@ -1,43 +1,46 @@
 import { setLatest } from '../base/maps.ts'
 import type { TsunagiNode } from '../index.ts'
+import type { Pid } from '../term/index.ts'
 import { nodeOf, probeClient } from './clients.ts'
 
 /** The `pg` scope in which each running service instance is a member of the group with its service's name. */
 const SERVICE_SCOPE = 'tsunagi_service'
-/** The number of lost connections to remember. */
-const MAX_LOST_NODES = 1_000
+/** The number of previous servers to remember. */
+const MAX_SERVERS = 100
 
 /** Tells a new queue server whether the previous one may still be serving on the other side of a partition. */
 export class Predecessors {
   readonly #node: TsunagiNode
-  readonly #service: string
-  /** For each node whose connection was lost: whether the node had announced its shutdown. */
-  readonly #hasLeft = new Map<string, boolean>()
+  /**
+   * The other nodes that were seen serving the queues, and were not seen to stop. A server that is known only from a
+   * directory is not among them, so ids stay sequential after a full restart.
+   */
+  readonly #servers = new Map<string, Pid>()
 
-  /** Create it before this process can take over, so that it sees the connections that are lost. */
+  /** Create it before this process can take over, so that it sees the previous server. */
   constructor(node: TsunagiNode, service: string) {
     this.#node = node
-    this.#service = service
-    node.serviceHost.follow({
-      down: ({ name }, { announced, reason }) =>
-        setLatest(this.#hasLeft, name, announced && reason !== 'disconnect', MAX_LOST_NODES),
+
+    const scope = node.pg(SERVICE_SCOPE)
+    const add = (pids: readonly Pid[]): void => {
+      for (const pid of pids) if (pid.node !== node.name) setLatest(this.#servers, pid.node, pid, MAX_SERVERS)
+    }
+    add(scope.members(service))
+    scope.on('join', (group, pids) => group === service && add(pids))
+
+    // An instance also leaves its group when the connection to its node is lost, which proves nothing.
+    scope.on('leave', (group, pids) => {
+      if (group !== service) return
+      for (const pid of pids) if (node.nodes().includes(pid.node)) this.#servers.delete(pid.node)
     })
   }
 
   /** @param client the client id that the previous server recorded */
   async mayBeServing(client: string, signal: AbortSignal): Promise<boolean> {
     const name = nodeOf(client)
-    if (name === this.#node.name) return false
+    if (!this.#servers.has(name)) return false
 
-    // A connected node that hands over withdraws its instance first. A node that was never connected is known only
-    // from a directory, as after a full restart.
-    const isConnected = this.#node.nodes().includes(name)
-    const isSuspect = isConnected ? this.#hasInstance(name) : this.#hasLeft.get(name) === false
-    return isSuspect && (await probeClient(client, this.#node.serviceHost.clock, signal)) !== 'refused'
-  }
-
-  #hasInstance(name: string): boolean {
-    const instances = this.#node.pg(SERVICE_SCOPE).members(this.#service)
-    return instances.some(({ node }) => node === name)
+    const result = await probeClient(client, this.#node.serviceHost.clock, signal)
+    return result !== 'refused' && this.#servers.has(name)
   }
 }
