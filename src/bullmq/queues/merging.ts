@@ -3,7 +3,7 @@
 //
 // Requests are served between the steps of a merge, and a merge that a crash interrupts is repeated from the start. So
 // each step leaves the queues consistent, reads the current state, and is idempotent.
-import { addJob, endDeduplication } from './adding.ts'
+import { addFollowUp, endDeduplication } from './adding.ts'
 import type { Job } from './job.ts'
 import { hasAutomaticId, hasIssued, replacementId, skipPast } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
@@ -11,6 +11,7 @@ import { Line } from './line.ts'
 import { appendLogs, putJob, retireId, setParent, settleDependency, withReplacementId } from './merge-jobs.ts'
 import { isFinished, isFurtherAlong, isNewerScheduler, isSameJob } from './merge-rules.ts'
 import { Operation } from './operation.ts'
+import type { OriginVector } from './origins.ts'
 import { jobKey } from './parents.ts'
 import { type Child, type Deduplication, isExpired, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
@@ -30,8 +31,8 @@ export interface MergeSummary {
 interface MergeContext {
   readonly queues: Queues
   readonly summary: MergeSummary
-  /** Jobs with a higher order have moved since the merge started. */
-  readonly startOrder: number
+  /** The other side's origin vector, if a new server started there during the partition. */
+  readonly vector: OriginVector | undefined
   /** The other side's changes, by queue. */
   readonly others: ReadonlyMap<string, StoredQueue>
   /** The other side's jobs that get a replacement id, by their old keys. */
@@ -52,11 +53,10 @@ export function* mergeChanges(
   changes: Iterable<readonly [key: string, json: string | undefined]>,
   onError: (error: unknown) => void,
 ): Steps<MergeSummary> {
+  const { queues: others, server } = yield* parseEntries(changes)
+  const vector = server?.origins
   const summary = { added: 0, updated: 0, removed: 0, renamed: 0 }
-  const startOrder = queues.nextOrder()
-
-  const { queues: others } = yield* parseEntries(changes)
-  const context: MergeContext = { queues, summary, startOrder, others, renamed: new Map(), dependencies: [], onError }
+  const context: MergeContext = { queues, summary, vector, others, renamed: new Map(), dependencies: [], onError }
   const merges = Array.from(others, ([key, other]) => new QueueMerge(context, key, other))
 
   for (const merge of merges) yield* merge.plan()
@@ -116,7 +116,9 @@ class QueueMerge {
   *plan(): Steps {
     const context = this.#context
     const other = this.#other
-    const { lastId } = this.#at.queue
+    // Sides with a common history use separate ids. Unrelated sides have both counted from 1.
+    const isUnrelated = context.vector !== undefined && context.queues.origins.isUnrelatedTo(context.vector)
+    const lastId = isUnrelated ? this.#at.queue.lastId : 0
 
     yield* forEach(context, [other], () => this.#mergeSettings())
     yield* forEach(context, this.#deleted('scheduler'), (id) => this.#at.setScheduler(id, undefined))
@@ -224,7 +226,7 @@ class QueueMerge {
     if (next !== undefined) putJob(at, { ...next }, jobs.get(next.id))
   }
 
-  /** @param lastId this side's id counter before the merge advanced it */
+  /** @param lastId the last id that this side handed out, or 0 if the other side cannot have reused its ids */
   #planJob(job: Job, lastId: number): void {
     if (this.#scheduledIds.has(job.id)) return
 
@@ -261,8 +263,7 @@ class QueueMerge {
       retireId(at, own)
       this.#context.summary.renamed++
     }
-    const wasIssuedHere = origins.isUnrelated(job.origin) && hasIssued(lastId, Number(job.id))
-    return own !== undefined || wasIssuedHere ? withReplacementId(job) : job
+    return own !== undefined || hasIssued(lastId, Number(job.id)) ? withReplacementId(job) : job
   }
 
   /** Taking a job writes only an `active` entry, so the rest of that job is as this side has it. */
@@ -320,13 +321,10 @@ class QueueMerge {
     const job = at.queue.jobs.get(id)
     if (job === undefined || this.#scheduledIds.has(id)) return
 
-    // A parent that survives the merge needs the result, which the other side may have deleted with its copy.
-    const parent = isFinished(job) || job.parentKey === undefined ? undefined : at.find(job.parentKey)
-    if (parent && !this.#context.others.get(parent.at.queue.key)?.deleted.get('job')?.has(parent.job.id)) return
-
-    // A separate run on this side may finish. A custom id may have been reused since the merge started.
+    // A custom id may have been reused since the deletion was recorded, and a separate run on this side may finish.
+    if (!hasAutomaticId(job) && !at.queues.origins.wasShared(job.origin, this.#context.vector)) return
     if (job.place === 'active' && !this.#other.deleted.get('active')?.has(id)) return
-    if (!hasAutomaticId(job) && Math.abs(job.order) > this.#context.startOrder) return
+    if (this.#isResultNeeded(at, job)) return
 
     this.#discard(at, job)
     this.#context.summary.removed++
@@ -335,6 +333,18 @@ class QueueMerge {
     const event = isFinished(job) ? undefined : this.#finalEvents.get(id)
     if (event === undefined) at.emit('removed', { jobId: id, prev: job.place })
     else at.publish(event)
+  }
+
+  /**
+   * Whether a job must run again because its parent will. That happens if the other side finished and removed the whole
+   * flow, results included, while this side changed the parent.
+   */
+  #isResultNeeded(at: Operation, job: Job): boolean {
+    const parent = job.parentKey === undefined ? undefined : at.find(job.parentKey)
+    if (parent?.at.queue.children.get(parent.job.id)?.stateOf(jobKey(at, job.id)) !== 'unprocessed') return false
+
+    const other = this.#context.others.get(parent.at.queue.key)
+    return !other?.jobs.has(parent.job.id) && !other?.deleted.get('job')?.has(parent.job.id)
   }
 
   #discard(at: Operation, job: Job): void {
@@ -355,9 +365,14 @@ class QueueMerge {
     const isFree = own === undefined || isExpired(own, at.now)
     const isNewer = own?.jobId === jobId && (entry.next !== undefined || (entry.until ?? 0) > (own.until ?? 0))
 
-    if (isLive && (isFree || isNewer)) at.setDeduplication(id, { ...entry, jobId })
-    // A `keepLastIfActive` job that was waiting for this entry to end has been acknowledged, so it must not be dropped.
-    else if (entry.next !== undefined)
-      addJob(at, { ...entry.next.job, timestamp: at.now }, entry.next.jobId, entry.next.parent)
+    if (isLive && (isFree || isNewer)) {
+      at.setDeduplication(id, { ...entry, jobId })
+    } else if (entry.next !== undefined) {
+      // A job that `keepLastIfActive` held back has been acknowledged, so it is added now unless it already exists.
+      const { job: held, jobId: heldId } = entry.next
+      const existing = jobs.get(heldId ?? '')
+      if (existing?.deduplicationId === id) return
+      addFollowUp(at, heldId === undefined || existing !== undefined ? at.queues.nextId(at.queue) : heldId, held)
+    }
   }
 }

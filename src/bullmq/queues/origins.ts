@@ -37,10 +37,21 @@ export class Origins {
     return tag === this.#tag || Number(serial) <= (this.#seen.get(tag) ?? 0)
   }
 
-  /** Whether an origin comes from a server that is not one of this state's predecessors. */
-  isUnrelated(origin: string | undefined): boolean {
-    const [tag] = origin?.split('.') ?? []
-    return tag !== undefined && tag !== this.#tag && !this.#seen.has(tag)
+  /** Whether another state shares no server with this one, so that the two were created independently. */
+  isUnrelatedTo(vector: OriginVector): boolean {
+    return !vector.some(([tag]) => tag === this.#tag || this.#seen.has(tag))
+  }
+
+  /**
+   * Whether the other side of a partition can have had the job with this origin.
+   *
+   * @param vector that side's vector. Undefined if it is unchanged, because its server predates the partition
+   */
+  wasShared(origin: string | undefined, vector: OriginVector | undefined): boolean {
+    if (origin === undefined) return true
+    const [tag, serial] = origin.split('.')
+    if (vector === undefined) return tag !== this.#tag
+    return vector.some(([known, highest]) => known === tag && Number(serial) <= highest)
   }
 
   /** Continues the previous server's vector. Afterwards, pass every restored origin to {@link Origins.observe}. */

@@ -136,6 +136,42 @@ describe.each(SIDES)('a merge that %s wins', (winnerName) => {
     expect(winner.runAll()).toEqual(['parent'])
   })
 
+  it('does not rerun a child that the losing side completed and removed', () => {
+    const { winner, loser } = partition((side) => side.addFlow('parent', ['a', 'b']))
+    loser.do('finish', loser.take() as string, 'completed', '1', true, 'token', false)
+
+    winner.merge(loser)
+
+    expect(winner.runAll()).toEqual(['b', 'parent'])
+  })
+
+  it('does not apply a late deletion to a new job with the same custom id', () => {
+    const { winner, loser } = partition((side) => side.add({ jobId: 'sync' }))
+    loser.do('remove', 'sync', false)
+    const changes = winner.changesOf(loser)
+    winner.do('remove', 'sync', false)
+    winner.add({ jobId: 'sync' }, 'new')
+
+    for (const _ of winner.merging(changes));
+
+    expect(winner.runAll()).toEqual(['new'])
+  })
+
+  it('runs a job that keepLastIfActive held back on the losing side', () => {
+    const options = { deduplication: { id: 'sync', keepLastIfActive: true } }
+    const { winner, loser } = partition((side) => {
+      side.add(options)
+      side.take()
+    })
+    loser.add(options, 'held')
+    winner.complete('1')
+
+    winner.merge(loser)
+    winner.merge(loser)
+
+    expect(winner.runAll()).toEqual(['held'])
+  })
+
   it('continues one chain of a scheduler that advanced on both sides', () => {
     const { winner, loser } = partition((side) => side.upsertScheduler(1000))
     winner.runAll()
