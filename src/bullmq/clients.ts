@@ -80,10 +80,9 @@ export class Clients {
     if (this.#missed.has(client)) return
     this.#missed.add(client)
     this.#hasEnded(client)
-      .then(
-        (hasEnded) => hasEnded && this.#ended(client),
-        () => {},
-      )
+      .then((hasEnded) => hasEnded && this.#ended(client))
+      // The server has stopped or is restarting. Its successor checks the client again.
+      .catch(() => {})
       .finally(() => this.#missed.delete(client))
   }
 
