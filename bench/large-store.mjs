@@ -1,5 +1,5 @@
 /**
- * `node bench/large-store.mjs [--sessions 1000000] [--bytes 1000] [--only join,restart,expiry] [--members]`
+ * `node bench/large-store.mjs [--sessions 1000000] [--bytes 1000] [--only join,restart,rejoin,expiry] [--members]`
  *
  * Takes a large session store through a join, a failover and a restart from disk, with real processes, and prints the
  * results next to their targets. Exits with 1 if a target is missed. The default size needs about 5 GB of memory and
@@ -18,7 +18,7 @@ const { values: options } = parseArgs({
   options: {
     sessions: { type: 'string', default: '1000000' },
     bytes: { type: 'string', default: '1000' },
-    only: { type: 'string', default: 'join,restart,expiry' },
+    only: { type: 'string', default: 'join,restart,rejoin,expiry' },
     members: { type: 'boolean', default: false },
   },
 })
@@ -29,7 +29,7 @@ const bytes = Number(options.bytes)
 const rows = []
 
 /** @type {Record<string, (cluster: Cluster) => Promise<void>>} */
-const scenarios = { join: joinAndFailover, restart, expiry }
+const scenarios = { join: joinAndFailover, restart, rejoin, expiry }
 
 for (const name of options.only.split(',')) {
   const scenario = scenarios[name]
@@ -96,6 +96,38 @@ async function restart(cluster) {
     expectSize(restarted)
     addTurn(`restart from disk (${seconds(restarted.wallMs)}, ${seconds(restarted.cpuMs)} CPU)`, restarted)
     addMemory('restarting', restarted, running)
+  } finally {
+    await cluster.close()
+    rmSync(directory, { recursive: true })
+  }
+}
+
+/**
+ * A process returns with a directory in which every session is outdated, as after a long time between two deploys.
+ *
+ * @param {Cluster} cluster
+ */
+async function rejoin(cluster) {
+  if (options.members) return
+
+  const directory = mkdtempSync(join(tmpdir(), 'tsunagi-large-store-'))
+  try {
+    const before = await cluster.start('a')
+    await before.call('open', { directory })
+    await before.call('fill', sessions, bytes)
+    const running = await before.call('measure')
+
+    const loader = await cluster.start('b')
+    await loader.call('open', {})
+    await before.kill()
+    await loader.call('fill', sessions, bytes)
+
+    const after = await cluster.start('a')
+    await after.call('open', { directory })
+    const rejoined = await after.call('measure')
+    expectSize(rejoined)
+    addTurn(`join with an outdated directory (${seconds(rejoined.wallMs)}, ${seconds(rejoined.cpuMs)} CPU)`, rejoined)
+    addMemory('rejoining', rejoined, running)
   } finally {
     await cluster.close()
     rmSync(directory, { recursive: true })

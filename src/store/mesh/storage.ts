@@ -2,6 +2,7 @@ import type { Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { EngineContext } from '../engine.ts'
 import type { Saved } from '../replication/actions.ts'
+import { stateOf } from '../replication/merge-saved.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
 import { runUpTo, runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
@@ -9,7 +10,7 @@ import { StoreError } from '../store-error.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { Directories, type OpenDirectory } from './directories.ts'
 import type { Save } from './disk.ts'
-import { noMeta } from './disk-reader.ts'
+import { noMeta, readDirectory } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
 import { DiskWriter } from './disk-writer.ts'
 import { Opening } from './opening.ts'
@@ -18,6 +19,8 @@ import { Opening } from './opening.ts'
 const OPEN_AGAIN = 250
 /** Directories up to this size are read before `open` returns. Larger ones are read in the background. */
 const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
+/** How long to wait after a failed attempt to read the directory again. */
+const RELOAD_RETRY_MS = 5000
 /** How long to wait for the directory of a lost loader. The lock of a process in another container expires in 10 s. */
 const LOST_LOADER_TIMEOUT_MS = 12_000
 /** How long to wait for a process that is opening or closing its directory. */
@@ -29,6 +32,7 @@ export class Storage {
   opening: Opening | undefined
   readonly #context: EngineContext
   readonly #path: string
+  readonly #reader: ValueReader
   readonly #replica: Replica
   readonly #directories: Directories
   readonly #handle: (event: (now: number) => void) => void
@@ -44,6 +48,8 @@ export class Storage {
   #loading: SlicedTask<OpenDirectory | string> | undefined
   /** Reads the directories that other processes have freed. */
   #adopting: SlicedTask<Saved | undefined> | undefined
+  /** Reads this process's directory again: see `OutdatedTable`. */
+  #reloading: SlicedTask<void> | undefined
   #isCloseAnnounced = false
 
   /** @param handle runs a function that changes the replica */
@@ -59,6 +65,7 @@ export class Storage {
     this.#context = context
     this.#replica = replica
     this.#path = path
+    this.#reader = reader
     const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
     this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage })
     this.#handle = handle
@@ -66,7 +73,7 @@ export class Storage {
 
   /** Whether a directory is being read in the background. */
   get isLoading(): boolean {
-    return this.#loading !== undefined || this.#adopting !== undefined
+    return (this.#loading ?? this.#adopting ?? this.#reloading) !== undefined
   }
 
   /**
@@ -92,7 +99,7 @@ export class Storage {
    * one had its data. Its directory is then read into the replica.
    */
   awaitsDirectories(orphanedAt: number | undefined): boolean {
-    if (this.#adopting !== undefined) return true
+    if (this.#adopting !== undefined || this.#replica.outdated.isReleased) return true
     const { clock } = this.#context
     const now = clock.now()
     const state = this.#unreadState()
@@ -129,6 +136,7 @@ export class Storage {
     this.#timer?.cancel()
     this.#loading?.cancel()
     this.#adopting?.cancel()
+    this.#reloading?.cancel()
     this.#loading = undefined
     this.opening?.end()
     this.opening = undefined
@@ -139,7 +147,8 @@ export class Storage {
     const replica = this.#replica
     const own = { meta: noMeta, state: replica.table.state(), entries: [] }
     // A node with the data may connect in the meantime.
-    const isWanted = (): boolean => replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded
+    const isWanted = (): boolean =>
+      replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded && !replica.outdated.isReleased
 
     const finish = (saved: Saved | undefined): void => {
       this.#adopting = undefined
@@ -153,6 +162,24 @@ export class Storage {
       this.#giveUpOnOthers(error)
       finish(undefined)
     })
+  }
+
+  #reload(directory: string): void {
+    const { clock, logger, name } = this.#context
+    const reloaded = (): void => {
+      this.#reloading = undefined
+      this.#handle(() => this.#replica.wakeAfter(0))
+    }
+    this.#reloading = new SlicedTask(this.#restoreTable(directory), reloaded, (err) => {
+      logger.error({ err, store: name }, `store ${name} cannot read ${directory} again: ${messageOf(err)}`)
+      this.#timer = clock.after(RELOAD_RETRY_MS, () => this.#reload(directory))
+    })
+  }
+
+  *#restoreTable(directory: string): Steps<void> {
+    const { saved } = yield* readDirectory(directory, { reader: this.#reader, isLogCommitted: true })
+    if (saved === undefined) throw new Error('it is empty')
+    this.#replica.outdated.restore(stateOf(saved, this.#reader), this.#context.host.name)
   }
 
   #unreadState(): Directories['unread'] {
@@ -237,6 +264,8 @@ export class Storage {
     if (saved !== undefined) this.#replica.restore(saved)
     // Changes that were read from disk are not reported.
     this.#replica.actions = []
+    // A member's table is part of its vote, and must stay available.
+    if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
     if (mustSave) this.#handle((now) => this.#replica.saveAnew(now))
     lock.setBusy(false)
   }

@@ -1,5 +1,5 @@
 import type { CacheLimits } from './eviction.ts'
-import { SERVICE_PREFIX } from './kept-together.ts'
+import { isServiceKey } from './kept-together.ts'
 import type { Increment, Operation } from './log.ts'
 import { isRoleKey } from './role-rules.ts'
 import type { Table } from './table.ts'
@@ -20,7 +20,7 @@ export function addsData(operation: Operation | Increment, table: Table, cache: 
   let addedKeys = 0
   let addedBytes = 0
   const count = (key: string, valueBytes: number | undefined): void => {
-    if (isRoleKey(key) || key.startsWith(SERVICE_PREFIX)) return
+    if (isRoleKey(key) || isServiceKey(key)) return
 
     const size = table.read(key)?.size
     if (size !== undefined) {

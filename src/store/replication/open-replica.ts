@@ -297,7 +297,8 @@ export class OpenReplica extends MergingReplica {
   /** Applies the rule, and leads or joins accordingly. */
   #chooseLeader(): void {
     if (this.#aloneAt === undefined) return
-    const chosen = this.#preferredLeader()
+    const preferred = this.#preferredLeader()
+    const chosen = this.outdated.isReleased && preferred !== this.#chosen ? undefined : preferred
     if (chosen === this.options.self) {
       if (this.leading === undefined) this.#becomeLeader()
       return
@@ -424,6 +425,7 @@ export class OpenReplica extends MergingReplica {
     this.#joinedAt = this.now
     this.#stopFollowing()
     const joinId = ++this.joinId
+    if (this.outdated.isReleased) return
     const { lastApplied, vector } = this.table
     this.send(leader, { kind: 'join', joinId, lastApplied, vector: vector.copy() })
   }

@@ -27,6 +27,11 @@ export class Persistence {
     this.#emit = emit
   }
 
+  /** Whether anything has been handed to the disk since the replica started. */
+  get hasSaved(): boolean {
+    return this.#lastId > 0
+  }
+
   /** The log up to this index was read from the disk. */
   restored(index: number): void {
     this.savedIndex = index
