@@ -4,6 +4,7 @@ import { knownOnly, plainObject } from '../base/options.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { type Atom, isAtom, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
+import type { Entry } from './engine.ts'
 import type { StoreCore } from './store-core.ts'
 import type { Version } from './version.ts'
 
@@ -56,8 +57,32 @@ export interface KeyFilter {
   readonly prefix?: string | undefined
 }
 
+/**
+ * Iterates over the live entries of one namespace, and yields what `select` returns unless that is undefined.
+ *
+ * @param namespace the result of {@link namespacePrefix}, or an empty string
+ * @throws OptionError immediately, not on the first iteration
+ */
+export function scanKeys<T>(
+  core: StoreCore,
+  namespace: string,
+  filter: KeyFilter,
+  select: (key: string, entry: Entry) => T | undefined,
+): IterableIterator<T> {
+  const prefix = resolveKeyFilter(filter)
+
+  function* scan(): IterableIterator<T> {
+    for (const [text, entry] of core.table.entries()) {
+      const key = text.startsWith(prefix, namespace.length) ? keyWithin(namespace, text) : undefined
+      const selected = key === undefined || core.isExpired(entry) ? undefined : select(key, entry)
+      if (selected !== undefined) yield selected
+    }
+  }
+  return scan()
+}
+
 /** Returns the filter's prefix. @throws OptionError, in particular for a Redis-style pattern */
-export function resolveKeyFilter(filter: KeyFilter): string {
+function resolveKeyFilter(filter: KeyFilter): string {
   if (typeof filter === 'string' || types.isRegExp(filter)) {
     const message = `patterns such as ${describe(filter)} are not supported: pass a prefix, as in { prefix: 'cache:' }`
     throw new OptionError('prefix', filter, '', message)

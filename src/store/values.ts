@@ -6,7 +6,7 @@ import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { submitKeepingExpiry } from './conditional-writes.ts'
 import type { Delete, Entry, Put, SubmitOptions } from './engine.ts'
 import { sumOf } from './increment.ts'
-import { type Key, type KeyFilter, keyText, keyWithin, namespacePrefix, resolveKeyFilter } from './keys.ts'
+import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys } from './keys.ts'
 import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
@@ -89,12 +89,12 @@ export class Values {
    * await store.deleteMany(store.keys({ prefix: 'cache:' }))
    */
   keys(filter: KeyFilter = {}): IterableIterator<string> {
-    return this.#scan(resolveKeyFilter(filter), (key) => key)
+    return scanKeys(this.#core, this.#prefix, filter, (key) => key)
   }
 
   /** Like {@link Values.keys}, but with each key's entry. Skips the values that {@link Values.entry} does not find. */
   entries<T extends Sendable = Term>(filter: KeyFilter = {}): IterableIterator<[string, StoreEntry<T>]> {
-    return this.#scan<[string, StoreEntry<T>]>(resolveKeyFilter(filter), (key, entry) =>
+    return scanKeys<[string, StoreEntry<T>]>(this.#core, this.#prefix, filter, (key, entry) =>
       entry.missingBytes === undefined ? [key, toStoreEntry<T>(entry)] : undefined,
     )
   }
@@ -404,15 +404,6 @@ export class Values {
 
   #text(key: Key): string {
     return keyText(this.#prefix, key)
-  }
-
-  *#scan<T>(prefix: string, select: (key: string, entry: Entry) => T | undefined): IterableIterator<T> {
-    this.#core.finishLoading()
-    for (const [text, entry] of this.#core.table.entries()) {
-      const key = text.startsWith(prefix, this.#prefix.length) ? keyWithin(this.#prefix, text) : undefined
-      const selected = key === undefined || this.#core.isExpired(entry) ? undefined : select(key, entry)
-      if (selected !== undefined) yield selected
-    }
   }
 
   async #getConsistent<T extends Sendable>(

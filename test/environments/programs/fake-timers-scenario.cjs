@@ -32,8 +32,13 @@ async function runScenario(startNode, advance, options = {}) {
     assert.ok(first.entry('session').expiresAt > Date.UTC(2020, 0), 'expiry follows the real clock')
 
     // Timeouts and expiry still happen although the fake time stands still.
-    await a.start({ handleCall: () => new Promise(() => {}) }, { name: 'stuck' })
+    let reply = () => {}
+    const late = new Promise((resolve) => {
+      reply = resolve
+    })
+    await a.start({ handleCall: () => late }, { name: 'stuck' })
     await assert.rejects(b.call({ name: 'stuck', node: a.name }, 'hello', { timeout: 20 }), { code: 'ERR_TIMEOUT' })
+    reply('too late')
     const changes = first.watch('short', { snapshot: false })
     await first.put('short', 1, { ttl: 20 })
     for await (const { type } of changes) if (type === 'delete') break
