@@ -14,18 +14,6 @@ const blocks = blocksOf('docs/pubsub.md').filter(
   ({ language, hidden }) => !hidden && ['ts', 'elixir'].includes(language),
 )
 
-/** Passes any object with a number of degrees. */
-const schema = {
-  '~standard': {
-    version: 1,
-    vendor: 'test',
-    validate: (value: unknown) =>
-      typeof (value as { celsius?: unknown } | null)?.celsius === 'number'
-        ? { value }
-        : { issues: [{ message: 'no celsius' }] },
-  },
-}
-
 const AsyncFunction = (async () => {}).constructor as new (...args: string[]) => (...args: unknown[]) => Promise<void>
 
 describeOtp(
@@ -54,10 +42,10 @@ describeOtp(
       }
       const program = blocks.map(({ language, text }, at) => (language === 'ts' ? text : `await elixir(${at})\n`))
       const run = new AsyncFunction(
-        ...['node', 'atom', 'tuple', 'schema', 'readBroadcast', 'console', 'elixir'],
+        ...['node', 'atom', 'tuple', 'readBroadcast', 'console', 'elixir'],
         program.join('\n'),
       )
-      await run(node, atom, tuple, schema, readBroadcast, console, runElixir)
+      await run(node, atom, tuple, readBroadcast, console, runElixir)
 
       await elixir.waitForOutput(/^Elixir: order 42 is paid$/)
       const texts = [await elixir.evalBytes('Browser.text()'), await elixir.evalBytes('Browser.text()')]
@@ -70,10 +58,9 @@ describeOtp(
         'got {order_paid,42}',
         'got {order_sent,42}',
         'iterator { celsius: 21.5 }',
-        'function { celsius: 20.5 }',
+        'callback { celsius: 20.5 }',
         'mailbox { celsius: 19.5 }',
         'sensor:kitchen 1 true',
-        'measured 21.5',
         'set to 21',
         "new_msg { body: 'hello' }",
         "new_msg { body: 'hello from TypeScript', at: '1970-01-01T00:00:00.000Z' }",

@@ -1,0 +1,12 @@
+import { expect, it } from 'vitest'
+import { KINDS } from '../../src/observe/problem-kinds.ts'
+import { read } from './pages.ts'
+
+it('docs/monitoring.md describes every kind of problem, and no other', () => {
+  const section = read('docs/monitoring.md')
+    .split(/^## /m)
+    .find((it) => it.startsWith('Problems\n'))
+  const cells = section?.match(/^\| `[^|]+/gm) ?? []
+  const listed = cells.flatMap((cell) => Array.from(cell.matchAll(/`([^`]+)`/g), ([, kind]) => kind))
+  expect(listed.sort()).toEqual(Object.keys(KINDS).sort())
+})
