@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
+import type { SimulatedLinks } from '../../support/simulated-links.ts'
 import { checkRoles, RoleCluster, type RoleScheduleOptions } from '../simulation/role-checker.ts'
-import type { Mutation } from '../simulation/simulated-process.ts'
+import type { Mutation, SimulatedProcess } from '../simulation/simulated-process.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Schedules of each kind: few here, many with `npm run check:store`. */
@@ -35,6 +36,43 @@ describe.each([
     for (let run = 0; run < 20; run++) {
       const taken = takeover({ voters, seed: seed + run }, fault, loader)
       expect(taken).toBeLessThan(time)
+    }
+  })
+})
+
+describe.each([
+  { title: 'the loader', isLoader: true },
+  { title: 'a follower', isLoader: false },
+])('with members, $title that holds a lock', ({ isLoader }) => {
+  const faults: [string, (links: SimulatedLinks, holder: string, other: string) => void][] = [
+    ['its connections are reset', (links, holder, other) => links.block(holder, other)],
+    ['its messages are lost', (links, holder, other) => links.mute(holder, other)],
+    [
+      'the network drops everything',
+      (links, holder, other) => {
+        links.mute(holder, other)
+        links.mute(other, holder)
+      },
+    ],
+  ]
+
+  it.each(faults)('is told before its successor starts when %s', (_title, fault) => {
+    for (let run = 0; run < 5; run++) {
+      const { events, holder, simulation } = lockScene({ voters: true, seed: seed + run }, isLoader)
+      for (const other of simulation.processes.keys())
+        if (other !== holder.name) fault(simulation.links, holder.name, other)
+      simulation.run(simulation.now + 15_000)
+      expect(events).toEqual([`${holder.name} holds`, `${holder.name} lost`, expect.stringContaining('holds')])
+    }
+  })
+
+  it('keeps it when another node, which may be the loader, freezes', () => {
+    for (let run = 0; run < 10; run++) {
+      const { events, holder, simulation } = lockScene({ voters: true, seed: seed + run }, isLoader)
+      const others = [...simulation.processes.values()].filter((process) => process !== holder)
+      simulation.pause(others.find(({ replica }) => replica.acceptsWrites) ?? (others[0] as SimulatedProcess))
+      simulation.run(simulation.now + 20_000)
+      expect(events).toEqual([`${holder.name} holds`])
     }
   })
 })
@@ -81,10 +119,10 @@ it('an old fence is refused, also if the loader of another partition has given o
   expect(checkRoles({ voters: false, seed: 1640346579 }).refused).toBeGreaterThan(0)
 })
 
-/** Returns after how many milliseconds the next node has the lock of one that was killed or frozen. */
-function takeover({ seed, voters }: RoleScheduleOptions, fault: string, ofLoader: boolean): number {
+/** Four nodes, of which one holds a lock and the others wait for it. */
+function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
   const names = ['a', 'b', 'c', 'd']
-  const holders: string[] = []
+  const events: string[] = []
   const cluster = new RoleCluster(
     {
       seed,
@@ -97,8 +135,8 @@ function takeover({ seed, voters }: RoleScheduleOptions, fault: string, ofLoader
       logEntries: 100,
     },
     {
-      granted: ({ name }) => holders.push(name),
-      lost: () => {},
+      granted: ({ name }) => events.push(`${name} holds`),
+      lost: ({ name }) => events.push(`${name} lost`),
       fail: (message) => expect.unreachable(message),
     },
   )
@@ -113,11 +151,17 @@ function takeover({ seed, voters }: RoleScheduleOptions, fault: string, ofLoader
   simulation.run(simulation.now + 500)
   for (const process of processes) if (process !== victim) cluster.join(process, ['lock', 'x'])
   simulation.run(simulation.now + 500)
-  expect(holders).toEqual([victim.name])
+  expect(events).toEqual([`${victim.name} holds`])
+  return { events, holder: victim, simulation }
+}
+
+/** Returns after how many milliseconds the next node has the lock of one that was killed or frozen. */
+function takeover(options: RoleScheduleOptions, fault: string, ofLoader: boolean): number {
+  const { events, holder: victim, simulation } = lockScene(options, ofLoader)
   const since = simulation.now
   if (fault === 'killed') simulation.kill(victim)
   else simulation.pause(victim)
-  while (holders.length === 1 && simulation.now < since + 20_000) simulation.run(simulation.now + 1)
+  while (events.length === 1 && simulation.now < since + 20_000) simulation.run(simulation.now + 1)
   return simulation.now - since
 }
 

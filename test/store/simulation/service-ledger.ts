@@ -140,6 +140,8 @@ export class Ledger {
 /** Adds or removes an item, and returns the new count. */
 function put(state: ServiceState, key: string, value: Term | undefined): number {
   const count = (state.get<number>('count') ?? 0) + Number(value !== undefined) - Number(state.has(key))
-  state.set(key, value).set('count', count)
+  if (value === undefined) state.delete(key)
+  else state.set(key, value)
+  state.set('count', count)
   return count
 }

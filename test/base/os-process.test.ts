@@ -1,0 +1,21 @@
+import { expect, it } from 'vitest'
+import { processIdentity, processState } from '../../src/base/os-process.ts'
+import { startNodeProcess } from '../support/child.ts'
+
+it('a process on this system is seen to run, and to have exited', async () => {
+  const module = new URL('../../src/base/os-process.ts', import.meta.url)
+  const script = `import('${module}').then((m) => console.log(m.processIdentity())); setInterval(() => {}, 1000)`
+  await using child = startNodeProcess(['--import', 'tsx', '--eval', script])
+  const identity = await child.waitForOutput(/^\w+:\d+:/, { timeout: 60_000 })
+  expect(processState(identity)).toBe('running')
+
+  child.kill('SIGKILL')
+  await child.exited
+  expect(processState(identity)).toBe('exited')
+}, 90_000)
+
+it('nothing is known about a process of another system, or about a malformed identity', () => {
+  const [system, pid, started] = processIdentity().split(':')
+  const identities = [`other:${pid}:${started}`, `${system}:0:`, `${system}:-1:`, '']
+  expect(identities.map(processState)).toEqual(identities.map(() => undefined))
+})
