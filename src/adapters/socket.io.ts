@@ -82,6 +82,13 @@ interface Timers {
   readonly cleanupTimer?: NodeJS.Timeout
 }
 
+/** The arguments of a broadcast, a join, a leave or a disconnect. */
+interface Operation {
+  readonly packet?: { readonly data: unknown[] }
+  readonly rooms?: readonly string[]
+  readonly close?: boolean
+}
+
 /** How an adapter reaches the others. */
 interface Connection {
   readonly node: TsunagiNode
@@ -155,7 +162,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** @throws the error that Socket.IO throws without other servers, if JSON cannot represent the event */
   override broadcast(packet: unknown, opts: BroadcastOptions): Promise<void> {
     this.#refusal = undefined
-    const done = super.broadcast(packet, opts)
+    const done = super.broadcast(packet, this.#sendToOthers(MessageType.BROADCAST, opts, { packet } as Operation))
     const refusal = this.#refusal as { readonly error: unknown } | undefined
     // Socket.IO ignores the promise.
     if (refusal === undefined) return done.catch((error) => this.#failed(error))
@@ -163,6 +170,40 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     // Another parser may know more than JSON. Then the clients of this server get the event.
     if (this.nsp.server.opts.parser !== undefined) return done
     throw refusal.error
+  }
+
+  override addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
+    return super.addSockets(this.#sendToOthers(MessageType.SOCKETS_JOIN, opts, { rooms }), rooms)
+  }
+
+  override delSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
+    return super.delSockets(this.#sendToOthers(MessageType.SOCKETS_LEAVE, opts, { rooms }), rooms)
+  }
+
+  override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
+    return super.disconnectSockets(this.#sendToOthers(MessageType.DISCONNECT_SOCKETS, opts, { close }), close)
+  }
+
+  /**
+   * Sends an operation to the other servers, and returns options that restrict it to this server.
+   *
+   * The base class awaits the publication before it applies an operation locally, but applies a local one
+   * synchronously. Without this detour, `io.to(room).emit(…); socket.leave(room)` would skip the socket, and local
+   * clients would receive a payload that was modified after `emit`.
+   */
+  #sendToOthers(type: ClusterMessage['type'], opts: BroadcastOptions, operation: Operation): BroadcastOptions {
+    const { rooms, except = [], flags } = opts
+    if (flags?.local || this.#isHolding) return opts
+
+    const data = { ...operation, opts: { rooms: [...rooms], except: [...except], flags } }
+    try {
+      const offset = this.#publish({ type, uid: this.uid, nsp: this.nsp.name, data } as Message)
+      // Clients read the recovery offset from the event's last argument.
+      if (offset !== undefined) operation.packet?.data.push(offset)
+    } catch (error) {
+      this.#failed(error)
+    }
+    return { ...opts, flags: { ...flags, local: true } }
   }
 
   /** The number of servers with this namespace. The first call waits until the servers of all nodes are known. */
@@ -231,26 +272,42 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     answer(this.#recovery?.restore(pid, offset) ?? null)
   }
 
-  protected override async doPublish(given: ClusterMessage): Promise<string> {
-    const isEarly = this.#holdsFirst && this.#connecting !== undefined && given.type !== MessageType.INITIAL_HEARTBEAT
+  protected override async doPublish(message: ClusterMessage): Promise<string> {
     try {
-      // What is kept must be a copy, because the program may change the payload afterwards.
-      const message: Message = isEarly || this.#recovery !== undefined ? fromTerm(this.#term(given)) : given
-      if (isEarly) await this.#connecting
-      const isClosed = this.#connection?.pubsub.closed === true
-      if (isClosed && given.type === MessageType.BROADCAST) this.#failed(new Error('the node is closed'))
-      const offset = this.#recovery?.note(message) ?? ''
-      const term = this.#term(message)
-      if (typeof term === 'string') this.#collect(term)
-      else {
-        this.#flush()
-        this.#send(term)
-      }
-      return offset
+      if (!this.#isHolding || message.type === MessageType.INITIAL_HEARTBEAT) return this.#publish(message) ?? ''
+      const copy = this.#copy(message)
+      await this.#connecting
+      return this.#publish(copy) ?? ''
     } catch (error) {
       this.#failed(error)
       throw error
     }
+  }
+
+  /** Whether messages are held back, because the engine has not connected yet. */
+  get #isHolding(): boolean {
+    return this.#holdsFirst && this.#connecting !== undefined
+  }
+
+  /** A message that is kept must be a copy, because the application may modify the payload afterwards. */
+  #copy(message: Message): Message {
+    return fromTerm(this.#term(message))
+  }
+
+  /** Returns the offset of an event that clients can recover. */
+  #publish(given: Message): string | undefined {
+    const message = this.#recovery === undefined ? given : this.#copy(given)
+    const isClosed = this.#connection?.pubsub.closed === true
+    if (isClosed && given.type === MessageType.BROADCAST) this.#failed(new Error('the node is closed'))
+    const offset = this.#recovery?.note(message)
+
+    const term = this.#term(message)
+    if (typeof term === 'string') this.#collect(term)
+    else {
+      this.#flush()
+      this.#send(term)
+    }
+    return offset
   }
 
   /** Sends a message together with the others of this turn. */

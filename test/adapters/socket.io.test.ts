@@ -109,6 +109,29 @@ describe('the Socket.IO servers of three nodes', () => {
     ])
   })
 
+  it.each([{}, { connectionStateRecovery: {} }])(
+    'deliver an event to local clients before the next statement runs, with the options %o',
+    async (options) => {
+      await using stage = new Stage()
+      const { a, clients } = await three(stage, options)
+      const [client] = clients
+      const socket = a.sockets.sockets.get(client.id as string) as ServerSocket
+      const heard: unknown[] = []
+      client.on('event', (payload) => heard.push(payload))
+
+      const order = { state: 'paid' }
+      a.in(socket.id).socketsJoin('order')
+      a.to('order').emit('event', order)
+      order.state = 'shipped'
+      socket.leave('order')
+      socket.emit('event', 'goodbye')
+      socket.disconnect()
+
+      await next(client, 'disconnect')
+      expect(heard).toEqual([{ state: 'paid' }, 'goodbye'])
+    },
+  )
+
   it('send any payload as JSON would, with bytes kept', async () => {
     await using stage = new Stage()
     const { a, clients } = await three(stage)
