@@ -29,6 +29,8 @@ export interface TsunagiPubSubOptions extends PubSubOptions {
 export class TsunagiPubSub extends PubSubEngine {
   readonly #opened: Promise<{ readonly pubsub: PubSub; readonly discovered: Promise<boolean> }>
   readonly #subscriptions = new Map<number, Subscription>()
+  /** A broker routes events only to known subscribers, whereas the mesh sends every event to every node. */
+  readonly #hasBroker: boolean
   #lastId = 0
   /** The last message with its payload, which all subscribers of this node share. */
   #last: { readonly delivery: Delivery; readonly payload: unknown } | undefined
@@ -39,6 +41,7 @@ export class TsunagiPubSub extends PubSubEngine {
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, { name = 'graphql', ...options }: TsunagiPubSubOptions = {}) {
     super()
+    this.#hasBroker = (options.engine?.name ?? 'mesh') !== 'mesh'
     this.#opened = onNode(node, (node) => ({
       pubsub: node.pubsub(name, { binaries: 'string', ...options }),
       discovered: node.discovered(),
@@ -52,6 +55,7 @@ export class TsunagiPubSub extends PubSubEngine {
     pubsub.broadcast(text(trigger), JSON.stringify(payload))
   }
 
+  /** Resolves when events that are published afterwards, on any node, reach the subscriber. */
   async subscribe(trigger: string, onMessage: (payload: unknown) => void): Promise<number> {
     const { pubsub } = await this.#opened
     const id = ++this.#lastId
@@ -64,6 +68,9 @@ export class TsunagiPubSub extends PubSubEngine {
       },
     })
     this.#subscriptions.set(id, subscription)
+
+    // If the broker is unreachable, the subscription takes effect when the engine reconnects.
+    if (this.#hasBroker) await pubsub.ready({ nodes: 0 }).catch(() => {})
     return id
   }
 

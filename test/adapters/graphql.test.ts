@@ -3,7 +3,11 @@ import { withFilter } from 'graphql-subscriptions'
 import { describe, expect, it } from 'vitest'
 import { TsunagiPubSub } from '../../src/adapters/graphql.ts'
 import { deferred } from '../../src/base/wait.ts'
+import { nats } from '../../src/nats/pubsub/index.ts'
 import { Cluster } from '../node/cluster.ts'
+import { NatsServer } from '../support/nats-server.ts'
+import { SlowPort } from '../support/slow-network.ts'
+import { describeTools } from '../support/tools.ts'
 import { twoNodes } from './two-nodes.ts'
 
 describe('the pub/sub for GraphQL subscriptions', () => {
@@ -90,5 +94,23 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     answer.resolve([a.name])
     await published
     expect(await received.promise).toBe(b.name)
+  })
+})
+
+describeTools('the pub/sub for GraphQL subscriptions on NATS', ['nats-server'], () => {
+  it('delivers an event that is published as soon as `subscribe` has resolved', async () => {
+    await using server = await NatsServer.start()
+    await using network = await SlowPort.to(Number(server.address.split(':').at(-1)), () => 20)
+    await using scene = await twoNodes()
+    const publisher = new TsunagiPubSub(scene.a, { engine: nats({ servers: server.address }) })
+    const subscriber = new TsunagiPubSub(scene.b, { engine: nats({ servers: `127.0.0.1:${network.port}` }) })
+    await Promise.all([scene.a, scene.b].flatMap((node) => node.pubsubs().map((it) => it.ready({ timeout: 30_000 }))))
+
+    const received: unknown[] = []
+    for (const order of [1, 2, 3]) {
+      await subscriber.subscribe(`order:${order}`, (payload) => received.push(payload))
+      await publisher.publish(`order:${order}`, order)
+    }
+    await expect.poll(() => received, { timeout: 10_000 }).toEqual([1, 2, 3])
   })
 })
