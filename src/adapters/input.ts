@@ -1,10 +1,10 @@
-// What programs give to adapters often comes from a request or the environment. Adapters take it as Redis does, where
-// everything is text.
+// Arguments to adapters often come from a request or the environment, whatever their declared type. Redis receives
+// every argument as a string, so the adapters normalize them here in the same way.
 import { createHash } from 'node:crypto'
 import { OptionError } from '../base/errors.ts'
 import type { Values } from '../store/index.ts'
 
-/** Half of an emoji becomes `�`, as in everything that is sent to other nodes. */
+/** Converts to a string. Lone surrogates become U+FFFD, as they do on the wire. */
 export function text(given: unknown): string {
   return String(given).toWellFormed()
 }
@@ -21,13 +21,21 @@ export function storeKey(values: Values, given: unknown): string {
 }
 
 /**
- * Returns undefined for nothing, an empty text and 0, which mean no limit.
+ * Accepts a number or a numeric string.
  *
- * @throws OptionError for a text that is not a number
+ * @throws OptionError for anything else, including `NaN`, `null` and a blank string
+ */
+export function numeric(given: unknown, option: string, expected = 'a number'): number {
+  const number = typeof given === 'string' && given.trim() !== '' ? Number(given) : given
+  if (typeof number === 'number' && !Number.isNaN(number)) return number
+  throw new OptionError(option, given, expected)
+}
+
+/**
+ * An optional duration. Falsy values, such as 0 and an empty string, mean no limit and return undefined.
+ *
+ * @throws OptionError like {@link numeric}
  */
 export function milliseconds(given: unknown, option: string): number | undefined {
-  if (!given) return undefined
-  const time = typeof given === 'string' ? Number(given) : given
-  if (typeof time === 'number' && !Number.isNaN(time)) return time
-  throw new OptionError(option, given, 'milliseconds')
+  return given ? numeric(given, option, 'milliseconds') : undefined
 }

@@ -1,6 +1,7 @@
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions, Values } from '../store/index.ts'
+import { toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
 import { LIMIT_LAG, openStore } from './open-store.ts'
 
@@ -39,9 +40,9 @@ export class TsunagiRateLimitStore {
    * @param options `name` is `rate-limit` by default
    * @throws like `node.store`
    */
-  constructor(node: TsunagiNode | Promise<TsunagiNode>, { prefix = 'rl:', ...options }: TsunagiRateLimitOptions = {}) {
+  constructor(node: TsunagiNode | Promise<TsunagiNode>, { prefix, ...options }: TsunagiRateLimitOptions = {}) {
     this.#open = openStore(node, { name: 'rate-limit', lag: LIMIT_LAG, ...options })
-    this.prefix = prefix
+    this.prefix = text(prefix ?? 'rl:')
   }
 
   /** Called by express-rate-limit with its options. */
@@ -85,11 +86,14 @@ export class TsunagiRateLimitStore {
   }
 
   async resetAll(): Promise<void> {
-    await this.#hits((await this.#open()).store).clear()
+    const hits = this.#hits((await this.#open()).store)
+    // Otherwise the counters that have not reached this node yet would survive.
+    await hits.catchUp()
+    await hits.clear()
   }
 
   #hits(store: Store): Values {
-    return this.prefix === '' ? store : store.namespace(text(this.prefix))
+    return this.prefix === '' ? store : store.namespace(this.prefix)
   }
 
   async #of(client: string) {
@@ -101,5 +105,5 @@ export class TsunagiRateLimitStore {
 
 function resultOf(hits: Values, key: string, totalHits: number): RateLimitHits {
   const expiresAt = hits.entry(key)?.expiresAt
-  return { totalHits, resetTime: expiresAt === undefined ? undefined : new Date(expiresAt) }
+  return { totalHits, resetTime: expiresAt === undefined ? undefined : new Date(toApplicationTime(expiresAt)) }
 }

@@ -1,9 +1,11 @@
 import { createRequire } from 'node:module'
-import type { RateLimiterRes as Result } from 'rate-limiter-flexible'
+import type { RateLimiterAbstract, RateLimiterRes as Result } from 'rate-limiter-flexible'
+import { OptionError } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
-import type { StoreOptions } from '../store/index.ts'
-import { storeKey } from './input.ts'
+import type { Store, StoreOptions } from '../store/index.ts'
+import { remainingMs } from './expiry.ts'
+import { numeric, storeKey } from './input.ts'
 import { LIMIT_LAG, openStore } from './open-store.ts'
 
 const require = createRequire(import.meta.url)
@@ -50,25 +52,34 @@ export class RateLimiterTsunagi extends RateLimiterStore {
     this.#open = openStore(options.storeClient, { name: 'rate-limiter-flexible', lag: LIMIT_LAG, ...store })
   }
 
+  /** Converts points that are given as a string, which the base class would concatenate to its limit. */
+  override consume(...[key, points, options]: Parameters<RateLimiterAbstract['consume']>): Promise<Result> {
+    const given: unknown = points
+    return super.consume(key, typeof given === 'string' && given.trim() !== '' ? Number(given) : points, options)
+  }
+
   /** Called by rate-limiter-flexible to add points, or to set them with a new duration. */
-  async _upsert(given: string, points: number, duration: number, isSet = false): Promise<Consumed> {
+  async _upsert(given: string, givenPoints: number, duration: number, isSet = false): Promise<Consumed> {
+    const points = numeric(givenPoints, 'points', 'an integer')
+    if (!Number.isSafeInteger(points)) throw new OptionError('points', givenPoints, 'an integer')
+
     const { store } = await this.#open()
-    const key = storeKey(store, given)
+    const key = keyIn(store, given)
     const ttl = duration > 0 ? duration : ENDLESS
-    if (!isSet) return [await store.increment(key, Number(points), { ttl }), leftOf(store.entry(key)?.expiresAt, ttl)]
-    await store.put(key, Number(points), { ttl })
+    if (!isSet) return [await store.increment(key, points, { ttl }), leftOf(store.entry(key)?.expiresAt, ttl)]
+    await store.put(key, points, { ttl })
     return [points, leftOf(undefined, ttl)]
   }
 
   async _get(given: string): Promise<Consumed | null> {
     const { store } = await this.#open()
-    const entry = store.entry<number>(storeKey(store, given))
+    const entry = store.entry<number>(keyIn(store, given))
     return entry === undefined ? null : [entry.value, leftOf(entry.expiresAt)]
   }
 
   async _delete(given: string): Promise<boolean> {
     const { store } = await this.#open()
-    return await store.delete(storeKey(store, given))
+    return await store.delete(keyIn(store, given))
   }
 
   _getRateLimiterRes(_key: string, added: number, [points, left]: Consumed): Result {
@@ -76,8 +87,13 @@ export class RateLimiterTsunagi extends RateLimiterStore {
   }
 }
 
+/** Without a `keyPrefix`, a missing key arrives unconverted. ioredis sends it as an empty string. */
+function keyIn(store: Store, given: unknown): string {
+  return storeKey(store, given ?? '')
+}
+
 /** @param ttl for a counter that has expired since */
 function leftOf(expiresAt: number | undefined, ttl = 0): number {
-  const left = expiresAt === undefined ? ttl : Math.max(expiresAt - Date.now(), 0)
+  const left = expiresAt === undefined ? ttl : remainingMs(expiresAt)
   return left > ENDLESS / 2 ? -1 : left
 }

@@ -1,10 +1,17 @@
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
-import { storeKey, text } from './input.ts'
+import { remainingMs } from './expiry.ts'
+import { milliseconds, numeric, storeKey, text } from './input.ts'
 import { LIMIT_LAG, openStore } from './open-store.ts'
 
 checkPackage('@nestjs/throttler', 'tsunagi/throttler')
+
+/**
+ * Added to the counter of a blocked client, so that the block holds even if the limit changes. Older releases store
+ * only the count, and also treat such a counter as over the limit.
+ */
+const BLOCKED_OFFSET = 2 ** 40
 
 /** The requests of one client. Times are in seconds. */
 export interface ThrottledRequests {
@@ -33,7 +40,11 @@ export class TsunagiThrottlerStorage {
     this.#open = openStore(node, { name: 'throttler', lag: LIMIT_LAG, ...options })
   }
 
-  /** @param ttl milliseconds, like `blockDuration` */
+  /**
+   * Called by the throttler for each request. The numbers may be strings, as Nest's `ConfigService` returns them.
+   *
+   * @param ttl milliseconds, like `blockDuration`
+   */
   async increment(
     client: string,
     ttl: number,
@@ -41,16 +52,29 @@ export class TsunagiThrottlerStorage {
     blockDuration: number,
     throttler: string,
   ): Promise<ThrottledRequests> {
+    const windowMs = numeric(ttl, 'ttl', 'milliseconds')
+    const blockMs = milliseconds(blockDuration, 'blockDuration')
+    // Like Redis, and like Nest's own storage, never block with a limit of NaN.
+    const maxHits = Number.isNaN(limit) ? Number.POSITIVE_INFINITY : numeric(limit, 'limit')
+
     const { store } = await this.#open()
     const key = storeKey(store, `${text(throttler)}:${text(client)}`)
-    let totalHits = store.peek<number>(key) ?? 0
-    if (totalHits <= limit) {
-      totalHits = await store.increment(key, 1, { ttl })
-      // Only one request is the first that is too many.
-      if (totalHits === limit + 1 && blockDuration > 0) await store.put(key, totalHits, { ttl: blockDuration })
+    const leftMs = (): number => remainingMs(store.entry(key)?.expiresAt ?? 0)
+
+    let counter = store.peek<number>(key) ?? 0
+    if (counter < BLOCKED_OFFSET) counter = await store.increment(key, 1, { ttl: windowMs })
+    if (counter < BLOCKED_OFFSET && counter > maxHits) {
+      counter += BLOCKED_OFFSET
+      await store.put(key, counter, { ttl: blockMs || leftMs() })
     }
-    const isBlocked = totalHits > limit
-    const left = Math.max(Math.ceil(((store.entry(key)?.expiresAt ?? 0) - Date.now()) / 1000), 0)
-    return { totalHits, timeToExpire: left, isBlocked, timeToBlockExpire: isBlocked ? left : 0 }
+
+    const isBlocked = counter >= BLOCKED_OFFSET
+    const timeToExpire = Math.ceil(leftMs() / 1000)
+    return {
+      totalHits: counter % BLOCKED_OFFSET,
+      timeToExpire,
+      isBlocked,
+      timeToBlockExpire: isBlocked ? timeToExpire : 0,
+    }
   }
 }

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { milliseconds, storeKey } from '../../src/adapters/input.ts'
+import { milliseconds, numeric, storeKey } from '../../src/adapters/input.ts'
 import { Cluster } from '../node/cluster.ts'
 
 it('makes a key of its own from anything', async () => {
@@ -21,4 +21,11 @@ it('reads times as text, and refuses what is none', () => {
     ...[undefined, undefined, undefined],
   ])
   expect(() => milliseconds('1h', 'ttl')).toThrow('ttl: expected milliseconds, got "1h"')
+})
+
+it('accepts numeric strings, and nothing that JavaScript would silently convert to 0', () => {
+  expect([2, '2', '-1.5', 0].map((it) => numeric(it, 'limit'))).toEqual([2, 2, -1.5, 0])
+  for (const given of ['', ' ', null, undefined, Number.NaN, 'many', false, []]) {
+    expect(() => numeric(given, 'limit')).toThrow('limit: expected a number')
+  }
 })

@@ -31,6 +31,18 @@ it('blocks until the window ends without a blockDuration, and then counts anew',
   await expect.poll(hit).toMatchObject({ totalHits: 1, isBlocked: false })
 })
 
+it("accepts numbers as strings, as Nest's ConfigService returns them", async () => {
+  await using scene = await twoNodes()
+  const storage = new TsunagiThrottlerStorage(scene.a)
+  const hit = () => storage.increment('ada', '60000' as never, '2' as never, '3600000' as never, 'default')
+
+  expect([await hit(), await hit(), await hit()]).toMatchObject([
+    { totalHits: 1, isBlocked: false },
+    { totalHits: 2, isBlocked: false },
+    { totalHits: 3, isBlocked: true, timeToBlockExpire: expect.toSatisfy((seconds) => seconds > 3000) },
+  ])
+})
+
 it('limits the requests to all servers of a Nest application', async () => {
   await using scene = await twoNodes()
   const apps = await Promise.all(
