@@ -1,12 +1,17 @@
 import { createRequire } from 'node:module'
 import { callbackify } from 'node:util'
-import type { SessionData } from 'express-session'
+import type { SessionData, Store as SessionStoreType } from 'express-session'
 import { messageOf } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
-import { type Store, type StoreEntry, StoreError, type StoreOptions } from '../store/index.ts'
+import { type Store, type StoreEntry, StoreError } from '../store/index.ts'
+import { remainingMs } from './expiry.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
+import { type ConsistentStoreOptions, OrderedAccess } from './ordered-access.ts'
+import { decodeSession, type EncodedSession, encodeSession, hasSameCookie, renewed } from './session-format.ts'
+
+export type { ConsistentStoreOptions } from './ordered-access.ts'
 
 const require = createRequire(import.meta.url)
 const { Store: SessionStore } = requireOptional<typeof import('express-session')>(
@@ -15,111 +20,145 @@ const { Store: SessionStore } = requireOptional<typeof import('express-session')
   () => require('express-session'),
 )
 
-/** Milliseconds for which a session is kept whose cookie ends with the browser. */
-const DAY = 24 * 3_600_000
+/** The lifetime of a session whose cookie has no expiry, as in connect-redis. */
+const DEFAULT_TTL_MS = 24 * 3_600_000
 
 type Callback<T> = (error: unknown, result?: T) => void
+type CreateSession = SessionStoreType['createSession']
+type SessionEntry = StoreEntry<string>
 
 /**
- * Keeps the sessions of express-session on all nodes. Each node has them in its memory, so a request reads its session
- * without the network.
+ * An express-session store that is replicated to all nodes. By default, a request sees every login and logout that was
+ * acknowledged before it, on any process.
  *
- * Errors reach the error handler of the application. All methods also return a promise, for calls without a callback.
+ * Errors reach the application's error handler. All methods also return a promise, for calls without a callback.
  *
  * @example
  * app.use(session({ store: new TsunagiSessionStore(node), secret, resave: false, saveUninitialized: false }))
  */
 export class TsunagiSessionStore extends SessionStore {
   readonly #open: ReturnType<typeof openStore>
+  readonly #access: OrderedAccess
   readonly #ttl: number
+  /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
+  readonly #results = new WeakMap<object, SessionEntry>()
+  /** The entry that each `request.session` was loaded from, which tells what the request itself has changed. */
+  readonly #loaded = new WeakMap<object, SessionEntry>()
 
   /**
    * @param node returned by `startNode`, with or without `await`
-   * @param options those of `node.store`. `name` is `express-session` by default. `ttl`: milliseconds from the last
-   *   request until a session ends whose cookie has no `maxAge`, by default a day
+   * @param options `name` is `express-session` by default. `ttl` is the lifetime in milliseconds of sessions whose
+   *   cookie has no `maxAge`, by default a day
    * @throws like `node.store`
    */
-  constructor(node: TsunagiNode | Promise<TsunagiNode>, { ttl, ...options }: StoreOptions = {}) {
+  constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ConsistentStoreOptions = {}) {
     super()
-    this.#ttl = milliseconds(ttl, 'ttl') ?? DAY
-    this.#open = openStore(node, { name: 'express-session', binaries: 'string', ...options })
+    const { ttl, consistent, ...storeOptions } = options
+    this.#ttl = milliseconds(ttl, 'ttl') ?? DEFAULT_TTL_MS
+    this.#access = new OrderedAccess(options)
+    this.#open = openStore(node, { name: 'express-session', binaries: 'string', ...storeOptions })
   }
 
   override get(id: string, done?: Callback<SessionData | null>): Promise<SessionData | null> {
     return this.#run(done, async (sessions) => {
-      const entry = await find(sessions, storeKey(sessions, id))
-      return entry === undefined ? null : sessionOf(entry)
+      const key = storeKey(sessions, id)
+      const entry = await this.#access.read(sessions, key, () => find(sessions, key))
+      if (entry === undefined) return null
+
+      const session = decodeSession(entry)
+      this.#results.set(session, entry)
+      return session
     })
   }
 
+  /** Called by express-session with a result of `get`. */
+  override createSession(...[request, data]: Parameters<CreateSession>): ReturnType<CreateSession> {
+    const session = super.createSession(request, data)
+    const entry = this.#results.get(data)
+    if (entry !== undefined) this.#loaded.set(session, entry)
+    return session
+  }
+
   override set(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
+    // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
+    const encoded = attempt(() => encodeSession(session, this.#ttl))
+    const loaded = this.#loaded.get(session)
+    // A later `save()` that restores the loaded state is a real change.
+    this.#loaded.delete(session)
+
     return this.#run(done, async (sessions) => {
       const key = storeKey(sessions, id)
-      await this.#write(sessions, key, session, sessions.entry<string>(key))
+      const next = encoded()
+      await this.#access.write(key, async () => {
+        // With `resave`, express-session saves on every request, even if nothing has changed.
+        const isUnchanged = loaded?.version.equals(sessions.entry(key)?.version) && isUpToDate(loaded, next)
+        if (!isUnchanged) await write(sessions, key, next)
+      })
     })
   }
 
   /**
-   * Keeps a session that was used, with the settings of its cookie. Its data stays: another request may have changed
-   * it.
+   * Extends the lifetime of a session. The stored data is kept, because another request may have changed it. So is the
+   * stored cookie, unless this request has changed it.
    */
-  override touch(id: string, { cookie }: SessionData, done?: Callback<void>): Promise<void> {
+  override touch(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
+    const loaded = this.#loaded.get(session)
+
     return this.#run(done, async (sessions) => {
       const key = storeKey(sessions, id)
-      const entry = await find(sessions, key)
-      if (entry === undefined) return
-      try {
-        await this.#write(sessions, key, { ...JSON.parse(entry.value), cookie }, entry, { expected: entry.version })
-      } catch (error) {
-        // Another request has written or ended the session meanwhile.
-        if (!(error instanceof StoreError && error.code === 'ERR_VERSION')) throw error
+      const { cookie } = session
+
+      if (loaded !== undefined && hasSameCookie(loaded, session)) {
+        // The common case needs no round trip: any write that this node has missed has renewed the session anyway.
+        const entry = await find(sessions, key)
+        return entry && replace(sessions, key, entry, renewed(entry, this.#ttl))
       }
+
+      const touched = (entry: SessionEntry): EncodedSession => {
+        const next = encodeSession({ ...JSON.parse(entry.value), cookie }, this.#ttl)
+        return loaded === undefined ? { ...next, text: entry.value } : next
+      }
+      await this.#access.update(
+        sessions,
+        key,
+        () => find(sessions, key),
+        async (entry) => entry && replace(sessions, key, entry, touched(entry)),
+      )
     })
   }
 
   override destroy(id: string, done?: Callback<void>): Promise<void> {
-    return this.#run(done, async (sessions) => void (await sessions.delete(storeKey(sessions, id))))
+    return this.#run(done, async (sessions) => {
+      const key = storeKey(sessions, id)
+      await this.#access.write(key, () => sessions.delete(key))
+    })
   }
 
   /** All sessions, each with its `id`. */
   override all(done?: Callback<(SessionData & { id: string })[]>): Promise<(SessionData & { id: string })[]> {
-    return this.#run(done, async (sessions) => {
+    return this.#scan(done, async (sessions) => {
       const found = Array.from(sessions.keys(), async (id) => ({ id, entry: await find(sessions, id) }))
-      return (await Promise.all(found)).flatMap(({ id, entry }) => (entry ? [{ ...sessionOf(entry), id }] : []))
+      return (await Promise.all(found)).flatMap(({ id, entry }) => (entry ? [{ ...decodeSession(entry), id }] : []))
     })
   }
 
   ids(done?: Callback<string[]>): Promise<string[]> {
-    return this.#run(done, async (sessions) => [...sessions.keys()])
+    return this.#scan(done, async (sessions) => [...sessions.keys()])
   }
 
   override length(done?: Callback<number>): Promise<number> {
-    return this.#run(done, async (sessions) => [...sessions.keys()].length)
+    return this.#scan(done, async (sessions) => [...sessions.keys()].length)
   }
 
   override clear(done?: Callback<void>): Promise<void> {
-    return this.#run(done, async (sessions) => void (await sessions.clear()))
+    return this.#scan(done, async (sessions) => void (await sessions.clear()))
   }
 
-  /**
-   * Writes a session, unless nothing has changed and it lives long enough: with `resave`, express-session writes for
-   * each request. Sessions are kept a little longer than their cookies, so that not each request has to prolong them.
-   */
-  async #write(
-    sessions: Store,
-    key: string,
-    session: SessionData,
-    saved: StoreEntry<string> | undefined,
-    options: { readonly expected?: StoreEntry['version'] } = {},
-  ): Promise<void> {
-    const lifetime = lifetimeOf(session) ?? this.#ttl
-    if (lifetime <= 0) return void (await sessions.delete(key, options))
-    const text = textOf(session)
-    const extra = extraOf(lifetime)
-    const left = (saved?.expiresAt ?? Number.POSITIVE_INFINITY) - Date.now()
-    // More than that is left if a clock was set back.
-    if (saved?.value === text && left >= lifetime && left <= lifetime + 2 * extra) return
-    await sessions.put(key, text, { ...options, ttl: lifetime + extra })
+  #scan<T>(done: Callback<T> | undefined, work: (sessions: Store) => Promise<T>): Promise<T> {
+    return this.#run(done, async (sessions) => {
+      await this.#access.beforeScan(sessions)
+      return work(sessions)
+    })
   }
 
   #run<T>(done: Callback<T> | undefined, work: (sessions: Store) => Promise<T>): Promise<T> {
@@ -139,36 +178,43 @@ export class TsunagiSessionStore extends SessionStore {
   }
 }
 
-/** Also finds a session that this node does not have in its memory. */
-async function find(sessions: Store, key: string): Promise<StoreEntry<string> | undefined> {
+/** Runs `compute` now. The returned function returns its result, or throws its error. */
+function attempt<T>(compute: () => T): () => T {
+  try {
+    const result = compute()
+    return () => result
+  } catch (error) {
+    return () => {
+      throw error
+    }
+  }
+}
+
+/** Also finds a session that a node with `keep: 'used'` has dropped from memory. */
+async function find(sessions: Store, key: string): Promise<SessionEntry | undefined> {
   await sessions.get(key)
   return sessions.entry<string>(key)
 }
 
-/** Undefined if the cookie ends with the browser. A duration means the same on all nodes, whatever their clocks say. */
-function lifetimeOf({ cookie }: Partial<SessionData>): number | undefined {
-  const { originalMaxAge, expires } = cookie ?? {}
-  const lifetime = originalMaxAge ?? (expires ? new Date(expires).getTime() - Date.now() : undefined)
-  return Number.isFinite(lifetime) ? lifetime : undefined
+/** Whether the entry has this content and lives long enough, so that writing it again is unnecessary. */
+function isUpToDate({ value, expiresAt }: SessionEntry, { text, lifetimeMs, graceMs }: EncodedSession): boolean {
+  const left = remainingMs(expiresAt ?? Number.POSITIVE_INFINITY)
+  // The upper bound applies when the lifetime was shortened, or a clock was set back.
+  return value === text && lifetimeMs > 0 && left >= lifetimeMs && left <= lifetimeMs + 2 * graceMs
 }
 
-/** How much longer than its cookie a session is kept, and so how seldom it is written only because it was used. */
-function extraOf(lifetime: number): number {
-  return Math.min(60_000, lifetime / 10)
+function write(sessions: Store, key: string, next: EncodedSession, expected?: SessionEntry['version']) {
+  const { text, lifetimeMs, graceMs } = next
+  if (lifetimeMs > 0) return sessions.put(key, text, { expected, ttl: lifetimeMs + graceMs })
+  return sessions.delete(key, { expected })
 }
 
-/** The session as JSON, without the time at which it ends: that is a property of its entry. */
-function textOf(session: SessionData): string {
-  const { cookie, ...rest }: SessionData = JSON.parse(JSON.stringify(session))
-  const settings = cookie && { ...cookie, originalMaxAge: lifetimeOf(session) ?? null, expires: undefined }
-  return JSON.stringify({ cookie: settings, ...rest })
-}
-
-function sessionOf({ value, expiresAt }: StoreEntry<string>): SessionData {
-  const session: SessionData = JSON.parse(value)
-  const { cookie } = session
-  if (cookie && expiresAt !== undefined && cookie.originalMaxAge !== null) {
-    cookie.expires = new Date(expiresAt - extraOf(cookie.originalMaxAge))
+/** Writes a session, unless another request has saved or destroyed it since `entry` was read. */
+async function replace(sessions: Store, key: string, entry: SessionEntry, next: EncodedSession): Promise<void> {
+  if (isUpToDate(entry, next)) return
+  try {
+    await write(sessions, key, next, entry.version)
+  } catch (error) {
+    if (!(error instanceof StoreError && error.code === 'ERR_VERSION')) throw error
   }
-  return session
 }

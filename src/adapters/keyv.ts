@@ -1,9 +1,13 @@
 import { EventEmitter } from 'node:events'
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
-import type { Store, StoreOptions, Values } from '../store/index.ts'
+import type { Store, Values } from '../store/index.ts'
+import { toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
 import { openStore } from './open-store.ts'
+import { type ConsistentStoreOptions, OrderedAccess } from './ordered-access.ts'
+
+export type { ConsistentStoreOptions } from './ordered-access.ts'
 
 checkPackage('keyv', 'tsunagi/keyv')
 
@@ -18,16 +22,18 @@ interface KeyvEntry {
 /** Values arrive as they were written, whatever the options of the node are. */
 const JSON_TERMS = { binaries: 'string', maps: 'object', floats: 'number', keys: 'strings' } as const
 
-/** Keyv 6 gives the time at which a value expires, and all others a duration, which is shorter than 30 years. */
-const FIRST_TIME = 1e12
+/** Keyv 6 passes a timestamp, and other callers a duration. Values from here on (2001, or 31 years) are timestamps. */
+const MIN_TIMESTAMP_MS = 1e12
 
 /** What Keyv 6 writes between a namespace and a key, if several Keyvs share the adapter. */
 const SEPARATOR = '::'
 
 /**
- * A storage adapter for Keyv 5 and 6, whose values all nodes of the cluster share. Every node has them in its memory,
- * so reads need no network. When a read or a write fails, the adapter emits `error`, as Keyv expects: a read then finds
- * no value, and a write resolves to false. A Keyv 5 with `throwOnErrors` throws the error.
+ * A storage adapter for Keyv 5 and 6 that is replicated to all nodes. By default, a read returns every write that was
+ * acknowledged before it, on any process.
+ *
+ * When a read or a write fails, the adapter emits `error`, as Keyv expects: a read then finds no value, and a write
+ * resolves to false. A Keyv 5 with `throwOnErrors` throws the error.
  *
  * @example
  * const cache = new Keyv({ store: new KeyvTsunagi(node) })
@@ -36,6 +42,7 @@ export class KeyvTsunagi extends EventEmitter {
   /** Set by Keyv. Each namespace has its own keys. */
   declare namespace: string | undefined
   readonly #open: ReturnType<typeof openStore>
+  readonly #access: OrderedAccess
   /** The namespace that was used last. */
   #last: { readonly name: unknown; readonly values: Values } | undefined
   /** Those of each Keyv 5 that has this adapter. */
@@ -47,12 +54,14 @@ export class KeyvTsunagi extends EventEmitter {
 
   /**
    * @param node returned by `startNode`, with or without `await`
-   * @param options those of `node.store`; `name` is `keyv` by default
+   * @param options `name` is `keyv` by default
    * @throws like `node.store`
    */
-  constructor(node: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions = {}) {
+  constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ConsistentStoreOptions = {}) {
     super()
-    this.#open = openStore(node, { name: 'keyv', ...JSON_TERMS, ...options })
+    const { consistent, ...storeOptions } = options
+    this.#access = new OrderedAccess(options)
+    this.#open = openStore(node, { name: 'keyv', ...JSON_TERMS, ...storeOptions })
   }
 
   /**
@@ -84,16 +93,18 @@ export class KeyvTsunagi extends EventEmitter {
    */
   get(key: string, { raw = false }: { readonly raw?: boolean } = {}): Promise<unknown> {
     return this.#attempt('get', undefined, () =>
-      this.#at(key, async (values, own) => {
+      this.#at('read', key, async (values, own) => {
         const value = await values.get(own)
-        return raw && value !== undefined ? { value, expires: values.entry(own)?.expiresAt } : value
+        if (!raw || value === undefined) return value
+        const expiresAt = values.entry(own)?.expiresAt
+        return { value, expires: expiresAt && toApplicationTime(expiresAt) }
       }),
     )
   }
 
   getMany(keys: readonly string[]): Promise<unknown[]> {
     const none = keys.map(() => undefined)
-    const read = (key: string) => this.#at(key, (values, own) => values.get(own))
+    const read = (key: string) => this.#at('read', key, (values, own) => values.get(own))
     return this.#attempt('getMany', none, () => Promise.all(keys.map(read)))
   }
 
@@ -108,9 +119,10 @@ export class KeyvTsunagi extends EventEmitter {
   /** @param expiry milliseconds from now, or since 1970; none if it is 0 or missing */
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
     return this.#attempt('write', false, () =>
-      this.#at(key, async (values, own) => {
+      this.#at('write', key, async (values, own) => {
         const time = milliseconds(expiry, 'ttl')
-        const ttl = time === undefined || time < FIRST_TIME ? time : time - Date.now()
+        const isTimestamp = time !== undefined && time >= MIN_TIMESTAMP_MS && (this.#keyvs > 0 || !this.#isKeyv5)
+        const ttl = isTimestamp ? time - Date.now() : time
         // Keyv gives a string, unless its serialization is off.
         const written = typeof value === 'string' ? value : JSON.parse(JSON.stringify(value))
         if (ttl !== undefined && ttl <= 0) await values.delete(own)
@@ -125,12 +137,12 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   delete(key: string): Promise<boolean> {
-    return this.#attempt('write', false, () => this.#at(key, (values, own) => values.delete(own)))
+    return this.#attempt('write', false, () => this.#at('write', key, (values, own) => values.delete(own)))
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
     const none = keys.map(() => false)
-    const remove = (key: string) => this.#at(key, (values, own) => values.delete(own))
+    const remove = (key: string) => this.#at('write', key, (values, own) => values.delete(own))
     const deleted = await this.#attempt('write', none, () => Promise.all(keys.map(remove)))
     return this.#isKeyv5 ? deleted.includes(true) : deleted
   }
@@ -147,6 +159,7 @@ export class KeyvTsunagi extends EventEmitter {
           `keyv: clear() empties ${names}, because these caches share one KeyvTsunagi. Give each of them its own`,
         )
       }
+      await this.#access.beforeScan(store)
       return await this.#in(store, namespace).clear()
     })
   }
@@ -155,7 +168,11 @@ export class KeyvTsunagi extends EventEmitter {
   async *iterator(namespace?: string): AsyncGenerator<[string, unknown], void> {
     const isPrefix = namespace !== undefined && !this.#isKeyv5
     const name = isPrefix ? namespace : this.#bare
-    const values = await this.#attempt('getMany', undefined, async () => this.#in((await this.#open()).store, name))
+    const values = await this.#attempt('getMany', undefined, async () => {
+      const { store } = await this.#open()
+      await this.#access.beforeScan(store)
+      return this.#in(store, name)
+    })
     if (values === undefined) return
     for (const key of values.keys()) {
       const value = await this.#attempt('getMany', undefined, () => values.get(key))
@@ -183,13 +200,17 @@ export class KeyvTsunagi extends EventEmitter {
     return this.#last.values
   }
 
-  /** Does something with a key when this node is ready. The namespace is that of now, because Keyv can change it. */
-  async #at<T>(given: unknown, work: (values: Values, key: string) => Promise<T>): Promise<T> {
+  /** Reads or writes a key once this node is ready. The namespace is resolved first, because Keyv can change it. */
+  async #at<T>(kind: 'read' | 'write', given: unknown, work: (values: Values, key: string) => Promise<T>): Promise<T> {
     const key = text(given)
     const end = this.#keyvs > 1 ? key.indexOf(SEPARATOR) : -1
     const name = end > 0 ? key.slice(0, end) : this.#bare
-    const values = this.#in((await this.#open()).store, name)
-    return await work(values, storeKey(values, end > 0 ? key.slice(end + SEPARATOR.length) : key))
+
+    const { store } = await this.#open()
+    const values = this.#in(store, name)
+    const own = storeKey(values, end > 0 ? key.slice(end + SEPARATOR.length) : key)
+    const run = (): Promise<T> => work(values, own)
+    return await (kind === 'read' ? this.#access.read(store, own, run) : this.#access.write(own, run))
   }
 
   /**

@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net'
 import { promisify } from 'node:util'
 import express, { type ErrorRequestHandler, type Request } from 'express'
 import session, { type SessionData, type SessionOptions } from 'express-session'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import type { StoreOptions } from '../../src/store/index.ts'
 import { Cluster } from '../node/cluster.ts'
@@ -43,12 +43,14 @@ async function serve(store: session.Store, options: Partial<SessionOptions> = {}
     '/gone',
     say((request) => request.session.destroy(undefined as never) && ''),
   )
+  app.get('/slow', (_request, response) => void app.emit('slow', () => response.end()))
   const failed: ErrorRequestHandler = ({ code }, _request, response, _next) => void response.status(500).send(code)
   app.use(failed)
   const server = app.listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
   return {
+    app,
     get: async (path: string, cookie = '') => {
       const answer = await fetch(`http://127.0.0.1:${port}${path}`, { headers: { cookie, connection: 'close' } })
       const [set = ''] = answer.headers.get('set-cookie')?.split(';') ?? []
@@ -74,13 +76,6 @@ async function open(options?: StoreOptions) {
 
 const data = (maxAge?: number, more: object = {}): SessionData =>
   ({ ...more, cookie: { originalMaxAge: maxAge ?? null, path: '/', httpOnly: true } }) as SessionData
-
-/** Sets the clock, and nothing else. */
-function setClock(offset: number): void {
-  const now = Date.now()
-  vi.useFakeTimers({ toFake: ['Date'], now: now + offset })
-  onTestFinished(() => void vi.useRealTimers())
-}
 
 describe('the store of express-session', () => {
   it('knows on each node who has signed in and out', async () => {
@@ -109,19 +104,19 @@ describe('the store of express-session', () => {
     [MINUTE, MINUTE / 10],
   ])('prolongs a session of %i ms that is used, once in %i ms', async (maxAge, seldom) => {
     await using scene = await open()
-    const { sessions, writes } = scene
+    const { sessions, store, writes } = scene
     await sessions.set('ada', data(maxAge))
-    const first = writes()
-    setClock(seldom - 1000)
-    await sessions.touch('ada', data(maxAge))
-    expect(writes()).toBe(first)
-    setClock(2000)
-    await sessions.touch('ada', data(maxAge))
-    expect(writes()).toBe(first + 1)
+    const writesOfTouch = async (age: number): Promise<number> => {
+      await store.put('ada', store.peek('ada'), { ttl: maxAge + seldom - age })
+      const before = writes()
+      await sessions.touch('ada', data(maxAge))
+      return writes() - before
+    }
+
+    expect(await writesOfTouch(0)).toBe(0)
+    expect(await writesOfTouch(seldom + 1000)).toBe(1)
     // A clock that is set back does not end the sessions of active users.
-    setClock(-3 * seldom)
-    await sessions.touch('ada', data(maxAge))
-    expect(writes()).toBe(first + 2)
+    expect(await writesOfTouch(-3 * seldom)).toBe(1)
   })
 
   it('keeps a session without a lifetime for a day, or as long as the program says', async () => {
@@ -151,12 +146,37 @@ describe('the store of express-session', () => {
     const { sessions } = scene
     await sessions.set('ada', data(HOUR, { user: 'Ada' }))
     await sessions.touch('ada', data(2 * HOUR, { user: 'nobody' }))
-    expect(await sessions.get('ada')).toMatchObject({ user: 'Ada', cookie: { originalMaxAge: 2 * HOUR } })
+    expect(await sessions.get('ada')).toMatchObject({ user: 'Ada', cookie: { originalMaxAge: HOUR } })
+    expect(scene.lifetime()).toBe(121)
     const ended = sessions.destroy('ada')
     await sessions.touch('ada', data(3 * HOUR))
     await ended
     await sessions.touch('ada', data(HOUR))
     expect(await sessions.get('ada')).toBeNull()
+  })
+
+  it('keeps a lifetime that was extended while a slow request was in flight', async () => {
+    await using scene = await open()
+    await using shop = await serve(scene.sessions, { cookie: { maxAge: HOUR } })
+    const { cookie } = await shop.get('/in')
+    const slow = shop.get('/slow', cookie)
+    const [finish] = await once(shop.app, 'slow')
+    await shop.get('/remember', cookie)
+    finish()
+    await slow
+
+    const [saved] = await scene.sessions.all()
+    expect(saved?.cookie.originalMaxAge).toBeGreaterThan(47 * HOUR)
+    expect(scene.lifetime()).toBe(48 * 60 + 1)
+  })
+
+  it('saves a session as it was when `set` was called', async () => {
+    await using scene = await open()
+    const session = data(HOUR, { user: 'Ada' })
+    const saved = scene.sessions.set('ada', session)
+    session.user = 'Bob'
+    await saved
+    expect(await scene.sessions.get('ada')).toMatchObject({ user: 'Ada' })
   })
 
   it('ends a session whose cookie has expired', async () => {

@@ -1,0 +1,111 @@
+import { getOrAdd } from '../base/maps.ts'
+import { boolean } from '../base/options.ts'
+import type { Store, StoreOptions } from '../store/index.ts'
+
+/** Options of the session store and the Keyv adapter: the options of `node.store`, plus `consistent`. */
+export interface ConsistentStoreOptions extends StoreOptions {
+  /**
+   * Whether a read returns every write that was acknowledged on any process before it began, which costs a round trip
+   * to the loader. If false, reads use this process's copy, which can be slightly stale. Default: true, unless `lag` is
+   * set.
+   */
+  readonly consistent?: boolean
+}
+
+type Mode = 'shared' | 'exclusive'
+
+/** A fair readers-writer lock. */
+interface Lock {
+  mode: Mode
+  holders: number
+  readonly waiting: { readonly mode: Mode; readonly grant: () => void }[]
+}
+
+/**
+ * Gives an adapter the ordering of a Redis connection: a read sees all earlier writes, and none that this process
+ * started after it.
+ *
+ * The first half is `store.catchUp()`. Because that takes time, a later write could overtake the read, and
+ * `Promise.all([get(key), delete(key)])` would find nothing. So a write waits for the pending reads of its key.
+ */
+export class OrderedAccess {
+  readonly #isConsistent: boolean
+  readonly #locks = new Map<string, Lock>()
+
+  /** @throws OptionError */
+  constructor({ consistent, lag }: ConsistentStoreOptions) {
+    this.#isConsistent = boolean(consistent ?? !lag, 'consistent')
+  }
+
+  /** Calls `read` when the local copy of the key is up to date. */
+  async read<T>(store: Store, key: string, read: () => Promise<T>): Promise<T> {
+    if (!this.#isConsistent) return read()
+
+    await this.#acquire(key, 'shared')
+    try {
+      await store.catchUp()
+      return await read()
+    } finally {
+      this.#release(key)
+    }
+  }
+
+  /** Calls `write` after the earlier operations on the key. Later ones do not wait for its acknowledgement. */
+  async write<T>(key: string, write: () => Promise<T>): Promise<T> {
+    if (!this.#locks.has(key)) return write()
+
+    await this.#acquire(key, 'exclusive')
+    try {
+      return write()
+    } finally {
+      this.#release(key)
+    }
+  }
+
+  /** Like {@link read} followed by {@link write}, with no other operation on the key in between. */
+  async update<R>(store: Store, key: string, read: () => Promise<R>, write: (found: R) => Promise<void>) {
+    if (!this.#isConsistent) return write(await read())
+
+    await this.#acquire(key, 'exclusive')
+    try {
+      await store.catchUp()
+      return write(await read())
+    } finally {
+      this.#release(key)
+    }
+  }
+
+  /** Resolves when the local copy of all keys is up to date. */
+  async beforeScan(store: Store): Promise<void> {
+    if (!this.#isConsistent) return
+
+    await Promise.all(Array.from(this.#locks.keys(), (key) => this.write(key, async () => {})))
+    await store.catchUp()
+  }
+
+  #acquire(key: string, mode: Mode): Promise<void> | undefined {
+    const lock = getOrAdd(this.#locks, key, (): Lock => ({ mode, holders: 0, waiting: [] }))
+    if (admits(lock, mode) && lock.waiting.length === 0) {
+      lock.holders++
+      return undefined
+    }
+    return new Promise((grant) => lock.waiting.push({ mode, grant }))
+  }
+
+  #release(key: string): void {
+    const lock = this.#locks.get(key) as Lock
+    lock.holders--
+
+    for (let next = lock.waiting[0]; next !== undefined && admits(lock, next.mode); next = lock.waiting[0]) {
+      lock.waiting.shift()
+      lock.mode = next.mode
+      lock.holders++
+      next.grant()
+    }
+    if (lock.holders === 0) this.#locks.delete(key)
+  }
+}
+
+function admits(lock: Lock, mode: Mode): boolean {
+  return lock.holders === 0 || (lock.mode === 'shared' && mode === 'shared')
+}
