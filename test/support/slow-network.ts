@@ -28,7 +28,10 @@ export class SlowPort implements AsyncDisposable {
         [to, from],
       ] as const) {
         sockets.add(socket)
-        socket.on('data', (data) => setTimeout(() => other.write(data), ms))
+        // Even a timer of 0 ms takes a millisecond.
+        socket
+          .setNoDelay()
+          .on('data', (data) => (ms === 0 ? other.write(data) : setTimeout(() => other.write(data), ms)))
         socket.on('error', () => {})
         socket.on('close', () => {
           sockets.delete(socket)

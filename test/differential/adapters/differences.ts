@@ -1,0 +1,33 @@
+/**
+ * Every deliberate difference between an adapter and its Redis counterpart, by the page that documents it. Each text
+ * must appear on that page.
+ */
+export const DIFFERENCES = {
+  'sessions-and-caches.md': {
+    hashedKeys: 'are listed by their hash',
+    sessionExpires: '`cookie.expires` is a `Date` that reflects the last request',
+    sessionCookieChange: 'A request that changes only the cookie is saved too',
+    sessionSlowRequest: 'A slow request cannot shorten a lifetime that another request extended',
+    keyvLenientTtl: 'Fractional and infinite TTLs are accepted, and a negative TTL deletes the key',
+    keyvWriteResults: '`set` and `setMany` report whether they succeeded',
+  },
+  'rate-limiting.md': {
+    limitUnknownClient: '`get` returns `undefined` for an unknown client',
+    limitNeverNegative: '`decrement` stops at zero',
+    flexiblePermanentKeys: 'A key without an expiry, as after `block(key, 0)`, never gets one',
+    flexibleNumericStrings: 'Numeric strings behave exactly like numbers',
+    throttlerBlock: 'Blocked requests are not counted, and a new window starts after the block',
+    throttlerZeroBlock: '`blockDuration: 0` blocks until the window ends',
+  },
+  'socket.io.md': {
+    socketsBinary: 'Buffers stay buffers in `serverSideEmit` and `socket.data`',
+    socketsImmediate: "take effect immediately on the calling server's sockets",
+  },
+} as const
+
+type Difference = { [Page in keyof typeof DIFFERENCES]: keyof (typeof DIFFERENCES)[Page] }[keyof typeof DIFFERENCES]
+
+/** Marks the code by which a test allows for a difference. Returns that code. */
+export function deliberate<T>(_difference: Difference, allowance: T): T {
+  return allowance
+}
