@@ -123,7 +123,7 @@ describe('the Socket.IO servers of three nodes', () => {
       a.in(socket.id).socketsJoin('order')
       a.to('order').emit('event', order)
       order.state = 'shipped'
-      socket.leave('order')
+      void socket.leave('order')
       socket.emit('event', 'goodbye')
       socket.disconnect()
 
