@@ -50,7 +50,8 @@ await obey({
     await store.ready({ ...wait, ...(natsPort === '-' ? { nodes: Number(nodes) } : {}) })
     const { loader = '' } = store.status
     // The others have the store, too.
-    if (names !== undefined) cache = new Keyv({ store: new KeyvTsunagi(node, { loader }), serialization: false })
+    if (names !== undefined)
+      cache = new Keyv({ store: new KeyvTsunagi(node, { loader, consistent: false }), serialization: false })
     return { loader }
   },
   /** Reads of keys that are there. */

@@ -94,7 +94,7 @@ const storeColumns = [
   ['get', 'store read', 'get/s', perSecond],
   ['put, 1,000 at once', 'store put', 'puts/s', perSecond],
   ['put p50, alone', 'store put', 'put p50 ns', microseconds],
-  ['Keyv: get, alone', 'store cache', 'get/s', perSecond],
+  ['Keyv: local get, alone', 'store cache', 'get/s', perSecond],
   ['set p50, alone', 'store cache', 'set p50 ns', microseconds],
   ['updates of one key', 'store update', 'updates/s', perSecond],
   ['increments of one key', 'store increment', 'of 1/s', perSecond],

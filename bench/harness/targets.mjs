@@ -160,7 +160,7 @@ export const targets = [
     unit: perSecond,
   },
   {
-    title: 'reads of a Keyv, one at a time, to those from Redis',
+    title: 'local reads of a Keyv, one at a time, to those from Redis',
     ours: ['store cache', 'tsunagi', 'get/s'],
     theirs: ['store cache', 'redis', 'get/s'],
     atLeast: 30,

@@ -1,0 +1,139 @@
+/**
+ * `node bench/consistent-reads.mjs [--seconds 2] [--rounds 3]`: what it costs that sessions and Keyv read consistently,
+ * compared with local reads and with Redis. Needs `npm run build` in the root and `npm ci` here first.
+ *
+ * One of three processes reads a value of 200 bytes through Keyv, alone or 20 at a time. CPU time is the sum over all
+ * processes, including `redis-server`. Each figure is the median of the rounds, which alternate between the variants.
+ */
+import { fork, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { fileURLToPath } from 'node:url'
+import { parseArgs } from 'node:util'
+import KeyvRedis from '@keyv/redis'
+import { Redis } from 'ioredis'
+import { Keyv } from 'keyv'
+import { KeyvTsunagi } from '../dist/adapters/keyv.js'
+import { startNode } from '../dist/index.js'
+import { freePort } from './harness/stage.mjs'
+import { median } from './harness/statistics.mjs'
+
+const NAMES = ['loader', 'follower', 'other'].map((name) => `${name}@127.0.0.1`)
+const CONCURRENCIES = [1, 20]
+/** The label, the index of the reading process, and the cache that it reads. @type {[string, number, string][]} */
+const VARIANTS = [
+  ['Redis', 1, 'redis'],
+  ['consistent, on a follower', 1, 'consistent'],
+  ['consistent, on the loader', 0, 'consistent'],
+  ['consistent, with members', 1, 'members'],
+  ['local (`consistent: false`)', 1, 'local'],
+]
+
+/** @typedef {{ cache: string, concurrency: number, ms: number }} Task */
+/** @typedef {{ reads: number, p50: number, p99: number, fallbacks: number }} Result */
+
+const { values } = parseArgs({
+  options: {
+    seconds: { type: 'string', default: '2' },
+    rounds: { type: 'string', default: '3' },
+    child: { type: 'string' },
+  },
+})
+if (values.child === undefined) await measure(1000 * Number(values.seconds), Number(values.rounds))
+else await serve(JSON.parse(values.child))
+
+/** @param {{ name: string, epmdPort: number, redisPort: number }} setup */
+async function serve({ name, epmdPort, redisPort }) {
+  process.on('disconnect', () => process.exit())
+  const connectTo = NAMES.filter((other) => other !== name)
+  const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo })
+  /** @param {string} name @param {object} options */
+  const keyv = (name, options = {}) =>
+    new Keyv({ store: new KeyvTsunagi(node, { name, loader: NAMES.slice(0, 1), ...options }) })
+  /** @type {Record<string, Keyv>} */
+  const caches = {
+    redis: new Keyv({ store: new KeyvRedis(`redis://127.0.0.1:${redisPort}`) }),
+    consistent: keyv('consistent'),
+    members: keyv('members', { members: NAMES }),
+    local: keyv('local', { consistent: false }),
+  }
+  await Promise.all(node.stores().map((store) => store.ready({ nodes: 2, timeout: 60_000 })))
+  for (const cache of Object.values(caches)) await cache.set('key', 'v'.repeat(200))
+  const fallbacks = () => node.stores().reduce((sum, { stats }) => sum + stats.fallbackReads, 0)
+
+  process.on('message', async (/** @type {Task | 'cpu'} */ task) => {
+    if (task === 'cpu') return void process.send?.(process.cpuUsage().user + process.cpuUsage().system)
+    const before = fallbacks()
+    const result = await read(/** @type {Keyv} */ (caches[task.cache]), task)
+    process.send?.({ ...result, fallbacks: fallbacks() - before })
+  })
+  process.send?.('ready')
+}
+
+/** @param {Keyv} cache @param {Task} task */
+async function read(cache, { concurrency, ms }) {
+  /** @type {number[]} */
+  const times = []
+  const end = performance.now() + ms
+  const loop = async () => {
+    for (let start = performance.now(); start < end; start = performance.now()) {
+      if ((await cache.get('key')) === undefined) throw new Error('the value is missing')
+      times.push(performance.now() - start)
+    }
+  }
+  await Promise.all(Array.from({ length: concurrency }, loop))
+
+  const sorted = Float64Array.from(times).sort()
+  const percentile = (/** @type {number} */ share) => 1000 * (sorted[Math.floor(sorted.length * share)] ?? Number.NaN)
+  return { reads: times.length, p50: percentile(0.5), p99: percentile(0.99) }
+}
+
+/** @param {number} ms @param {number} rounds */
+async function measure(ms, rounds) {
+  const [epmdPort, redisPort] = [await freePort(), await freePort()]
+  const server = spawn('redis-server', ['--bind', '127.0.0.1', '--port', `${redisPort}`, '--save', ''], {
+    stdio: 'ignore',
+  })
+  process.on('exit', () => server.kill())
+  const redis = new Redis({ host: '127.0.0.1', port: redisPort }).on('error', () => {})
+  await redis.ping()
+
+  const script = fileURLToPath(import.meta.url)
+  const children = NAMES.map((name) => fork(script, ['--child', JSON.stringify({ name, epmdPort, redisPort })]))
+  await Promise.all(children.map((child) => once(child, 'message')))
+
+  /** @param {number} index @param {Task | 'cpu'} task */
+  const ask = async (index, task) => {
+    const child = /** @type {import('node:child_process').ChildProcess} */ (children[index])
+    child.send(task)
+    return (await once(child, 'message'))[0]
+  }
+  const cpuMicroseconds = async () => {
+    const seconds = [...(await redis.info('cpu')).matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)]
+    const all = await Promise.all(children.map((_, index) => ask(index, 'cpu')))
+    return [...all, ...seconds.map((match) => 1e6 * Number(match[1]))].reduce((sum, time) => sum + time)
+  }
+
+  const rows = CONCURRENCIES.flatMap((concurrency) =>
+    VARIANTS.map((variant) => ({ variant, concurrency, samples: /** @type {(Result & { cpu: number })[]} */ ([]) })),
+  )
+  // Round 0 warms up.
+  for (let round = 0; round <= rounds; round++) {
+    for (const { variant, concurrency, samples } of rows) {
+      const before = await cpuMicroseconds()
+      const result = await ask(variant[1], { cache: variant[2], concurrency, ms })
+      if (round > 0) samples.push({ ...result, cpu: ((await cpuMicroseconds()) - before) / result.reads })
+    }
+  }
+
+  console.log(
+    '| Keyv `get` | Concurrency | Reads/s | p50 / p99 (µs) | CPU per read (µs) | Fallbacks |\n|---|--:|--:|--:|--:|--:|',
+  )
+  for (const { variant, concurrency, samples } of rows) {
+    const middle = (/** @type {keyof (typeof samples)[number]} */ figure) => median(samples.map((it) => it[figure]))
+    const rate = Math.round((1000 * middle('reads')) / ms).toLocaleString('en')
+    const latency = `${middle('p50').toFixed(0)} / ${middle('p99').toFixed(0)}`
+    const fallbacks = samples.reduce((sum, it) => sum + it.fallbacks, 0)
+    console.log(`| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), fallbacks].join(' | ')} |`)
+  }
+  process.exit()
+}
