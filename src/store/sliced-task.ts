@@ -1,3 +1,5 @@
+import { monotonicNow, setImmediate } from '../base/timers.ts'
+
 /**
  * A long computation that can be paused. It yields the approximate number of bytes that it has processed since its
  * previous yield.
@@ -44,41 +46,43 @@ export class SlicedTask<T> {
   readonly #steps: Steps<T>
   readonly #onResult: (result: T) => void
   readonly #onError: (error: unknown) => void
-  #nextSlice: NodeJS.Immediate
+  #isStopped = false
 
   constructor(steps: Steps<T>, onResult: (result: T) => void, onError: (error: unknown) => void) {
     this.#steps = steps
     this.#onResult = onResult
     this.#onError = onError
-    this.#nextSlice = this.#schedule()
+    this.#schedule()
   }
 
   /** Runs the remaining steps now. */
   finish(): void {
-    clearImmediate(this.#nextSlice)
+    this.#isStopped = true
     this.#runUntil(Number.POSITIVE_INFINITY)
   }
 
   /** Stops without calling back. The `finally` blocks of the steps run, so that they release their files and locks. */
   cancel(): void {
-    clearImmediate(this.#nextSlice)
+    this.#isStopped = true
     this.#steps.return(undefined as never)
   }
 
-  #schedule(): NodeJS.Immediate {
-    return setImmediate(() => this.#runUntil(performance.now() + SLICE_MS))
+  #schedule(): void {
+    setImmediate(() => {
+      if (!this.#isStopped) this.#runUntil(monotonicNow() + SLICE_MS)
+    })
   }
 
   #runUntil(deadline: number): void {
     let step: IteratorResult<number, T>
     try {
       do step = this.#steps.next()
-      while (!step.done && performance.now() < deadline)
+      while (!step.done && monotonicNow() < deadline)
     } catch (error) {
       return this.#onError(error)
     }
 
     if (step.done) this.#onResult(step.value)
-    else this.#nextSlice = this.#schedule()
+    else this.#schedule()
   }
 }
