@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 import { openWorkload } from './workload.mjs'
 
+const DRAIN_TIMEOUT_MS = 5000
 const { DATA_DIR, HOST, JOB_LOG, MEMBERS, NODE_NAME, PORT = 8080 } = process.env
 
 const node = await startNode({ cluster: 'shop', ...(NODE_NAME && { name: NODE_NAME }) })
@@ -23,8 +24,14 @@ const server = createServer((request, response) => {
 }).listen(PORT, HOST)
 
 async function shutDown() {
-  await once(server.close(), 'close')
+  // The load generator uses no keep-alive connections.
+  await Promise.race([once(server.close(), 'close'), sleep(DRAIN_TIMEOUT_MS)])
+  server.closeAllConnections()
+
+  console.log('closing workers')
   await workload.close()
+
+  console.log('leaving')
   await node.leave()
   process.exit()
 }

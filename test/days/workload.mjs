@@ -30,6 +30,8 @@ export function openWorkload(node, { directory, members, jobLog }) {
   const storage = (name) => ({ ...(directory && { directory: `${directory}/${name}` }), ...(members && { members }) })
 
   const sessions = new TsunagiSessionStore(node, storage('sessions'))
+  /** Seeding and auditing in bulk take a fraction of the adapter's time per session. */
+  const sessionStore = () => sessions.length().then(() => node.store({ name: 'express-session' }))
 
   const connection = { node, ...storage('queues') }
   const openQueue = (name) => new Queue(name, { connection }, createTsunagiBackend).on('error', console.error)
@@ -58,8 +60,11 @@ export function openWorkload(node, { directory, members, jobLog }) {
 
   const operations = {
     async seed(counts) {
-      const setAll = (numbers) => Promise.all(numbers.map((n) => sessions.set(`seed-${n}`, sessionData(0))))
-      await inBatches(Number(counts.sessions), setAll)
+      await sessions.set('seed-0', sessionData(0))
+      const store = await sessionStore()
+      const { value, expiresAt } = store.entry('seed-0')
+      const copy = (n) => [`seed-${n}`, value, { ttl: expiresAt - Date.now() }]
+      await inBatches(Number(counts.sessions), (numbers) => store.putMany(numbers.map(copy)))
       await inBatches(Number(counts.jobs), (numbers) => reports.addBulk(numbers.map((n) => job(`report-${n}`))))
     },
     'get-session': async ({ id }) => (await sessions.get(id))?.version,
@@ -68,7 +73,8 @@ export function openWorkload(node, { directory, members, jobLog }) {
     'add-job': async ({ id }) => (await mails.add('job', job(id).data)).id,
     'add-invoice': ({ id }) => node.service('invoices').call({ id }),
 
-    'list-sessions': async () => (await sessions.all()).map(({ id, version }) => [id, version]),
+    'list-sessions': async () =>
+      Array.from((await sessionStore()).entries(), ([id, { value }]) => [id, JSON.parse(value).version]),
     'list-invoices': () => node.service('invoices').call({}),
     'count-mails': () => mails.getJobCountByTypes('waiting', 'active'),
     'list-reports': async () => (await reports.getJobs(['waiting', 'active'])).map((found) => found?.data.id),
