@@ -25,11 +25,11 @@ const { values: options } = parseArgs({
 const sessions = Number(options.sessions)
 const bytes = Number(options.bytes)
 
-/** @type {{ measurement: string, result: string, target: string, met: boolean }[]} */
-const rows = []
-
 /** @type {Record<string, (cluster: Cluster) => Promise<void>>} */
 const scenarios = { join: joinAndFailover, restart, rejoin, expiry }
+
+console.log(`${sessions.toLocaleString('en')} sessions of ${bytes} bytes, Node.js ${process.version}\n`)
+console.log('| measurement | result | target | met |\n|---|---|---|---|')
 
 for (const name of options.only.split(',')) {
   const scenario = scenarios[name]
@@ -42,13 +42,6 @@ for (const name of options.only.split(',')) {
     await cluster.close()
   }
 }
-
-console.log(`${sessions.toLocaleString('en')} sessions of ${bytes} bytes, Node.js ${process.version}\n`)
-console.log('| measurement | result | target | met |\n|---|---|---|---|')
-for (const { measurement, result, target, met } of rows) {
-  console.log(`| ${measurement} | ${result} | ${target} | ${met ? 'yes' : 'no'} |`)
-}
-process.exitCode = rows.every(({ met }) => met) ? 0 : 1
 
 /** @param {Cluster} cluster */
 async function joinAndFailover(cluster) {
@@ -141,7 +134,7 @@ async function expiry(cluster) {
   const { written, removed } = await process.call('expire', sessions)
 
   const rate = (/** @type {number} */ perSecond) => Math.round(perSecond).toLocaleString('en')
-  rows.push({
+  addRow({
     measurement: 'expired keys removed per second',
     result: rate(removed),
     target: `≥ ${rate(written)} (keys written per second)`,
@@ -149,11 +142,17 @@ async function expiry(cluster) {
   })
 }
 
+/** @param {{ measurement: string, result: string, target: string, met: boolean }} row */
+function addRow({ measurement, result, target, met }) {
+  console.log(`| ${measurement} | ${result} | ${target} | ${met ? 'yes' : 'no'} |`)
+  if (!met) process.exitCode = 1
+}
+
 /** @typedef {import('./large-store/process.mjs').Measurement} Measurement */
 
 /** @param {string} phase @param {Measurement} measured */
 function addTurn(phase, { longestTurn: { wallMs, cpuMs } }) {
-  rows.push({
+  addRow({
     measurement: `longest event-loop turn: ${phase}`,
     result: `${Math.round(wallMs)} ms wall, ${Math.round(cpuMs)} ms CPU`,
     target: `≤ ${MAX_TURN_MS} ms`,
@@ -165,7 +164,7 @@ function addTurn(phase, { longestTurn: { wallMs, cpuMs } }) {
 function addMemory(phase, { peakRssBytes }, { rssBytes }) {
   const ratio = peakRssBytes / rssBytes
   const megabytes = (/** @type {number} */ size) => Math.round(size / 2 ** 20)
-  rows.push({
+  addRow({
     measurement: `peak RSS of a ${phase} process, relative to a running one`,
     result: `${ratio.toFixed(2)}× (${megabytes(peakRssBytes)} MB, ${megabytes(rssBytes)} MB)`,
     target: `≤ ${MAX_MEMORY_RATIO}×`,

@@ -27,7 +27,9 @@ setInterval(endTurn, 2)
 export const commands = {
   /** @param {import('../../dist/index.js').NodeOptions} options */
   async start(options) {
-    node = await startNode(options)
+    // Killed peers are expected, so only errors are worth printing.
+    const logger = { debug() {}, info() {}, warn() {}, error: console.error }
+    node = await startNode({ ...options, logger })
   },
 
   /** @param {import('../../dist/index.js').StoreOptions} options */
