@@ -55,73 +55,52 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
 
 /** Tests of the limits that are not options, by their rows on the page. */
 const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
-  'bytes of a key, including its namespace': ['store/store', 'refuse an invalid key: %j'],
-  'bytes of a value, or of all values of one `putMany`': [
-    'store/mesh/mesh-engine',
-    'refuses a write that is too large for a link',
-  ],
+  'Key, including its namespace': ['store/store', 'refuse an invalid key: %j'],
+  'Value or batch': ['store/mesh/mesh-engine', 'refuses a write that is too large for a link'],
   // Only the program itself gets there; peers have limits of their own before.
-  'unfinished writes of one node': 'own',
-  'updates of one node that are not written yet': 'own',
-  'deletions that a node of a store without `members` remembers to report conflicts': [
+  'Pending writes per node': 'own',
+  'Pending updates per node': 'own',
+  'Remembered deletions': [
     'store/replication/tombstones',
     'keeps up to 100,000 tombstones, and drops the oldest together',
   ],
-  'sides of earlier partitions that a node of a store without `members` remembers to report discarded deletions': [
+  'Remembered partition sides': [
     'store/replication/tombstones',
     'a merge history keeps the latest 16 sides of partitions',
   ],
   // Only many peers together get there, each of them within its own limits.
-  'writes that a loader has ordered but not committed': 'many',
-  'keys that are computed at once': 'many',
-  'the log for followers that lag behind': [
-    'store/replication/voter-replica',
-    'trims its log even if its disk has failed',
-  ],
-  'nodes, counting each restart, whose repeated writes are detected': [
-    'store/replication/bounds',
-    'only the latest 10,000 client sessions are kept',
-  ],
-  'data that a node of a store without `members` sends when a partition heals': [
+  'Uncommitted writes': 'many',
+  'Concurrent computations': 'many',
+  'Follower lag': ['store/replication/voter-replica', 'trims its log even if its disk has failed'],
+  'Remembered clients': ['store/replication/bounds', 'only the latest 10,000 client sessions are kept'],
+  'Merge data in flight': [
     'store/replication/merge',
     'is sent in parts, with a limit on those that the leader has not merged yet',
   ],
-  'changes of the loader that a store without `members` remembers': [
-    'store/replication/bounds',
-    'a version vector keeps the latest 4,096 terms',
-  ],
-  'changed keys that a reader of `watch` has not read yet': ['store/store', 'throws if too many changes were not read'],
-  "values that a node with `keep: 'used'` has requested and not read": [
+  'Remembered loader changes': ['store/replication/bounds', 'a version vector keeps the latest 4,096 terms'],
+  'Unread keys per watch': ['store/store', 'throws if too many changes were not read'],
+  "Unread `keep: 'used'` fetches": [
     'store/mesh/hostile',
     'sends only some values at once to a node that requests many and reads none',
   ],
-  'watches by `GenServer.call`': [
+  'Watches through `GenServer.call`': [
     'store/watches',
     'other processes can have 10,000 watches of a store, and the next one gets an error',
   ],
-  'viewers at once, including streams of `/api/tail`': [
-    'observe/http/security',
-    'accept a maximum of viewers, and ask the others to retry later',
-  ],
-  'bytes queued for one viewer': [
+  Viewers: ['observe/http/security', 'accept a maximum of viewers, and ask the others to retry later'],
+  'Buffer per viewer': [
     'observe/http/streams',
     'has a bounded buffer and gets only the end of what it missed, while others get everything',
   ],
-  'other connections': ['observe/http/security', 'reject long headers, and connections above the maximum'],
-  'headers of a request; its body': ['observe/http/security', 'reject long headers, and connections above the maximum'],
-  'time to receive the headers of a request; the whole request': [
-    'observe/http/security',
-    'close connections without a complete request',
-  ],
-  'time without traffic on a connection': [
-    'observe/http/security',
-    'close connections whose client does not read the response',
-  ],
-  'wrong tokens from one address per minute': [
+  'Other connections': ['observe/http/security', 'reject long headers, and connections above the maximum'],
+  'Request headers, body': ['observe/http/security', 'reject long headers, and connections above the maximum'],
+  'Time for headers, request': ['observe/http/security', 'close connections without a complete request'],
+  'Idle time': ['observe/http/security', 'close connections whose client does not read the response'],
+  'Wrong tokens per address': [
     'observe/http/security',
     'can be wrong ten times a minute per address, and each time is logged',
   ],
-  'peers with separate metrics': ['observe/http/metrics', 'are at most two hundred, and the rest are added up'],
+  'Peers with separate metrics': ['observe/http/metrics', 'are at most two hundred, and the rest are added up'],
 }
 
 const page = readFileSync(new URL('../../docs/limits.md', import.meta.url), 'utf8')
