@@ -27,7 +27,7 @@ export function probeClient(client: string, clock: Clock, signal: AbortSignal): 
   return probePort(node, Number(port), clock, signal)
 }
 
-/** Finds out which processes have ended while they had jobs. */
+/** Detects processes that have exited while they had active jobs. */
 export class Clients {
   readonly #node: TsunagiNode
   readonly #signal: AbortSignal

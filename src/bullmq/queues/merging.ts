@@ -92,7 +92,7 @@ class QueueMerge {
   readonly #context: MergeContext
   readonly #key: string
   readonly #other: StoredQueue
-  /** The other side's jobs that take part in the merge, with their final ids. */
+  /** The other side's jobs to merge, in order and with their final ids. */
   readonly #incoming = new Line()
   /** For each of the other side's job ids: the job's final id, or undefined if the job is left out. */
   readonly #finalIds = new Map<string, string | undefined>()

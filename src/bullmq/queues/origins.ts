@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 
-/** The number of previous servers to remember. Jobs of a forgotten server count as unseen, which is the safe side. */
+/** The number of previous servers to remember. Jobs of a forgotten server are treated as new, so they run again. */
 const MAX_SERVERS = 64
 
 /** For each server, oldest first: its tag, and the highest serial number that is known to be part of this state. */
