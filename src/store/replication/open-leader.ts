@@ -255,6 +255,20 @@ export class OpenLeader extends LogLeader {
     return follower.matchIndex >= target
   }
 
+  /**
+   * Throttles all snapshot transfers except the most advanced one among these peers. A leaving leader needs only one
+   * complete copy, and with equal shares none of several copies might finish in time.
+   */
+  prioritizeOneCopy(peers: readonly string[]): void {
+    const { now, options } = this.replica
+    const [first] = peers
+      .flatMap((peer) => this.followers.get(peer) ?? [])
+      .filter(({ isTransferring, lastContact }) => isTransferring && now - lastContact < options.heartbeat)
+      .sort((a, b) => b.partsReceived - a.partsReceived)
+
+    for (const follower of this.followers.values()) follower.isThrottled = first !== undefined && follower !== first
+  }
+
   /** Whether a node is waiting to have its state merged. */
   get isMerging(): boolean {
     return this.#joins.size > 0 || this.#merge !== undefined

@@ -402,7 +402,11 @@ export class OpenReplica extends MergingReplica {
     const staying = this.nodes.filter(isStaying)
     if (staying.length === 0) return 'no-successor'
 
-    if (leading !== undefined) return staying.some((peer) => leading.isConfirmedBy(peer)) ? 'done' : 'pending'
+    if (leading !== undefined) {
+      const isConfirmed = staying.some((peer) => leading.isConfirmedBy(peer))
+      leading.prioritizeOneCopy(isConfirmed ? [] : staying)
+      return isConfirmed ? 'done' : 'pending'
+    }
     if (this.ready && leader !== undefined && isStaying(leader)) return 'done'
     // Without a node that may lead, nothing can be copied.
     return this.refusal() === undefined ? 'pending' : 'done'

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import type { OpenReplica } from '../../../src/store/replication/open-replica.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
@@ -39,5 +40,25 @@ describe('a loader that is often busy', () => {
     const { leaderTerm } = loader.replica
     scene.run(200_000)
     expect(loader.replica.leaderTerm).toBe(leaderTerm)
+  })
+})
+
+describe('a leader that is leaving', () => {
+  it('completes one of several copies well before the others', () => {
+    const joiners = ['b', 'c', 'd']
+    const scene = new Scene({ others: ['a', ...joiners], absent: joiners, latency: 20 })
+    for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))
+    scene.run(1000)
+
+    const leader = scene.process('a')
+    for (const name of joiners) scene.simulation.start(name)
+    for (let state = ''; state !== 'done'; scene.run(1)) {
+      scene.simulation.handle(leader, () => {
+        state = (leader.replica as OpenReplica).handOver(() => true)
+      })
+    }
+
+    expect(joiners.filter((name) => scene.process(name).replica.ready)).toHaveLength(1)
+    expect(scene.sentMessages.filter(({ kind }) => kind === 'snapshot').length).toBeLessThan(400)
   })
 })
