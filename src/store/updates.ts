@@ -215,12 +215,8 @@ export class Updates {
         const result = this.#call(key, update, entry)
         const isSoon = !isPromiseLike(result) || (await this.#isSoon(update, result))
         if (!isSoon) {
-          void this.#finishSlow(
-            key,
-            update,
-            result as Promise<Term>,
-            results.length === 0 ? { current, entry } : undefined,
-          )
+          const base = results.length === 0 ? { current, entry } : undefined
+          void this.#finishSlow(key, update, result as Promise<Term>, base)
           queue.unshift(...updates.slice(i + 1))
           break
         }
@@ -252,13 +248,15 @@ export class Updates {
       return { update, given: value, normalized: { value, shared: false }, lifetime, keep: 'value' }
     }
 
-    const next = { update, given: changed, normalized: this.#normalizer.normalize(changed, previous?.normalized) }
-    if (entry === undefined || (by === undefined && !keepsExpiry)) return { ...next, lifetime, keep: undefined }
+    const normalized = this.#normalizer.normalize(changed, previous?.normalized)
+    if (entry === undefined || (by === undefined && !keepsExpiry)) {
+      return { update, given: changed, normalized, lifetime, keep: undefined }
+    }
 
     // An increment gives its lifetime to a value that has none, whereas `ttl: 'keep'` leaves such a value alone.
     const remaining = lifetimeAfter(entry, keepsExpiry ? {} : lifetime, this.#core.wallClock())
     const keep = previous === undefined ? 'expiry' : previous.keep
-    return { ...next, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
+    return { update, given: changed, normalized, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
   }
 
   #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Term> {
