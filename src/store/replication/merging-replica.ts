@@ -77,6 +77,11 @@ export abstract class MergingReplica extends Replica {
     this.emit({ kind: 'conflict', conflict: { key: kept.key, discarded: undefined, kept } })
   }
 
+  /** The leader has asked for this node's state in the current join. */
+  protected get isUploading(): boolean {
+    return this.#upload !== undefined
+  }
+
   protected startUpload(leader: string, request: MergeRequest): void {
     this.#history.add(this.table.vector.copy())
     this.#history.add(request.vector)

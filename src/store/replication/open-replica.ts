@@ -445,7 +445,9 @@ export class OpenReplica extends MergingReplica {
   /** Whether to join again: the chosen node was not the leader yet, or has lost this follower. */
   #isJoinLost(): boolean {
     const { heartbeat, lease } = this.options
-    return this.now - Math.max(this.#joinedAt, this.#leaderContact) >= (this.#isFollowing ? lease : heartbeat)
+    // Joining again restarts an upload, so one with a slow part would never finish.
+    const timeout = this.#isFollowing || this.isUploading ? lease : heartbeat
+    return this.now - Math.max(this.#joinedAt, this.#leaderContact) >= timeout
   }
 
   /** Handles the messages that only the leader may send. */
