@@ -6,7 +6,7 @@ import { type Block, read, top } from './pages.ts'
 
 /** Programs that pages start and that are none of ours. */
 const foreign = new Set(
-  'cat cd chmod curl docker echo elixir epmd erl eval fly gleam iex kill kubectl mix mkdir openssl printf sleep sudo'.split(
+  'cat cd chmod curl docker echo elixir epmd erl eval find fly gleam iex kill kubectl mix mkdir openssl printf sleep sudo tar'.split(
     ' ',
   ),
 )

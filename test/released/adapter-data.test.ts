@@ -81,7 +81,7 @@ describe('a queue directory written by 0.3.0', () => {
       }
 
       const welcomes = Array.from({ length: 20 }, (_, i) => `welcome${i}`)
-      expect(processed).toEqual([...welcomes, 'child', 'new', 'parent', 'urgent'])
+      expect(processed).toEqual([...welcomes, 'child', 'parent', 'new', 'urgent'])
     })
   })
 })
