@@ -445,8 +445,8 @@ export class OpenReplica extends MergingReplica {
   /** Whether to join again: the chosen node was not the leader yet, or has lost this follower. */
   #isJoinLost(): boolean {
     const { heartbeat, lease } = this.options
-    // Joining again restarts an upload, so one with a slow part would never finish.
-    const timeout = this.#isFollowing || this.isUploading ? lease : heartbeat
+    // Joining again restarts an upload or a snapshot, so one with a slow part would never finish.
+    const timeout = this.#isFollowing || this.isUploading || this.isReceivingSnapshot ? lease : heartbeat
     return this.now - Math.max(this.#joinedAt, this.#leaderContact) >= timeout
   }
 

@@ -43,6 +43,25 @@ describe('a loader that is often busy', () => {
   })
 })
 
+describe('a copy', () => {
+  it('does not restart when the leader is blocked for longer than a heartbeat', () => {
+    const scene = new Scene({ others: ['a', 'b'], absent: ['b'], latency: 20 })
+    for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))
+    scene.run(1000)
+    const firstParts = () => scene.sentMessages.filter((message) => message.kind === 'snapshot' && message.index === 0)
+
+    const joiner = scene.simulation.start('b')
+    while (firstParts().length === 0) scene.run(1)
+    scene.simulation.pause(scene.process('a'))
+    scene.run(1400)
+    scene.simulation.resume(scene.process('a'))
+    scene.run(5000)
+
+    expect(joiner.replica.ready).toBe(true)
+    expect(firstParts()).toHaveLength(1)
+  })
+})
+
 describe('a leader that is leaving', () => {
   it('completes one of several copies well before the others', () => {
     const joiners = ['b', 'c', 'd']
