@@ -61,7 +61,7 @@ export const createTsunagiBackend = ((name, opts, kind = {}) => {
  */
 const CONVERTED = [
   ...(['addFlow', 'addJobs', 'finish', 'getChildren'] as const),
-  ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'updateData'] as const),
+  ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
 ]
 type PassedOn = Exclude<OperationName, (typeof CONVERTED)[number]>
 const Operations = EventEmitter as unknown as new () => EventEmitter & {
@@ -296,6 +296,11 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     opts?: RetryOptions,
   ): Promise<void> {
     return this.#do('retryFinishedJob', job.id ?? '', state, opts)
+  }
+
+  /** `Job.moveToFailed` returns this result, and JSON has turned it into null. */
+  async retryJob(...args: Arguments<'retryJob'>): Promise<void> {
+    await this.#do('retryJob', ...args)
   }
 
   async updateData<T, R, N extends string>(job: MinimalJob<T, R, N>, data: T): Promise<void> {

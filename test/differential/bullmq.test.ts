@@ -7,9 +7,9 @@ import { seed } from '../support/seed.ts'
 import { describeTools } from '../support/tools.ts'
 import { script, type Tally } from './bullmq/command.ts'
 import { skipIdsAfterFailover } from './bullmq/differences.ts'
-import { oneOf } from './bullmq/inputs.ts'
+import { flag, oneOf } from './bullmq/inputs.ts'
 import { managing } from './bullmq/managing.ts'
-import { Pair } from './bullmq/pair.ts'
+import { Pair, type Step } from './bullmq/pair.ts'
 import { producing } from './bullmq/producing.ts'
 import { Servers } from './bullmq/servers.ts'
 import { working } from './bullmq/working.ts'
@@ -31,14 +31,22 @@ const command = fc.oneof(
   ...working,
   ...managing,
   script('advance', 20, { hours: oneOf<number>(1, 1, 2) }, (pair, _, { hours }) => pair.advance(hours)),
-  script('compare state', 8, {}, (pair) => pair.compareState()),
-  script('failover', 2, { how: oneOf<'leave' | 'close'>('leave', 'close') }, async (pair, _, { how }) => {
-    await pair.servers.failOver(how)
-    for (const queue of [0, 1] as const) {
-      await skipIdsAfterFailover(pair.servers.redis, pair.redis.scenes[queue], pair.tsunagi.scenes[queue])
-    }
-    await pair.compareState()
-  }),
+  script('compare state', 4, {}, (pair) => pair.compareState()),
+  script(
+    'failover',
+    2,
+    { how: oneOf<'leave' | 'close'>('leave', 'close'), isBusy: flag },
+    async (pair, queue, { how, isBusy }) => {
+      // A worker may keep making requests while the node goes down. None of them may be lost or applied twice.
+      const work: Step = async (scene) => isBusy && scene.runWorker(0, async () => 'done')
+      await pair.compareInTurn(queue, work, () => pair.servers.failOver(how))
+
+      for (const i of [0, 1] as const) {
+        await skipIdsAfterFailover(pair.servers.redis, pair.redis.scenes[i], pair.tsunagi.scenes[i])
+      }
+      await pair.compareState()
+    },
+  ),
 )
 
 describeTools('BullMQ on Tsunagi', ['redis-server'], () => {

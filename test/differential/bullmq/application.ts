@@ -11,6 +11,7 @@ import {
   Worker,
   type WorkerOptions,
 } from 'bullmq'
+import { vi } from 'vitest'
 
 /** Every duration in the test is a multiple of this, so the real time that Redis sees does not matter. */
 export const HOUR_MS = 3_600_000
@@ -55,13 +56,16 @@ export class QueueScene {
   /** The active jobs as their workers got them, with their tokens. */
   readonly held = new Map<string, { readonly job: Job; readonly worker: Worker }>()
   processor: Processor = async () => {}
+  readonly #open: (processor: Processor, own: object) => Worker
   #seen: unknown[] = []
 
   constructor(name: string, options: WorkerOptions, factory: BackendFactory<never>) {
-    const manual = { ...options, autorun: false, lockDuration: LOCK_HOURS * HOUR_MS }
-    const process: Processor = (job, token) => this.processor(job, token)
+    const common = { ...options, lockDuration: LOCK_HOURS * HOUR_MS, skipStalledCheck: true, skipLockRenewal: true }
+    this.#open = (processor, own) => new Worker(name, processor, { ...common, ...own }, factory)
     this.queue = new Queue(name, options, factory)
-    this.workers = WORKER_OPTIONS.map((own) => new Worker(name, process, { ...manual, ...own }, factory))
+    this.workers = WORKER_OPTIONS.map((own) =>
+      this.#open((job, token) => this.processor(job, token), { ...own, autorun: false }),
+    )
     this.events = new QueueEvents(name, { ...options, lastEventId: '0-0' }, factory)
     this.producer = new QueueEventsProducer(name, options, factory)
 
@@ -74,6 +78,22 @@ export class QueueScene {
       if (!event.includes(':')) this.#seen.push(event === 'drained' ? [event] : [event, args[0]])
       return emit(event, ...args)
     }
+  }
+
+  /** Lets a worker run its own loop until no job is ready, at one job per millisecond. Returns the worker's events. */
+  async runWorker(index: number, processor: Processor): Promise<unknown[]> {
+    // BullMQ sleeps through a rate limit even if the worker has just been closed.
+    const worker = this.#open(processor, { ...WORKER_OPTIONS[index], maximumRateLimitDelay: 1 })
+    const events: unknown[] = []
+    for (const event of ['active', 'completed', 'failed'] as const) {
+      worker.on(event, (job: Job | undefined) => events.push([event, job?.id, job?.attemptsMade]))
+    }
+    worker.on('error', (error) => events.push(error))
+    worker.on('active', () => vi.setSystemTime(Date.now() + 1))
+
+    await new Promise<void>((resolve) => worker.once('drained', resolve))
+    await worker.close()
+    return events
   }
 
   /** Waits until `QueueEvents` has emitted all events so far. */

@@ -145,7 +145,9 @@ const removing = [
     await pair.compareEvents()
     await pair.compare(queue, async (scene) => typeof (await scene.queue.trimEvents(5)))
   }),
-  call('remove legacy keys', 1, {}, ({ queue }) => queue.removeDeprecatedPriorityKey()),
+  call('remove legacy keys', 1, {}, ({ queue }) =>
+    Promise.all([queue.removeDeprecatedPriorityKey(), queue.removeOrphanedJobs()]),
+  ),
 ]
 
 const types = fc.subarray<JobType>([...STATES.filter((it) => it !== 'waiting-children'), 'paused' as JobType], {
@@ -226,7 +228,11 @@ const reading = [
   call('getDeduplicationJobId', 3, { id: input.deduplicationId }, ({ queue }, { id }) =>
     queue.getDeduplicationJobId(id),
   ),
-  call('getWorkers', 1, {}, async ({ queue }) => (await queue.getWorkers()).map(({ rawname }) => rawname).sort()),
+  // Redis notices a closed connection a little later, so the worker of `run a worker` may still be listed.
+  call('clients', 1, {}, async ({ queue }) => {
+    const clients = [...(await queue.getWorkers()), ...(await queue.getQueueEvents())]
+    return [...new Set(clients.map(({ rawname }) => rawname))].sort()
+  }),
 ]
 
 export const managing = [...changing, ...removing, ...reading]

@@ -28,12 +28,17 @@ export class Pair implements AsyncDisposable {
 
   /** Runs a step on both sides, and compares the results or errors. */
   async compare(queue: 0 | 1, step: Step): Promise<void> {
-    const outcome = (application: Application): Promise<unknown> =>
-      step(application.scenes[queue], application).then(
-        (result) => ({ result: plain(result) }),
-        (error) => ({ error: plain(error) }),
-      )
-    const [expected, actual] = await Promise.all([outcome(this.redis), outcome(this.tsunagi)])
+    const [expected, actual] = await Promise.all([outcome(this.redis, queue, step), outcome(this.tsunagi, queue, step)])
+    expect(actual).toEqual(expected)
+  }
+
+  /** Like `compare`, for a step that moves the clock. `disturb` runs concurrently with Tsunagi's turn. */
+  async compareInTurn(queue: 0 | 1, step: Step, disturb?: () => Promise<void>): Promise<void> {
+    const start = Date.now()
+    const expected = await outcome(this.redis, queue, step)
+
+    vi.setSystemTime(start)
+    const [actual] = await Promise.all([outcome(this.tsunagi, queue, step), disturb?.()])
     expect(actual).toEqual(expected)
   }
 
@@ -59,6 +64,13 @@ export class Pair implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([this.redis.close(), this.tsunagi.close()])
   }
+}
+
+function outcome(application: Application, queue: 0 | 1, step: Step): Promise<unknown> {
+  return step(application.scenes[queue], application).then(
+    (result) => ({ result: plain(result) }),
+    (error) => ({ error: plain(error) }),
+  )
 }
 
 /** Replaces jobs and errors with their comparable fields. Stack traces differ by backend, so only their number counts. */

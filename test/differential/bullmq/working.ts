@@ -90,6 +90,12 @@ export const working = [
       return { job, next, errors }
     })
   }),
+  script('run a worker', 3, { worker, failEvery: input.oneOf<number>(100, 2, 1) }, (pair, queue, args) =>
+    pair.compareInTurn(queue, (scene) => {
+      let runs = 0
+      return scene.runWorker(args.worker, (job) => PROCESSORS[++runs % args.failEvery === 0 ? 'throw' : 'return'](job))
+    }),
+  ),
   manual('moveToCompleted', 5, (job, token) => job.moveToCompleted('done', token, false)),
   manual('moveToFailed', 5, (job, token) => job.moveToFailed(new Error('no'), token, false)),
   manual('moveToDelayed', 2, (job, token) => job.moveToDelayed(Date.now() - 1, token)),
