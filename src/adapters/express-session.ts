@@ -42,7 +42,7 @@ export class TsunagiSessionStore extends SessionStore {
   readonly #ttl: number
   /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
   readonly #results = new WeakMap<object, SessionEntry>()
-  /** The entry that each `request.session` was loaded from, which tells what the request itself has changed. */
+  /** The entry that each `request.session` was loaded from, to detect what the request itself has changed. */
   readonly #loaded = new WeakMap<object, SessionEntry>()
 
   /**

@@ -5,7 +5,7 @@ import type { Store, StoreOptions } from '../store/index.ts'
 /** Options of the session store and the Keyv adapter: the options of `node.store`, plus `consistent`. */
 export interface ConsistentStoreOptions extends StoreOptions {
   /**
-   * Whether a read returns every write that was acknowledged on any process before it began, which costs a round trip
+   * Whether a read returns every write that was acknowledged on any process before it started, which costs a round trip
    * to the loader. If false, reads use this process's copy, which can be slightly stale. Default: true, unless `lag` is
    * set.
    */

@@ -24,11 +24,13 @@ export function encodeSession(session: SessionData, defaultLifetimeMs: number): 
   const expires = session.cookie?.expires
   const untilExpiry = expires ? new Date(expires).getTime() - Date.now() : undefined
   const originalMaxAge = [cookie?.originalMaxAge, untilExpiry].find(Number.isFinite) ?? null
+  // A session that was copied from Redis has the `expires` of its last save, which later requests did not update.
+  const isImported = typeof expires === 'string' && originalMaxAge !== null
 
   const settings = cookie && { ...cookie, originalMaxAge, expires: expires ? undefined : cookie.expires }
   return {
     text: JSON.stringify({ cookie: settings, ...data }),
-    lifetimeMs: untilExpiry ?? originalMaxAge ?? defaultLifetimeMs,
+    lifetimeMs: (isImported ? undefined : untilExpiry) ?? originalMaxAge ?? defaultLifetimeMs,
     graceMs: graceFor(originalMaxAge ?? defaultLifetimeMs),
   }
 }
@@ -42,7 +44,7 @@ export function decodeSession({ value, expiresAt }: StoreEntry<string>): Session
   return session
 }
 
-/** The stored session, with the full lifetime of its own cookie. */
+/** The stored session, with the stored cookie's full lifetime. */
 export function renewed({ value }: StoreEntry<string>, defaultLifetimeMs: number): EncodedSession {
   const { cookie }: Partial<SessionData> = JSON.parse(value)
   const lifetimeMs = cookie?.originalMaxAge ?? defaultLifetimeMs

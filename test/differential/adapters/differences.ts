@@ -8,6 +8,7 @@ export const DIFFERENCES = {
     sessionExpires: '`cookie.expires` is a `Date` that reflects the last request',
     sessionCookieChange: 'A request that changes only the cookie is saved too',
     sessionSlowRequest: 'A slow request cannot shorten a lifetime that another request extended',
+    sessionImport: 'A session that is saved as parsed JSON gets its full lifetime again',
     keyvLenientTtl: 'Fractional and infinite TTLs are accepted, and a negative TTL deletes the key',
     keyvWriteResults: '`set` and `setMany` report whether they succeeded',
   },

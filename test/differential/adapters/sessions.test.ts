@@ -111,6 +111,10 @@ const requestOperations = fc.oneof(
 )
 
 const storeOperations = fc.oneof(
+  operation('import', [id], async ({ store, isRedis }, id) => {
+    const expires = new Date(Date.now() + deliberate('sessionImport', isRedis ? HOUR : -HOUR))
+    await store.set(id, JSON.parse(JSON.stringify({ cookie: { originalMaxAge: HOUR, expires, path: '/' } })))
+  }),
   operation('length', [], ({ store }) => store.length()),
   operation('ids', [], async (client) => (await client.store.ids()).map((id) => listed(client, id)).sort()),
   operation('all', [], async (client) => {
