@@ -9,12 +9,20 @@ import { remainingMs } from './expiry.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
 import { type ConsistentStoreOptions, OrderedAccess } from './ordered-access.ts'
-import { decodeSession, type EncodedSession, encodeSession, hasSameCookie, renewed } from './session-format.ts'
+import {
+  type CookieSettings,
+  cookieSettings,
+  decodeSession,
+  type EncodedSession,
+  encodeSession,
+  isSameCookie,
+  renewed,
+} from './session-format.ts'
 
 export type { ConsistentStoreOptions } from './ordered-access.ts'
 
 const require = createRequire(import.meta.url)
-const { Store: SessionStore } = requireOptional<typeof import('express-session')>(
+const { Session, Store: SessionStore } = requireOptional<typeof import('express-session')>(
   'express-session',
   'tsunagi/express-session',
   () => require('express-session'),
@@ -26,6 +34,13 @@ const DEFAULT_TTL_MS = 24 * 3_600_000
 type Callback<T> = (error: unknown, result?: T) => void
 type CreateSession = SessionStoreType['createSession']
 type SessionEntry = StoreEntry<string>
+
+/** A `request.session` as its request last loaded or saved it, to detect what that request has changed since. */
+interface Baseline {
+  readonly cookie: CookieSettings
+  /** The entry that it was loaded from, unless it has been saved since. */
+  readonly entry?: SessionEntry
+}
 
 /**
  * An express-session store that is replicated to all nodes. By default, a request sees every login and logout that was
@@ -42,8 +57,7 @@ export class TsunagiSessionStore extends SessionStore {
   readonly #ttl: number
   /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
   readonly #results = new WeakMap<object, SessionEntry>()
-  /** The entry that each `request.session` was loaded from, to detect what the request itself has changed. */
-  readonly #loaded = new WeakMap<object, SessionEntry>()
+  readonly #baselines = new WeakMap<object, Baseline>()
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -75,16 +89,17 @@ export class TsunagiSessionStore extends SessionStore {
   override createSession(...[request, data]: Parameters<CreateSession>): ReturnType<CreateSession> {
     const session = super.createSession(request, data)
     const entry = this.#results.get(data)
-    if (entry !== undefined) this.#loaded.set(session, entry)
+    if (entry !== undefined) this.#baselines.set(session, { entry, cookie: cookieSettings(session) })
     return session
   }
 
   override set(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
+    const loaded = this.#baselines.get(session)?.entry
     // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
-    const encoded = attempt(() => encodeSession(session, this.#ttl))
-    const loaded = this.#loaded.get(session)
-    // A later `save()` that restores the loaded state is a real change.
-    this.#loaded.delete(session)
+    const encoded = attempt(() => {
+      if (session instanceof Session) this.#baselines.set(session, { cookie: cookieSettings(session) })
+      return encodeSession(session, this.#ttl)
+    })
 
     return this.#run(done, async (sessions) => {
       const key = storeKey(sessions, id)
@@ -102,13 +117,13 @@ export class TsunagiSessionStore extends SessionStore {
    * stored cookie, unless this request has changed it.
    */
   override touch(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
-    const loaded = this.#loaded.get(session)
+    const baseline = this.#baselines.get(session)
 
     return this.#run(done, async (sessions) => {
       const key = storeKey(sessions, id)
       const { cookie } = session
 
-      if (loaded !== undefined && hasSameCookie(loaded, session)) {
+      if (baseline !== undefined && isSameCookie(baseline.cookie, cookieSettings(session))) {
         // The common case needs no round trip: any write that this node has missed has renewed the session anyway.
         const entry = await find(sessions, key)
         return entry && replace(sessions, key, entry, renewed(entry, this.#ttl))
@@ -116,7 +131,8 @@ export class TsunagiSessionStore extends SessionStore {
 
       const touched = (entry: SessionEntry): EncodedSession => {
         const next = encodeSession({ ...JSON.parse(entry.value), cookie }, this.#ttl)
-        return loaded === undefined ? { ...next, text: entry.value } : next
+        // Outside a request, nothing shows whether the cookie is newer than the stored one. Like Redis, keep it.
+        return baseline === undefined ? { ...next, text: entry.value } : next
       }
       await this.#access.update(
         sessions,

@@ -9,6 +9,8 @@ const MAX_GRACE_MS = 60_000
 /** express-session recomputes `originalMaxAge` from the clock on every request, so it can drift a little. */
 const MAX_AGE_DRIFT_MS = 1000
 
+export type CookieSettings = Readonly<Record<string, unknown>>
+
 /** A session as it is written. */
 export interface EncodedSession {
   readonly text: string
@@ -18,21 +20,22 @@ export interface EncodedSession {
   readonly graceMs: number
 }
 
+const EXPIRED: EncodedSession = { text: '', lifetimeMs: 0, graceMs: 0 }
+
 /** @throws TypeError if JSON cannot represent the session */
 export function encodeSession(session: SessionData, defaultLifetimeMs: number): EncodedSession {
-  const { cookie, ...data }: SessionData = JSON.parse(JSON.stringify(session))
   const expires = session.cookie?.expires
   const untilExpiry = expires ? new Date(expires).getTime() - Date.now() : undefined
-  const originalMaxAge = [cookie?.originalMaxAge, untilExpiry].find(Number.isFinite) ?? null
+  const originalMaxAge = [session.cookie?.originalMaxAge, untilExpiry].find(Number.isFinite) ?? null
   // A session that was copied from Redis has the `expires` of its last save, which later requests did not update.
   const isImported = typeof expires === 'string' && originalMaxAge !== null
+  const lifetimeMs = (isImported ? undefined : untilExpiry) ?? originalMaxAge ?? defaultLifetimeMs
+  if (!(lifetimeMs > 0)) return EXPIRED
 
+  const { cookie, ...data }: SessionData = JSON.parse(JSON.stringify(session))
   const settings = cookie && { ...cookie, originalMaxAge, expires: expires ? undefined : cookie.expires }
-  return {
-    text: JSON.stringify({ cookie: settings, ...data }),
-    lifetimeMs: (isImported ? undefined : untilExpiry) ?? originalMaxAge ?? defaultLifetimeMs,
-    graceMs: graceFor(originalMaxAge ?? defaultLifetimeMs),
-  }
+  const text = JSON.stringify({ cookie: settings, ...data })
+  return { text, lifetimeMs, graceMs: graceFor(originalMaxAge ?? defaultLifetimeMs) }
 }
 
 export function decodeSession({ value, expiresAt }: StoreEntry<string>): SessionData {
@@ -51,16 +54,17 @@ export function renewed({ value }: StoreEntry<string>, defaultLifetimeMs: number
   return { text: value, lifetimeMs, graceMs: graceFor(lifetimeMs) }
 }
 
-/** Whether a session's cookie still has the settings that are stored in the entry. */
-export function hasSameCookie({ value }: StoreEntry<string>, { cookie }: SessionData): boolean {
-  const stored = JSON.parse(value).cookie
-  const current = JSON.parse(JSON.stringify(cookie))
+/** A copy of a cookie's settings. */
+export function cookieSettings({ cookie }: SessionData): CookieSettings {
+  return JSON.parse(JSON.stringify(cookie))
+}
 
-  return Object.keys({ ...current, ...stored }).every((name) => {
-    if (name === 'expires') return true
-    const [before, after] = [stored[name] ?? null, current[name] ?? null]
-    if (name !== 'originalMaxAge' || before === null || after === null) return before === after
-    return Math.abs(before - after) < MAX_AGE_DRIFT_MS
+/** Whether two cookies differ in nothing but their time of expiry. */
+export function isSameCookie(a: CookieSettings, b: CookieSettings): boolean {
+  return Object.keys({ ...a, ...b }).every((name) => {
+    const [first, second] = [a[name], b[name]]
+    const canDrift = name === 'originalMaxAge' && typeof first === 'number' && typeof second === 'number'
+    return canDrift ? Math.abs(first - second) < MAX_AGE_DRIFT_MS : name === 'expires' || first === second
   })
 }
 

@@ -170,6 +170,16 @@ describe('the store of express-session', () => {
     expect(scene.lifetime()).toBe(48 * 60 + 1)
   })
 
+  it('saves a change that restores the loaded state, even if the save before it was not awaited', async () => {
+    await using scene = await open()
+    const { sessions } = scene
+    await sessions.set('ada', data(HOUR, { user: 'Ada' }))
+    const session = (await promisify(sessions.load).call(sessions, 'ada')) as SessionData
+
+    await Promise.all(['Bob', 'Ada'].map((user) => sessions.set('ada', Object.assign(session, { user }))))
+    expect(await sessions.get('ada')).toMatchObject({ user: 'Ada' })
+  })
+
   it('saves a session as it was when `set` was called', async () => {
     await using scene = await open()
     const session = data(HOUR, { user: 'Ada' })
