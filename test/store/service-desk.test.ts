@@ -14,7 +14,7 @@ function scene(handle: (desk: Desk, request: Term) => unknown, stored = new Map<
     id: 1,
     wallClock: () => 0,
     read: (key) => stored.get(key),
-    keys: () => stored.keys(),
+    entries: () => stored,
     handle: (request) => handle(desk, request),
     recall: (note) => `recalled ${note}`,
     toAnswer: (value, isError) => ({ isError, value: value as Term, size: 0 }),

@@ -10,8 +10,8 @@ const CHANGE_OVERHEAD_BYTES = 8
 /** Where the values of a service are stored. */
 export interface StoredValues {
   read(key: string): Term | undefined
-  /** The stored keys. Like the iterator of a `Map`, it tolerates changes during the iteration. */
-  keys(): Iterable<string>
+  /** Like the iterator of a `Map`, this tolerates changes during the iteration. It may omit internal keys. */
+  entries(): Iterable<readonly [key: string, value: Term]>
 }
 
 /** New values by key. Undefined: the key is deleted. */
@@ -103,10 +103,14 @@ export class Draft {
   }
 
   /** Copies only the keys that are not stored yet, so a large state can be read in slices. */
-  *keys(): Generator<string, void, undefined> {
+  *entries(): Generator<readonly [key: string, value: Term | undefined], void, undefined> {
     const unstored = new Set([...this.#changed.keys(), ...this.#writing.keys()])
-    yield* unstored
-    for (const key of this.#stored.keys()) if (!unstored.has(key)) yield key
+    for (const key of unstored) yield [key, this.read(key)]
+
+    for (const entry of this.#stored.entries()) {
+      const [key] = entry
+      if (!unstored.has(key)) yield this.#changed.has(key) || this.#writing.has(key) ? [key, this.read(key)] : entry
+    }
   }
 
   // Transactions

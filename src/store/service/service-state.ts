@@ -87,10 +87,8 @@ export class ServiceState {
 
   /** All keys with their values. Nothing is copied in advance, so a large state can be read over several turns. */
   *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
-    for (const key of this.#draft.keys()) {
-      const value = isInternal(key) ? undefined : this.#draft.read(key)
-      if (value !== undefined) yield [key, value as T]
-    }
+    for (const [key, value] of this.#draft.entries())
+      if (value !== undefined && !isInternal(key)) yield [key, value as T]
   }
 
   *keys(): Generator<string, void, undefined> {

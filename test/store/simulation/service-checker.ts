@@ -187,7 +187,7 @@ class ServiceSchedule extends ScheduledCluster {
       id: number,
       wallClock: () => process.replica.options.wallOffset() + simulation.clock(process),
       read: (name) => decoded(table.read(PREFIX + name)?.bytes),
-      keys: () => stateKeys(process),
+      entries: () => Array.from(stateKeys(process), (name) => [name, host.read(name)]),
       handle: (request) => service.handleCall(request, { node: '' }),
       recall: (note, request) => service.recall?.(note, request, { node: '' }),
       toAnswer: (value, isError) => ({ isError, value: (isError ? messageOf(value) : value) as Term, size: 0 }),
