@@ -1,6 +1,10 @@
-import { env, execArgv } from 'node:process'
+import { totalmem } from 'node:os'
+import { env, execArgv, memoryUsage, versions } from 'node:process'
 import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8'
 import { resourceLimits } from 'node:worker_threads'
+
+/** Bun has no heap limit. Its `node:v8` invents one, and walks the whole heap for each statistic. */
+const isBun = versions.bun !== undefined
 
 let limitBytes: number | undefined
 
@@ -9,6 +13,7 @@ let limitBytes: number | undefined
  * the young generation, which long-lived data cannot use, and which is a large part of a small heap.
  */
 export function heapLimitBytes(): number {
+  if (isBun) limitBytes ??= totalmem()
   if (limitBytes !== undefined) return limitBytes
 
   const flags = `${env.NODE_OPTIONS ?? ''} ${execArgv.join(' ')}`
@@ -20,6 +25,8 @@ export function heapLimitBytes(): number {
 
 /** The bytes in use in the old generation, including garbage that has not been collected yet. */
 export function heapUsedBytes(): number {
+  if (isBun) return memoryUsage().heapUsed
+
   let bytes = 0
   for (const space of getHeapSpaceStatistics()) if (!space.space_name.startsWith('new_')) bytes += space.space_used_size
   return bytes
