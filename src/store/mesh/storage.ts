@@ -28,7 +28,7 @@ const BUSY_DIRECTORY_TIMEOUT_MS = 30_000
 
 /** What this node has of a store on disk. It waits for its directory, reads it into the replica, and writes to it. */
 export class Storage {
-  /** This node does not take part in the store yet, because it is waiting for its directory or reading it. */
+  /** Set until this node joins the store, while it is waiting for its directory or reading it. */
   opening: Opening | undefined
   readonly #context: EngineContext
   readonly #path: string

@@ -42,7 +42,7 @@ it('the packer rejects every log entry that would not be read back as it is', ()
   expect(outcomes.size).toBe(2)
 })
 
-it('a key or version that cannot be stored is rejected, with no effect on peers or on the directory', async () => {
+it('a key, version or batch that cannot be stored is rejected, with no effect on peers or on the directory', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'tsunagi-unwritable-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   await using stage = new Stage()
@@ -57,6 +57,10 @@ it('a key or version that cannot be stored is rejected, with no effect on peers 
       engine.submit({ kind: 'delete', key: '' }),
       engine.submit({ kind: 'put', key: '\ud800', value: 1 }),
       engine.submit({ kind: 'put', key: 'k', value: 1, expected: foreign }),
+      engine.submit({
+        kind: 'batch',
+        writes: new Array(65_000).fill({ kind: 'put', key: longKey.slice(1), value: 1 }),
+      }),
       engine.increment?.(longKey, 1, {}),
       engine.lease(longKey),
       engine.lease('k', { newerThan: foreign }),
