@@ -10,6 +10,7 @@ const DRAIN_TIMEOUT_MS = 5000
 const { DATA_DIR, HOST, JOB_LOG, MEMBERS, NODE_NAME, PORT = 8080 } = process.env
 
 const node = await startNode({ cluster: 'shop', ...(NODE_NAME && { name: NODE_NAME }) })
+node.on('nodeup', (name) => console.log(`connected to ${name}`))
 const workload = openWorkload(node, { directory: DATA_DIR, members: MEMBERS?.split(','), jobLog: JOB_LOG })
 
 const checks = {
