@@ -33,7 +33,7 @@ async function call(url, operation, parameters = {}) {
 }
 
 /** Returns a one-element list that describes `items`, or an empty list if there are none. */
-const summarize = (what, items) =>
+export const summarize = (what, items) =>
   items.length === 0
     ? []
     : [`${what}: ${items.length} (${items.slice(0, 3).join(', ')}${items.length > 3 ? ', …' : ''})`]

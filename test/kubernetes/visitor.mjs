@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../days/clock.mjs'
-import { isConnectionError, request } from '../days/ledger.mjs'
+import { isConnectionError, request, summarize } from '../days/ledger.mjs'
 
 /** The `Ledger` for examples/deploy/node.mjs, whose only state is a visit counter: the count must keep increasing. */
 export class Visitor {
@@ -31,7 +31,7 @@ export class Visitor {
   async audit() {
     this.#isRunning = false
     await this.#visiting
-    return this.#problems
+    return summarize('failed visits', this.#problems)
   }
 
   async #visit() {
