@@ -6,8 +6,9 @@ export interface ReadinessOptions {
   /** How many other nodes must be connected. Default: none, once the node has looked for them. */
   readonly nodes?: number
   /**
-   * Whether stores with `members` must have caught up once too, so that a rolling update keeps their quorum. All members
-   * must then be started without waiting for each other's readiness. Default false.
+   * Whether stores with `members` must have caught up once too, so that a rolling update keeps their quorum. A member
+   * also waits up to 45 s until it is connected to every other member. All members must then be started without waiting
+   * for each other's readiness. Default false.
    */
   readonly quorum?: boolean
 }

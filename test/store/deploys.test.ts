@@ -10,6 +10,7 @@ import type { StartOptions, TsunagiNode } from '../../src/index.ts'
 import { nats } from '../../src/nats/store/index.ts'
 import type { Store, StoreOptions } from '../../src/store/index.ts'
 import { NameServer } from '../cluster/strategies/dns/name-server.ts'
+import { Folder } from '../config/folder.ts'
 import { Cluster } from '../node/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { SlowPort } from '../support/slow-network.ts'
@@ -123,6 +124,29 @@ describe('readiness', () => {
 
     await Promise.all(others.map((node) => node.close()))
     expect(first.isReady({ quorum: true })).toBe(true)
+  })
+
+  it.each(['it reaches every member', '45 s have passed'])('of a restarted member is false until %s', async (end) => {
+    using folder = new Folder()
+    await using cluster = await Cluster.create()
+    const members = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
+    const options = { store: { members, loader: 'a@127.0.0.1' }, mesh: false }
+    const onDisk = { ...options, store: { ...options.store, directory: folder.path } }
+    const old = await cluster.start('c', onDisk)
+    const a = await cluster.start('a', options)
+    const b = await cluster.start('b', options)
+    await Promise.all([a.connect(b.name), old.connect([a.name, b.name])])
+    await Promise.all([a, b, old].map((node) => node.store().ready({ nodes: 2, timeout: WAIT.timeout })))
+    await old.close()
+
+    const { clock, skip } = skippingClock()
+    const restarted = await cluster.start('c', { ...onDisk, clock, connectTo: a.name })
+    await restarted.store().ready({ timeout: WAIT.timeout })
+    expect(restarted.isReady({ quorum: true })).toBe(false)
+
+    if (end === '45 s have passed') skip(45_000)
+    else await restarted.connect(b.name)
+    await vi.waitFor(() => expect(restarted.isReady({ quorum: true })).toBe(true), WAIT)
   })
 })
 

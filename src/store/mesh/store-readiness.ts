@@ -10,6 +10,9 @@ import { defaultTimeout } from '../timeout.ts'
 /** The wait for silent peers ends this long before calls time out, so that a frozen peer does not fail every start. */
 const TIMEOUT_MARGIN_MS = 2_000
 
+/** How long a new member waits to reach all other members: DNS may cache an old address, and a failed dial backs off. */
+const MEMBERS_TIMEOUT_MS = DISCOVERY_TIMEOUT_MS + 10_000
+
 /** What {@link StoreReadiness} needs of its engine. */
 export interface ReadinessHost {
   readonly replica: Replica
@@ -101,7 +104,17 @@ export class StoreReadiness {
   }
 
   #update(): void {
-    this.#hasCaughtUp ||= this.#host.isReady() && !this.#mayLackData
+    this.#hasCaughtUp ||= this.#host.isReady() && !this.#mayLackData && !this.#awaitsMembers
+  }
+
+  /**
+   * A rollout stops the next member as soon as this member is ready. A connection to the loader is not enough, because
+   * the loader may be next. The wait is bounded, so that a member that is down does not keep the others unready.
+   */
+  get #awaitsMembers(): boolean {
+    const { clock, host, options } = this.#context
+    if (!options.members?.includes(host.name) || clock.now() - this.#openedAt >= MEMBERS_TIMEOUT_MS) return false
+    return options.members.some((name) => name !== host.name && !this.#host.replica.peers.has(name))
   }
 
   /** None of the nodes in the `loader` option is connected. It may be started only after this node is ready. */
