@@ -46,12 +46,13 @@ export class DiskWriter {
 
   constructor(
     directories: Directories,
-    opened: Pick<OpenDirectory, 'lock' | 'disk'>,
+    { lock, disk }: Pick<OpenDirectory, 'lock' | 'disk'>,
     clock: Clock,
     observer: DiskObserver,
   ) {
     this.#directories = directories
-    this.#opened = opened
+    // Keeping the caller's object would keep the table that was read, even after a snapshot has replaced it.
+    this.#opened = { lock, disk }
     this.#clock = clock
     this.#observer = observer
   }
