@@ -1,8 +1,9 @@
 import { describe, expect, it } from 'vitest'
-import type { TsunagiNode } from '../../src/index.ts'
+import { type TsunagiNode, tuple } from '../../src/index.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from '../fault/store-nodes.ts'
 import { Cluster } from '../node/cluster.ts'
 import { POLL } from './service-partition.ts'
+import { SimulatedClient } from './simulation/simulated-client.ts'
 import { openStores } from './stores.ts'
 
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
@@ -23,6 +24,17 @@ describe('a service', { timeout: 120_000 }, () => {
     await first.connect(others.map(({ name }) => name))
 
     await expect.poll(async () => new Set(await callAll(nodes)).size, POLL).toBe(1)
+  })
+
+  it('is called at its current instance again when a stale one has come and gone', async () => {
+    const receivers: number[] = []
+    const client = new SimulatedClient('a', 'x', (instance) => receivers.push(instance))
+    for (const members of [[1], [1, 2], [1]]) client.setMembers(members)
+
+    const reply = client.service.call('', { timeout: Number.POSITIVE_INFINITY })
+    await expect.poll(() => receivers).toEqual([1])
+    client.receive([tuple(1, false, 'reply')])
+    expect(await reply).toBe('reply')
   })
 
   it('is replaced when its instance asks for it, after the failing call got its error', async () => {

@@ -245,6 +245,6 @@ export class Draft {
   #overflow(transaction: Transaction | undefined, growth: number): TsunagiError {
     if (transaction !== undefined) transaction.wasCrowdedOut = transaction.size + growth <= MAX_WRITE_BYTES
     const limit = `a service can store at most ${MAX_WRITE_BYTES} bytes in one write, including the reply`
-    return new TsunagiError('ERR_LIMIT', `${limit}, and this one would have ${this.#size + growth}: use several calls`)
+    return new TsunagiError('ERR_LIMIT', `${limit}, but ${this.#size + growth} are needed: use several calls`)
   }
 }

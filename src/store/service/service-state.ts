@@ -19,8 +19,8 @@ interface StateHost {
 }
 
 /**
- * The state of a service: values by key, which only its one instance changes. What it changes can be read at once, and
- * is stored before an answer leaves that could depend on it.
+ * The state of a service: values by key, which only its one instance changes. A change can be read immediately,
+ * and is stored before any reply that could depend on it is sent.
  *
  * It keeps copies, and they are frozen. To change a value, set another in its place.
  */

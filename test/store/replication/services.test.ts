@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
 import { checkService } from '../simulation/service-checker.ts'
 
-/** Schedules of each kind: few here, many with `npm run check:store`. They take longer than those of stores. */
-const RUNS = Math.ceil(Number(process.env.TSUNAGI_STORE_RUNS ?? 40) / 4)
+/** Schedules of each kind: few here, many with `npm run check:store`. */
+const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 10)
 
 describe('a service', () => {
   it.each([
