@@ -54,7 +54,7 @@ describeTools('BullMQ on Tsunagi', ['redis-server'], () => {
 
   it('behaves as it does on Redis', { timeout: 300_000 + OPERATIONS * 50 }, async () => {
     await using servers = await Servers.start()
-    vi.useFakeTimers({ toFake: ['Date'], now: Date.UTC(2030, 0) })
+    vi.useFakeTimers({ toFake: ['Date'] })
     const tally: Tally = { operations: 0 }
     let runs = 0
 

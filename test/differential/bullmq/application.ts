@@ -16,7 +16,7 @@ import { vi } from 'vitest'
 /** Every duration in the test is a multiple of this, so the real time that Redis sees does not matter. */
 export const HOUR_MS = 3_600_000
 /** Locks outlast a whole run, except for the `stall` operation. */
-export const LOCK_HOURS = 5_000
+export const LOCK_HOURS = 500
 
 export const STATES = [
   'waiting',

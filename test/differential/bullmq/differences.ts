@@ -131,6 +131,11 @@ export function withoutHeldBackId(opts: JobsOptions): JobsOptions {
   return opts.deduplication?.keepLastIfActive ? rest : opts
 }
 
+/** `removeOrphanedJobs` keeps the metrics of failed jobs. Redis mistakes their key for a job and deletes it. */
+export async function hasFailureMetrics({ queue }: QueueScene): Promise<boolean> {
+  return (await queue.getMetrics('failed')).meta.count > 0
+}
+
 /** Ids with colons, such as those of scheduled jobs, work in flows. Redis splits their keys in the wrong place. */
 export function isScheduledId(id: string): boolean {
   return id.startsWith('repeat:')

@@ -145,9 +145,11 @@ const removing = [
     await pair.compareEvents()
     await pair.compare(queue, async (scene) => typeof (await scene.queue.trimEvents(5)))
   }),
-  call('remove legacy keys', 1, {}, ({ queue }) =>
-    Promise.all([queue.removeDeprecatedPriorityKey(), queue.removeOrphanedJobs()]),
-  ),
+  call('removeDeprecatedPriorityKey', 1, {}, ({ queue }) => queue.removeDeprecatedPriorityKey()),
+  script('removeOrphanedJobs', 1, {}, async (pair, queue) => {
+    if (await differences.hasFailureMetrics(pair.redis.scenes[queue])) return
+    await pair.compare(queue, (scene) => scene.queue.removeOrphanedJobs())
+  }),
 ]
 
 const types = fc.subarray<JobType>([...STATES.filter((it) => it !== 'waiting-children'), 'paused' as JobType], {

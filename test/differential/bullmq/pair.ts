@@ -19,9 +19,8 @@ export class Pair implements AsyncDisposable {
   }
 
   static async open(servers: Servers, prefix: string): Promise<Pair> {
-    // Every run starts at midnight, so that schedules repeat exactly when it is shrunk or replayed.
-    const day = 24 * HOUR_MS
-    vi.setSystemTime((Math.floor(Date.now() / day) + 1) * day)
+    // Every run starts at the same time, so that it can be replayed. After 2039, Redis's scores lose precision.
+    vi.setSystemTime(Date.UTC(2030, 0))
     await servers.redis.flushall()
     return new Pair(servers, ...(await servers.open(prefix)))
   }
