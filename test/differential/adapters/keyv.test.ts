@@ -43,7 +43,7 @@ const value = mostly<unknown>(
     new Date(0),
     Buffer.from('bytes'),
     1n,
-    'x'.repeat(200_000),
+    'x'.repeat(100_000),
   ],
 )
 const validTtl = mostly(

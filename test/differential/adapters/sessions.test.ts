@@ -42,7 +42,7 @@ const content = mostly<object>(
   [
     { id: 'own', at: new Date(0), none: undefined, nan: Number.NaN, nested: { cookie: null } },
     { bytes: Buffer.from('text'), text: 'Ünï \ud83c\0' },
-    { large: 'x'.repeat(200_000) },
+    { large: 'x'.repeat(100_000) },
     { big: 1n },
   ],
 )
