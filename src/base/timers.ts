@@ -1,5 +1,5 @@
 // The real timers and clocks. An application's tests may fake the global ones, and a node that used those would miss
-// heartbeats, time out at once, or lose a timer for good when the fakes are uninstalled. So the rest of the source
+// heartbeats, time out prematurely, or lose its timers when the fakes are uninstalled. So the rest of the source
 // goes through this module, which the linter enforces.
 //
 // Everything is captured at import, which covers fakes that are installed later. If they are already installed, the

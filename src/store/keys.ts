@@ -72,6 +72,7 @@ export function scanKeys<T>(
   const prefix = resolveKeyFilter(filter)
 
   function* scan(): IterableIterator<T> {
+    core.finishLoading()
     for (const [text, entry] of core.table.entries()) {
       const key = text.startsWith(prefix, namespace.length) ? keyWithin(namespace, text) : undefined
       const selected = key === undefined || core.isExpired(entry) ? undefined : select(key, entry)
