@@ -2,7 +2,7 @@ import type { Clock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
 import type { Sendable, Term } from '../term/index.ts'
-import type { Change, Conflict, Entry, StoreEngine } from './engine.ts'
+import type { Change, Conflict, Entry, ReadyOptions, StoreEngine } from './engine.ts'
 import { ReadBarrier } from './read-barrier.ts'
 import type { StoreError } from './store-error.ts'
 import { type ResolvedStoreOptions, unsupported } from './store-options.ts'
@@ -138,6 +138,12 @@ export class StoreCore {
     }
     this.#synced ??= this.engine.ready().then(end, end)
     return this.#synced
+  }
+
+  /** See `Store.ready`. Afterwards, a miss no longer waits for the other nodes, not even during a failover. */
+  async ready(options: ReadyOptions): Promise<void> {
+    await this.engine.ready(options)
+    this.#isSynced = true
   }
 
   attach(engine: StoreEngine): void {

@@ -109,6 +109,16 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     expect(stores.far.stats.fallbackReads).toBe(2)
   })
 
+  it('does not hold its first miss until there is a loader again', async () => {
+    await using stores = await threeStores({ options, farOptions: {} })
+    await stores.loader.close()
+    await expect.poll(() => stores.far.status.loader).toBeUndefined()
+
+    // `ready` gives up after more than the lease of 30 s, and so would a miss that waits for it.
+    const timeout = stores.far.ready({ timeout: 20_000 }).catch(() => 'timed out')
+    expect(await Promise.race([stores.far.get('unknown', CONSISTENT), timeout])).toBeUndefined()
+  })
+
   it('asks the next loader after a failover', async () => {
     await using stores = await threeStores({ options: { ...options, loader: MEMBERS.slice(0, 2), lease: 1000 } })
     await expect.poll(() => stores.far.status.loader, { timeout: 20_000 }).toBeDefined()
