@@ -1,6 +1,6 @@
 import { readdir, readFile, readlink } from 'node:fs/promises'
 
-/** A socket on which a program of this machine listens. */
+/** A listening socket on this machine. */
 export interface ListeningSocket {
   /** Its local address, in the kernel's hexadecimal notation. */
   readonly address: string
@@ -9,8 +9,8 @@ export interface ListeningSocket {
 }
 
 /**
- * Whether a program on this machine listens on `port` at addresses other than loopback. Undefined if the system does
- * not say. Reads Linux's tables of sockets instead of connecting.
+ * Whether a local process listens on `port` on a non-loopback address, or undefined if that cannot be determined. Reads
+ * the Linux socket tables instead of connecting.
  */
 export async function listensBeyondLoopback(port: number): Promise<boolean | undefined> {
   const sockets = await socketsOf(port)
@@ -18,17 +18,18 @@ export async function listensBeyondLoopback(port: number): Promise<boolean | und
 }
 
 /**
- * The ID of the process that listens on `port`. Undefined if the system does not say, as for other users' processes.
+ * Returns the ID of the process listening on `port`, or undefined if it is not visible, as with another user's process.
  */
 export async function listeningProcess(port: number): Promise<number | undefined> {
   const [pid] = await listeningProcesses(port)
   return pid
 }
 
-/** The IDs of the processes that listen on the ports from `first` to `last`, as far as the system says. */
+/** Returns the IDs of all visible processes listening on a port from `first` to `last`. */
 export async function listeningProcesses(first: number, last = first): Promise<number[]> {
   const files = new Set((await socketsOf(first, last)).map(({ inode }) => `socket:[${inode}]`))
   if (files.size === 0) return []
+
   const found: number[] = []
   for (const pid of (await readdir('/proc').catch(() => [])).filter((name) => /^\d+$/.test(name))) {
     const open = await readdir(`/proc/${pid}/fd`).catch(() => [])

@@ -1,4 +1,4 @@
-/** The program of the thread in `server-thread.ts`. It imports only the server, to start fast. */
+/** Entry point of the worker thread that `server-thread.ts` starts. It imports only the server, to start quickly. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { loggerBy } from '../base/logger.ts'
 import { EpmdServer } from './server.ts'

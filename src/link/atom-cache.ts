@@ -7,9 +7,9 @@ import { ProtocolError } from './errors.ts'
 
 /** Slots in the cache of one direction: 8 segments of 256. */
 const SLOTS = 2048
-/** Slots that a sender starts with. Most links carry a few dozen atoms, and a node may have a hundred links. */
+/** Initial size of a sender's cache. Most links carry only a few dozen atoms, and a node may have a hundred links. */
 const FIRST_SLOTS = 256
-/** Evictions after which the sender uses all slots. */
+/** Number of evictions after which the sender grows its cache to the full size. */
 const MAX_EVICTIONS = 32
 /**
  * Slots that a receiver allocates at a time. Senders scatter their atoms, so small chunks save memory. A power of two.
@@ -18,7 +18,7 @@ const CHUNK = 16
 const CHUNK_BITS = 4
 /** The most atom references that one header can carry. */
 const MAX_REFS = 255
-/** Replaces an exit reason that cannot be encoded. Always allowed. */
+/** Replaces an exit reason that cannot be encoded. Exempt from the atom limit. */
 const UNENCODABLE = 'unencodable_reason'
 
 /**
@@ -28,15 +28,15 @@ const UNENCODABLE = 'unencodable_reason'
 export class AtomBudget {
   readonly #limits: Pick<Limits, 'keyAtoms' | 'peerAtoms'>
   /**
-   * Keyed by name: an atom that was garbage-collected and created again has another id here, but is the same atom for
+   * Keyed by name: an atom that was garbage-collected and recreated gets a new local id, but is still the same atom to
    * the peer.
    */
   readonly #known = new Set<string>()
   #keys = 0
   #lifted = false
   /**
-   * True while the pids and names of a signal are written that the peer waits for. The peer already knows their atoms,
-   * and links and monitors must fire even when the limit is reached.
+   * True while encoding the pids and names of a signal that the peer is waiting for. The peer already knows these
+   * atoms, and links and monitors must fire even after the limit has been reached.
    */
   exempt = false
 
@@ -44,7 +44,7 @@ export class AtomBudget {
     this.#limits = limits
   }
 
-  /** Removes the limits: the peer turned out to free its atoms. */
+  /** Removes the limits. Called once the peer is known to garbage-collect its atoms. */
   removeLimits(): void {
     this.#lifted = true
     this.#known.clear()
@@ -101,7 +101,7 @@ export class NoAtomCache implements AtomRefs {
 export class OutgoingAtomCache implements AtomRefs {
   #slots: (Atom | undefined)[] = new Array(FIRST_SLOTS).fill(undefined)
   #mask = FIRST_SLOTS - 1
-  /** The last message that used each slot, and the slot's reference index in that message. */
+  /** For each slot: the last message that used it, and its reference index in that message. */
   #usedBy = new Int32Array(FIRST_SLOTS)
   #indexOf = new Uint8Array(FIRST_SLOTS)
   #evictions = 0
@@ -124,6 +124,7 @@ export class OutgoingAtomCache implements AtomRefs {
     this.#refBytes = 0
     if (this.#replaced.length > 0) this.#replaced.length = 0
     if (this.#evictions > MAX_EVICTIONS && this.#slots.length < SLOTS) this.#grow()
+
     if (++this.#message === 0x7fffffff) {
       this.#usedBy.fill(0)
       this.#message = 1
@@ -137,9 +138,11 @@ export class OutgoingAtomCache implements AtomRefs {
       if (this.#count === MAX_REFS) return -1
       return this.#add(slot, 0, 1)
     }
+
     this.#budget?.admit(atom, isKey)
     const { length } = atom.utf8
     if (this.#usedBy[slot] === this.#message || this.#count === MAX_REFS || length > 255) return -1
+
     const evicted = this.#slots[slot]
     if (evicted !== undefined) this.#evictions++
     this.#replaced.push([slot, evicted])
@@ -151,13 +154,14 @@ export class OutgoingAtomCache implements AtomRefs {
     if (this.#slots[atom.id & this.#mask] !== atom) this.#budget?.admit(atom, isKey)
   }
 
-  /** Atoms whose slot changes are sent again. Old slots stay valid. */
+  /** Grows the cache to its full size. Existing slots stay valid, and atoms that now map to a new slot are resent. */
   #grow(): void {
     const slots = new Array<Atom | undefined>(SLOTS).fill(undefined)
     for (const [slot, atom] of this.#slots.entries()) slots[slot] = atom
     const [usedBy, indexOf] = [new Int32Array(SLOTS), new Uint8Array(SLOTS)]
     usedBy.set(this.#usedBy)
     indexOf.set(this.#indexOf)
+
     this.#slots = slots
     this.#usedBy = usedBy
     this.#indexOf = indexOf
@@ -183,9 +187,11 @@ export class OutgoingAtomCache implements AtomRefs {
     const count = this.#count
     bytes[at++] = count
     if (count === 0) return
+
     const flags = at
     at += (count >> 1) + 1
     for (let i = flags; i < at; i++) bytes[i] = 0
+
     for (let i = 0; i < count; i++) {
       const slot = this.#refs[i] as number
       const nibble = (slot >> 8) | ((this.#isNew[i] as number) << 3)
@@ -230,11 +236,13 @@ export class IncomingAtomCache {
     const { refs } = this
     this.count = count
     if (count === 0) return at
+
     const flags = at
     at += (count >> 1) + 1
     if (at > end) throw truncated()
     const last = bytes[flags + (count >> 1)] as number
     const longAtoms = (((count & 1) === 0 ? last : last >> 4) & 1) === 1
+
     for (let i = 0; i < count; i++) {
       const byte = bytes[flags + (i >> 1)] as number
       const nibble = (i & 1) === 0 ? byte & 0xf : byte >> 4
@@ -246,11 +254,13 @@ export class IncomingAtomCache {
         refs[i] = atom
         continue
       }
+
       const width = longAtoms ? 2 : 1
       if (at + width > end) throw truncated()
       const length = longAtoms ? bytes.readUInt16BE(at) : (bytes[at] as number)
       at += width
       if (at + length > end) throw truncated()
+
       const atom = atomFromUtf8(bytes, at, length)
       if (atom === undefined) throw new ProtocolError('a header contains an atom that is too long or not valid UTF-8')
       at += length

@@ -7,9 +7,9 @@ export interface LinkTls {
   readonly protocol: string
   /** The standard name of the cipher suite, such as `TLS_AES_256_GCM_SHA384`. */
   readonly cipher: string
-  /** Whether the peer's certificate was verified against the authorities that this node trusts. */
+  /** Whether the peer's certificate was verified against a CA that this node trusts. */
   readonly verified: boolean
-  /** The peer's certificate. Undefined if the peer dialled without one. */
+  /** The peer's certificate. Undefined if the peer connected without one. */
   readonly peer: Certificate | undefined
 }
 
@@ -26,16 +26,16 @@ export interface Carrier {
   readonly remotePort: number | undefined
   /** This node's address on the connection. */
   readonly localAddress: string | undefined
-  /** Available from the first byte of data on. Undefined without TLS. */
+  /** Set before the first byte of data is delivered. Undefined without TLS. */
   readonly tls?: LinkTls | undefined
   /**
-   * Checks the peer's certificate against its name. Returns the reason to refuse the peer, or undefined to allow it.
+   * Checks the peer's certificate against its name. Returns the reason to reject the peer, or undefined to allow it.
    */
   refuses?(peerName: string): ConnectError | undefined
   /**
-   * Starts delivery to `handler`, which replaces the previous handler, and undoes `pause`. Nothing is delivered before
-   * this call returns, so that the new handler can first process what the previous one left over. If the carrier has
-   * closed in the meantime, the new handler gets `closed`.
+   * Starts delivering events to `handler`, replacing the previous handler, and cancels any `pause`. Nothing is
+   * delivered before this call returns, so the new handler can first process the previous handler's leftover bytes. If
+   * the carrier has already closed, the new handler receives `closed`.
    */
   open(handler: CarrierHandler): void
   /**
@@ -49,15 +49,15 @@ export interface Carrier {
   /** Stops delivery until `resume` or `open`. A paused carrier may not notice that the connection has closed. */
   pause(): void
   resume(): void
-  /** Sends the queue, then closes the connection. The handler gets only `closed` from now on. Idempotent. */
+  /** Flushes the queue, then closes the connection. From now on the handler receives only `closed`. Idempotent. */
   close(): void
-  /** Closes the connection at once and drops the queue. `closed` follows. Idempotent. */
+  /** Closes the connection immediately and drops the queue. `closed` follows. Idempotent. */
   destroy(): void
 }
 
 /** Receives the events of a {@link Carrier}. */
 export interface CarrierHandler {
-  /** Whether `data` needs a chunk only during the call. The carrier then reuses the chunk's memory. */
+  /** Set if the handler does not retain a chunk after `data` returns, so the carrier can reuse the chunk's memory. */
   readonly consumes?: boolean
   /** Received bytes. Unless the handler sets `consumes`, it may keep the chunk, and the carrier won't reuse it. */
   data(chunk: Uint8Array): void

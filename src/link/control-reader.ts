@@ -22,7 +22,7 @@ export interface ControlReaderOptions {
   /** The peer's name. Every sender must be one of its processes. */
   readonly peer: Atom
   readonly handler: SignalHandler
-  /** How terms are decoded, unless their receiver sets other options. */
+  /** Default decode options. A receiver can override them. */
   readonly terms: DecodeOptions
   /** Whether a version byte precedes each term, as on links without distribution headers. */
   readonly versions: boolean
@@ -42,7 +42,7 @@ export class ControlReader {
   #size = 0
   /** Start of the payload of the current message. */
   #start = 0
-  /** Why the payload of the current message was discarded, if it was. */
+  /** Set if the current message's payload was discarded, to the error that explains why. */
   #refusal: TsunagiError | undefined
 
   constructor(decoder: Decoder, options: ControlReaderOptions) {
@@ -55,9 +55,9 @@ export class ControlReader {
   }
 
   /**
-   * Reads the start of a message whose rest was discarded, because it is too large. Exit signals and monitors fire with
-   * this reason instead of their own. A message or spawn request is refused, so that its sender does not wait for an
-   * answer.
+   * Handles a message that was truncated because it is too large. Exit signals and monitors still fire, with `why`
+   * replacing the original reason. A message or spawn request is rejected, so that its sender does not wait for a
+   * reply.
    */
   refuse(why: TsunagiError): void {
     this.#refusal = why
@@ -73,10 +73,12 @@ export class ControlReader {
     const decoder = this.#in
     this.#size = size
     if (this.#versions) this.#version()
+
     if (decoder.u8() !== tag.SMALL_TUPLE) throw new ProtocolError('a control message is not a tuple')
     const arity = decoder.u8()
     if (decoder.u8() !== tag.SMALL_INTEGER) throw new ProtocolError('a control message has no operation')
     const operation = decoder.u8()
+
     switch (operation) {
       case op.REG_SEND:
       case op.REG_SEND_TT:
@@ -135,6 +137,7 @@ export class ControlReader {
       const to = this.#own(decoder.read())
       receiver = this.#handler.receiverByPid(to.id, to.serial, to.creation)
     }
+
     const trace = token ? decoder.read() : undefined
     this.#deliver(receiver, trace)
   }
@@ -148,8 +151,8 @@ export class ControlReader {
   }
 
   /**
-   * The first two elements of a payload that is a tuple of three, as requests of `gen` are:
-   * `{'$gen_call', From, Request}`.
+   * Reads the label and caller of a `gen` request, `{'$gen_call', From, Request}`. Returns an empty array if the
+   * payload is not a 3-tuple.
    */
   #request(): readonly Term[] {
     const decoder = this.#in
@@ -192,7 +195,7 @@ export class ControlReader {
         this.#arity(operation, arity, 3)
         return handler.link(this.#foreign(), this.#ownPid())
       case op.UNLINK:
-        // Sent by nodes that do not know UNLINK_ID. They expect no acknowledgement.
+        // Sent by nodes that do not support UNLINK_ID. They expect no acknowledgment.
         this.#arity(operation, arity, 3)
         return handler.unlink(undefined, this.#foreign(), this.#ownPid())
       case op.UNLINK_ID:
@@ -250,7 +253,7 @@ export class ControlReader {
       case op.ALTACT_SIG_SEND:
         return this.#altact(arity)
       case op.GROUP_LEADER:
-        // Group leaders do not exist here. The signal is valid and has no effect.
+        // Tsunagi has no group leaders, so the signal is accepted and ignored.
         this.#arity(operation, arity, 3)
         this.#pid()
         this.#pid()
@@ -267,6 +270,7 @@ export class ControlReader {
     const from = this.#foreign()
     const to = flags & op.ALTACT.name ? this.#in.atom() : flags & op.ALTACT.alias ? this.#ref() : this.#ownPid()
     for (let i = 4; i < arity; i++) this.#in.read()
+
     if (flags & op.ALTACT.exit) this.#handler.exit2(from, to, this.#payload(), this.#size)
     else this.#deliver(this.#receiver(to))
   }
@@ -280,14 +284,16 @@ export class ControlReader {
     const decoder = this.#in
     const id = this.#ref()
     const from = this.#foreign()
-    // The group leader, which does not exist here.
+    // Skip the group leader, which Tsunagi does not use.
     this.#pid()
+
     const mfa = decoder.read()
     if (!isTuple(mfa) || mfa.length !== 3 || typeof mfa[2] !== 'number') {
       throw new ProtocolError('a spawn request has no module, function and arity')
     }
     const options = decoder.read()
     const trace = token ? decoder.read() : undefined
+
     const start = decoder.position
     const refused = this.#refusal !== undefined
     const args = refused ? [] : this.#list(this.#payload())
@@ -295,6 +301,7 @@ export class ControlReader {
       decoder.position = start
       return this.#list(this.#payloadAs(terms))
     }
+
     const [module, name] = mfa as unknown as [AtomValue, AtomValue]
     if (atomName(module) === undefined || atomName(name) === undefined) {
       throw new ProtocolError('a spawn request has no module and function')
@@ -302,7 +309,7 @@ export class ControlReader {
     this.#handler.spawnRequest({ id, from, module, function: name, options, args, refused, token: trace, argsAs })
   }
 
-  /** The arguments of a spawn request. */
+  /** Validates the argument list of a spawn request. */
   #list(args: Term): readonly Term[] {
     if (!Array.isArray(args) || isTuple(args)) throw new ProtocolError('a spawn request has no list of arguments')
     return args
@@ -336,14 +343,14 @@ export class ControlReader {
     decoder.u32()
   }
 
-  /** A pid of any node. */
+  /** Reads a pid that may belong to any node. */
   #pid(): Pid {
     const pid = this.#in.read()
     if (!(pid instanceof Pid)) throw new ProtocolError('a signal contains another term instead of a pid')
     return pid
   }
 
-  /** The result of a spawn request: a pid, or an atom that gives the reason of the failure. */
+  /** Reads the result of a spawn request: a pid, or an atom that gives the reason for the failure. */
   #pidOrError(): Term {
     const result = this.#in.read()
     const isPid = result instanceof Pid && result.nodeAtom === this.#peer
@@ -353,7 +360,7 @@ export class ControlReader {
     return result
   }
 
-  /** A pid of the peer. */
+  /** Reads a pid, which must belong to the peer. */
   #foreign(): Pid {
     const pid = this.#in.read()
     if (!(pid instanceof Pid)) throw new ProtocolError('the sender of a signal is not a pid')
@@ -404,7 +411,7 @@ export class ControlReader {
 
 /** The receiver of a message. It is looked up before the message is decoded, because it may set decode options. */
 export interface Receiver {
-  /** Decode options for its messages. Undefined for the node's default options. */
+  /** Decode options for this receiver's messages. Undefined means the node's defaults. */
   readonly terms: DecodeOptions | undefined
   /**
    * Delivers a message. Must not throw.
@@ -425,7 +432,7 @@ export interface SpawnRequest {
   readonly function: AtomValue
   readonly options: Term
   readonly args: readonly Term[]
-  /** The arguments were too large, and were discarded. */
+  /** True if the arguments were discarded because they were too large. */
   readonly refused: boolean
   /** The trace token of the request. */
   readonly token?: Term
@@ -434,31 +441,31 @@ export interface SpawnRequest {
 }
 
 /**
- * Receives the signals of a link in their order. The link has checked that each sender belongs to the peer and that
- * each receiving pid belongs to this node.
+ * Receives a link's signals in order. The link has already checked that each sender belongs to the peer and that each
+ * receiving pid belongs to this node.
  */
 export interface SignalHandler {
   receiverByName(name: Atom): Receiver | undefined
   receiverByPid(id: number, serial: number, creation: number): Receiver | undefined
   receiverByAlias(alias: Reference): Receiver | undefined
   link(from: Pid, to: Pid): void
-  /** An `id` of undefined means an old UNLINK, which is not acknowledged. */
+  /** An `id` of undefined means a legacy UNLINK, which is not acknowledged. */
   unlink(id: number | bigint | undefined, from: Pid, to: Pid): void
   unlinkAck(id: number | bigint, from: Pid, to: Pid): void
   /** A linked process has exited. `bytes` is the signal's size on the wire. */
   exit(from: Pid, to: Pid, reason: Term, bytes: number): void
-  /** `exit/2`, or `exit/3`, whose receiver can be an alias. */
+  /** An explicit exit signal, sent with `exit/2` or `exit/3`. The latter can target an alias. */
   exit2(from: Pid, to: Pid | Atom | Reference, reason: Term, bytes: number): void
-  /** With `untilReply`, the monitor ends when a reply is sent to `ref`. */
+  /** With `untilReply`, the monitor is removed when a reply is sent to `ref`. */
   monitor(from: Pid, target: Pid | Atom, ref: Reference, untilReply?: boolean): void
   demonitor(from: Pid, target: Pid | Atom, ref: Reference): void
   /** Decode options for the exit reason of a monitored process. Undefined for the node's default options. */
   termsOfMonitor?(ref: Reference): DecodeOptions | undefined
   /** A monitored process or name is down. */
   monitorExit(from: Pid | Atom, to: Pid, ref: Reference, reason: Term): void
-  /** A message was discarded because it is too large. `request`: the label and the caller, if it was a request. */
+  /** A message was discarded because it is too large. If it was a request, `request` holds its label and caller. */
   refused?(request: readonly Term[], why: TsunagiError): void
   spawnRequest(request: SpawnRequest): void
-  /** `flags`: 1 if a link was set, 2 for a monitor. `result`: the pid, or an atom with the reason of the failure. */
+  /** `flags`: 1 if a link was set, 2 for a monitor. `result`: the pid, or an atom with the reason for the failure. */
   spawnReply(id: Reference, to: Pid, flags: number, result: Term): void
 }

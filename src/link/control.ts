@@ -1,6 +1,6 @@
 /**
- * The operations of control messages, named as in OTP's "Distribution Protocol". A control message is a tuple that
- * starts with one of them. A + marks those that are followed by a second term.
+ * Control message opcodes, named as in OTP's "Distribution Protocol". A control message is a tuple whose first element
+ * is the opcode. A + marks messages that are followed by a second term.
  */
 export const LINK = 1 // {1, From, To}
 export const SEND = 2 // {2, Unused, To} +
@@ -34,7 +34,7 @@ export const UNLINK_ID = 35 // {35, Id, From, To}
 export const UNLINK_ID_ACK = 36 // {36, Id, From, To}
 export const ALTACT_SIG_SEND = 37 // {37, Flags, From, To[, Token]} + message or reason
 
-/** Tsunagi's own operation, used between nodes that both have the feature `call`. */
+/** A Tsunagi extension, used only between nodes that both support the `call` feature. */
 export const CALL = 200 // {200, From, Ref, To} +; To: pid or name
 
 /** Flags of {@link ALTACT_SIG_SEND} (OTP 28). Unknown bits are ignored. */

@@ -10,12 +10,11 @@ export interface ConnectErrorInit extends ErrorInit {
 }
 
 /**
- * A connection that failed, whichever side dialled. `reason` gives the cause and the remedy. It never contains a
- * cookie.
+ * A failed connection attempt, incoming or outgoing. `reason` gives the cause and the fix, and never contains a cookie.
  */
 export class ConnectError extends TsunagiError {
   declare readonly code: ConnectErrorCode
-  /** The full sentence; the same as `message`. */
+  /** The full explanation; identical to `message`. */
   readonly reason: string
   /** The peer's name, if it is known. */
   readonly node: string | undefined

@@ -5,6 +5,27 @@ import * as tag from '../term/tags.ts'
 import { ProtocolError } from './errors.ts'
 import type { Outbox, Slab } from './outbox.ts'
 
+/*
+ * Message fragmentation.
+ *
+ * A link is a single byte stream, so a large message sent in one frame would hold up every signal behind it, ticks
+ * included (head-of-line blocking). Large messages are therefore split into fragments, which are interleaved with other
+ * traffic. `FragmentScheduler` decides what to send next, and `IncomingFragments` reassembles the peer's messages.
+ * Interleaving reorders messages, so the sender maintains three invariants:
+ *
+ * - Signals from one process to another arrive in the order in which they were sent, as Erlang guarantees. A message
+ *   waits behind any unfinished message from the same sender that may be for the same receiver.
+ * - Atom cache updates reach the peer in the order in which they were encoded. Only the first fragment has an atom
+ *   header, so a message that uses the cache queues that fragment immediately. A message that may have to wait is
+ *   encoded without the cache.
+ * - The peer's reassembly limits are respected, on the assumption that they equal this node's. A message that would
+ *   exceed them is parked until others finish. One message is always allowed to proceed, so the link cannot stall.
+ *
+ * The receiver does not trust the announced fragment count: it enforces its limits on the bytes that actually arrive.
+ * When a single message is too large, the receiver keeps only its first fragment. That fragment holds the control
+ * message, which is enough to reject the message without closing the link. Any other violation is a protocol error.
+ */
+
 /** Payload bytes of one fragment, as in OTP. */
 export const FRAGMENT_BYTES = 64 * 1024
 
@@ -15,24 +36,24 @@ export const FRAGMENT_BYTES = 64 * 1024
 export const FRAGMENT_ABOVE = FRAGMENT_BYTES + 1024
 
 /**
- * Memory that a message gets at first, based on its announced length. As fragments arrive, the message gets up to eight
- * times the size of what has arrived. All these buffers together stay within the limit for unfinished messages. Beyond
- * that, a message only gets an eighth more than it has received.
+ * Preallocation for an incoming message. Its buffer starts at up to `RESERVED_BYTES` and grows to as much as
+ * `RESERVE_FACTOR` times the bytes received, never exceeding the announced length. If that would take all buffers
+ * together over the limit for incomplete messages, the buffer gets only one eighth of headroom.
  */
 const RESERVED_BYTES = 2 * 1024 * 1024
 const RESERVED_TIMES = 8
 
-/** The error for a message that the receiving node would refuse. `by`: that node. */
+/** Creates the error for a message that exceeds the receiver's size limit. `by` names the receiving node. */
 export function messageTooLarge(bytes: number, limit: number, by: string): TsunagiError {
   const message = `a message of ${bytes} bytes is too large: ${by} accepts ${limit} (limits.fragmentedBytes)`
   return new TsunagiError('ERR_LIMIT', message)
 }
 
-/** Minimum cost of a fragment. Otherwise a peer could send empty fragments without limit. */
+/** Minimum number of bytes charged per fragment. Otherwise a peer could send unlimited empty fragments. */
 const LEAST_COST = 256
 
 /**
- * A large outgoing message, cut into frames:
+ * A large outgoing message, split into frames:
  *
  *     first: length u32, 131, 69, sequence u64, fragments left u64 (the total), atom header, data
  *     next:  length u32, 131, 70, sequence u64, fragments left u64 (down to 1), data
@@ -47,7 +68,7 @@ export class OutgoingFragments {
   #left: number
 
   /**
-   * Keeps both buffers.
+   * Retains both buffers without copying them.
    *
    * @param atoms the atom part of the header: N, flags, references
    * @param body the control message and the payload
@@ -90,7 +111,7 @@ interface Sequence {
   /** Holds the received data, with room for announced fragments. */
   memory: Buffer
   bytes: number
-  /** How much of the limit the message uses. */
+  /** Bytes charged against the `fragmentedBytes` limit for this message. */
   cost: number
   left: bigint
   /** The number of fragments. */
@@ -105,7 +126,7 @@ interface Sequence {
 export interface Assembled {
   readonly bytes: Buffer
   readonly refs: readonly Atom[]
-  /** The size of a message that is too large: then `bytes` is only its first fragment. */
+  /** Set to the message's full size if it was too large. In that case `bytes` holds only the first fragment. */
   readonly discarded?: number | undefined
 }
 
@@ -117,7 +138,7 @@ const NOTHING = Buffer.alloc(0)
 export class IncomingFragments {
   readonly #limits: Pick<Limits, 'fragmentedBytes' | 'fragmentSequences'>
   readonly #sequences = new Map<bigint, Sequence>()
-  /** How much of the limit all unfinished messages use. */
+  /** Bytes charged against the `fragmentedBytes` limit for all incomplete messages. */
   #cost = 0
   /** Memory allocated for unfinished messages. */
   #reserved = 0
@@ -144,6 +165,7 @@ export class IncomingFragments {
     if (this.#sequences.size >= this.#limits.fragmentSequences) {
       throw new ProtocolError(`more than ${this.#limits.fragmentSequences} incomplete fragmented messages`)
     }
+
     const sequence = {
       refs,
       memory: NOTHING,
@@ -169,6 +191,7 @@ export class IncomingFragments {
       throw new ProtocolError(`received fragment ${left} of sequence ${id} instead of ${sequence.left - 1n}`)
     }
     sequence.left = left
+
     const { fragmentedBytes } = this.#limits
     const bytes = sequence.bytes + data.length
     if (!sequence.discarded) {
@@ -188,15 +211,17 @@ export class IncomingFragments {
       }
     }
     sequence.bytes = bytes
+
     if (left > 1n) return undefined
     this.#sequences.delete(id)
     this.#cost -= sequence.cost
     this.#reserved -= sequence.memory.length
+
     const { discarded, memory, refs } = sequence
     return discarded ? { bytes: memory, refs, discarded: bytes } : { bytes: memory.subarray(0, bytes), refs }
   }
 
-  /** Keeps only the first fragment. `data`: the fragment that has arrived. */
+  /** Discards all but the first fragment of a message. `data` is the fragment that has just arrived. */
   #discard(sequence: Sequence, data: Buffer): void {
     const { first, memory } = sequence
     sequence.memory = Buffer.from(sequence.bytes === 0 ? data : memory.subarray(0, first))
@@ -219,7 +244,7 @@ export class IncomingFragments {
   }
 }
 
-/** The sender of a signal: a process, or a request that has no order relative to other signals. */
+/** The sender of a signal: a process, or the reference of a request that is unordered relative to other signals. */
 export type Source = Pid | Reference
 
 /** The receiver of a signal, in the form used in the signal. */
@@ -249,10 +274,10 @@ interface Stream {
 }
 
 /**
- * A process that is sending large messages. Its receiver can have a pid, a name and several aliases, and a message to
- * one of them must not overtake a message to another. This node cannot know which of these addresses belong to the same
- * process. So a message to an address that might belong to a receiver of a message in progress waits until all of those
- * have been sent, and so does everything after it.
+ * A process that is sending large messages. A receiver can be addressed by its pid, its name or an alias, and ordering
+ * must hold across all of these addresses. This node cannot tell which addresses belong to the same process. So if a
+ * message might be for the receiver of an in-flight message, it waits until all of the sender's in-flight messages have
+ * been sent, and so does every later message from that sender.
  */
 interface Sender {
   readonly key: string
@@ -265,11 +290,11 @@ interface Sender {
 const BEFORE_ATOMS = 6
 
 /**
- * Sends large messages in fragments. Whenever the carrier has room, each message sends one fragment in turn, so that
- * small messages and other large ones can pass.
+ * Sends large messages in fragments. While the carrier has room, fragments are sent round-robin, so that one large
+ * message does not block other traffic.
  *
- * A peer limits how many bytes and messages it assembles at once. This assumes that its limits are the same as this
- * node's, and holds back messages that would exceed them.
+ * The peer limits how many bytes and messages it reassembles concurrently. The scheduler assumes that the peer's limits
+ * equal this node's, and holds back messages that would exceed them.
  */
 export class BigMessages {
   readonly #outbox: Outbox
@@ -286,8 +311,7 @@ export class BigMessages {
   constructor(outbox: Outbox, limits: Pick<Limits, 'fragmentedBytes' | 'fragmentSequences'>) {
     this.#outbox = outbox
     this.#maxStreams = Math.ceil(limits.fragmentSequences / 2)
-    // The rest is for the first fragments of held messages, and for the overhead that the peer counts for each
-    // fragment.
+    // Leave headroom for the first fragments of parked messages and for the peer's minimum charge per fragment.
     this.#maxBytes = limits.fragmentedBytes * 0.9
   }
 
@@ -296,12 +320,12 @@ export class BigMessages {
     return this.#streams.size > 0
   }
 
-  /** Bytes that the outbox does not have yet. */
+  /** Bytes not yet passed to the outbox. */
   get bytesLeft(): number {
     return this.#bytesLeft
   }
 
-  /** Whether a message between these two may have to wait for one that is being sent. */
+  /** Whether a message from `from` to `to` may have to wait for an in-flight message. */
   holds(from: Source, to: Target): boolean {
     if (this.#crowded) return true
     const sender = this.#senders.get(from.key)
@@ -309,8 +333,8 @@ export class BigMessages {
   }
 
   /**
-   * Takes a message. If it doesn't have to wait, its first fragment is sent at once, because the fragment's header
-   * introduces atoms that later messages already refer to.
+   * Queues a message. Unless the message has to wait, its first fragment is sent immediately, because that fragment's
+   * header introduces atoms that later messages may refer to.
    */
   add(from: Source, to: Target, message: FramedMessage): void {
     let sender = this.#senders.get(from.key)
@@ -318,11 +342,13 @@ export class BigMessages {
       sender = { key: from.key, streams: new Map(), waiting: [], releasing: false }
       this.#senders.set(from.key, sender)
     }
+
     if (mustWait(sender, to)) {
       sender.waiting.push({ to, message })
       this.#bytesLeft += message.frame.length
       return
     }
+
     this.#take(sender, to, message)
     this.#forget(sender)
     if (!this.#outbox.blocked) this.feed()
@@ -333,7 +359,7 @@ export class BigMessages {
     while (this.#streams.size > 0 && !this.#outbox.blocked) {
       const [stream] = this.#streams
       if (stream === undefined) return
-      // Moves to the end of the queue, so that the next call continues with the next message.
+      // Round-robin: move the stream to the back of the queue.
       this.#streams.delete(stream)
       this.#streams.add(stream)
       this.#put(stream)
@@ -345,7 +371,7 @@ export class BigMessages {
     while (this.#streams.size > 0) for (const stream of [...this.#streams]) this.#put(stream)
   }
 
-  /** Whether the peer may not accept the first fragment of another message. */
+  /** Whether starting another message could exceed the peer's limit on concurrent fragment sequences. */
   get #crowded(): boolean {
     return this.#streams.size + this.#parked.size >= this.#maxStreams
   }
@@ -400,11 +426,12 @@ export class BigMessages {
     this.#advance(stream)
   }
 
-  /** Starts the next large message to this target, after the small ones that were waiting before it. */
+  /** Sends the small messages queued behind a finished one, then starts the next large message to the same target. */
   #advance(stream: Stream): void {
     const { sender, waiting } = stream
     this.#parked.delete(stream)
     if (this.#streams.delete(stream)) this.#streamBytes -= stream.size
+
     for (const [i, next] of waiting.entries()) {
       this.#bytesLeft -= next.frame.length
       if (next.fragmented) {
@@ -415,12 +442,15 @@ export class BigMessages {
       }
       this.#pushWhole(next)
     }
+
     sender.streams.delete(stream.key)
     this.#unpark()
     if (sender.streams.size === 0 && !sender.releasing) this.#release(sender)
   }
 
-  /** Sends the messages that waited for all others of this sender, up to the first that has to wait again. */
+  /**
+   * Sends the messages that were waiting for all of this sender's streams, stopping at the first that must wait again.
+   */
   #release(sender: Sender): void {
     const { waiting } = sender
     sender.releasing = true
@@ -431,6 +461,7 @@ export class BigMessages {
       this.#bytesLeft -= message.frame.length
       this.#take(sender, to, message)
     }
+
     waiting.splice(0, released)
     sender.releasing = false
     this.#forget(sender)
@@ -450,14 +481,14 @@ function mustWait(sender: Sender, to: Target): boolean {
   return sender.waiting.length > 0 || isAmbiguous(sender, to)
 }
 
-/** Whether a message in progress may be for the same process under another address. */
+/** Whether an in-flight message may be for the same process under a different address. */
 function isAmbiguous(sender: Sender, to: Target): boolean {
   const key = keyOf(to)
   for (const stream of sender.streams.values()) if (stream.key !== key && !areTwo(stream.to, to)) return true
   return false
 }
 
-/** Whether two different addresses surely belong to two processes: a process has one pid and at most one name. */
+/** Whether two different addresses must belong to different processes: a process has one pid and at most one name. */
 function areTwo(a: Target, b: Target): boolean {
   return (a instanceof Pid && b instanceof Pid) || (isAtom(a) && isAtom(b))
 }

@@ -24,14 +24,14 @@ import { DFLAG } from './flags.ts'
 /** Version 6 was introduced in OTP 23. OTP 25 to 29 send only version 6. */
 export type HandshakeVersion = 5 | 6
 
-/** The dialling node's first message. */
+/** The dialing node's first message. */
 export interface SendName {
   readonly version: HandshakeVersion
-  /** Version 5 sends only the lower 32 bits. The others follow in the complement. */
+  /** Version 5 sends only the lower 32 bits. The upper bits follow in the complement. */
   readonly flags: bigint
   /** Undefined in version 5. */
   readonly creation: number | undefined
-  /** The dialling node's full name, or only its host if the flags request a name (NAME_ME). */
+  /** The dialing node's full name, or only its host if the flags request a name (NAME_ME). */
   readonly name: string
 }
 
@@ -52,7 +52,7 @@ export interface Complement {
   readonly creation: number
 }
 
-/** The dialling node's reply to the challenge, and its own challenge. */
+/** The dialing node's reply to the challenge, and its own challenge. */
 export interface ChallengeReply {
   readonly challenge: number
   readonly digest: Uint8Array
@@ -64,17 +64,17 @@ export interface Malformed {
   readonly detail: string
 }
 
-/** A message of the handshake: a byte that says how its fields are laid out, and the fields. */
+/** Codec for a handshake message: a tag byte that selects the layout, followed by the fields. */
 export interface HandshakeMessage<T> {
-  /** What the peer sends, for errors. */
+  /** Describes the message in error messages, such as "its name". */
   readonly what: string
   encode(value: T): Uint8Array
   decode(bytes: Uint8Array): T | Malformed
 }
 
 /**
- * @param layouts the fields after each tag. Version 5 has the tag `n`, all other messages have only one.
- * @param invalid returns what is wrong with the values
+ * @param layouts the field layout for each tag. Version 5 messages use the tag `n`; otherwise the first tag is used.
+ * @param invalid validates the decoded fields, and returns a description of the problem if there is one
  */
 function message<T extends object>(
   what: string,
@@ -91,17 +91,19 @@ function message<T extends object>(
     decode(bytes) {
       const message = bufferOf(bytes)
       if (message.length === 0) return malformed(`an empty message instead of ${what}`)
+
       const layout = layouts[message.toString('latin1', 0, 1)]
       if (layout === undefined) return malformed(`a message with tag ${message[0]} instead of ${what}`)
       const read = layout.read(message, 1)
       if (read === undefined || read[1] !== message.length) return malformed(`${what} in an unknown form`)
+
       const detail = invalid?.(read[0])
       return detail === undefined ? read[0] : malformed(detail)
     },
   }
 }
 
-/** An atom. OTP uses its ISO 8859-1 bytes, and supports no other characters. */
+/** Encodes an atom's text as ISO 8859-1, the only character set that OTP supports here. Falls back to UTF-8. */
 function atomBytes(text: string): Uint8Array {
   for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) > 0xff) return Buffer.from(text, 'utf8')
   return Buffer.from(text, 'latin1')
@@ -120,7 +122,7 @@ function withMore<T>(layout: Layout<T>): Layout<T> {
   }
 }
 
-/** A property that has no bytes in this version. */
+/** A field that is not sent in this version, and always decodes to `value`. */
 const absent = <T>(value: T): Layout<T> => ({ write: () => new Uint8Array(), read: (_from, at) => [value, at] })
 
 const version5: Layout<HandshakeVersion> = mapped(
@@ -167,7 +169,7 @@ const named = fields<{ name: string; creation: number }>({
   creation: withMore(u32),
 })
 
-/** One of these words, up to the end of the message. */
+/** A field that holds one of the given words and extends to the end of the message. */
 function word<const T extends string>(...words: T[]): Layout<T> {
   return {
     write: (word) => Buffer.from(word),
@@ -198,7 +200,7 @@ export const status: HandshakeMessage<Status> = message(
   (it) => (it.status === 'named' ? invalidName(it.name) : undefined),
 )
 
-/** The dialling node's reply to `alive`: "true" continues, "false" gives up. */
+/** The dialing node's reply to `alive`: "true" continues, "false" gives up. */
 export const aliveAnswer: HandshakeMessage<{ readonly goOn: boolean }> = message('its reply to "alive"', {
   s: fields<{ readonly goOn: boolean }>({
     goOn: mapped(

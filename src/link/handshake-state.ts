@@ -33,13 +33,13 @@ interface CommonConfig {
   /** Creates challenges. Default random numbers from `node:crypto`. */
   readonly challenge?: () => number
   /**
-   * Checks whether the peer's certificate allows its name. Returns the reason to refuse it, or undefined. Default:
+   * Checks whether the peer's certificate allows its name. Returns the reason to reject it, or undefined. Default:
    * allow all.
    */
   readonly refuses?: (peerName: string) => ConnectError | undefined
 }
 
-/** Configuration of a dialling node. */
+/** Configuration of a dialing node. */
 export interface DialConfig extends CommonConfig {
   readonly role: 'dialler'
   /** This node's identity, or only its host: then the peer assigns a name (OTP's dynamic node names). */
@@ -48,7 +48,7 @@ export interface DialConfig extends CommonConfig {
   readonly peerName: string
   /** The version to start with. Default 6. Only OTP 22 and older need 5. */
   readonly version?: HandshakeVersion
-  /** Called when the peer still has a link to this node. Returns whether to replace it. Default: always. */
+  /** Called when the peer still has a link to this node. Returns whether to replace that link. Default: true. */
   readonly stillWanted?: () => boolean
 }
 
@@ -58,19 +58,19 @@ export interface AcceptConfig extends CommonConfig {
   readonly own: Identity
   /**
    * Decides whether `peerName` may connect; see {@link Decision}. Called once per handshake, before the cookie is
-   * verified. So it may note that the peer is connecting, but it must not close a working link.
+   * verified, so it may record that the peer is connecting but must not close a working link.
    */
   readonly decide: (peerName: string, peer: Claim) => Decision
   /**
-   * Creates a name for a node that requests one, or returns undefined to refuse it. Called instead of `decide`.
-   * Default: refuse.
+   * Creates a name for a node that requests one, or returns undefined to reject it. Called instead of `decide`.
+   * Default: reject.
    */
   readonly nameFor?: (host: string) => Identity | undefined
 }
 
-/** What a dialling node claims before its cookie is verified. */
+/** What a dialing node claims before its cookie is verified. */
 export interface Claim {
-  /** Its flags. Version 5 has sent only the lower 32 bits so far. */
+  /** The announced flags. With version 5, only the lower 32 bits are known at this point. */
   readonly flags: bigint
   /** Undefined in version 5. */
   readonly creation: number | undefined
@@ -78,14 +78,14 @@ export interface Claim {
 }
 
 /**
- * An accepting node's decision about a dialling node.
+ * An accepting node's decision about a dialing node.
  *
- * - `ok`: it may connect.
- * - `ok_simultaneous`: this node was dialling it too and has given up its own dial.
- * - `nok`: this node is dialling it and continues its own dial.
- * - `alive`: there is still a link to it, which the new connection replaces once the cookie is verified.
+ * - `ok`: the peer may connect.
+ * - `ok_simultaneous`: this node was also dialing the peer, and has abandoned its own attempt.
+ * - `nok`: this node is also dialing the peer, and its own attempt wins.
+ * - `alive`: a link to the peer still exists. The new connection replaces it once the cookie is verified.
  * - `busy`: another connection is already replacing the link, so this one is closed without a reply.
- * - `not_allowed`: it may not connect.
+ * - `not_allowed`: the peer may not connect.
  */
 export type Decision = 'ok' | 'ok_simultaneous' | 'nok' | 'alive' | 'busy' | 'not_allowed'
 
@@ -93,13 +93,14 @@ export type HandshakeConfig = DialConfig | AcceptConfig
 
 /** The peer's identity and flags as received so far. */
 export interface Peer extends Identity {
-  /** With the flags that others imply; see `withImplied`. */
+  /** Includes implied flags; see `withImplied`. */
   readonly flags: bigint
 }
 
 /**
- * How the accepting node let the dialling node in. `ok`: normally. `ok_simultaneous`: it was dialling too and has given
- * up its own dial. `alive`: it still had a link to the dialling node's name, which the new one replaces.
+ * The status with which the acceptor admitted the dialing node. `ok`: the normal case. `ok_simultaneous`: the acceptor
+ * was also dialing, and has abandoned its own attempt. `alive`: the acceptor still had a link to a node of that name,
+ * which the new link replaces.
  */
 export type Welcome = 'ok' | 'ok_simultaneous' | 'alive'
 
@@ -120,7 +121,7 @@ export type AcceptorState =
   | { readonly phase: 'await-complement'; readonly accepted: Accepted; readonly challenge: number }
   | { readonly phase: 'await-reply'; readonly accepted: Accepted; readonly challenge: number }
 
-/** A dialling node that may continue. */
+/** A dialing node that has been admitted but not yet authenticated. */
 export interface Accepted {
   readonly peer: Peer
   readonly version: HandshakeVersion
@@ -144,9 +145,9 @@ export type HandshakeEvent =
 
 export type HandshakeAction =
   | { readonly do: 'send'; readonly message: Uint8Array }
-  /** The peer has completed a step, so the time for the next one starts. */
+  /** The peer has completed a step, so the timeout restarts for the next step. */
   | { readonly do: 'restart-timer' }
-  /** The peer has proven its cookie: close the old link to it now. The last `send` follows. */
+  /** The peer is authenticated, so its old link must be closed now. The final `send` follows. */
   | { readonly do: 'replace'; readonly peerName: string }
   | { readonly do: 'done'; readonly result: HandshakeResult }
   /** Send the queued messages, then close. */
@@ -159,7 +160,7 @@ export interface HandshakeResult {
   readonly own: Identity
   /** The flags that both nodes announced. They apply to both directions. */
   readonly flags: bigint
-  /** How the peer let this node in. Undefined if the peer dialled. */
+  /** The status with which the peer admitted this node. Undefined for incoming connections. */
   readonly welcome?: Welcome
 }
 
@@ -176,14 +177,14 @@ export function proceed(state: HandshakeState, ...messages: readonly Uint8Array[
   return { state, actions }
 }
 
-/** Sends `messages` and gives up. */
+/** Sends `messages`, then fails the handshake. */
 export function fail(error: ConnectError, ...messages: readonly Uint8Array[]): Step {
   const actions: HandshakeAction[] = messages.map((message) => ({ do: 'send', message }))
   actions.push({ do: 'fail', error })
   return { state: { phase: 'over' }, actions }
 }
 
-/** Returns an error if the peer lacks required flags. `mask` excludes those that it has not sent yet. */
+/** Returns an error if the peer lacks required flags. `mask` excludes the flags that the peer has not sent yet. */
 export function missingFlags(config: HandshakeConfig, peer: Peer, mask = ~0n): ConnectError | undefined {
   const missing = (config.required ?? MANDATORY_25) & mask & ~peer.flags
   if (missing === 0n) return undefined
@@ -201,7 +202,7 @@ export function isHidden(flags: bigint): boolean {
  * The state of this node's connection to a peer at the moment the peer dials it.
  *
  * - `none`: there is none.
- * - `dialling`: this node is dialling the peer.
+ * - `dialling`: this node is dialing the peer.
  * - `accepting`: an earlier dial by the peer is still in its handshake.
  * - `up`: there is a link.
  * - `replacing`: there is a link, and another dial by the peer is about to replace it.
@@ -213,10 +214,10 @@ export type PeerState = 'none' | 'dialling' | 'accepting' | 'up' | 'replacing'
  * other, the dial of the node with the greater name wins. On `ok_simultaneous` the caller drops its own dial. On
  * `alive` it keeps the link until the handshake emits `replace`.
  *
- * There is one difference. OTP treats an earlier dial by the same peer like its own dial, so a peer that lost its
- * network during a handshake may have to wait until that handshake times out. Here both handshakes continue, and the
- * first that proves the cookie becomes the link. A node dials another only once at a time, so the earlier dial is dead
- * or was made by another program.
+ * One difference from OTP: OTP treats an earlier attempt by the same peer like its own attempt, so a peer that lost
+ * connectivity during a handshake may have to wait for that handshake to time out. Here both handshakes continue, and
+ * the first to authenticate becomes the link. This is safe because a node never has two concurrent attempts to the same
+ * peer, so the earlier one is either dead or from another program.
  */
 export function resolveCollision(
   ownName: string,

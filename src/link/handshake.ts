@@ -28,20 +28,21 @@ import {
   type Step,
 } from './handshake-state.ts'
 
-/** Starts a handshake: the dialling node sends its name, the accepting node waits for it. */
+/** Starts a handshake: the dialing node sends its name, the accepting node waits for it. */
 export function startHandshake(config: HandshakeConfig): Step {
   if (config.role === 'acceptor') return proceed({ phase: 'await-name' })
   const { own, peerName } = config
   const refusal = refuseToDial(own, peerName) ?? config.refuses?.(peerName)
   if (refusal !== undefined) return fail(refusal)
+
   const version = 'name' in own ? (config.version ?? 6) : 6
   const identity = 'name' in own ? own : { name: own.host, creation: 0 }
   return proceed({ phase: 'await-status' }, wire.sendName.encode({ version, flags: announced(config), ...identity }))
 }
 
 /**
- * Returns the next step after `event`. Never throws because of a peer's data or a function in `config`: both end in an
- * action. After `done` or `fail`, all events are ignored.
+ * Returns the next step after `event`. Invalid peer data and exceptions from `config` callbacks produce a `fail` action
+ * instead of throwing. After `done` or `fail`, all events are ignored.
  */
 export function advanceHandshake(config: HandshakeConfig, state: HandshakeState, event: HandshakeEvent): Step {
   if (state.phase === 'over') return { state, actions: [] }
@@ -49,10 +50,12 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
   const phase = phases[state.phase] as Phase<HandshakeConfig, HandshakeState>
   const peerName = 'accepted' in state ? state.accepted.peer.name : 'peerName' in config ? config.peerName : undefined
   const peer = peerName ?? 'the peer'
+
   const speaksOther = (what: string): Step => {
     const reason = `${peer} does not speak the Erlang distribution protocol: ${what}`
     return fail(new ConnectError('ERR_CONNECT_PROTOCOL', peerName, reason))
   }
+
   switch (event.on) {
     case 'message':
       try {
@@ -64,11 +67,11 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
         return fail(new ConnectError('ERR_CONNECT_CLOSED', peerName, reason, { cause }))
       }
     case 'closed':
-      // An error of the carrier itself is more specific.
+      // Prefer the carrier's own error, which is more specific.
       return fail(event.error instanceof ConnectError ? event.error : phase.closed(config, state, event.error))
     case 'timeout': {
       const what = `did not send ${phase.awaits.what} within ${event.ms} ms`
-      const reason = `${peer} ${what}: it hangs, is overloaded, or is not an Erlang node`
+      const reason = `${peer} ${what}: it is hung, is overloaded, or is not an Erlang node`
       return fail(new ConnectError('ERR_CONNECT_TIMEOUT', peerName, reason))
     }
     case 'too-long': {
@@ -79,8 +82,8 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
 }
 
 /**
- * Returns the reason if dialling `peerName` cannot succeed: it is this node, or one of the names is long and the other
- * short. OTP also refuses that on the dialling side.
+ * Returns an error if dialing `peerName` cannot succeed: the name is invalid or is this node's own, or one node uses a
+ * long name and the other a short name. OTP also rejects such a mismatch on the dialing side.
  */
 export function refuseToDial(own: DialConfig['own'], peerName: string): ConnectError | undefined {
   const peer = splitNodeName(peerName)
@@ -92,6 +95,7 @@ export function refuseToDial(own: DialConfig['own'], peerName: string): ConnectE
     const reason = `${peerName} is this node itself`
     return new ConnectError('ERR_CONNECT_SELF', peerName, reason, { permanent: true })
   }
+
   const host = 'name' in own ? hostOf(own.name) : own.host
   if (isLongHost(host) === isLongHost(peer.host)) return undefined
   const [ours, theirs] = isLongHost(host) ? ['long', 'short'] : ['short', 'long']
@@ -106,7 +110,7 @@ function announced({ own, flags }: DialConfig): bigint {
   return 'name' in own ? flags & ~DFLAG.NAME_ME : (flags & ~DFLAG.PUBLISHED) | DFLAG.NAME_ME
 }
 
-/** A phase in which a node waits for one message of the peer. */
+/** A phase in which a node waits for one message from the peer. */
 interface Phase<Config, State> {
   readonly awaits: wire.HandshakeMessage<object>
   next(config: Config, state: State, message: object): Step
@@ -132,6 +136,7 @@ const phases: Phases = {
           `(net_kernel:allow/1), or lacks capabilities; the log of ${peerName} says which`
         return fail(new ConnectError('ERR_CONNECT_NOT_ALLOWED', peerName, reason, { permanent: true }))
       }
+
       if (status.status === 'named') {
         if ('name' in own) return fail(unasked(peerName, 'assigned a name to this node, which already has one'))
         if (hostOf(status.name) !== own.host) {
@@ -140,9 +145,11 @@ const phases: Phases = {
         const given = { name: status.name, creation: status.creation }
         return proceed({ phase: 'await-challenge', own: given, welcome: 'ok' })
       }
+
       if (!('name' in own)) {
         return fail(unasked(peerName, 'did not assign a name to this node: it is older than OTP 23, or assigns none'))
       }
+
       switch (status.status) {
         case 'ok':
         case 'ok_simultaneous':
@@ -175,12 +182,15 @@ const phases: Phases = {
         const reason = `the node dialled as ${peerName} is named ${message.name}: dial it by that name`
         return fail(new ConnectError('ERR_CONNECT_NAME', peerName, reason, { permanent: true }))
       }
+
       const peer = { name: peerName, flags: withImplied(message.flags), creation: message.creation ?? 0 }
       const missing = missingFlags(config, peer)
       if (missing !== undefined) return fail(missing)
+
       const challenge = (config.challenge ?? randomChallenge)()
       const proof = digest(config.cookieFor(peerName), message.challenge)
       const reply = wire.challengeReply.encode({ challenge, digest: proof })
+
       // This node started with version 5, and the peer supports version 6.
       const isIncomplete = config.version === 5 && message.version === 6
       const rest = { flags: announced(config), creation: own.creation }
@@ -201,16 +211,18 @@ const phases: Phases = {
           `it has a separate cookie for this node; give both nodes the same one`
         return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
       }
+
       const result = { own, peer, flags: announced(config) & peer.flags, welcome }
       return { state: { phase: 'over' }, actions: [{ do: 'done', result }] }
     },
     closed({ cookieFor, peerName }, _state, cause) {
-      // A node with another cookie closes the connection here without a reason. So does one that stops or loses its
-      // network.
+      // A node with a different cookie closes the connection at this point without giving a reason, but so does a node
+      // that stops or loses connectivity.
       if (cause !== undefined && !isReset(cause)) {
         const reason = `the connection to ${peerName} was lost during the handshake (${cause.message})`
         return new ConnectError('ERR_CONNECT_CLOSED', peerName, reason, { cause })
       }
+
       const reason =
         `${peerName} closed the connection after this node sent the digest of its cookie, so the cookies differ: ` +
         `give both nodes the same \`cookie\`${quotesIn(cookieFor(peerName))}`
@@ -221,14 +233,17 @@ const phases: Phases = {
     awaits: wire.sendName,
     next(config, _state, message: SendName) {
       if ((message.flags & DFLAG.NAME_ME) !== 0n) return onNameless(config, message)
+
       const { creation, name, version } = message
       const peer = { name, flags: withImplied(message.flags), creation: creation ?? 0 }
       if (name === config.own.name) {
         const reason = `a peer has the same name as this node, ${name}: give each node its own name`
         return refuse(new ConnectError('ERR_CONNECT_SELF', name, reason, { permanent: true }))
       }
+
       const refusal = missingFlags(config, peer, version === 5 ? LOWER_32 : ~0n) ?? config.refuses?.(name)
       if (refusal !== undefined) return refuse(refusal)
+
       const decision = config.decide(name, { flags: peer.flags, creation, hidden: isHidden(peer.flags) })
       const accepted = { peer, version, ownFlags: config.flags & ~DFLAG.NAME_ME, replaces: decision === 'alive' }
       switch (decision) {
@@ -274,6 +289,7 @@ const phases: Phases = {
         const reason = `${peer.name} tried to connect with a different cookie: give both nodes the same one${quotesIn(cookie)}`
         return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
       }
+
       return {
         state: { phase: 'over' },
         actions: [
@@ -287,10 +303,10 @@ const phases: Phases = {
   },
 }
 
-/** A part of the reason why cookies differ, for one that was read from a file of environment variables. */
+/** Returns a hint to append to a cookie mismatch error if the cookie is quoted, as can happen with env files. */
 function quotesIn(cookie: string): string {
   if (!/^(["']).*\1$/s.test(cookie)) return ''
-  return '. That of this node has quotes around it, which `docker run --env-file` does not remove'
+  return ". This node's cookie has quotes around it, which `docker run --env-file` does not remove"
 }
 
 function unasked(peerName: string, what: string): ConnectError {
@@ -324,16 +340,18 @@ function closedAfterChallenge(
   return new ConnectError('ERR_CONNECT_CLOSED', peer.name, reason, { cause })
 }
 
-/** Handles a dialling node that sent only its host and requests a name. */
+/** Handles a dialing node that sent only its host and requests a name. */
 function onNameless(config: AcceptConfig, { name: host, flags, version }: SendName): Step {
   const identity = config.nameFor?.(host)
   if (identity === undefined) {
     const reason = `a node on ${host} requested a name, and this node assigns none`
     return refuse(new ConnectError('ERR_CONNECT_NOT_ALLOWED', undefined, reason, { permanent: true }))
   }
+
   const peer = { flags: withImplied(flags), ...identity }
   const refusal = config.refuses?.(peer.name) ?? missingFlags(config, peer)
   if (refusal !== undefined) return refuse(refusal)
+
   // As in OTP, NAME_ME replaces PUBLISHED for a node without a name.
   const ownFlags = (config.flags & ~DFLAG.PUBLISHED) | DFLAG.NAME_ME
   const status = wire.status.encode({ status: 'named', ...identity })
@@ -343,6 +361,7 @@ function onNameless(config: AcceptConfig, { name: host, flags, version }: SendNa
 function challengePeer(config: AcceptConfig, accepted: Accepted, ...before: readonly Uint8Array[]): Step {
   const challenge = (config.challenge ?? randomChallenge)()
   const { ownFlags, peer, version } = accepted
+
   // Some nodes start with version 5 although they support 6, because they don't know this node's version. They announce
   // HANDSHAKE_23 and send the missing fields later.
   const answerVersion = version === 5 && (peer.flags & DFLAG.HANDSHAKE_23) === 0n ? 5 : 6

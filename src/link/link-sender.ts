@@ -35,13 +35,13 @@ export interface LinkSenderOptions {
  * exits are always accepted, because they must fire. Every method throws `ERR_ENCODE` for a value that is not a term. A
  * method that throws has queued nothing.
  *
- * Signals from one process to another keep their order. A large message is sent in fragments, and other signals pass
- * between them. Later signals between the same two processes wait until it has been sent, whichever address of the
- * receiver they use.
+ * Signals from one process to another are delivered in order. A large message is sent in fragments, interleaved with
+ * unrelated signals. Later signals between the same two processes wait until it has been sent, no matter how they
+ * address the receiver.
  */
 export class LinkSender {
   readonly #flags: bigint
-  /** Flags that every message needs, stored as booleans because bigint arithmetic is slow. */
+  /** Flags checked for every message, cached as booleans because bigint arithmetic is slow. */
   readonly #sendSender: boolean
   readonly #alias: boolean
   readonly #altact: boolean
@@ -68,12 +68,14 @@ export class LinkSender {
     this.#altact = this.#has(DFLAG.ALTACT_SIG)
     this.#monitorsPids = this.#has(DFLAG.DIST_MONITOR)
     this.#monitorsNames = this.#monitorsPids && this.#has(DFLAG.DIST_MONITOR_NAME)
+
     this.#limits = options.limits
     this.#outbox = new Outbox(options.carrier, {
       onRoom: () => this.#big.feed(),
       onWritten: () => this.#onWritten(),
     })
     this.#big = new BigMessages(this.#outbox, options.limits)
+
     const cached = this.#has(DFLAG.DIST_HDR_ATOM_CACHE)
     this.#framing = { header: cached || this.#has(DFLAG.FRAGMENTS) }
     this.#refs = cached ? new OutgoingAtomCache(options.budget) : new NoAtomCache(options.budget)
@@ -108,7 +110,7 @@ export class LinkSender {
     this.#isForTsunagi = true
     this.#main.isForTsunagi = true
     this.#options.budget?.removeLimits()
-    // Until the peer says otherwise: `LARGEST_MESSAGE`.
+    // Assume that the peer's limit equals this node's until the peer announces its own (`LARGEST_MESSAGE_FEATURE`).
     this.largest = this.#limits.fragmentedBytes
   }
 
@@ -122,7 +124,7 @@ export class LinkSender {
     this.#main.largest = bytes
   }
 
-  /** @throws TsunagiError `ERR_LIMIT` if the peer refuses messages of this size, in bytes. */
+  /** @throws TsunagiError `ERR_LIMIT` if the peer rejects messages of this size, in bytes. */
   checkSize(bytes: number): void {
     if (bytes > this.#largest) throw messageTooLarge(bytes, this.#largest, 'the other node')
   }
@@ -132,7 +134,7 @@ export class LinkSender {
     this.#outbox.drained()
   }
 
-  /** Sends a tick: four zero bytes that show that this node is alive. */
+  /** Sends a tick, the protocol's heartbeat: four zero bytes. */
   tick(): void {
     this.#outbox.push(Buffer.alloc(4))
   }
@@ -146,6 +148,7 @@ export class LinkSender {
   /** REG_SEND; or REG_SEND_TT with a token, if the peer runs Tsunagi. */
   sendToName(from: Pid, name: Atom, message: Term, stringKeys?: boolean, token?: Term): boolean {
     this.#admit()
+
     const traced = token !== undefined && this.#isForTsunagi
     const writer = this.#begin(from, name, traced ? 5 : 4, traced ? op.REG_SEND_TT : op.REG_SEND)
     try {
@@ -157,12 +160,14 @@ export class LinkSender {
     } catch (error) {
       throw writer.fail(message, error)
     }
+
     return this.#end(writer, from, name)
   }
 
-  /** CALL: a message that also makes the sender monitor the receiver. The peer must have the feature `call`. */
+  /** CALL: a message that also makes the sender monitor the receiver. The peer must support the `call` feature. */
   call(from: Pid, to: Pid | Atom, ref: Reference, message: Term): boolean {
     this.#admit()
+
     const writer = this.#begin(from, to, 4, op.CALL)
     try {
       writer.pid(from)
@@ -173,15 +178,18 @@ export class LinkSender {
     } catch (error) {
       throw writer.fail(message, error)
     }
+
     return this.#end(writer, from, to)
   }
 
   /** SEND_SENDER, or SEND if the peer does not support it; or SEND_SENDER_TT with a token, if the peer runs Tsunagi. */
   sendToPid(from: Pid, to: Pid, message: Term, stringKeys?: boolean, token?: Term): boolean {
     this.#admit()
+
     const sender = this.#sendSender
     const traced = token !== undefined && sender && this.#isForTsunagi
     const operation = traced ? op.SEND_SENDER_TT : sender ? op.SEND_SENDER : op.SEND
+
     const writer = this.#begin(from, to, traced ? 4 : 3, operation)
     try {
       if (sender) writer.pid(from)
@@ -192,17 +200,19 @@ export class LinkSender {
     } catch (error) {
       throw writer.fail(message, error)
     }
+
     return this.#end(writer, from, to)
   }
 
   /**
    * ALIAS_SEND, or ALTACT_SIG_SEND if both nodes support it. Does nothing if the peer has no aliases. `owner` is the
-   * process that the alias belongs to, if known. If it is not, the message also waits for large messages to other
+   * process that the alias belongs to, if known. Without `owner`, the message also waits for large messages to other
    * processes.
    */
   sendToAlias(from: Pid, to: Reference, message: Term, owner?: Pid): boolean {
     if (!this.#alias) return true
     this.#admit()
+
     const altact = this.#altact
     const receiver = owner ?? to
     const writer = altact
@@ -216,6 +226,7 @@ export class LinkSender {
     } catch (error) {
       throw writer.fail(message, error)
     }
+
     return this.#end(writer, from, receiver)
   }
 
@@ -262,6 +273,7 @@ export class LinkSender {
   #monitoring(operation: number, from: Pid, target: Pid | Atom, ref: Reference): boolean {
     const byPid = target instanceof Pid
     if (!(byPid ? this.#monitorsPids : this.#monitorsNames)) return true
+
     const writer = this.#begin(from, target, 4, operation)
     try {
       // Only a monitor by name can introduce an atom that the peer does not know.
@@ -275,12 +287,11 @@ export class LinkSender {
     } finally {
       this.#exempt(false)
     }
+
     return this.#end(writer, from, target)
   }
 
-  /**
-   * PAYLOAD_MONITOR_P_EXIT or MONITOR_P_EXIT. `process` is the pid of the process that exited, if `from` is its name.
-   */
+  /** PAYLOAD_MONITOR_P_EXIT or MONITOR_P_EXIT. If `from` is a registered name, `process` is the pid that exited. */
   monitorExit(from: Pid | Atom, to: Pid, ref: Reference, reason: Term, process?: Pid): boolean {
     const sender = from instanceof Pid ? from : (process ?? ref)
     return this.#has(DFLAG.EXIT_PAYLOAD)
@@ -324,6 +335,7 @@ export class LinkSender {
     } finally {
       this.#exempt(false)
     }
+
     return this.#end(writer, from, to)
   }
 
@@ -393,13 +405,13 @@ export class LinkSender {
   }
 }
 
-/** How messages are framed on a link. The flags of the handshake determine it. */
+/** How messages are framed on a link, as negotiated in the handshake. */
 export interface Framing {
   /** True: `131 68` and a header before each message. False: the byte 112, and a version before each term. */
   readonly header: boolean
 }
 
-/** The features of the peer, and how keys of plain objects are sent: as atoms or as binaries. */
+/** Encoding options: the peer's capabilities, and whether object keys are sent as atoms or as binaries. */
 export interface WriterOptions {
   readonly stringKeys: boolean
   readonly markBytes: boolean
@@ -413,10 +425,11 @@ const KEEP_BYTES = 1024 * 1024
 const FRESH_BYTES = 16 * 1024
 
 /**
- * Writes messages one after the other into an output buffer: length, header, control tuple, payload.
+ * Appends messages to an output buffer: length, header, control tuple, payload.
  *
- * The header lists the atoms of the terms, so its size is known only after they are written. This reserves the size of
- * the previous header, and moves the body if that was wrong. That is rare in a stream of similar messages.
+ * The header lists the atoms in the terms, so its size is known only after they have been encoded. The writer reserves
+ * as much space as the previous header took, and moves the body if that guess was wrong, which is rare in a stream of
+ * similar messages.
  */
 export class MessageWriter extends Encoder {
   readonly #cache: OutgoingAtomCache | undefined
@@ -449,11 +462,14 @@ export class MessageWriter extends Encoder {
   /** Starts a message with the arity and the operation of its control tuple. */
   begin(arity: number, op: number): void {
     const { out } = this
-    // A getter in the value sends another message to the same node, which would corrupt this one.
+    // Reentrant call: a getter in the value being encoded is sending to the same node, which would corrupt this
+    // message.
     if (this.#unfinished) throw new EncodeError('a getter that sends another message to the same node')
+
     this.#cache?.begin()
     out.start = out.position
     out.ensure(LENGTH_BYTES + this.#guess + 5)
+
     let at = out.start + LENGTH_BYTES + this.#guess
     const { bytes } = out
     if (!this.#header) bytes[at++] = tag.VERSION
@@ -461,6 +477,7 @@ export class MessageWriter extends Encoder {
     bytes[at++] = arity
     bytes[at++] = tag.SMALL_INTEGER
     bytes[at++] = op
+
     out.position = at
     this.#unfinished = true
   }
@@ -487,6 +504,7 @@ export class MessageWriter extends Encoder {
         this.stringKeys = usual
       }
     }
+
     const bytes = out.position - out.start
     if (bytes > this.largest) throw messageTooLarge(bytes, this.largest, 'the other node')
   }
@@ -499,6 +517,7 @@ export class MessageWriter extends Encoder {
     const needed = this.#header ? 2 + (this.#cache?.headerBytes ?? 1) : 1
     if (needed !== this.#guess) this.#shift(needed - this.#guess)
     this.#headerBytes = needed
+
     const { bytes, start } = out
     const at = start + LENGTH_BYTES
     if (!this.#header) bytes[at] = tag.PASS_THROUGH
@@ -508,6 +527,7 @@ export class MessageWriter extends Encoder {
       if (this.#cache === undefined) bytes[at + 2] = 0
       else this.#cache.writeHeader(bytes, at + 2)
     }
+
     this.#unfinished = false
     const size = out.position - start
     const length = size - LENGTH_BYTES

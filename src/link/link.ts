@@ -17,8 +17,8 @@ import { LinkSender } from './link-sender.ts'
 import type { Established } from './setup.ts'
 
 /**
- * Why a link closed, with the names of OTP's `nodedown_reason`. Only `protocol_error` is Tsunagi's own: the peer sent
- * what OTP logs as an invalid distribution message.
+ * Why a link closed, named as in OTP's `nodedown_reason`. Only `protocol_error` is specific to Tsunagi: it means that
+ * the peer sent something that OTP would log as an invalid distribution message.
  */
 export type LinkDownReason = 'connection_closed' | 'disconnect' | 'net_tick_timeout' | 'protocol_error' | 'replaced'
 
@@ -37,12 +37,12 @@ export interface LinkOptions {
   readonly handler: SignalHandler
   readonly clock: Clock
   readonly limits: Limits
-  /** Milliseconds without data from the peer after which the link closes. It is checked four times in that time. */
+  /** Idle timeout in ms: the link closes if the peer sends nothing for this long. Checked four times per period. */
   readonly netTickTime: number
   readonly terms: DecodeOptions
   /** Whether keys of plain objects are sent as binaries instead of atoms. */
   readonly stringKeys: boolean
-  /** Whether the peer runs Tsunagi. Then bytes stay bytes, and atoms are not limited. */
+  /** Whether the peer runs Tsunagi. If so, byte arrays are not decoded as strings, and the atom limits do not apply. */
   readonly ours: boolean
   /** Called once, as the last event. `error` is set if the connection failed or the peer sent invalid data. */
   readonly onDown: (reason: LinkDownReason, error: Error | undefined) => void
@@ -50,7 +50,7 @@ export interface LinkOptions {
   readonly onDrained: () => void
 }
 
-/** Ticks per `netTickTime`, as OTP's `net_tickintensity`. */
+/** Ticks per `netTickTime`, like OTP's `net_tickintensity`. */
 const TICK_INTENSITY = 4
 
 /** An established connection to another node: it sends and receives signals and ticks until it closes. */
@@ -61,16 +61,16 @@ export class Link {
   readonly hidden: boolean
   /** The flags that both nodes announced. */
   readonly flags: bigint
-  /** Whether the peer supports the native records of OTP 29. */
+  /** Whether the peer supports OTP 29 native records. */
   readonly nativeRecords: boolean
   readonly remoteAddress: string | undefined
   /** Undefined without TLS. */
   readonly tls: LinkTls | undefined
-  /** How the peer let this node in. Undefined if the peer dialled. */
+  /** The status with which the peer admitted this node. Undefined for incoming connections. */
   readonly welcome: Welcome | undefined
   /** Sends signals to the peer. */
   readonly send: LinkSender
-  /** The features of `flags.ts` that the peer has listed. Empty until its list arrives. */
+  /** The features that the peer has announced; see `flags.ts`. Empty until its list arrives. */
   #features: ReadonlySet<string> = new Set()
   readonly #options: LinkOptions
   readonly #frames: FrameReader
@@ -80,8 +80,8 @@ export class Link {
   readonly #control: ControlReader
   readonly #header: boolean
   /**
-   * This node stops reading from the peer while more bytes than this are queued. Messages alone cannot fill the queue
-   * this far.
+   * Reading from the peer pauses while the send queue exceeds this many bytes. Ordinary messages alone cannot fill the
+   * queue this far.
    */
   readonly #readLimit: number
   #reads = true
@@ -106,6 +106,7 @@ export class Link {
     this.remoteAddress = established.carrier.remoteAddress
     this.tls = established.carrier.tls
     this.welcome = established.welcome
+
     this.#header = (this.flags & (DFLAG.DIST_HDR_ATOM_CACHE | DFLAG.FRAGMENTS)) !== 0n
     this.#readLimit = limits.linkMax + limits.fragmentedBytes
     this.#fragments = new IncomingFragments(limits)
@@ -120,6 +121,7 @@ export class Link {
       terms: options.terms,
       versions: !this.#header,
     })
+
     this.send = new LinkSender({
       carrier: established.carrier,
       flags: this.flags,
@@ -144,6 +146,7 @@ export class Link {
       drain: () => this.send.drained(),
       closed: (error) => this.#end('connection_closed', error),
     })
+
     this.#scheduleTick()
     if (leftover.length > 0) this.#data(leftover)
   }
@@ -165,7 +168,7 @@ export class Link {
     return this.#features.has(feature)
   }
 
-  /** The rest of the feature that begins with `prefix`, if the peer has listed one. */
+  /** Returns the value of the peer's feature with this prefix, or undefined if the peer announced no such feature. */
   featureValue(prefix: string): string | undefined {
     for (const feature of this.#features) if (feature.startsWith(prefix)) return feature.slice(prefix.length)
     return undefined
@@ -206,11 +209,12 @@ export class Link {
       const cause = error instanceof TsunagiError ? error : new ProtocolError('a signal could not be handled', error)
       this.#end('protocol_error', cause)
     }
+
     if (this.#reads && this.send.queuedBytes > this.#readLimit) this.#pauseReading()
     if (isTurnOver()) this.#readNextTurn()
   }
 
-  /** Lets processes handle the messages that they have before more are read. */
+  /** Yields to the event loop, so that processes can handle their queued messages before more are read. */
   #readNextTurn(): void {
     if (this.#down || !this.#reads || this.#isTurnAwaited) return
     this.#isTurnAwaited = true
@@ -223,8 +227,9 @@ export class Link {
   }
 
   /**
-   * Replies to links, monitors and spawn requests are never refused. So if a peer sends requests but does not read the
-   * replies, this node stops reading from it. TCP then makes the peer wait until it has caught up.
+   * Applies backpressure. Replies to links, monitors and spawn requests are never rejected, so a peer that sends
+   * requests without reading the replies could grow the queue without bound. This node stops reading instead, and TCP
+   * flow control blocks the peer until it catches up.
    */
   #pauseReading(): void {
     if (this.#down) return
@@ -245,6 +250,7 @@ export class Link {
       if (bytes[start] !== tag.PASS_THROUGH) throw new ProtocolError(`a frame starts with ${bytes[start]}`)
       return this.#message(bytes, start + 1, end, owned, end - start)
     }
+
     if (bytes[start] !== tag.VERSION || end - start < 3) throw new ProtocolError('a frame has no distribution header')
     switch (bytes[start + 1]) {
       case tag.DIST_HEADER: {
@@ -265,6 +271,7 @@ export class Link {
     if ((this.flags & DFLAG.FRAGMENTS) === 0n)
       throw new ProtocolError('received a fragment, although fragments were not negotiated')
     if (end - start < 18) throw new ProtocolError('a frame ends inside its distribution header')
+
     const sequence = bytes.readBigUInt64BE(start + 2)
     const left = bytes.readBigUInt64BE(start + 10)
     const isFirst = bytes[start + 1] === tag.FIRST_FRAGMENT
@@ -274,6 +281,7 @@ export class Link {
       ? this.#fragments.first(sequence, left, this.#atoms.refs.slice(0, this.#atoms.count), data)
       : this.#fragments.next(sequence, left, data)
     if (message === undefined) return
+
     const { discarded, refs } = message
     this.#decoder.refs = refs
     this.#decoder.refCount = refs.length
@@ -298,8 +306,9 @@ export class Link {
   }
 
   /**
-   * Closes the link after four intervals without data, and sends a tick after one interval without a send. While this
-   * node does not read from the peer, the peer counts as alive if it reads. Source: `dist_util:con_loop/2`.
+   * Closes the link after four intervals without data, and sends a tick after one interval without a send. While
+   * reading is paused, the peer is considered alive as long as it keeps consuming this node's output. Source:
+   * `dist_util:con_loop/2`.
    */
   #tick(): void {
     const { writtenBytes } = this.send
@@ -307,6 +316,7 @@ export class Link {
     this.#quietTicks = isAlive ? 0 : this.#quietTicks + 1
     this.#bytesSeen = this.#bytesIn
     this.#bytesWritten = writtenBytes
+
     if (this.#quietTicks >= TICK_INTENSITY) return this.#end('net_tick_timeout', undefined)
     if (this.send.bytes === this.#bytesSent && this.send.queuedBytes === 0) this.send.tick()
     this.#bytesSent = this.send.bytes
@@ -320,16 +330,16 @@ export class Link {
  */
 const INITIAL_BYTES = 1024 * 1024
 
-/** The longest fragment assembled in the shared buffer. Its receiver copies it into the buffer of its message. */
+/** Maximum size of a fragment assembled in the shared buffer. The consumer copies it into the message's own buffer. */
 const SCRATCH_BYTES = 80 * 1024
 
-/** The shared buffer of all links in this thread. Undefined while a link uses it for an incomplete fragment. */
+/** A buffer shared by all links in this thread. Undefined while a link is using it for an incomplete fragment. */
 let scratch: Buffer | undefined
 
 /**
  * Splits the bytes of an established link into frames: a u32 length and that many bytes. A length of 0 is a tick. A
  * frame within one chunk is passed on without copying. A frame that spans several chunks is assembled in a new buffer,
- * which has the final size at once if the frame has up to 1 MiB.
+ * which is allocated at its final size for frames of up to 1 MiB.
  */
 export class FrameReader {
   readonly #limit: number
@@ -367,6 +377,7 @@ export class FrameReader {
         at = this.#fillPrefix(bytes, at, end)
         continue
       }
+
       const length =
         (((bytes[at] as number) << 24) |
           ((bytes[at + 1] as number) << 16) |
@@ -375,6 +386,7 @@ export class FrameReader {
         0
       at += 4
       if (length === 0) continue
+
       if (length <= end - at) {
         this.#check(length)
         this.#onFrame(bytes, at, at + length, false)

@@ -12,7 +12,7 @@ import { type Established, Setup } from './setup.ts'
 export interface FailedAccept {
   readonly error: ConnectError
   readonly address: string | undefined
-  /** Whether it is normal, such as a port scan or a simultaneous connect. Such failures are not counted. */
+  /** Whether the failure is expected, as with a port scan or a simultaneous connect. Such failures are not counted. */
   readonly harmless: boolean
 }
 
@@ -21,7 +21,7 @@ export interface ListenerOptions {
   readonly handshake: AcceptConfig
   readonly clock: Clock
   readonly logger: Logger
-  /** Milliseconds for each message of the peer; see `Setup`. Default 7000. */
+  /** Timeout for each handshake message from the peer, in ms; see `Setup`. Default 7000. */
   readonly setupTimeout?: number
   /** Default {@link defaultLimits}. */
   readonly limits?: Pick<Limits, 'handshakeBytes' | 'pendingHandshakes' | 'failedHandshakes'>
@@ -30,13 +30,13 @@ export interface ListenerOptions {
   /** See `SetupOptions.onReplace`. */
   readonly onReplace?: (peerName: string) => void
   /**
-   * Whether there is a link to a node, or one is being established: if two nodes dial each other, one connection is
-   * closed.
+   * Whether a link to this node exists or is being established. Used to recognize a simultaneous connect, in which one
+   * of the two connections is always closed.
    */
   readonly isConnecting?: (peerName: string) => boolean
   /** Called for every failure, including those that are not logged. */
   readonly onFailed?: (failed: FailedAccept) => void
-  /** A node that was let in by its name has not connected after all. */
+  /** Called when a peer that was admitted by name fails to complete its handshake. */
   readonly onGivenUp?: (peerName: string) => void
 }
 
@@ -46,25 +46,25 @@ export interface AcceptCounts {
   readonly established: number
   /** Failed handshakes by error code. */
   readonly failed: Readonly<Record<string, number>>
-  /** Connections that were closed at once because too many from their address had failed. */
+  /** Connections closed immediately because too many earlier attempts from the same address had failed. */
   readonly refused: number
 }
 
 const MINUTE = 60_000
-/** The decisions after which a handshake goes on. */
+/** The decisions that allow a handshake to continue. */
 const LETS_IN: ReadonlySet<Decision> = new Set(['ok', 'ok_simultaneous', 'alive'])
 
 /**
  * Performs the handshake on incoming connections of any carrier, and passes on those that succeed.
  *
- * At most `limits.pendingHandshakes` run at once. One more closes the oldest. A normal handshake takes a few round
- * trips, so an attacker has to open that many connections within this time to disturb one. If the limit refused new
- * connections instead, as many silent connections could lock everyone out. For the same reason, it makes no difference
- * how far a handshake has got.
+ * At most `limits.pendingHandshakes` run concurrently; at the limit, a new connection evicts the oldest. A normal
+ * handshake takes only a few round trips, so an attacker must open that many connections within that time to disrupt
+ * one. If new connections were rejected instead, the same number of idle connections could lock everyone out. For the
+ * same reason, eviction ignores how far a handshake has progressed.
  *
- * If `limits.failedHandshakes` from one address have failed within a minute, further connections from it are closed
- * until its next attempt is allowed. This slows down guessing of cookies. Working nodes at the same address can still
- * connect between those attempts.
+ * After `limits.failedHandshakes` failures from one address within a minute, that address is rate-limited: its
+ * connections are closed until its next attempt is due. This slows down cookie guessing, and healthy nodes at the same
+ * address can still connect between the failing attempts.
  */
 export class Listener {
   readonly #options: ListenerOptions
@@ -74,7 +74,7 @@ export class Listener {
   readonly #failures = new Map<string, number>()
   #established = 0
   #refused = 0
-  /** In order of arrival, with the names of the nodes that were let in. They have not proven them yet. */
+  /** Pending handshakes in arrival order, each with the peer's claimed (not yet authenticated) name once admitted. */
   readonly #setups = new Map<Setup, string | undefined>()
   #isClosed = false
 
@@ -110,6 +110,7 @@ export class Listener {
       return
     }
     if (this.#setups.size >= this.#limit) this.#evict()
+
     const { handshake, clock, setupTimeout, limits, onReplace } = this.#options
     const decide: AcceptConfig['decide'] = (peerName, claim) => {
       const decision = handshake.decide(peerName, claim)
@@ -124,6 +125,7 @@ export class Listener {
       handshakeBytes: (limits ?? defaultLimits).handshakeBytes,
       ...(onReplace === undefined ? {} : { onReplace }),
     })
+
     this.#setups.set(setup, undefined)
     setup.result.then(
       (established) => this.#succeeded(setup, established),
@@ -137,7 +139,7 @@ export class Listener {
     return false
   }
 
-  /** Ends the handshakes of a node, because this one dials it now. */
+  /** Aborts incoming handshakes from a peer, because this node is now dialing that peer. */
   dismiss(peerName: string): void {
     const reason = `${peerName} did not complete its connection, so this node dials it`
     for (const [setup, name] of this.#setups) {
@@ -166,6 +168,7 @@ export class Listener {
       established.carrier.destroy()
       return
     }
+
     this.#established++
     const { remoteAddress } = established.carrier
     this.#log.succeeded(remoteAddress, established.peer.name)
@@ -173,7 +176,7 @@ export class Listener {
     this.#options.onEstablished(established)
   }
 
-  /** Removes a handshake that has brought no connection. */
+  /** Removes a handshake that did not produce a connection. */
   #end(setup: Setup): void {
     const peerName = this.#setups.get(setup)
     this.#setups.delete(setup)
@@ -183,10 +186,12 @@ export class Listener {
   #failed(setup: Setup, error: unknown, address: string | undefined): void {
     this.#end(setup)
     if (!(error instanceof ConnectError)) return
+
     const { isConnecting } = this.#options
     const isOvertaken =
       error.code === 'ERR_CONNECT_CLOSED' && error.node !== undefined && isConnecting?.(error.node) === true
     const harmless = isOvertaken || isHarmless(error)
+
     this.#log.failed(error, address, harmless)
     if (!harmless) this.#count(error, address)
     this.#options.onFailed?.({ error, address, harmless })
@@ -206,14 +211,14 @@ export class Listener {
   }
 }
 
-/** Whether the peer did something wrong. A slow peer, or one that closed the connection, did not. */
+/** Whether the peer is at fault. Timeouts and closed connections are not held against it. */
 function isPeerFault({ code }: ConnectError): boolean {
   return code !== 'ERR_CONNECT_TIMEOUT' && code !== 'ERR_CONNECT_CLOSED'
 }
 
-/** Milliseconds after which the same failure is logged as a warning again. */
+/** Minimum interval between warnings about the same failure. */
 const REPEAT_AFTER = 600_000
-/** The most failures remembered at once. */
+/** Maximum number of distinct failures tracked. */
 const MAX_FAILURES = 1024
 
 interface Entry {
@@ -224,9 +229,9 @@ interface Entry {
 }
 
 /**
- * Logs why incoming connections fail, without letting anyone flood the log. The first failure of a kind from an address
- * is logged as a warning, and further ones within ten minutes at level `debug`. While 1,024 failures are remembered,
- * new ones are also logged at level `debug`. So there are at most 1,024 warnings in ten minutes.
+ * Logs failed incoming connections, with rate limiting. The first failure per address and error code is logged as a
+ * warning, and repeats within ten minutes at `debug` level. Once 1,024 failures are being tracked, new ones are also
+ * logged at `debug` level, so there are at most 1,024 warnings in ten minutes.
  */
 export class FailureLog {
   readonly #logger: Logger
@@ -245,15 +250,15 @@ export class FailureLog {
     this.#note(`${address} ${error.code}`, data, sentence)
   }
 
-  /** Logs that new connections from this address are closed for now. */
+  /** Logs that this address is being rate-limited. */
   tooMany(address: string): void {
     const text = `too many connections from ${address} have failed: new ones are closed for now`
     this.#note(`${address} too many`, { address }, text)
   }
 
   /**
-   * A node has connected from this address, so its next failure is logged as a warning again. Other nodes there are
-   * unaffected.
+   * Records a successful connection, so that the node's next failure is logged as a warning again. Other nodes at the
+   * same address are unaffected.
    */
   succeeded(address: string | undefined, node: string): void {
     for (const [key, entry] of this.#entries) {
@@ -279,7 +284,7 @@ export class FailureLog {
     }
   }
 
-  /** Entries are ordered by time. */
+  /** Removes expired entries. Relies on the entries being in chronological order. */
   #forgetOld(): void {
     const before = this.#clock.now() - REPEAT_AFTER
     for (const [key, { since }] of this.#entries) {

@@ -4,7 +4,7 @@ import type { Carrier, CarrierHandler } from './carrier.ts'
 
 /** Options of {@link memoryCarriers}. */
 export interface MemoryOptions {
-  /** Schedules a delivery. Default `setImmediate`, one delivery after the other, like a socket. */
+  /** Schedules a delivery. Default `setImmediate`, which delivers one chunk at a time, like a socket. */
   readonly schedule?: (task: () => void) => void
   /** Required by `slow`. */
   readonly clock?: Clock
@@ -30,7 +30,7 @@ export interface MemoryCable {
   /** Stops all deliveries until `thaw`. Written data stays queued. */
   freeze(): void
   thaw(): void
-  /** Delays each delivery by `ms` milliseconds of the clock. */
+  /** Delays each delivery by `ms` milliseconds, as measured by `clock`. */
   slow(ms: number): void
   /** Makes the connection fail with `error` on both sides. Queued data is lost. */
   fail(error: Error): void
@@ -95,7 +95,7 @@ interface Piece {
   readonly written: (() => void) | undefined
 }
 
-/** One end of the connection. Its queue holds data that its peer has not received yet. */
+/** One side of the connection. Its queue holds data that the other side has not received yet. */
 class MemoryCarrier implements Carrier {
   readonly kind = 'memory'
   readonly prefixBytes: 2 | 4
@@ -142,6 +142,7 @@ class MemoryCarrier implements Carrier {
       if (written !== undefined) this.#cable.later(written)
       return true
     }
+
     if (chunk.length === 0) this.#queue.push({ bytes: chunk, written })
     for (let at = 0; at < chunk.length; ) {
       const end = Math.min(chunk.length, at + this.#chunkBytes)
@@ -153,6 +154,7 @@ class MemoryCarrier implements Carrier {
       at = end
     }
     this.#queuedBytes += chunk.length
+
     this.pump()
     if (this.#queuedBytes <= this.#highWater) return true
     this.#needsDrain = true
@@ -174,6 +176,7 @@ class MemoryCarrier implements Carrier {
     this.#isClosing = true
     this.#isPaused = false
     this.#peer.pump()
+
     if (this.#cable.isCut) return this.lose(undefined)
     this.#queue.push({ bytes: undefined, written: undefined })
     this.pump()
@@ -184,7 +187,7 @@ class MemoryCarrier implements Carrier {
     this.#isClosing = true
     this.#isPaused = false
     this.lose(undefined)
-    // The peer notices it like a reset, unless the cable is cut.
+    // The peer sees this as a connection reset, unless the cable is cut.
     if (!this.#cable.isCut) this.#cable.later(() => this.#peer.lose(undefined))
   }
 
@@ -195,15 +198,18 @@ class MemoryCarrier implements Carrier {
     this.#cable.later(() => {
       this.#isScheduled = false
       if (this.#queue.length === 0 || !this.#canDeliver()) return
+
       const { bytes, written } = this.#queue.shift() as Piece
       if (bytes === undefined) {
         this.#peer.lose(undefined)
         this.lose(undefined)
         return
       }
+
       this.#queuedBytes -= bytes.length
       if (!this.#cable.isCut && !this.#peer.#isClosing && bytes.length > 0) this.#peer.#deliver(bytes)
       written?.()
+
       if (this.#needsDrain && this.#queue.length === 0) {
         this.#needsDrain = false
         this.#handler?.drain()
@@ -223,7 +229,7 @@ class MemoryCarrier implements Carrier {
     return !this.#cable.isFrozen && !this.#peer.#isPaused
   }
 
-  /** Ends the connection on this side. */
+  /** Marks this side of the connection as closed and drops its queue. */
   lose(error: Error | undefined): void {
     if (this.#end !== undefined) return
     this.#end = { error }
@@ -233,8 +239,8 @@ class MemoryCarrier implements Carrier {
   }
 
   /**
-   * `closed` is never called during the call that caused it, nor while paused: a socket also notices the end only by
-   * reading.
+   * Schedules `closed`. It is never called synchronously or while paused, because a real socket also detects a close
+   * only by reading.
    */
   #callClosed(): void {
     if (this.#end === undefined || this.#isPaused || this.#closedCalled) return

@@ -9,14 +9,14 @@ const INITIAL_BYTES = 8 * 1024
 const FRESH_BYTES = 16 * 1024
 
 /**
- * If nothing else is queued, this many bytes are sent before the end of the turn. The peer can then handle the first of
- * many calls while the others are still being written.
+ * If nothing else is queued, a batch of this size is flushed before the event loop turn finishes. The peer can then
+ * handle the first of many calls while the rest are still being encoded.
  */
 const EARLY_BYTES = 2048
 
 /** A buffer that messages are written into. It is reused when all its data has been sent. */
 export interface Slab {
-  /** The number of its chunks that have not been sent, plus its large messages that are still being split. */
+  /** Reference count: unsent chunks, plus large messages that are still being fragmented. */
   pending: number
   /** The buffer to reuse once everything is sent. Undefined while messages are still written into it. */
   sealed: Buffer | undefined
@@ -29,9 +29,9 @@ interface Chunk {
 }
 
 /**
- * The output queue of a carrier. Messages are written into `writer`. Everything written in one turn of the event loop
- * is sent at its end, in one or two writes, or earlier if a buffer is full. While the carrier is above its high-water
- * mark, data waits here. Buffers are reused once their data has been sent.
+ * A carrier's output queue. Messages are encoded into `writer`. Everything written during one event loop turn is
+ * flushed when the turn finishes, in one or two writes, or earlier if a buffer fills up. While the carrier is above its
+ * high-water mark, data waits here. Buffers are reused once their data has been sent.
  */
 export class Outbox {
   readonly writer = new Writer(INITIAL_BYTES)
@@ -40,7 +40,7 @@ export class Outbox {
   readonly #onRoom: () => void
   /** Called when bytes have been sent. */
   readonly #onWritten: () => void
-  /** Start of the complete messages in the writer's buffer that the carrier doesn't have yet. */
+  /** Offset in the writer's buffer of the first complete message not yet passed to the carrier. */
   #handedOver = 0
   /** The slab of the writer's buffer. */
   #slab: Slab = { pending: 0, sealed: undefined }
@@ -131,7 +131,7 @@ export class Outbox {
     if (!this.#blocked) this.#onRoom()
   }
 
-  /** Runs after the microtasks of this turn, so that their messages are included. */
+  /** Schedules a flush after this turn's microtasks, so that the messages they send join the batch. */
   #schedule(): void {
     this.#scheduled = true
     queueMicrotask(this.#deferred)

@@ -27,15 +27,15 @@ export interface SetupOptions {
   readonly handshake: HandshakeConfig
   readonly clock: Clock
   /**
-   * Milliseconds for each message of the peer (OTP's `net_setuptime`). There are at most four, so the handshake takes
-   * at most four times as long, even if the peer sends single bytes. Default 7000.
+   * Timeout for each message from the peer, in ms (OTP's `net_setuptime`). There are at most four messages, so the
+   * handshake takes at most four times as long, even if the peer trickles bytes. Default 7000.
    */
   readonly timeout?: number
   /** The longest message accepted, in bytes. Default {@link defaultLimits}. */
   readonly handshakeBytes?: number
   /** Stops the handshake. `result` rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
-  /** Called when the peer has proven its cookie and replaces an existing link, which has to be closed now. */
+  /** Called when an authenticated peer replaces its existing link. The callback must close the old link. */
   readonly onReplace?: (peerName: string) => void
 }
 
@@ -46,7 +46,7 @@ const NOTHING = new Uint8Array(0)
  * of the state machine.
  */
 export class Setup {
-  /** Rejects with a {@link ConnectError}, or with the reason of an abort. The carrier is closed then. */
+  /** Rejects with a {@link ConnectError}, or with the abort reason. In both cases the carrier is closed. */
   readonly result: Promise<Established>
   readonly #options: SetupOptions
   readonly #handshake: HandshakeConfig
@@ -67,6 +67,7 @@ export class Setup {
       this.#resolve = resolve
       this.#reject = reject
     })
+
     const { carrier, signal } = options
     this.#handshake = { refuses: (peerName) => carrier.refuses?.(peerName), ...options.handshake }
     this.#state = { phase: 'over' }
@@ -74,6 +75,7 @@ export class Setup {
       this.#fail(signal.reason)
       return
     }
+
     listenToAbort(signal, this.#onAbort)
     carrier.open({
       data: (chunk) => this.#data(chunk),
@@ -93,6 +95,7 @@ export class Setup {
   #data(chunk: Uint8Array): void {
     if (this.#over) return
     this.#pending = this.#pending.length === 0 ? chunk : Buffer.concat([this.#pending, chunk])
+
     const { prefixBytes } = this.#options.carrier
     while (!this.#over && this.#pending.length >= prefixBytes) {
       const bytes = Buffer.from(this.#pending.buffer, this.#pending.byteOffset).readUIntBE(0, prefixBytes)
@@ -100,6 +103,7 @@ export class Setup {
         this.#event({ on: 'too-long', bytes, limit: this.#limit, hint: guessProtocol(this.#pending) })
         return
       }
+
       const end = prefixBytes + bytes
       if (this.#pending.length < end) return
       const message = this.#pending.subarray(prefixBytes, end)
@@ -140,8 +144,8 @@ export class Setup {
   }
 
   /**
-   * On a busy machine, a late timer can fire before a message that has already arrived is read. So the last millisecond
-   * is a second timer, which gives the message one more turn.
+   * On a busy machine, a late timer can fire before an already received message is read. The last millisecond therefore
+   * runs on a second timer, which gives the message one more event loop turn.
    */
   #restartTimer(): void {
     const { clock } = this.#options
@@ -151,7 +155,7 @@ export class Setup {
     })
   }
 
-  /** Unless `atOnce` is true, queued messages are still sent, so that the peer receives its status. */
+  /** Unless `immediately` is true, queued messages are still sent, so that the peer receives its status. */
   #fail(reason: unknown, atOnce = false): void {
     this.#end()
     if (atOnce) this.#options.carrier.destroy()
@@ -174,7 +178,7 @@ function framed(message: Uint8Array, prefixBytes: 2 | 4): Uint8Array {
   return frame
 }
 
-/** Guesses the peer's protocol if the length makes no sense. */
+/** Guesses which other protocol the peer is speaking when the length prefix is implausible. */
 function guessProtocol(start: Uint8Array): string | undefined {
   const text = Buffer.from(start.buffer, start.byteOffset, Math.min(start.length, 8)).toString('latin1')
   if (/^(GET |HEAD|POST|PUT |OPTI|HTTP|DELE|PRI )/.test(text)) return 'it speaks HTTP'

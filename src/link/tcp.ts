@@ -9,12 +9,12 @@ import { ConnectError } from './errors.ts'
 
 /** Options of {@link dialTcp}. */
 export interface DialTcpOptions {
-  /** A name or an address. For a name, all its addresses are tried, IPv6 and IPv4 in turn. */
+  /** A host name or IP address. For a name, all of its addresses are tried, alternating between IPv6 and IPv4. */
   readonly host: string
   readonly port: number
   /** The node at this address, for error messages. */
   readonly node?: string
-  /** Milliseconds. Default 7000. */
+  /** Connect timeout in ms. Default 7000. */
   readonly timeout?: number
   readonly signal?: AbortSignal | undefined
   readonly clock?: Clock
@@ -32,14 +32,16 @@ export async function dialTcp(options: DialTcpOptions): Promise<Carrier> {
 export async function openSocket(options: DialTcpOptions): Promise<Socket> {
   const { host, port, node, signal, timeout = 7000, clock = systemClock } = options
   signal?.throwIfAborted()
+
   const address = isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`
   const socketOptions = { host, port, autoSelectFamily: true, noDelay: true, highWaterMark: HIGH_WATER }
   const socket = connect(socketOptions)
   const connected = new Promise<Socket>((resolve, reject) => {
     socket.once('connect', () => resolve(socket))
-    // Stays: a socket that is destroyed during its DNS lookup can still emit an error.
+    // Never removed: a socket that is destroyed during its DNS lookup can still emit an error.
     socket.on('error', (error) => reject(dialError(error, address, node)))
   })
+
   try {
     return await withTimeout({ clock, timeout, signal }, () => timedOut(address, node, timeout), connected)
   } catch (error) {
@@ -79,7 +81,7 @@ function ofNode(node: string | undefined): string {
 
 /** Options of {@link listenTcp}. */
 export interface ListenTcpOptions {
-  /** The address to listen at. `::` includes IPv4. */
+  /** The address to listen on. `::` includes IPv4. */
   readonly host: string
   /** Default 0: any free port. */
   readonly port?: number
@@ -89,7 +91,7 @@ export interface ListenTcpOptions {
   readonly onError?: (error: Error) => void
   /** Returns false to close a connection from this address before a carrier is created for it. Default: accept all. */
   readonly admits?: (address: string) => boolean
-  /** Creates the carrier of a connection. Default: one without TLS. */
+  /** Creates the carrier of a connection. Default: plain TCP. */
   readonly carry?: (socket: Socket) => Carrier
   readonly clock?: Clock
 }
@@ -113,14 +115,16 @@ export async function listenTcp(options: ListenTcpOptions): Promise<TcpListener>
     if (address === undefined || options.admits?.(plainAddress(address)) === false) socket.destroy()
     else onCarrier(carry(socket))
   })
+
   await listening(server, host, port)
   server.on('error', (error) => onError?.(error))
   const bound = server.address()
-  if (bound === null || typeof bound === 'string') throw new TypeError('a TCP server has an address')
+  if (bound === null || typeof bound === 'string') throw new TypeError('expected the TCP server to have an address')
+
   let closed: Promise<void> | undefined
   const close = (): Promise<void> => {
     closed ??= new Promise((resolve) => {
-      // The callback of `server.close` would wait for all connections, but the port is free at once.
+      // Don't use the `server.close` callback: it waits for all connections, but the port is freed immediately.
       server.close()
       setImmediate(resolve)
     })
@@ -149,7 +153,7 @@ async function listening(server: Server, host: string, port: number): Promise<vo
   })
 }
 
-/** Milliseconds without progress after which a closing connection is destroyed. */
+/** A closing connection is destroyed after making no progress for this long. */
 const LINGER = 5000
 /** `write` returns false while more bytes than this are queued. Node.js' default differs between releases. */
 export const HIGH_WATER = 256 * 1024
@@ -182,13 +186,15 @@ export class SocketCarrier implements Carrier {
     this.remoteAddress = socket.remoteAddress && plainAddress(socket.remoteAddress)
     this.remotePort = socket.remotePort
     this.localAddress = socket.localAddress && plainAddress(socket.localAddress)
+
     socket.setNoDelay(true)
     socket.setKeepAlive(true)
     socket.pause()
+
     socket.on('data', (chunk: Buffer) => this.#deliver(chunk))
     socket.on('drain', () => this.#handler?.drain())
-    // Node.js ends this side by itself. `close` also makes sure that a peer that no longer reads cannot keep the
-    // connection open.
+    // Node.js half-closes this side automatically. `close` also ensures that a peer that has stopped reading cannot
+    // keep the connection open.
     socket.on('end', () => this.close())
     socket.on('error', (error) => {
       this.#error = error
@@ -237,8 +243,8 @@ export class SocketCarrier implements Carrier {
   }
 
   /**
-   * Delivers data that was read directly. If the stream still has data, or is paused, this data is queued behind it:
-   * TLS passes on data that it has already decrypted after reading has stopped.
+   * Delivers data from the shared read buffer. If the stream is paused or still has buffered data, the new data is
+   * queued behind it. This can happen because TLS delivers already decrypted data even after reading has stopped.
    */
   readonly #receiveDirectly = (bytes: Buffer): void => {
     if (this.#isPaused || this.#socket.readableLength > 0) this.#socket.push(Buffer.from(bytes))
@@ -250,6 +256,7 @@ export class SocketCarrier implements Carrier {
       if (written !== undefined) queueMicrotask(written)
       return true
     }
+
     // All writes of one turn are sent in one system call (writev), so a header and its data need not be joined.
     if (!this.#isCorked) {
       this.#isCorked = true
@@ -278,7 +285,7 @@ export class SocketCarrier implements Carrier {
     if (this.#isClosing) return
     this.#isClosing = true
     this.#socket.end()
-    // Reads and drops what still arrives. Unread bytes would turn the close into a reset, and the peer would lose the
+    // Keep reading and discard the data. Unread bytes would turn the close into a reset, and the peer would lose the
     // last messages.
     this.resume()
     this.#watchLinger()
@@ -299,7 +306,7 @@ export class SocketCarrier implements Carrier {
   }
 }
 
-/** The most bytes of one read, as in libuv. */
+/** Maximum size of one read, as in libuv. */
 const READ_BYTES = 64 * 1024
 
 /** All sockets of this thread read into this buffer. The data of each read is processed before the next. */
@@ -309,9 +316,10 @@ let shared: Buffer | undefined
  * Makes a socket read into one shared buffer. Otherwise Node.js allocates 64 KiB for each read, and V8 runs a full
  * garbage collection every few hundred reads. `take` receives each chunk and must not keep it.
  *
- * This is the `onread` option of `net.connect`. Node.js does not offer it for the sockets of a server, or for TLS over
- * an existing socket. They do support it internally, under private names. This returns false if one of them is missing,
- * and chunks arrive as usual. The same applies to Windows, where several reads run at once.
+ * This is equivalent to the `onread` option of `net.connect`, which Node.js does not expose for server sockets or for
+ * TLS over an existing socket. Those sockets do support it through private fields. If any of the fields is missing,
+ * this function returns false and chunks arrive as usual. It also returns false on Windows, where several reads run
+ * concurrently.
  */
 export function readDirectly(socket: Socket, take: (bytes: Buffer) => void): boolean {
   const { _handle: handle } = socket as unknown as { _handle?: { useUserBuffer?: (buffer: Buffer) => void } | null }
@@ -320,6 +328,7 @@ export function readDirectly(socket: Socket, take: (bytes: Buffer) => void): boo
   const callback = symbols.find(({ description }) => description === 'kBufferCb')
   if (process.platform === 'win32' || buffer === undefined || callback === undefined) return false
   if (typeof handle?.useUserBuffer !== 'function') return false
+
   shared ??= Buffer.allocUnsafeSlow(READ_BYTES)
   const taken = (count: number, bytes: Buffer): boolean => {
     take(bytes.subarray(0, count))

@@ -6,13 +6,13 @@ export interface Certificate {
   readonly subject: string
   readonly issuer: string
   /**
-   * The subject alternative names with their types, in the notation of an OpenSSL configuration: `DNS:a.example.com`,
+   * The subject alternative names with their types, in OpenSSL configuration syntax: `DNS:a.example.com`,
    * `IP:10.0.0.5`, `URI:erlang://app@10.0.0.5`.
    */
   readonly names: readonly string[]
-  /** Milliseconds since 1970. */
+  /** Start of the validity period, in ms since the Unix epoch. */
   readonly validFrom: number
-  /** Milliseconds since 1970. */
+  /** Expiry time, in ms since the Unix epoch. */
   readonly expires: number
   /** SHA-256 of the certificate, in hexadecimal with colons. */
   readonly fingerprint: string
@@ -55,7 +55,7 @@ function unquoted(value: string): string {
   }
 }
 
-/** Joins the lines of a name. The authority chooses their content, and they are logged. */
+/** Joins a distinguished name into one line. The CA controls its content, and it appears in logs. */
 function oneLine(name: string | undefined): string {
   return (name ?? '').split('\n').join(', ')
 }

@@ -9,7 +9,7 @@ import { wallClock } from '../base/timers.ts'
 import { type Certificate, certificatesOf, describeCertificate } from './tls-certificate.ts'
 import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
 
-/** One of the node's own certificates with its use, or the certificate of an authority that issued it. */
+/** One of the node's own certificates and the role it is used for, or the certificate of an issuing CA. */
 export interface OwnCertificate extends Certificate {
   readonly use: 'server' | 'client' | 'both' | 'authority'
 }
@@ -31,11 +31,11 @@ export interface CredentialsOptions {
   readonly listens: boolean
   readonly clock: Clock
   readonly logger: Logger
-  /** Milliseconds since 1970. Default `Date.now`. */
+  /** Returns the time in ms since the Unix epoch. Default `Date.now`. */
   readonly wallClock?: () => number
 }
 
-/** The PEM texts of a role. */
+/** The PEM data for one role (client or server). */
 interface Material {
   readonly cert: string | undefined
   readonly key: string | undefined
@@ -43,10 +43,10 @@ interface Material {
 }
 
 /**
- * The certificates of a node, kept up to date. Every `reloadInterval`, it reads the files again or calls the function
- * again, and compares the contents. File events and modification times are not reliable if a directory is replaced
- * behind a symbolic link, as in Kubernetes. If the new certificates cannot be used, it logs one warning and keeps the
- * old ones.
+ * Keeps a node's certificates up to date. Every `reloadInterval`, it rereads the files or calls the `tls` function
+ * again, and compares the contents. File events and modification times are unreliable when a directory is swapped
+ * behind a symlink, as Kubernetes does. If the new certificates are unusable, it logs one warning and keeps the old
+ * ones.
  */
 export class TlsCredentials implements Disposable {
   readonly #options: CredentialsOptions
@@ -54,7 +54,7 @@ export class TlsCredentials implements Disposable {
   #settings!: TlsSettings
   /** Hash of the last settings that were loaded. */
   #digest = ''
-  /** Why the latest certificates cannot be used, so that the previous ones still are. */
+  /** Why the last reload failed, if it did. The previous certificates remain in use. */
   #failure: string | undefined
   #timer: Timer | undefined
   #reloading: Promise<boolean> | undefined
@@ -78,7 +78,7 @@ export class TlsCredentials implements Disposable {
   }
 
   /**
-   * Starts to check files and expiry dates. `onExpiring` is called for each warning that is logged about an expiring
+   * Starts checking files and expiry dates. `onExpiring` is called for each warning that is logged about an expiring
    * certificate.
    */
   watch(onExpiring: (certificate: OwnCertificate, daysLeft: number) => void): void {
@@ -95,7 +95,7 @@ export class TlsCredentials implements Disposable {
     this.#timer = this.#options.clock.after(0, look)
   }
 
-  /** Reads the certificates now. Resolves to true if new links get new ones. Problems are logged. */
+  /** Reloads the certificates now. Resolves to true if they have changed. Errors are logged, not thrown. */
   reload(): Promise<boolean> {
     this.#reloading ??= this.#reload().finally(() => {
       this.#reloading = undefined
@@ -128,14 +128,17 @@ export class TlsCredentials implements Disposable {
     const resolved = resolveTls(typeof source === 'function' ? await source() : source, listens)
     const client = await read(resolved.client)
     const server = resolved.server === undefined ? undefined : await read(resolved.server)
+
     const digest = digestOf(resolved, client, server)
     if (digest === this.#digest) return false
+
     const settings = {
       ...resolved,
       clientContext: contextOf(resolved.client, client, 'client'),
       serverContext: resolved.server && server && contextOf(resolved.server, server, 'server'),
       certificates: ownCertificates(client, server),
     }
+
     this.#digest = digest
     this.#settings = settings
     this.#failure = undefined
@@ -148,7 +151,9 @@ async function read({ cert, certFile, key, keyFile, ca, caFile }: ResolvedTlsRol
   return { cert: itsCert, key: itsKey ?? itsCert, ca: itsCa }
 }
 
-/** Returns a PEM text. PEM is ASCII, but the comments around it can have any encoding. */
+/**
+ * Returns the given PEM data, or reads it from `file`. PEM is ASCII, but the comments around it can use any encoding.
+ */
 async function pem(given: string | Uint8Array | undefined, file: string | undefined): Promise<string | undefined> {
   if (given !== undefined) return typeof given === 'string' ? given : Buffer.from(given).toString('utf8')
   if (file === undefined) return undefined
@@ -167,10 +172,11 @@ function contextOf(role: ResolvedTlsRole, { cert, key, ca }: Material, name: 'se
   if (verify === 'peer' && certificatesIn(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`).length === 0) {
     throw unusable(`${what}: ${role.caFile ?? 'ca'} contains no certificate`)
   }
+
   try {
     return createSecureContext({
       ...(cert === undefined ? {} : { cert, key, passphrase }),
-      // Without `ca`, Node.js would trust the system's authorities.
+      // Without `ca`, Node.js would trust the system's root CAs.
       ca: ca ?? [],
       ...(ciphers === undefined ? {} : { ciphers }),
       minVersion,
@@ -185,7 +191,7 @@ function contextOf(role: ResolvedTlsRole, { cert, key, ca }: Material, name: 'se
   }
 }
 
-/** Reports more than OpenSSL does: whether the certificate or the key is invalid, or that they do not match. */
+/** Gives more specific errors than OpenSSL: an invalid certificate, an invalid key, or a mismatch between the two. */
 function checkKey(
   cert: string,
   key: string | undefined,
@@ -195,6 +201,7 @@ function checkKey(
 ): void {
   const [own] = certificatesIn(cert, of)
   if (own === undefined) throw unusable(`${of} contains no certificate`)
+
   let fits: boolean
   try {
     fits = own.checkPrivateKey(
@@ -219,10 +226,7 @@ function unusable(reason: string, cause?: unknown): TsunagiError {
   return new TsunagiError('ERR_TLS_CREDENTIALS', reason, { cause })
 }
 
-/**
- * Lists the node's own certificates and the authorities that issued them. A certificate used for both roles is listed
- * once.
- */
+/** Lists the node's own certificates and the CAs that issued them. A certificate used for both roles is listed once. */
 function ownCertificates(client: Material, server: Material | undefined): OwnCertificate[] {
   const found = new Map<string, OwnCertificate>()
   for (const [use, material] of [['server', server] as const, ['client', client] as const]) {
@@ -230,6 +234,7 @@ function ownCertificates(client: Material, server: Material | undefined): OwnCer
     if (own === undefined) continue
     const same = found.get(own.fingerprint256)
     found.set(own.fingerprint256, { ...describeCertificate(own), use: same === undefined ? use : 'both' })
+
     const authorities = [...between, ...certificatesOf(material?.ca ?? '')]
     for (let x509: X509Certificate | undefined = own; x509 !== undefined; ) {
       const child: X509Certificate = x509
@@ -253,7 +258,7 @@ const DAY = 86_400_000
 /** Days before expiry at which a warning is logged. 0 is the expiry itself. */
 const STAGES = [0, 1, 7, 30] as const
 
-/** Logs a warning 30, 7 and 1 days before a certificate expires, and when it has expired. */
+/** Logs a warning 30 days, 7 days and 1 day before a certificate expires, and when it has expired. */
 export class ExpiryWatch {
   readonly #logger: Logger
   readonly #wallClock: () => number
@@ -271,11 +276,13 @@ export class ExpiryWatch {
   ): void {
     const known = new Set(certificates.map(({ fingerprint }) => fingerprint))
     for (const fingerprint of this.#stages.keys()) if (!known.has(fingerprint)) this.#stages.delete(fingerprint)
+
     for (const certificate of certificates) {
       const daysLeft = (certificate.expires - this.#wallClock()) / DAY
       const stage = STAGES.find((days) => daysLeft <= days)
       if (stage === undefined || stage >= (this.#stages.get(certificate.fingerprint) ?? Number.POSITIVE_INFINITY))
         continue
+
       this.#stages.set(certificate.fingerprint, stage)
       this.#logger.warn({ certificate, daysLeft: Math.floor(daysLeft) }, sentence(certificate, daysLeft))
       onExpiring(certificate, daysLeft)
@@ -285,9 +292,9 @@ export class ExpiryWatch {
 
 function sentence({ subject, use, expires }: OwnCertificate, daysLeft: number): string {
   const whose =
-    use === 'authority' ? `the authority ${subject} of this node's certificate` : `this node's certificate ${subject}`
+    use === 'authority' ? `the CA ${subject} that issued this node's certificate` : `this node's certificate ${subject}`
   const when = new Date(expires).toISOString()
-  if (daysLeft <= 0) return `${whose} expired on ${when}: peers no longer accept it, but existing links stay`
+  if (daysLeft <= 0) return `${whose} expired on ${when}: peers no longer accept it, but existing links stay open`
   const days = Math.ceil(daysLeft)
   return `${whose} expires in ${days === 1 ? '1 day' : `${days} days`}, on ${when}`
 }

@@ -21,72 +21,77 @@ export type TlsVersion = (typeof VERSIONS)[number]
 
 /** The TLS settings for one role: the server accepts connections, the client dials. */
 export interface TlsRoleOptions {
-  /** The node's certificate in PEM, followed by the intermediate authorities. */
+  /** The node's certificate in PEM, followed by any intermediate CA certificates. */
   readonly cert?: string | Uint8Array
   /**
-   * The same as a file. It is read again when it changes: new links use the new certificate, and existing links stay.
+   * Path to a file to use instead of `cert`. It is reloaded when it changes: new links use the new certificate, and
+   * existing links stay open.
    */
   readonly certFile?: string
-  /** The private key of the certificate in PEM. Default: it is in `cert`. */
+  /** The private key of the certificate in PEM. By default, the key is read from `cert`. */
   readonly key?: string | Uint8Array
-  /** The same as a file; see `certFile`. */
+  /** Path to a file to use instead of `key`. Reloaded like `certFile`. */
   readonly keyFile?: string
   /** The password of an encrypted key. It is never logged. */
   readonly passphrase?: string
-  /** The authorities that peers' certificates must come from, in PEM. The system's authorities are never trusted. */
+  /** The CA certificates used to verify peers, in PEM. The system's root CAs are never trusted. */
   readonly ca?: string | Uint8Array
-  /** The same as a file; see `certFile`. */
+  /** Path to a file to use instead of `ca`. Reloaded like `certFile`. */
   readonly caFile?: string
   /**
-   * `'peer'` (default): a peer's certificate must be valid and issued by one of the authorities. `'none'`: any
-   * certificate is accepted. That protects against eavesdropping, but not against a man in the middle.
+   * `'peer'` (default): a peer's certificate must be valid and issued by a trusted CA. `'none'`: any certificate is
+   * accepted. That protects against eavesdropping, but not against a man-in-the-middle attack.
    */
   readonly verify?: 'peer' | 'none'
   /** Default `'TLSv1.2'`, which OTP uses unless configured otherwise. */
   readonly minVersion?: TlsVersion
   /** Default `'TLSv1.3'`. */
   readonly maxVersion?: TlsVersion
-  /** Cipher names of OpenSSL, separated by colons, including those of TLS 1.3. Default: those of Node.js. */
+  /** Colon-separated OpenSSL cipher names, including TLS 1.3 suites. Defaults to the Node.js cipher list. */
   readonly ciphers?: string
 }
 
-/** How a node's links are encrypted. Settings outside of `server` and `client` apply to both roles. */
+/** How a node's links are encrypted. Settings outside `server` and `client` apply to both roles. */
 export interface TlsOptions extends TlsRoleOptions {
-  /** Different settings for accepting connections. */
+  /** Overrides for incoming connections. */
   readonly server?: TlsRoleOptions
-  /** Different settings for dialling. */
+  /** Overrides for outgoing connections. */
   readonly client?: TlsRoleOptions
   /**
-   * Whether a dialling node must show a certificate (OTP's `fail_if_no_peer_cert`). Default true if `verify` is
+   * Whether a dialing node must present a certificate (OTP's `fail_if_no_peer_cert`). Default true if `verify` is
    * `'peer'`.
    */
   readonly requireCertificate?: boolean
   /**
-   * Whether the certificate of a dialled node must match its host, the part of its name after the `@`, as in OTP.
-   * Default true if `verify` is `'peer'`. A string is a name that all certificates must have instead. It is also sent
-   * as the server name (OTP's `server_name_indication`).
+   * Whether the certificate of a dialed node must match its host, the part of its name after the `@`, as in OTP.
+   * Default true if `verify` is `'peer'`. If set to a string, certificates must match that name instead, and the name
+   * is also sent as the server name (OTP's `server_name_indication`).
    */
   readonly checkHost?: boolean | string
   /**
    * Whether a peer's certificate must match its node name, whichever side dials. `true`: a subject alternative name
    * must be `URI:erlang://name@host`; in both parts, `*` stands for any characters. `'host'`: the certificate must
-   * match the host of the name. A function decides by itself, and must return `true` to accept; an exception refuses.
-   * Default false: a node with a valid certificate and the cookie can use any name.
+   * match the host of the name. A function: a custom check that must return `true` to accept the peer; throwing rejects
+   * it. Default false: a node with a valid certificate and the cookie can use any name.
    */
   readonly requireName?: boolean | 'host' | ((certificate: Certificate, name: string) => boolean)
   /**
    * Accepts only certificates with one of these names: `DNS:*.workers.example.com`, `URI:spiffe://example.com/prod/*`,
-   * or `CN:` and the common name. `*` stands for any characters. Default: all that the authorities issued.
+   * or `CN:` and the common name. `*` stands for any characters. By default, any certificate from a trusted CA is
+   * accepted.
    */
   readonly allowedNames?: readonly string[]
-  /** Milliseconds between checks for new files, or between calls of the function. Default 10000; `Infinity`: never. */
+  /**
+   * Interval in ms at which files are reloaded or the `tls` function is called. Default 10000; `Infinity` disables
+   * reloading.
+   */
   readonly reloadInterval?: number
 }
 
-/** {@link TlsOptions}, or a function that returns them. It is called at the start and every `reloadInterval`. */
+/** {@link TlsOptions}, or a function that returns them. It is called at startup and every `reloadInterval`. */
 export type TlsSource = TlsOptions | (() => TlsOptions | Promise<TlsOptions>)
 
-/** The error does not show the invalid value, which may still be a key. */
+/** Validates PEM data. The error omits the invalid value, because it might be a private key. */
 const pem: Check<string | Uint8Array> = (value, option) => {
   const text =
     typeof value === 'string' ? value : value instanceof Uint8Array ? Buffer.from(value).toString('latin1') : ''
@@ -176,11 +181,13 @@ const WHAT = 'an object of TLS options'
 export function resolveTls(given: unknown, listens: boolean): ResolvedTls {
   const options = withoutNulls(given as TlsOptions)
   const resolved = resolveOptions(options, WHAT, RULES, 'tls.', ['server', 'client', ...ROLE_OPTIONS])
+
   const server = listens ? role(options, options.server, 'tls.server') : undefined
   const client = role(options, options.client, 'tls.client')
   if (server !== undefined && server.cert === undefined && server.certFile === undefined) {
     throw wrong('tls.cert', 'a node that accepts connections needs a certificate (tls.cert or tls.certFile)')
   }
+
   const { requireCertificate = server?.verify !== 'none' } = resolved
   if (resolved.requireName !== false || resolved.allowedNames !== undefined) {
     if (client.verify === 'none' || server?.verify === 'none') {
@@ -191,6 +198,7 @@ export function resolveTls(given: unknown, listens: boolean): ResolvedTls {
       throw wrong('tls.requireCertificate', 'must be true, because names in certificates are required')
     }
   }
+
   return { ...resolved, server, client, requireCertificate }
 }
 
@@ -199,10 +207,12 @@ function role(shared: TlsRoleOptions, given: TlsRoleOptions | undefined, name: s
   const own = withoutNulls(plainObject<TlsRoleOptions>(given ?? {}, name, WHAT))
   knownOnly(own, ROLE_OPTIONS, path)
   const role = resolveOptions(merged(shared, own), WHAT, ROLE_RULES, path)
+
   for (const kind of ['cert', 'key', 'ca'] as const) {
     if (role[kind] === undefined || role[`${kind}File`] === undefined) continue
     throw wrong(`${path}${kind}`, `cannot be combined with ${kind}File`)
   }
+
   const { ca, caFile, maxVersion, minVersion, verify } = role
   if (minVersion > maxVersion) throw new OptionError(`${path}minVersion`, minVersion, `at most ${maxVersion}`)
   if (verify === 'peer' && ca === undefined && caFile === undefined) {
@@ -221,7 +231,7 @@ function merged(shared: TlsRoleOptions, own: TlsRoleOptions): TlsRoleOptions {
   return all
 }
 
-/** An error that does not show the value. */
+/** Creates an option error that omits the value, which may be a secret. */
 function wrong(option: string, reason: string): OptionError {
   return new OptionError(option, undefined, '', `${option}: ${reason}`)
 }

@@ -45,8 +45,9 @@ export class TlsTransport implements Disposable {
 }
 
 /**
- * Bytes that a dialling node must send before it may renegotiate, as OTP nodes do after many messages. A peer that only
- * renegotiates would waste this node's CPU time, so it is disconnected. Node.js limits that only for its own servers.
+ * Minimum traffic, in bytes, between two renegotiations by a dialing node. OTP nodes renegotiate after many messages,
+ * but a peer that does nothing else would waste this node's CPU time, so it is disconnected. Node.js enforces such a
+ * limit only in its own TLS server.
  */
 const BETWEEN_NEGOTIATIONS = 4096
 
@@ -82,15 +83,17 @@ class TlsCarrier extends SocketCarrier {
     const [x509, certificate] = [this.#certificate, this.#tls?.peer]
     if (!this.#verified || x509 === undefined || certificate === undefined) {
       return tlsError(
-        ['ERR_CONNECT_TLS_NO_CERTIFICATE', 'has shown no certificate, and this node requires one'],
+        ['ERR_CONNECT_TLS_NO_CERTIFICATE', 'presented no certificate, and this node requires one'],
         peerName,
       )
     }
+
     const has = certificate.names.join(', ') || certificate.subject
     if (allowedNames !== undefined && !isAmong(certificate, allowedNames)) {
       const what = `has a certificate without any of the names in tls.allowedNames; its names are ${has}`
       return tlsError(['ERR_CONNECT_TLS_NAME', what], peerName)
     }
+
     if (isNameAllowed(requireName, peerName, x509, certificate)) return undefined
     const wanted = mismatchOf(requireName, peerName)
     return tlsError(['ERR_CONNECT_TLS_NAME', `${wanted}; its names are ${has}`], peerName)
@@ -115,7 +118,7 @@ class TlsCarrier extends SocketCarrier {
     this.#socket.destroy(tlsError(['ERR_CONNECT_TLS', 'renegotiates TLS too often'], undefined))
   }
 
-  /** Called when a dialling peer has completed the handshake, with or without a certificate. */
+  /** Called when a dialing peer has completed the handshake, with or without a certificate. */
   #accepted(): void {
     const { server, requireCertificate } = this.#settings
     if (server?.verify === 'peer' && (requireCertificate || this.#socket.getPeerX509Certificate() !== undefined)) {
@@ -167,9 +170,9 @@ function uriOf(name: string): string {
 }
 
 /**
- * Returns OpenSSL's error for the certificate of a dialling peer. Node.js keeps it in an internal field that only its
- * own TLS server reads. Tsunagi uses a plain TCP server instead, to count and limit handshakes from their first
- * byte. If a release of Node.js moved the field, all peers would be refused.
+ * Returns OpenSSL's error for the certificate of a dialing peer. Node.js keeps it in an internal field that only its
+ * own TLS server reads. Tsunagi uses a plain TCP server instead, to count and limit handshakes from their first byte.
+ * If a Node.js release moves the field, this fails closed and all peers are rejected.
  */
 function verifyError(socket: TLSSocket): Error | undefined {
   const { _handle: handle } = socket as unknown as { _handle?: { verifyError?: () => Error | null | undefined } }
@@ -184,7 +187,7 @@ function verifyError(socket: TLSSocket): Error | undefined {
  */
 export function acceptTls(raw: Socket, settings: TlsSettings, clock: Clock = systemClock): Carrier {
   const { serverContext, server, requireCertificate } = settings
-  if (serverContext === undefined) throw new TypeError('a node that accepts connections has a certificate')
+  if (serverContext === undefined) throw new TypeError('cannot accept TLS connections without a certificate')
   const tlsOptions: ConstructorParameters<typeof TLSSocket>[1] & { readonly highWaterMark: number } = {
     isServer: true,
     secureContext: serverContext,
@@ -212,6 +215,7 @@ export async function dialTls(options: DialTlsOptions): Promise<Carrier> {
   const { host, node, settings, signal, timeout = 7000, clock = systemClock } = options
   const { clientContext, client, checkHost } = settings
   const raw = await openSocket(options)
+
   const name = typeof checkHost === 'string' ? checkHost : plainAddress(host)
   const tlsOptions: ConnectionOptions & { readonly highWaterMark: number } = {
     socket: raw,
@@ -223,11 +227,13 @@ export async function dialTls(options: DialTlsOptions): Promise<Carrier> {
       checkHost === false || client.verify === 'none' ? undefined : checkServerIdentity(name, certificate),
     highWaterMark: HIGH_WATER,
   }
+
   const socket = connect(tlsOptions)
   const secured = new Promise<Carrier>((resolve, reject) => {
     socket.once('secureConnect', () => resolve(new TlsCarrier(socket, settings, clock, node)))
     socket.on('error', (error) => reject(handshakeError(error, node, settings)))
   })
+
   try {
     return await withTimeout({ clock, timeout, signal }, () => timedOut(node, timeout), secured)
   } catch (error) {
@@ -241,7 +247,7 @@ function handshakeError(error: Error, node: string, settings: TlsSettings): Erro
   if (explained instanceof ConnectError) return explained
   const { code } = error as NodeJS.ErrnoException
   if (code === 'ECONNRESET' || code === 'EPIPE') return closedInTls(node, error)
-  // Verification errors of OpenSSL have no `syscall`. Errors of the system mean that the connection was lost.
+  // OpenSSL verification errors have no `syscall`. A system error means that the connection was lost.
   return (error as NodeJS.ErrnoException).syscall === undefined ? untrusted(error, node) : closedInTls(node, error)
 }
 
@@ -250,7 +256,7 @@ function hasNoCertificate({ client }: TlsSettings): boolean {
 }
 
 function timedOut(node: string, ms: number): ConnectError {
-  const reason = `${node} did not complete the TLS handshake within ${ms} ms: it hangs, is overloaded, or does not use TLS`
+  const reason = `${node} did not complete the TLS handshake within ${ms} ms: it is hung, is overloaded, or does not use TLS`
   return new ConnectError('ERR_CONNECT_TIMEOUT', node, reason)
 }
 
@@ -314,6 +320,7 @@ export function matches(pattern: string, text: string): boolean {
       return false
     }
   }
+
   while (pattern[p] === '*') p++
   return p === pattern.length
 }
@@ -323,11 +330,11 @@ type Finding = readonly [code: ConnectErrorCode, what: string]
 
 const PERMANENT = new Set<ConnectErrorCode>(['ERR_CONNECT_TLS_PLAIN', 'ERR_CONNECT_TLS_VERSION'])
 
-const UNTRUSTED = 'has a certificate from an authority that this node does not trust (tls.ca)'
+const UNTRUSTED = 'has a certificate from a CA that this node does not trust (tls.ca)'
 
-/** Errors of OpenSSL's `X509_V_ERR_…` for a peer's certificate that this node does not accept. */
+/** OpenSSL verification errors (`X509_V_ERR_…`): reasons for this node to reject a peer's certificate. */
 const verifications: Readonly<Record<string, Finding>> = {
-  CERT_HAS_EXPIRED: ['ERR_CONNECT_TLS_EXPIRED', 'has an expired certificate, or one from an expired authority'],
+  CERT_HAS_EXPIRED: ['ERR_CONNECT_TLS_EXPIRED', 'has an expired certificate, or one from an expired CA'],
   CERT_NOT_YET_VALID: [
     'ERR_CONNECT_TLS_EXPIRED',
     'has a certificate that is not valid yet: check the clocks of both machines',
@@ -345,7 +352,7 @@ const verifications: Readonly<Record<string, Finding>> = {
 
 /** Alerts that a peer sends before it closes the connection. Source: RFC 8446, section 6, and OTP's `ssl_alert.erl`. */
 const alerts: readonly (readonly [RegExp, Finding])[] = [
-  [/UNKNOWN_CA/, ['ERR_CONNECT_TLS_REFUSED', "does not trust the authority of this node's certificate"]],
+  [/UNKNOWN_CA/, ['ERR_CONNECT_TLS_REFUSED', "does not trust the CA that issued this node's certificate"]],
   [
     /CERTIFICATE_EXPIRED/,
     ['ERR_CONNECT_TLS_REFUSED', "says that this node's certificate has expired, or is not valid yet"],
@@ -373,12 +380,12 @@ const PLAIN: Finding = [
   'does not use TLS, but this node does: start the other node with it (-proto_dist inet_tls), or this one without',
 ]
 
-/** Errors of OpenSSL for data that a peer sent. */
+/** OpenSSL errors caused by data from the peer. */
 const faults: readonly (readonly [RegExp, Finding])[] = [
   [/WRONG_VERSION_NUMBER|HTTP_REQUEST|PACKET_LENGTH_TOO_LONG|HTTPS_PROXY_REQUEST|BAD_RECORD_TYPE/, PLAIN],
   [
     /DID_NOT_RETURN_A_CERTIFICATE/,
-    ['ERR_CONNECT_TLS_NO_CERTIFICATE', 'has shown no certificate from an authority that this node trusts'],
+    ['ERR_CONNECT_TLS_NO_CERTIFICATE', 'presented no certificate from a CA that this node trusts'],
   ],
   [
     /UNSUPPORTED_PROTOCOL|VERSION_TOO_LOW|NO_PROTOCOLS_AVAILABLE|UNKNOWN_PROTOCOL/,
@@ -391,10 +398,9 @@ const faults: readonly (readonly [RegExp, Finding])[] = [
 ]
 
 /**
- * Converts an error of TLS to a {@link ConnectError}. Returns any other error as it is.
+ * Converts a TLS error to a {@link ConnectError}. Returns any other error unchanged.
  *
- * @param isAnonymous true if this node has shown no certificate: with TLS 1.2, the peer does not say that it requires
- *   one
+ * @param isAnonymous true if this node presented no certificate. A TLS 1.2 peer does not report that it requires one.
  */
 export function explainTls(error: Error, peerName: string | undefined, isAnonymous = false): Error {
   if (error instanceof ConnectError) return error
@@ -445,7 +451,7 @@ function findingOf(code: string): Finding | undefined {
   return finding ?? ['ERR_CONNECT_TLS', 'and this node could not agree on TLS settings']
 }
 
-/** Returns OpenSSL's text, or for names the content of the certificate. It contains no secrets. */
+/** Returns OpenSSL's reason or, for a name mismatch, the names in the certificate. Neither contains secrets. */
 function detailOf(error: Error & { reason?: unknown }): string | undefined {
   if (typeof error.reason === 'string') return error.reason.replace(/\.$/, '')
   return (error as NodeJS.ErrnoException).code

@@ -85,6 +85,7 @@ function sharedTable(): Table {
   const key = Symbol.for('tsunagi.atom-table.v1')
   const scope = globalThis as { [key]?: Table }
   if (scope[key] !== undefined) return scope[key]
+
   const atoms = new Map<string, WeakRef<Atom>>()
   const collected = new FinalizationRegistry<string>((name) => {
     if (atoms.get(name)?.deref() === undefined) atoms.delete(name)
@@ -119,6 +120,7 @@ function make(name: string): Atom {
   if (!name.isWellFormed()) {
     throw new TsunagiError('ERR_ENCODE', `an atom must be well-formed Unicode, got ${JSON.stringify(name)}`)
   }
+
   const made = new table.AtomClass(name, table.nextId++)
   table.atoms.set(name, new WeakRef(made))
   table.collected.register(made, name)
@@ -194,6 +196,7 @@ export function atomFromUtf8(bytes: Buffer, start: number, length: number): Atom
   const end = start + length
   for (let i = start; i < end; i++) hash = (Math.imul(hash, 31) + (bytes[i] as number)) | 0
   const slot = (hash ^ (hash >>> 11)) & (SLOTS - 1)
+
   const known = slots[slot]
   if (known !== undefined && known.utf8.length === length) {
     const { utf8 } = known
@@ -201,6 +204,7 @@ export function atomFromUtf8(bytes: Buffer, start: number, length: number): Atom
     while (i < length && utf8[i] === bytes[start + i]) i++
     if (i === length) return known
   }
+
   const text = bytes.subarray(start, end)
   if (!isUtf8(text)) return undefined
   const name = text.toString('utf8')

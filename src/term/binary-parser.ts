@@ -28,7 +28,8 @@ export class BinaryParser {
   readonly #parser: TokenReader
   readonly #options: DecodeOptions
   /**
-   * Number of bits that the binaries in this text may still use. Without a limit, a short text could request any size.
+   * Remaining bit budget for all binaries in the input. Without a limit, a short input could request any amount of
+   * memory.
    */
   #left: number
 
@@ -66,6 +67,7 @@ export class BinaryParser {
       parser.take()
       return this.#text(out, start.text, this.#specification(start), start)
     }
+
     const number = parser.number()
     if (number === undefined) throw parser.unexpected('an integer, a float or a string')
     const specification = this.#specification(start)
@@ -91,6 +93,7 @@ export class BinaryParser {
       if (token.kind !== 'integer') throw parser.fail('expected a size in bits', token)
       size = Number(token.value)
     }
+
     let type: Specification['type'] = 'integer'
     let little = false
     let unit = 1
@@ -110,6 +113,7 @@ export class BinaryParser {
         }
       } while (parser.skip('-'))
     }
+
     if (size !== undefined && type.startsWith('utf')) throw parser.fail(`${type} takes no size`, start)
     return { type, little, size: size === undefined ? undefined : size * unit }
   }
@@ -148,6 +152,7 @@ export class BinaryParser {
       this.#spend(bytes.length * 8, at)
       return out.bytes(bytes)
     }
+
     for (const char of text) {
       const code = char.codePointAt(0) as number
       if (type === 'utf16') {
@@ -161,7 +166,7 @@ export class BinaryParser {
 
   #spend(bits: number, at: Token): void {
     this.#left -= bits
-    if (!(this.#left >= 0)) throw this.#parser.fail('the binaries of this text are too large', at)
+    if (!(this.#left >= 0)) throw this.#parser.fail('the binaries in the input are too large', at)
   }
 }
 
@@ -198,9 +203,10 @@ class BitWriter {
       .toString(16)
       .padStart(count * 2, '0')
     const big = Buffer.from(hex, 'hex')
+
     this.#reserve(size)
     if (little) {
-      // Now the highest byte is last. It is the one that can be incomplete.
+      // After reversal, the most significant byte is last. Only that byte can be partial.
       big.reverse()
       this.bytes(partial === 0 ? big : big.subarray(0, -1))
       if (partial !== 0) this.#bits(big.at(-1) as number, partial)

@@ -9,7 +9,7 @@ import { type DecodeOptions, TERM_OPTIONS, type Term } from './term.ts'
 
 /** Options of {@link decode}. */
 export interface ExternalDecodeOptions extends DecodeOptions {
-  /** Limits on depth, size and unpacked bytes; see `docs/limits.md`. */
+  /** Limits on depth, size and decompressed bytes; see `docs/limits.md`. */
   readonly limits?: Partial<Pick<Limits, 'termDepth' | 'termCount' | 'inflatedBytes'>>
 }
 
@@ -33,6 +33,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   const input = bufferOf(bytes)
   if (input[0] !== VERSION)
     throw new DecodeError(`expected the version byte ${VERSION}, got ${input[0] ?? 'nothing'}`, 0)
+
   let decoder = shared
   if (options.limits === undefined) decoder.configure(options)
   else decoder = new Decoder(options, { ...defaultLimits, ...options.limits })
@@ -42,6 +43,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   } else {
     decoder.reset(input, 1, input.length)
   }
+
   try {
     const term = decoder.read()
     if (decoder.position !== decoder.end) throw decoder.fail('bytes are left over after the term')
@@ -53,13 +55,15 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
 }
 
 /**
- * COMPRESSED: the unpacked size as u32, then zlib data. It must unpack to exactly that size, with no bytes left over.
+ * COMPRESSED: the decompressed size as u32, then zlib data. The data must decompress to exactly that size, with no
+ * bytes left over.
  */
 function inflate(input: Buffer, most: number): Buffer {
   if (input.length < 6) throw new DecodeError('the input ends inside a term', input.length)
   const size = input.readUInt32BE(2)
-  if (size > most) throw new DecodeError(`the term would unpack to ${size} bytes; ${most} are allowed`, 2)
-  // Loaded when it is needed, because few terms are compressed.
+  if (size > most) throw new DecodeError(`the term would decompress to ${size} bytes; ${most} are allowed`, 2)
+
+  // Loaded lazily, because few terms are compressed.
   const { inflateSync } = process.getBuiltinModule('node:zlib')
   let result: { buffer: Buffer; engine: { bytesWritten: number } }
   try {
@@ -68,9 +72,10 @@ function inflate(input: Buffer, most: number): Buffer {
       info: true,
     }) as unknown as typeof result
   } catch (error) {
-    throw new DecodeError(`the compressed data does not unpack: ${(error as Error).message}`, 6)
+    throw new DecodeError(`the compressed data cannot be decompressed: ${(error as Error).message}`, 6)
   }
-  if (result.buffer.length !== size) throw new DecodeError('the compressed data has another size than it states', 2)
+
+  if (result.buffer.length !== size) throw new DecodeError('the compressed data does not match its declared size', 2)
   if (result.engine.bytesWritten !== input.length - 6) throw new DecodeError('bytes are left over after the term', 6)
   return result.buffer
 }

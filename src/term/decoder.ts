@@ -19,10 +19,10 @@ import {
 const float = new Float64Array(1)
 const floatBytes = new Uint8Array(float.buffer)
 
-/** From this size on, binaries are copied to memory that was not cleared first. `slice` would clear it. */
+/** Binaries of at least this size are copied into uninitialized memory, which `slice` would zero first. */
 const LARGE = 4096
 
-/** V8's integers have at most 2^30 bits. */
+/** V8 limits a bigint to 2^30 bits. */
 const MAX_BIG_BYTES = 2 ** 27 - 1
 
 /** Reads terms from a buffer. Each link has one. Every method leaves `position` after the bytes it read. */
@@ -225,7 +225,7 @@ export class Decoder {
 
   /**
    * Checks an element count before any memory is allocated for it. Every element takes at least one byte, so a count
-   * that exceeds the remaining input is false.
+   * that exceeds the remaining input is invalid.
    */
   #checkCount(count: number, least: number, depth: number): void {
     if (count * least > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`)
@@ -304,7 +304,7 @@ export class Decoder {
     return this.#bytes(at, length)
   }
 
-  /** The value of a binary that is not text. */
+  /** Returns a binary as bytes rather than as a string. */
   #bytes(at: number, length: number): Uint8Array {
     const copy = this.#copy(at, length)
     return this.#binaries === 'buffer' ? Buffer.from(copy.buffer, copy.byteOffset, length) : copy
@@ -355,11 +355,13 @@ export class Decoder {
     const sign = this.u8()
     const at = this.#need(length)
     if (sign > 1) throw this.fail('the sign of an integer is neither 0 nor 1')
+
     if (length <= 6) {
       let value = 0
       for (let i = length - 1; i >= 0; i--) value = value * 256 + (this.bytes[at + i] as number)
       return sign === 1 && value !== 0 ? -value : value
     }
+
     if (length > MAX_BIG_BYTES) throw this.fail(`an integer has ${length} bytes, more than JavaScript supports`)
     const reversed = Buffer.from(this.bytes.subarray(at, at + length)).reverse()
     const magnitude = BigInt(`0x${reversed.toString('hex')}`)
@@ -396,6 +398,7 @@ export class Decoder {
     const index = this.u32()
     const count = this.u32()
     const module = this.atom()
+
     const binaries = this.#binaries
     const maps = this.#maps
     const exactFloats = this.#exactFloats
@@ -407,10 +410,12 @@ export class Decoder {
     this.#checkCount(count, 1, depth)
     const free: Term[] = []
     for (let i = 0; i < count; i++) free.push(this.#term(depth + 1))
+
     this.#binaries = binaries
     this.#maps = maps
     this.#exactFloats = exactFloats
-    // The stated size is that of the sender's own encoding. With atom cache references, the message can differ from it.
+
+    // The declared size refers to the sender's own encoding. With atom cache references, the actual size can differ.
     if (this.position - start > size && this.refs === undefined) throw this.fail('a function exceeds its stated size')
     return new Fun({ arity, uniq, index, module, oldIndex, oldUniq, pid, free })
   }
@@ -422,6 +427,7 @@ export class Decoder {
     const module = this.atom()
     const name = this.atom()
     this.#checkCount(count, 2, depth)
+
     const names: Atom[] = []
     for (let i = 0; i < count; i++) names.push(this.atom())
     const fields = new Map<Atom, Term>()
@@ -434,6 +440,7 @@ export class Decoder {
   #map(pairs: number, depth: number): Term {
     this.#checkCount(pairs, 2, depth)
     if (this.#maps === 'map') return this.#fillMap(new Map(), pairs, depth)
+
     const keys: Atom[] = []
     const made: Record<string, Term> = {}
     for (let i = 0; i < pairs; i++) {
@@ -443,6 +450,7 @@ export class Decoder {
         if (this.#maps === 'object') return this.#fillObject(made, i, pairs, depth)
         return this.#fillMap(new Map(keys.map((key) => [key.value, made[key.name]])), pairs - i, depth)
       }
+
       this.position = before + 1
       const key = this.#atomOf(kind)
       if (i < 9) {
@@ -450,18 +458,20 @@ export class Decoder {
       } else if (Object.hasOwn(made, key.name)) {
         throw this.fail(`a map has the key ${key.name} twice`)
       }
+
       keys.push(key)
       const value = this.#term(depth + 1)
       if (key.name === '__proto__') setProperty(made, key.name, value)
       else made[key.name] = value
     }
+
     return made
   }
 
   /**
    * Reads pairs into a `Map`. Floats in keys are always decoded exactly, because `#{1 => a, 1.0 => b}` would lose an
    * entry otherwise. A `Map` cannot find duplicates among keys that are objects. Their bytes are compared instead,
-   * which works because a sender encodes equal terms alike.
+   * which works because a sender encodes equal terms identically.
    */
   #fillMap(made: Map<Term, Term>, pairs: number, depth: number): Map<Term, Term> {
     const exactFloats = this.#exactFloats
@@ -484,7 +494,7 @@ export class Decoder {
     return made
   }
 
-  /** Reads pairs into an object for `maps: 'object'`. Keys can be atoms, text and numbers. */
+  /** Reads pairs into an object for `maps: 'object'`. Keys can be atoms, strings and numbers. */
   #fillObject(made: Record<string, Term>, from: number, pairs: number, depth: number): Term {
     for (let i = from; i < pairs; i++) {
       const start = this.position
@@ -493,7 +503,7 @@ export class Decoder {
       const key = read instanceof Float ? read.value : read
       if (typeof key !== 'string' && typeof key !== 'number' && typeof key !== 'bigint') {
         this.position = start
-        throw this.fail("a map key that is no atom, text or number (maps: 'object')")
+        throw this.fail("a map key is not an atom, string or number (maps: 'object')")
       }
       const name = String(key)
       const value = this.#term(depth + 1)
@@ -519,15 +529,15 @@ export function setProperty(made: Record<string, Term>, name: string, value: Ter
   else Object.defineProperty(made, name, { value, writable: true, enumerable: true, configurable: true })
 }
 
-/** Methods of Node.js buffers that are missing in its type declarations. */
+/** Node.js `Buffer` methods that are missing from its type declarations. */
 interface SlicingBuffer {
   latin1Slice(start: number, end: number): string
   utf8Slice(start: number, end: number): string
 }
 
 /**
- * Returns the text in `bytes[start, end)`, or undefined if it is not valid UTF-8. Most strings are short ASCII. Up to
- * twelve characters, reading them here is faster than a call to native code.
+ * Returns the text in `bytes[start, end)`, or undefined if it is not valid UTF-8. Most strings are short ASCII. For up
+ * to twelve characters, decoding in JavaScript is faster than calling native code.
  */
 export function readUtf8(bytes: Buffer, start: number, end: number): string | undefined {
   const length = end - start
@@ -550,6 +560,7 @@ function shortAscii(bytes: Buffer, at: number, length: number): string | undefin
   let text = ''
   let i = at
   const end = at + length
+
   while (i + 4 <= end) {
     const a = bytes[i] as number
     const b = bytes[i + 1] as number
@@ -559,6 +570,7 @@ function shortAscii(bytes: Buffer, at: number, length: number): string | undefin
     text += fromCharCode(a, b, c, d)
     i += 4
   }
+
   switch (end - i) {
     case 3: {
       const a = bytes[i] as number

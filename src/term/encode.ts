@@ -38,7 +38,7 @@ function takeWorkbench(): Workbench {
   return bench
 }
 
-/** Writes a term behind what the writer has, and returns all of it. */
+/** Appends a term to the writer's contents, and returns a copy of all the bytes. */
 function written(term: Term, bench: Workbench): Buffer {
   const { writer, encoder } = bench
   try {
@@ -46,6 +46,7 @@ function written(term: Term, bench: Workbench): Buffer {
   } catch (error) {
     throw located(term, error, encoder)
   }
+
   const bytes = Buffer.allocUnsafe(writer.position)
   writer.bytes.copy(bytes, 0, 0, writer.position)
   writer.reset()
@@ -95,12 +96,15 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}): Encod
   const { encoder } = bench
   const forTsunagi = options.forTsunagi === true
   const refs = forTsunagi ? undefined : new AtomList()
+
   encoder.refs = refs
   encoder.stringKeys = options.keys === 'strings'
   encoder.markBytes = forTsunagi
   encoder.forBeam = !forTsunagi
   encoder.nativeRecords = options.nativeRecords === true
+
   const bytes = written(term, bench)
+
   encoder.refs = undefined
   encoder.markBytes = false
   encoder.forBeam = false
@@ -138,9 +142,10 @@ function deflated(bytes: Buffer, level: number): Buffer {
  */
 export function located(term: unknown, error: unknown, by: Encoder): unknown {
   if (error instanceof RangeError)
-    return new EncodeError('a value is nested too deep for the stack, or contains itself')
+    return new EncodeError('a value is nested too deeply for the stack, or contains itself')
   if (!(error instanceof TsunagiError) || error.code !== 'ERR_ENCODE') return error
   if (error instanceof EncodeError && error.path !== '') return error
+
   const probe = workbench()
   probe.encoder.stringKeys = by.stringKeys
   probe.encoder.forBeam = by.forBeam
@@ -155,9 +160,10 @@ function locate(value: unknown, path: string, depth: number, probe: Workbench): 
     probe.encoder.write(value as Term)
     return undefined
   } catch {
-    // Nothing was written, so the value itself is invalid. Don't search its elements, there could be millions.
+    // Nothing was written, so the value itself is invalid. Don't search its elements: there could be millions.
     if (probe.writer.position === 0 || typeof value !== 'object' || value === null) return path
   }
+
   for (const [step, child] of children(value)) {
     const found = locate(child, path + step, depth + 1, probe)
     if (found !== undefined) return found

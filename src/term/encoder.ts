@@ -19,9 +19,9 @@ export interface AtomRefs {
 const MAX_DEPTH = 2000
 
 /**
- * The limits of OTP releases from 25 on. A node closes the connection if it receives a term that exceeds them, so such
- * terms are refused here. Integers have been limited to 65,535 words since OTP 26, and tuples to this size since OTP
- * 27.
+ * Term size limits across OTP 25 and later. A BEAM node closes the connection when it receives a term that exceeds
+ * them, so the encoder rejects such terms. Integers have been limited to 65,535 words since OTP 26, and tuples to this
+ * size since OTP 27.
  */
 const BEAM = { integerBytes: 65_535 * 8, tupleElements: 2 ** 24 - 1, funFree: 255 }
 
@@ -44,7 +44,7 @@ export class Encoder {
    * Encode bytes as BIT_BINARY_EXT with 8 bits in the last byte. Tsunagi's decoder then doesn't mistake them for text.
    */
   markBytes = false
-  /** The receiver is a BEAM node. Refuse terms that any supported OTP release cannot hold. */
+  /** The receiver is a BEAM node, so reject terms that any supported OTP release cannot represent. */
   forBeam = false
   /** The receiver supports native records, as OTP 29 does. Only relevant with `forBeam`. */
   nativeRecords = false
@@ -148,11 +148,13 @@ export class Encoder {
   #bigint(value: bigint): void {
     const out = this.out
     if (value >= -0x80000000n && value <= 0x7fffffffn) return this.#number(Number(value))
+
     const magnitude = value < 0n ? -value : value
     let hex = magnitude.toString(16)
     if (hex.length % 2 === 1) hex = `0${hex}`
     const length = hex.length / 2
     if (this.forBeam && length > BEAM.integerBytes) throw tooLarge('an integer', length, BEAM.integerBytes, 'bytes')
+
     out.ensure(length + 6)
     if (length < 256) {
       out.bytes[out.position++] = tag.SMALL_BIG
@@ -160,6 +162,7 @@ export class Encoder {
     } else {
       out.tag32(tag.LARGE_BIG, length)
     }
+
     out.bytes[out.position++] = value < 0n ? 1 : 0
     out.bytes.write(hex, out.position, 'hex')
     out.bytes.subarray(out.position, out.position + length).reverse()
@@ -167,8 +170,8 @@ export class Encoder {
   }
 
   /**
-   * BINARY_EXT with the text in UTF-8. Half of a surrogate pair, as in a text that was cut inside an emoji, becomes
-   * U+FFFD, as it does in `Buffer.from` and `TextEncoder`. Returns whether there was none.
+   * BINARY_EXT with the string in UTF-8. A lone surrogate, as in a string truncated in the middle of an emoji, becomes
+   * U+FFFD, as it does in `Buffer.from` and `TextEncoder`. Returns true if the string was well-formed.
    */
   #string(value: string): boolean {
     const out = this.out
@@ -194,6 +197,7 @@ export class Encoder {
         return true
       }
     }
+
     out.ensure(5 + length * 3)
     const written = out.bytes.write(value, out.position + 5, 'utf8')
     out.tag32(tag.BINARY, written)
@@ -214,6 +218,7 @@ export class Encoder {
         return
       }
     }
+
     const { utf8 } = value
     if (utf8.length < 256) {
       out.ensure(2)
@@ -230,6 +235,7 @@ export class Encoder {
     const out = this.out
     const { length } = list
     if (length === 0) return out.u8(tag.NIL)
+
     if (length <= 65535 && isByteList(list)) {
       out.ensure(3 + length)
       out.u8(tag.STRING)
@@ -237,6 +243,7 @@ export class Encoder {
       for (let i = 0; i < length; i++) out.bytes[out.position++] = Number(list[i])
       return
     }
+
     out.tag32(tag.LIST, length)
     this.#elements(list, depth)
     out.u8(tag.NIL)
@@ -253,6 +260,7 @@ export class Encoder {
       }
       return out.raw(value)
     }
+
     if (value instanceof Pid) return this.pid(value)
     if (value instanceof EncodedTerm) return this.#encoded(value)
     if (value instanceof Reference) return this.reference(value)
@@ -261,6 +269,7 @@ export class Encoder {
     if (Array.isArray(value)) return this.#list(value, depth)
     if (isPlainObject(value)) return this.#plain(value, depth)
     if (value instanceof Float) return this.#float(value.value)
+
     if (value instanceof Bitstring) {
       out.tag32(tag.BIT_BINARY, value.bytes.length)
       out.u8(value.bits)
@@ -284,6 +293,7 @@ export class Encoder {
     if (value instanceof Port) return this.#port(value)
     if (value instanceof NativeRecord) return this.#record(value, depth)
     if (isAtom(value)) return this.atom(atom(value.name))
+
     const name = value.constructor?.name ?? 'an unknown class'
     const hint = value instanceof Date ? ' (send getTime() or toISOString())' : ''
     throw new EncodeError(`an instance of ${name} has no Erlang form${hint}`)
@@ -304,6 +314,7 @@ export class Encoder {
     const out = this.out
     const at = out.position - out.start
     out.tag32(tag.MAP, 0)
+
     let pairs = 0
     let areKeysWhole = true
     for (const key in value) {
@@ -313,9 +324,11 @@ export class Encoder {
       else this.atom(atom(key), true)
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
+
     if (!areKeysWhole && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) {
-      throw new EncodeError('two keys of an object are the same text without the halves of surrogate pairs')
+      throw new EncodeError('two keys of an object are the same string once their lone surrogates are replaced')
     }
+
     const { bytes } = out
     const position = out.start + at
     bytes[position + 1] = pairs >>> 24
@@ -385,6 +398,7 @@ export class Encoder {
     const out = this.out
     const { arity, uniq, index, module, oldIndex, oldUniq, pid, free } = value.fields
     if (this.forBeam && free.length > BEAM.funFree) throw tooLarge('a function', free.length, BEAM.funFree, 'values')
+
     out.u8(tag.NEW_FUN)
     const at = out.position - out.start
     out.u32(0)
@@ -396,6 +410,7 @@ export class Encoder {
     this.#term(oldIndex, depth + 1)
     this.#term(oldUniq, depth + 1)
     this.pid(pid)
+
     const mark = this.markBytes
     this.markBytes = false
     try {
@@ -403,6 +418,7 @@ export class Encoder {
     } finally {
       this.markBytes = mark
     }
+
     out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at)
   }
 
@@ -431,7 +447,7 @@ function isByte(item: unknown): boolean {
   return typeof item === 'number' && (item & 0xff) === item && (item !== 0 || 1 / item > 0)
 }
 
-/** Whether an equal term can have other bytes: with another zero, or with its parts in another order. */
+/** Whether an equal term could be encoded differently, because of a signed zero or the order of its parts. */
 function hasOtherEncoding(term: unknown): boolean {
   if (typeof term === 'number') return Object.is(term, -0)
   if (typeof term !== 'object' || term === null || term instanceof AtomClass || term instanceof Pid) return false

@@ -66,7 +66,7 @@ function keyIn(map: ReadonlyMap<Term, Term>, key: Term): { readonly key: Term } 
 }
 
 /**
- * The pairs that remain to be compared, with their depth. A list instead of recursion, because terms can be deeply
+ * A stack of term pairs still to be compared, with their depths. It replaces recursion, because terms can be deeply
  * nested.
  */
 class Pairs {
@@ -90,18 +90,20 @@ class Pairs {
   }
 }
 
-/** Compares two terms. Adds their contents to `pairs` instead of comparing them. */
+/** Compares two terms shallowly, and pushes their children onto `pairs` to be compared later. */
 function same(a: Term, b: Term, depth: number, pairs: Pairs): boolean {
   if (a === b) return a !== 0 || Object.is(a, b)
   if (typeof a === 'string') return typeof b === 'string' ? sameText(a, b) : isBytes(b) && sameBytes(b, a)
   if (isSimple(a)) return isSimple(b) && termKey(a) === termKey(b)
   if (isBytes(a)) return sameBytes(a, b)
+
   const elements = (as: readonly Term[], bs: readonly Term[]) => addAll(as, bs, depth + 1, pairs)
   if (a instanceof Tuple) return b instanceof Tuple && elements(a, b)
   if (Array.isArray(a)) return Array.isArray(b) && !(b instanceof Tuple) && elements(a, b)
   if (a instanceof ImproperList) {
     return b instanceof ImproperList && elements([...a.elements, a.tail], [...b.elements, b.tail])
   }
+
   if (a instanceof Pid || a instanceof Port || a instanceof Reference) return a.equals(b)
   if (a instanceof Bitstring) return b instanceof Bitstring && a.bits === b.bits && sameBytes(a.bytes, b.bytes)
   if (a instanceof ExternalFun) return b instanceof ExternalFun && termKey(a) === termKey(b)
@@ -127,7 +129,7 @@ function sameBytes(a: Uint8Array, b: Term): boolean {
   return typeof b === 'string' && a.length >= b.length && bufferOf(a).equals(Buffer.from(b))
 }
 
-/** Whether two different strings are encoded alike, because they have halves of surrogate pairs. */
+/** Whether two different strings encode to the same bytes because they contain lone surrogates. */
 function sameText(a: string, b: string): boolean {
   return a.length === b.length && a.toWellFormed() === b.toWellFormed()
 }
@@ -139,6 +141,7 @@ function addMaps(a: MapLike, b: MapLike, depth: number, pairs: Pairs): boolean {
   if (!isMap(a)) return addProperties(a as Record<string, Term>, b, depth, pairs)
   if (!isMap(b)) return addProperties(b as Record<string, Term>, a, depth, pairs)
   if (a.size !== b.size) return false
+
   let index: Map<unknown, Term> | undefined
   for (const [key, value] of a as ReadonlyMap<Term, Term>) {
     let other = key
@@ -215,12 +218,10 @@ export function checkDepth(depth: number): void {
   )
 }
 
-/**
- * Returns a different string for each different term. The parts contain their length, so that the string is
- * unambiguous.
- */
+/** Serializes a term to a string that is unique to it. Each part is length-prefixed, so the result is unambiguous. */
 function keyText(term: Term, depth: number, loose: boolean): string {
   checkDepth(depth)
+
   const name = atomName(term)
   if (name !== undefined) return text('a', name)
   const float = floatOf(term)
@@ -228,9 +229,11 @@ function keyText(term: Term, depth: number, loose: boolean): string {
   if (typeof term === 'number' || typeof term === 'bigint') return `i${term};`
   if (typeof term === 'string') return text('s', term.toWellFormed())
   if (isBytes(term)) return bytes(term)
+
   if (term instanceof Tuple) return all('t', term, depth, loose)
   if (Array.isArray(term)) return all('l', term, depth, loose)
   if (term instanceof ImproperList) return all('h', [...term.elements, term.tail], depth, loose)
+
   if (term instanceof Pid) return text('p', term.key)
   if (term instanceof Port) return text('o', term.key)
   if (term instanceof Reference) return text('r', loose ? trimmed(term).key : term.key)
@@ -238,6 +241,7 @@ function keyText(term: Term, depth: number, loose: boolean): string {
   if (term instanceof ExternalFun) return all('e', [term.module, term.function, term.arity], depth, loose)
   if (term instanceof Fun) return all('u', funParts(term), depth, loose)
   if (term instanceof NativeRecord) return all('n', recordParts(term), depth, loose)
+
   const pairs = Array.from(entries(term as MapLike), (pair) => all('k', pair, depth, loose))
   return `m${pairs.length}:${pairs.sort().join('')}`
 }

@@ -26,8 +26,8 @@ export class EncodeError extends TsunagiError {
   }
 
   /**
-   * The same error for an element of a tuple that contains the value, so that the path starts at what the user sent and
-   * not at the message around it.
+   * Rebases an error's path onto one element of the enclosing tuple, so that the path starts at the user's value rather
+   * than at the message envelope.
    */
   static of(error: unknown, element: number): unknown {
     const prefix = `[${element}]`
@@ -55,9 +55,9 @@ const AROUND = 40
 export class ParseError extends TsunagiError {
   /** The position in the text, as an index (`text[offset]`). */
   readonly offset: number
-  /** Line number, from 1. */
+  /** Line number, starting at 1. */
   readonly line: number
-  /** Column in characters (code points), from 1. */
+  /** Column in characters (code points), starting at 1. */
   readonly column: number
   /** A suggestion, if the error is a common mistake. */
   readonly hint: string | undefined

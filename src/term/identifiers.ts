@@ -7,7 +7,7 @@ import { acceptCopies } from './recognize.ts'
 abstract class Identifier implements Printable {
   /** The node's name as an atom. */
   readonly nodeAtom: Atom
-  /** Identifies the node's incarnation (u32): a restarted node has another one. */
+  /** Identifies the node's incarnation (u32): a restarted node gets a new one. */
   readonly creation: number
 
   constructor(node: string | Atom, creation: number) {
@@ -27,7 +27,7 @@ abstract class Identifier implements Printable {
   protected abstract get parts(): readonly [kind: string, numbers: string]
 
   /**
-   * Returns `#Pid<a@host.85.0/1699>`: the node as Erlang writes atoms, the numbers, and the creation, which a node
+   * Returns `#Pid<a@host.85.0/1699>`: the node name in Erlang atom syntax, the numbers, and the creation, which a node
    * compares with its own before it accepts an identifier. Erlang's own form `<0.85.0>` means a different process on
    * every node. `parse` reads this text back.
    */
@@ -55,9 +55,9 @@ export class Pid extends Identifier {
     acceptCopies(Pid, 'Pid')
   }
 
-  /** u32. */
+  /** The process number (u32). */
   readonly id: number
-  /** u32. */
+  /** The serial number (u32), which extends `id`. */
   readonly serial: number
 
   constructor(node: string | Atom, id: number, serial: number, creation: number) {
@@ -92,7 +92,7 @@ export class Port extends Identifier {
     acceptCopies(Port, 'Port')
   }
 
-  /** u64. */
+  /** The port number (u64). */
   readonly id: bigint
 
   constructor(node: string | Atom, id: bigint, creation: number) {

@@ -1,4 +1,4 @@
-// JavaScript's own values as terms, and back: Erlang has no `Date`, no class instances, and no `Buffer`.
+// Converts JavaScript-specific values to and from terms: Erlang has no `Date`, no class instances, and no `Buffer`.
 import { types } from 'node:util'
 import { bufferOf } from '../base/layout.ts'
 import { isAtom } from './atom.ts'
@@ -7,10 +7,10 @@ import { EncodeError } from './errors.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './recognize.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 
-/** An object whose properties are being converted, and how the value leads to it. */
+/** An object that is being converted, with a link to its parent for cycle detection and error paths. */
 interface Place {
   readonly value: object
-  /** The path from `above` to here, such as `.rows` or `[3]`. */
+  /** The path from the parent to this object, such as `.rows` or `[3]`. */
   readonly step: string
   readonly above: Place | undefined
 }
@@ -20,8 +20,8 @@ interface Place {
  * string, a class instance an object, `NaN` becomes `null`, and properties that are `undefined` or functions are left
  * out. A `Map` or `Set` becomes `{}`, as in JSON.
  *
- * What Erlang knows and JSON does not is kept: bytes (all typed arrays become a `Uint8Array` on the same memory),
- * `bigint`, and atoms, tuples, pids and the other classes of terms.
+ * Values that Erlang supports but JSON does not are preserved: bytes (every typed array becomes a `Uint8Array` view of
+ * the same memory), `bigint`, and atoms, tuples, pids and the other term classes.
  *
  * @throws EncodeError (`ERR_ENCODE`) with the path, if an object contains itself
  *
@@ -32,7 +32,7 @@ export function jsonTerm(value: unknown): Term {
   return convert(value, '', '', undefined)
 }
 
-/** What is sent of a value that a program gives, by the option `values`. */
+/** Converts an outgoing value to a term according to the `values` option. */
 export function sent(value: unknown, options: Pick<EncodeOptions, 'values'>): Term {
   return options.values === 'json' ? jsonTerm(value) : (value as Term)
 }
@@ -59,12 +59,15 @@ function convertObject(value: object, step: string, above: Place | undefined): T
   if (types.isAnyArrayBuffer(value)) return new Uint8Array(value)
   if (types.isBoxedPrimitive(value)) return convert(value.valueOf(), '', step, above)
   if (isTermObject(value) && !isTuple(value)) return value as Term
+
   const here: Place = { value, step, above }
   for (let place = above; place !== undefined; place = place.above) {
     if (place.value === value) throw new EncodeError('an object that contains itself has no Erlang form', pathOf(here))
   }
+
   if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, here)) as Tuple
   if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, here) ?? null)
+
   const made: Record<string, Term> = {}
   for (const key of Object.keys(value)) {
     const item = convert((value as Record<string, unknown>)[key], key, `.${key}`, here)
@@ -85,14 +88,14 @@ function pathOf(place: Place): string {
 }
 
 /**
- * Returns a received value with a `Buffer` wherever it has a `Uint8Array`, on the same memory. The value itself is not
- * changed: arrays, tuples and maps that contain bytes are copied, everything else is shared.
+ * Returns a received value with every `Uint8Array` replaced by a `Buffer` view of the same memory. The input is not
+ * modified: arrays, tuples and maps that contain bytes are copied, and everything else is shared.
  */
 export function withBuffers<T>(value: T): T {
   return replaced(value, (part) => (isBytes(part) ? bufferOf(part) : part)) as T
 }
 
-/** What a program gets of a term that arrived, by the option `atoms`. */
+/** Converts an incoming term for the application according to the `atoms` option. */
 export function received(term: Term, options: Pick<DecodeOptions, 'atoms'> | undefined): Term {
   if (options?.atoms !== 'strings') return term
   return replaced(term, (part) => (isAtom(part) ? part.name : part)) as Term
@@ -108,9 +111,10 @@ export function receivedFrom(call: () => Promise<Term>, options: Pick<DecodeOpti
   }
 }
 
-/** Replaces the objects within lists, tuples and maps, of which it copies only those that change. */
+/** Applies `replace` to the objects inside lists, tuples and maps. Only containers that change are copied. */
 function replaced(value: unknown, replace: (part: object) => unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
+
   if (Array.isArray(value)) {
     let made: unknown[] | undefined
     for (let i = 0; i < value.length; i++) {
@@ -122,11 +126,13 @@ function replaced(value: unknown, replace: (part: object) => unknown): unknown {
     }
     return made ?? value
   }
+
   if (isMap(value)) {
     const pairs = [...value]
     const made = replaced(pairs, replace)
     return made === pairs ? value : new Map(made as typeof pairs)
   }
+
   if (!isPlainObject(value)) return replace(value)
   let made: Record<string, unknown> | undefined
   for (const key of Object.keys(value)) {

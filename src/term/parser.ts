@@ -54,7 +54,7 @@ class ListContainer extends Container {
   readonly #elements: Term[] = []
   #tail: Term = []
   #isTail = false
-  /** Number of closing brackets to read, including those of tails. */
+  /** Number of closing brackets to read, including one for each nested tail. */
   #open = 1
 
   override isEmpty(): boolean {
@@ -67,6 +67,7 @@ class ListContainer extends Container {
       this.#tail = term
       return this.#close(0)
     }
+
     this.#elements.push(term)
     if (parser.skip(',')) return false
     if (parser.skip('|')) {
@@ -77,6 +78,7 @@ class ListContainer extends Container {
       this.#open++
       return parser.skip(']') ? this.#close(1) : false
     }
+
     parser.expect(']', '",", "|" or "]"')
     return this.#close(1)
   }
@@ -89,7 +91,7 @@ class ListContainer extends Container {
   override term(): Term {
     const tail = this.#tail
     if (!Array.isArray(tail) || tail instanceof Tuple) return new ImproperList(this.#elements, tail)
-    // Only a string gets here. The elements of other tails were added directly.
+    // Only a string literal reaches this point. The elements of other list tails were added directly.
     return this.#elements.concat(tail as readonly Term[])
   }
 }
@@ -118,6 +120,7 @@ class MapContainer extends Container {
       this.#keyAt = parser.token
       return closed
     }
+
     const identity = termKey(term)
     if (this.#seen.has(identity)) throw parser.fail('the map has this key twice', this.#keyAt)
     this.#seen.add(identity)
@@ -140,7 +143,7 @@ class MapContainer extends Container {
 
   #textOf(key: Term): string {
     if (typeof key === 'string' || typeof key === 'number' || typeof key === 'bigint') return String(key)
-    throw this.parser.fail("a map key that is no atom, text or number (maps: 'object')", this.#start)
+    throw this.parser.fail("a map key is not an atom, string or number (maps: 'object')", this.#start)
   }
 }
 
@@ -188,7 +191,7 @@ interface ParserOptions extends DecodeOptions {
   readonly creation?: (node: string) => number | undefined
 }
 
-/** Parses one text. */
+/** Parses one input string. */
 class Parser extends TokenReader {
   readonly #binaries: BinaryParser
   readonly #options: ParserOptions
@@ -201,7 +204,7 @@ class Parser extends TokenReader {
     this.#binaries = new BinaryParser(this, options, limits.inflatedBytes)
   }
 
-  /** Parses a text that contains exactly one term. */
+  /** Parses input that contains exactly one term. */
   one(): Term {
     const term = this.#term()
     if (this.token.kind === 'dot') this.take()
@@ -209,7 +212,7 @@ class Parser extends TokenReader {
     return term
   }
 
-  /** Parses a text with any number of terms, each followed by a dot. */
+  /** Parses input that contains any number of terms, each followed by a dot. */
   all(): Term[] {
     const terms: Term[] = []
     while (this.token.kind !== 'end') {
@@ -234,6 +237,7 @@ class Parser extends TokenReader {
         around.push(opened)
         if (!opened.isEmpty()) continue
       }
+
       let term = opened === undefined ? this.#leaf() : (around.pop() as Container).term()
       for (let container = around.at(-1); ; container = around.at(-1)) {
         if (container === undefined) return term
@@ -314,10 +318,12 @@ class Parser extends TokenReader {
     const start = this.take()
     const first = this.token
     if (first.kind !== 'atom') throw this.fail('only a function of the form fun module:name/arity is a term', start)
+
     const module = this.atom()
     this.expect(':')
     const name = this.atom()
     this.expect('/')
+
     const arity = this.token
     if (arity.kind !== 'integer' || arity.value > 255) throw this.unexpected('an arity from 0 to 255')
     this.take()
@@ -330,6 +336,7 @@ class Parser extends TokenReader {
     const creation = written === undefined ? this.#options.creation?.(token.node) : Number(written)
     if (creation === undefined)
       throw this.fail('the creation is missing', token, 'write it after a slash, as in …85.0/1699>')
+
     const most = token.type === 'Port' ? 2n ** 64n : 2n ** 32n
     const count = { Pid: [2, 2], Port: [1, 1], Ref: [1, 5] }[token.type] as [number, number]
     if (words.length < count[0] || words.length > count[1] || words.includes('')) {
@@ -337,6 +344,7 @@ class Parser extends TokenReader {
     }
     if (creation >= 2 ** 32 || words.some((word) => BigInt(word) >= most))
       throw this.fail('a number is too large', token)
+
     const node = atom(token.node)
     this.take()
     if (token.type === 'Port') return new Port(node, BigInt(words[0] as string), creation)
@@ -355,7 +363,7 @@ export interface ParseOptions extends Omit<DecodeOptions, 'atoms'> {
   readonly floats?: 'number' | 'exact'
   /**
    * Returns the creation of a node, for pids, ports and references written without one: `#Pid<a@host.85.0>`. Default:
-   * these are refused, because a node drops messages to an identifier with a different creation.
+   * these are rejected, because a node drops messages to an identifier with a different creation.
    */
   readonly creation?: (node: string) => number | undefined
   /** Limits on depth and on the total size of binaries; see `docs/limits.md`. */
@@ -366,7 +374,7 @@ export interface ParseOptions extends Omit<DecodeOptions, 'atoms'> {
  * Parses one term in Erlang syntax. Comments are allowed, and the final dot is optional.
  *
  * In addition to the syntax of `erl_parse:parse_term/1`, it accepts the form in which `print` writes pids, ports and
- * references: `#Pid<a@host.85.0/1699>`. A map with the same key twice is refused.
+ * references: `#Pid<a@host.85.0/1699>`. A map with a duplicate key is rejected.
  *
  * @throws ParseError (`ERR_PARSE`) with the position, the line it is in, and a hint for common mistakes.
  *
@@ -378,8 +386,8 @@ export function parse(text: string, options: ParseOptions = {}): Term {
 }
 
 /**
- * Parses all terms in a text, each followed by a dot, like `file:consult/1`. Use it for files such as `sys.config` and
- * `.hosts.erlang`.
+ * Parses all terms in a string, each followed by a dot, like `file:consult/1`. Use it for files such as `sys.config`
+ * and `.hosts.erlang`.
  *
  * @throws ParseError (`ERR_PARSE`)
  */

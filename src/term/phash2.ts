@@ -21,12 +21,14 @@ function blockHash(k: Uint8Array): number {
   let a = GOLDEN | 0
   let b = GOLDEN | 0
   let c = BINARY
+
   // Missing bytes at the end count as zeros. The length goes into the lowest byte of the last block's third word.
   for (let i = 0; ; i += 12) {
     const last = i + 12 > length
     a = (a + word(k, i)) | 0
     b = (b + word(k, i + 4)) | 0
     c = last ? (c + length + (word(k, i + 7) & ~0xff)) | 0 : (c + word(k, i + 8)) | 0
+
     a = (a - b - c) ^ (c >>> 13)
     b = (b - c - a) ^ (a << 8)
     c = (c - a - b) ^ (b >>> 13)

@@ -60,6 +60,7 @@ class Printer {
         this.#close(frame)
         continue
       }
+
       const [separator, value] = next.value
       if (separator === ' => ' || separator === ' = ') {
         frame.open.leaves = false
@@ -67,6 +68,7 @@ class Printer {
       } else if (!frame.empty) {
         this.#add({ kind: 'break', text: separator })
       }
+
       frame.empty = false
       if (this.#length < this.#limit) {
         this.#value(value)
@@ -91,9 +93,11 @@ class Printer {
   #value(value: unknown): void {
     const shape = this.#shape(value)
     if (typeof shape === 'string') return this.#text(this.#cut(shape))
+
     const container = value as object
     if (this.#around.has(container)) return this.#text('#Circular')
     if (this.#frames.length >= this.#depth) return this.#text(MORE)
+
     const outer = this.#frames.at(-1)
     if (outer !== undefined) outer.open.leaves = false
     const open = { kind: 'open' as const, text: shape.open, length: 0, leaves: true }
@@ -172,7 +176,7 @@ function* properties(value: object): Iterable<[Verbatim, unknown]> {
   for (const name of Object.keys(value)) yield [new Verbatim(quoteAtom(name)), (value as Record<string, unknown>)[name]]
 }
 
-/** A placeholder for values that `encode` refuses. It is deliberately not valid Erlang. */
+/** A placeholder for values that `encode` rejects. It is deliberately not valid Erlang. */
 function notATerm(value: unknown): string {
   return `#NotATerm<${describe(value)}>`
 }
@@ -185,6 +189,7 @@ function notATerm(value: unknown): string {
 export function floatText(value: number): string {
   if (value < 0 || Object.is(value, -0)) return `-${floatText(-value)}`
   if (value === 0) return '0.0'
+
   const [mantissa, power] = value.toExponential().split('e') as [string, string]
   const digits = mantissa.replace('.', '')
   const exponent = Number(power)
@@ -202,8 +207,8 @@ function positional(digits: string, exponent: number): string {
 }
 
 /**
- * A piece of output. An opening bracket knows the length of its contents on one line, and whether they are all
- * `leaves`.
+ * A piece of output. An opening bracket records the length of its container on one line, and whether the container
+ * holds only simple values (`leaves`).
  */
 export type Piece =
   | { readonly kind: 'text'; readonly text: string }
@@ -229,7 +234,7 @@ interface Level {
 
 /**
  * Breaks the output into lines of at most `width` characters where possible, indenting each level by `step` more
- * spaces. A single pass, after Oppen ("Prettyprinting", 1980): brackets that do not fit on the rest of the line are
+ * spaces. A single pass, following Oppen ("Prettyprinting", 1980): brackets that do not fit on the rest of the line are
  * broken, outer ones first.
  */
 export function manyLines(pieces: readonly Piece[], width: number, step: number): string {
@@ -237,18 +242,22 @@ export function manyLines(pieces: readonly Piece[], width: number, step: number)
   let level: Level = { indent: 0, broken: false, packed: false }
   let out = ''
   let column = 0
+
   const newLine = (indent: number) => {
     out += `\n${' '.repeat(indent)}`
     column = indent
   }
+
   for (const [i, piece] of pieces.entries()) {
     if (piece.kind === 'close') {
       const { broken } = level
       level = levels.pop() as Level
       if (broken) newLine(level.indent)
     }
+
     out += piece.text
     column += piece.text.length
+
     if (piece.kind === 'open') {
       // One more for a following comma.
       const fits = column - piece.text.length + piece.length < width
@@ -269,7 +278,7 @@ export function manyLines(pieces: readonly Piece[], width: number, step: number)
   return out
 }
 
-/** A container in parts, as the printer needs it. */
+/** Describes a container for the printer: its brackets and its parts. */
 export interface Shape {
   readonly open: string
   readonly close: string
@@ -288,7 +297,7 @@ export interface Printable {
   [printed](): string | Shape
 }
 
-/** The common part of the classes of terms. They are shown as `print` writes them. */
+/** Base class for term objects. `toString` and `inspect` format them as `print` does. */
 export abstract class TermObject implements Printable {
   abstract [printed](): string | Shape
 

@@ -1,6 +1,5 @@
-// Values are recognized by what they are, not by the constructor that made them. Objects of another realm (`node:vm`,
-// Jest, a REPL) have constructors of their own, and so do objects of another copy of this package, as Next.js bundles
-// them.
+// Type checks that do not rely on constructor identity. Objects from another realm (`node:vm`, Jest, a REPL) have
+// different constructors, and so do objects from a second copy of this package, such as one bundled by Next.js.
 import { types } from 'node:util'
 
 /** Whether a value is an object made by `{}` or `Object.create(null)`, not an instance of a class. */
@@ -19,10 +18,13 @@ export function isBytes(value: unknown): value is Uint8Array {
   return value instanceof Uint8Array || types.isUint8Array(value)
 }
 
-/** On the prototype of each class of terms: its name, the same in every copy and version of this package. */
+/**
+ * Brand on the prototype of each term class. Its value is the class name, which is stable across package copies and
+ * versions.
+ */
 const kind = Symbol.for('tsunagi.term')
 
-/** Makes `instanceof` accept the instances that other copies of the package made. */
+/** Makes `instanceof` also accept instances created by other copies of this package. */
 export function acceptCopies(Class: { readonly prototype: object }, name: string): void {
   Object.defineProperty(Class.prototype, kind, { value: name })
   Object.defineProperty(Class, Symbol.hasInstance, {

@@ -17,7 +17,7 @@ import {
 } from './printer.ts'
 import { acceptCopies, isMap, isPlainObject } from './recognize.ts'
 
-/** Any Erlang term, as JavaScript represents it. The table is in `docs/data-types.md`. */
+/** Any Erlang term, as JavaScript represents it. See `docs/data-types.md` for the mapping. */
 export type Term =
   | number
   | bigint
@@ -50,7 +50,7 @@ export interface DecodeOptions {
   readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes'
   /**
    * Maps. `'auto'` (default): a plain object if all keys are atoms, otherwise a `Map`; `'object'`: always a plain
-   * object, whose keys may be atoms, text or numbers; `'map'`: always a `Map`.
+   * object, whose keys may be atoms, strings or numbers; `'map'`: always a `Map`.
    */
   readonly maps?: 'auto' | 'object' | 'map'
   /**
@@ -68,8 +68,8 @@ export interface DecodeOptions {
 /** How JavaScript values are converted to terms. */
 export interface EncodeOptions {
   /**
-   * `'terms'` (default): a value that Erlang does not have, such as a `Date`, is refused; `'json'`: every value is sent
-   * as `jsonTerm` of `tsunagi/term` makes it.
+   * `'terms'` (default): a value with no Erlang equivalent, such as a `Date`, is rejected; `'json'`: every value is
+   * first converted with `jsonTerm` from `tsunagi/term`.
    */
   readonly values?: 'terms' | 'json'
   /** The keys of plain objects become `'atoms'` (default) or `'strings'` (binaries). */
@@ -79,7 +79,7 @@ export interface EncodeOptions {
 /** Options for both directions. */
 export interface TermOptions extends DecodeOptions, EncodeOptions {}
 
-/** The options that a process or an exposed module can have for itself. `keys` applies to a whole node. */
+/** The options that can be set per process or per exposed module. `keys` applies to the whole node. */
 export type OwnTermOptions = Omit<TermOptions, 'keys'>
 
 /** The names of {@link DecodeOptions}, for `knownOnly`. */
@@ -118,7 +118,7 @@ export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {
  * - Pids, ports and references show their node, numbers and creation: `#Pid<a@host.85.0/1699>`.
  * - A local function, `#Fun<erl_eval.43.3316493>`, cannot be read back.
  *
- * A value that `encode` refuses is printed as `#NotATerm<a function (f)>`. Where a value contains itself, `#Circular`
+ * A value that `encode` rejects is printed as `#NotATerm<a function (f)>`. Where a value contains itself, `#Circular`
  * is printed.
  *
  * @example
@@ -130,8 +130,8 @@ export function print(term: Term, options: PrintOptions = {}): string {
 }
 
 /**
- * What functions that send or store a value accept: a {@link Term}, or an object whose type is an `interface`, which
- * TypeScript does not take for a map of terms. A value that contains something else, such as a `Date`, is refused with
+ * A value that can be sent or stored: a {@link Term}, or an object typed by an `interface`, which TypeScript does not
+ * consider assignable to a map of terms. A value that contains anything else, such as a `Date`, is rejected with
  * `ERR_ENCODE`.
  */
 export type Sendable = Term | object
@@ -284,7 +284,7 @@ export class Bitstring extends TermObject {
     this.bits = bits
   }
 
-  /** Its length in bits. */
+  /** The total length in bits. */
   get bitLength(): number {
     return (this.bytes.length - 1) * 8 + this.bits
   }
@@ -295,7 +295,7 @@ export class Bitstring extends TermObject {
   }
 }
 
-/** A native record of OTP 29 (RECORD_EXT, tag 67). */
+/** An OTP 29 native record (RECORD_EXT, tag 67). */
 export class NativeRecord extends TermObject {
   static {
     acceptCopies(NativeRecord, 'NativeRecord')

@@ -1,10 +1,10 @@
 import { type Atom, atom, MAX_ATOM_CHARACTERS } from './atom.ts'
 import { type Token, Tokenizer } from './tokenizer.ts'
 
-/** A token of one kind. */
+/** Narrows `Token` to the given kind. */
 export type Kind<K extends Token['kind']> = Extract<Token, { kind: K }>
 
-/** Reads the tokens of a text one by one, and describes unexpected ones. */
+/** Reads tokens one at a time, and creates errors for unexpected tokens. */
 export class TokenReader {
   readonly #tokens: Tokenizer
   #token: Token
@@ -62,6 +62,7 @@ export class TokenReader {
       if (this.at('-')) negative = !negative
       this.take()
     }
+
     const token = this.#token
     if (token.kind === 'integer') {
       this.take()
@@ -72,6 +73,7 @@ export class TokenReader {
       this.take()
       return { ...token, start: first.start, value: negative ? -token.value : token.value }
     }
+
     if (token !== first) throw this.noTerm()
     return undefined
   }
@@ -161,6 +163,7 @@ function hintAt(text: string, token: Token, last: Token | undefined): string | u
     if (text.startsWith('Fun<', token.start)) return 'a local function cannot be read back'
     if (text.startsWith('NotATerm<', token.start)) return 'print writes this for a value that has no Erlang form'
   }
+
   if (token.kind === 'end') {
     return /%\{[^\n]*$/.test(text) ? `% begins a comment; ${MAP_HINT}` : 'a bracket is not closed'
   }
@@ -170,6 +173,7 @@ function hintAt(text: string, token: Token, last: Token | undefined): string | u
       return `Elixir's ${before}: … is written ${before} => … in a map, {${before}, …} in a list`
   }
   if (token.kind === 'mark' && (token.text === '=>' || token.text === '=' || token.text === ':=')) return MAP_HINT
+
   if (last?.kind === 'variable' || token.kind === 'variable') return undefined
   const begins = ['atom', 'string', 'integer', 'float', 'sigil', 'identifier'].includes(token.kind)
   return begins && before !== '#' ? 'is there a comma missing before it?' : undefined

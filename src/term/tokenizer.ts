@@ -1,6 +1,6 @@
 import { ParseError } from './errors.ts'
 
-/** A token of Erlang text. It is at `text.slice(start, end)`. */
+/** A token in Erlang source, located at `text.slice(start, end)`. */
 export type Token = Positioned &
   (
     | { readonly kind: 'atom'; readonly name: string; readonly quoted: boolean }
@@ -69,6 +69,7 @@ export class Tokenizer {
     const { text } = this
     const char = text[start]
     if (char === undefined) return { kind: 'end', start, end: start }
+
     if (char >= '0' && char <= '9') return this.#number(start)
     if (char === '"') return { kind: 'string', ...this.#string(start) }
     if (char === "'") {
@@ -79,6 +80,7 @@ export class Tokenizer {
     if (char === '~' && text[start + 1] === '"') {
       return { ...this.#string(start + 1), kind: 'sigil', start }
     }
+
     const name = this.#match(ATOM)
     if (name !== undefined) {
       const end = this.#position
@@ -88,6 +90,7 @@ export class Tokenizer {
     }
     const variable = this.#match(VARIABLE)
     if (variable !== undefined) return { kind: 'variable', text: variable, start, end: this.#position }
+
     if (char === '#') {
       IDENTIFIER.lastIndex = start
       const found = IDENTIFIER.exec(text)
@@ -113,7 +116,7 @@ export class Tokenizer {
     }
   }
 
-  /** Matches a pattern at the current position, and moves the position to its end. */
+  /** Matches a pattern at the current position, and advances past the match. */
   #match(pattern: RegExp): string | undefined {
     pattern.lastIndex = this.#position
     const found = pattern.exec(this.text)
@@ -140,6 +143,7 @@ export class Tokenizer {
           ? { kind: 'integer', value: toInteger(digits), start, end: this.#position }
           : { kind: 'float', value: Number(digits + fraction), start, end: this.#position }
     }
+
     if (token.kind === 'float' && !Number.isFinite(token.value)) throw this.fail('the float is too large', start)
     const rest = this.text.slice(token.end, token.end + 20)
     if (/^[\w@]/.test(rest)) {
@@ -162,6 +166,7 @@ export class Tokenizer {
 
   #based(start: number, base: number): Token {
     if (!(base >= 2 && base <= 36)) throw this.fail(`there is no base ${base}: expected 2 to 36`, start)
+
     this.#position++
     const at = this.#position
     const digits = this.#digits(BASED)?.toLowerCase()
@@ -196,7 +201,8 @@ export class Tokenizer {
     const closing = new RegExp(`^([^\\S\\n]*)${quotes}`, 'gm')
     closing.lastIndex = from
     const found = closing.exec(this.text)
-    if (found === null) throw this.fail('this string has no end', start, `close it with ${quotes} on a line of its own`)
+    if (found === null) throw this.fail('unterminated string', start, `close it with ${quotes} on a separate line`)
+
     const indent = found[1] as string
     const lines = this.text
       .slice(from, found.index)
@@ -216,7 +222,7 @@ export class Tokenizer {
     let from = start + 1
     for (let at = from; ; ) {
       const char = text[at]
-      if (char === undefined) throw this.fail(`this ${what} has no end`, start, `close it with ${quote}`)
+      if (char === undefined) throw this.fail(`unterminated ${what}`, start, `close it with ${quote}`)
       if (char === quote) {
         out += text.slice(from, at)
         if (!out.isWellFormed()) throw this.fail(`this ${what} has a lone surrogate`, start)
@@ -239,12 +245,14 @@ export class Tokenizer {
     const rest = text.slice(start + 1, start + 12)
     const code = rest.codePointAt(0)
     if (code === undefined) throw this.fail('the text ends after a backslash', start)
+
     const match = /^(?:([0-7]{1,3})|x([0-9a-fA-F]{2})|x\{([0-9a-fA-F]{1,8})\}|\^([@-_a-z?]))/.exec(rest)
     if (match === null) {
       if (rest[0] === 'x') throw this.fail('expected two hexadecimal digits, or any number of them in braces', start)
       const end = start + (code > 0xffff ? 3 : 2)
       return { code: ESCAPES[rest[0] as string] ?? code, end }
     }
+
     const [whole, octal, hex, braced, control] = match
     const end = start + 1 + whole.length
     if (octal !== undefined) return { code: Number.parseInt(octal, 8), end }
@@ -259,7 +267,7 @@ const PERCENT = 37
 /** Three or more quotes at the end of a line. */
 const TRIPLE_QUOTE = /("{3,})[^\S\n]*\n/y
 
-/** Control characters and blanks in Latin-1, as in OTP's scanner. */
+/** Whether a code is a Latin-1 control character or space, as in OTP's scanner. */
 function isSpace(code: number): boolean {
   return code <= 32 || (code >= 128 && code <= 160)
 }
@@ -269,13 +277,14 @@ function endsTerm(next: number): boolean {
 }
 
 /**
- * Converts digits of any base to a number, or to a bigint if it is not a safe integer. Splits long texts in half
+ * Converts digits of any base to a number, or to a bigint if it is not a safe integer. Splits long inputs in half
  * repeatedly, which is faster than converting digit by digit.
  */
 function fromBase(digits: string, base: number): number | bigint {
   const small = Number.parseInt(digits, base)
   if (Number.isSafeInteger(small)) return small
   if (base === 16) return BigInt(`0x${digits}`)
+
   const convert = (part: string): bigint => {
     if (part.length <= 8) return BigInt(Number.parseInt(part, base))
     const low = part.length >> 1

@@ -1,6 +1,6 @@
 import { systemClock, type Timer } from '../base/clock.ts'
 
-/** A writer replaces a buffer larger than this between terms, by one of {@link IDLE_SIZE}. In bytes. */
+/** `reset` replaces a buffer larger than this with one of {@link IDLE_BYTES}. */
 const MAX_IDLE_SIZE = 64 * 1024
 const IDLE_SIZE = 4 * 1024
 
@@ -33,12 +33,15 @@ export class Writer {
     const old = this.bytes
     const unfinished = this.position - this.start
     const needed = unfinished + count
-    // Doubles up to `ENOUGH`, so that idle writers stay small. Beyond that, grows only as much as one frame needs.
+    // Doubles up to `POOLED_BUFFER_BYTES`, so that idle writers stay small. Beyond that, grows only as much as one
+    // frame needs.
     const size = Math.max(Math.min(old.length * 2, Math.max(old.length, ENOUGH)), needed + (needed >> 1))
+
     const fresh = bufferPool.take(size)
     old.copy(fresh, 0, this.start, this.position)
     if (this.onSeal === undefined) bufferPool.give(old)
     else this.onSeal(old, this.start)
+
     this.bytes = fresh
     this.start = 0
     this.position = unfinished
@@ -113,21 +116,21 @@ export class Writer {
 }
 
 /**
- * Maximum size, in bytes, that a buffer reaches by doubling. Larger buffers are created only for larger terms. There is
- * room for two messages with a binary of 64 KiB.
+ * Size of a standard pooled buffer, and the limit for growth by doubling. Larger buffers are allocated only for larger
+ * terms. It fits two messages that each carry a 64 KiB binary.
  */
 export const ENOUGH = 144 * 1024
 
 /**
- * Maximum number of kept buffers of that size, 2.25 MiB in total: enough for a link that queues up to its high-water
- * mark, and a few more.
+ * Maximum number of standard buffers in the pool, 2.25 MiB in total: enough for one link to queue up to its high-water
+ * mark, plus a few spares.
  */
 const MAX_KEPT = 16
 
-/** Maximum total size of larger kept buffers, in bytes. */
+/** Maximum total size of the larger buffers in the pool. */
 const MAX_LARGE_BYTES = 32 * 1024 * 1024
 
-/** All kept buffers are released if none was needed for this time, in milliseconds. */
+/** The pool is emptied if no buffer has been requested for this long. */
 const IDLE_TIME = 5_000
 
 /**
@@ -161,12 +164,12 @@ export class BufferPool {
     this.#timer ??= systemClock.after(IDLE_TIME, this.#tick)
   }
 
-  /** Total size of the kept buffers, in bytes. */
+  /** Total size of the pooled buffers, in bytes. */
   get bytes(): number {
     return this.#usual.length * ENOUGH + this.#largeBytes
   }
 
-  /** Returns the smallest kept buffer that is large enough, unless it is more than four times as large as needed. */
+  /** Returns the smallest pooled buffer that is large enough, unless it is more than four times as large as needed. */
   #takeLarge(size: number): Buffer | undefined {
     let best = -1
     let least = size * 4
@@ -176,6 +179,7 @@ export class BufferPool {
       best = i
       least = length
     }
+
     if (best < 0) return undefined
     this.#largeBytes -= least
     return this.#large.splice(best, 1)[0]

@@ -92,7 +92,7 @@ describe('a registration', () => {
     expect(await node.start()).toEqual({ creation: undefined })
     await until(async () => warnings.length > 0 || undefined)
     expect(warnings).toEqual([
-      expect.stringMatching(`^other nodes cannot find a yet, .*process ${process.pid}, .*hangs`),
+      expect.stringMatching(`^other nodes cannot find a yet, .*process ${process.pid}, .*is hung`),
     ])
     const registered = once(node, 'registered')
     mute.close()

@@ -75,7 +75,7 @@ it('takes maps for objects, Maps, or whichever fits', () => {
     3: 4,
     '1.5': 5,
   })
-  expect(() => decoded('#{{a} => 1}', { maps: 'object' })).toThrow(/no atom, text or number/)
+  expect(() => decoded('#{{a} => 1}', { maps: 'object' })).toThrow(/not an atom, string or number/)
 })
 
 it('loses with maps: object which of the keys were atoms, and keys that become the same text', () => {

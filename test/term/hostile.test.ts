@@ -89,9 +89,9 @@ it('unpacks no further than the size that is claimed and allowed', () => {
   expect(decode(compressed(zeros), { binaries: 'bytes' })).toHaveLength(0x100000)
   const limits = { inflatedBytes: 1000 }
   expect(failure(compressed(zeros), { limits }).message).toMatch(/1000 are allowed/)
-  expect(failure(compressed(zeros, 900), { limits }).message).toMatch(/does not unpack/)
+  expect(failure(compressed(zeros, 900), { limits }).message).toMatch(/cannot be decompressed/)
   expect(failure(compressed(zeros, 0xffffffff)).message).toMatch(/are allowed/)
-  expect(failure(compressed(zeros, zeros.length + 1)).message).toMatch(/another size/)
+  expect(failure(compressed(zeros, zeros.length + 1)).message).toMatch(/does not match its declared size/)
   expect(failure(compressed(zeros, 0)).code).toBe('ERR_DECODE')
   expect(failure(Buffer.concat([compressed(zeros), Buffer.of(0)])).message).toMatch(/left over/)
 })
