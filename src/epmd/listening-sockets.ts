@@ -13,7 +13,7 @@ export interface ListeningSocket {
  * the Linux socket tables instead of connecting.
  */
 export async function listensBeyondLoopback(port: number): Promise<boolean | undefined> {
-  const sockets = await socketsOf(port)
+  const sockets = await readListeningSockets(port)
   return sockets.length === 0 ? undefined : sockets.some(({ address }) => !isLoopbackHex(address))
 }
 
@@ -27,7 +27,7 @@ export async function listeningProcess(port: number): Promise<number | undefined
 
 /** Returns the IDs of all visible processes listening on a port from `first` to `last`. */
 export async function listeningProcesses(first: number, last = first): Promise<number[]> {
-  const files = new Set((await socketsOf(first, last)).map(({ inode }) => `socket:[${inode}]`))
+  const files = new Set((await readListeningSockets(first, last)).map(({ inode }) => `socket:[${inode}]`))
   if (files.size === 0) return []
 
   const found: number[] = []
@@ -39,7 +39,7 @@ export async function listeningProcesses(first: number, last = first): Promise<n
   return found
 }
 
-async function socketsOf(first: number, last = first): Promise<ListeningSocket[]> {
+async function readListeningSockets(first: number, last = first): Promise<ListeningSocket[]> {
   const tables = await Promise.all(
     ['/proc/net/tcp', '/proc/net/tcp6'].map((path) => readFile(path, 'latin1').catch(() => '')),
   )

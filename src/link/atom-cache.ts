@@ -8,18 +8,18 @@ import { ProtocolError } from './errors.ts'
 /** Slots in the cache of one direction: 8 segments of 256. */
 const SLOTS = 2048
 /** Initial size of a sender's cache. Most links carry only a few dozen atoms, and a node may have a hundred links. */
-const FIRST_SLOTS = 256
+const INITIAL_SLOTS = 256
 /** Number of evictions after which the sender grows its cache to the full size. */
 const MAX_EVICTIONS = 32
 /**
  * Slots that a receiver allocates at a time. Senders scatter their atoms, so small chunks save memory. A power of two.
  */
-const CHUNK = 16
+const CHUNK_SLOTS = 16
 const CHUNK_BITS = 4
 /** The most atom references that one header can carry. */
 const MAX_REFS = 255
 /** Replaces an exit reason that cannot be encoded. Exempt from the atom limit. */
-const UNENCODABLE = 'unencodable_reason'
+const UNENCODABLE_REASON = 'unencodable_reason'
 
 /**
  * Counts the atoms that this node introduces to one BEAM peer. A BEAM node never frees atoms, and crashes when its atom
@@ -32,8 +32,8 @@ export class AtomBudget {
    * the peer.
    */
   readonly #known = new Set<string>()
-  #keys = 0
-  #lifted = false
+  #keyCount = 0
+  #unlimited = false
   /**
    * True while encoding the pids and names of a signal that the peer is waiting for. The peer already knows these
    * atoms, and links and monitors must fire even after the limit has been reached.
@@ -46,21 +46,21 @@ export class AtomBudget {
 
   /** Removes the limits. Called once the peer is known to garbage-collect its atoms. */
   removeLimits(): void {
-    this.#lifted = true
+    this.#unlimited = true
     this.#known.clear()
   }
 
   /** @throws TsunagiError `ERR_ATOM_LIMIT` */
   admit(atom: Atom, isKey: boolean): void {
-    if (this.#lifted || this.exempt || this.#known.has(atom.name)) return
-    if (isKey && ++this.#keys > this.#limits.keyAtoms) {
+    if (this.#unlimited || this.exempt || this.#known.has(atom.name)) return
+    if (isKey && ++this.#keyCount > this.#limits.keyAtoms) {
       throw new TsunagiError(
         'ERR_ATOM_LIMIT',
         `more than ${this.#limits.keyAtoms} different object keys were sent to this node as atoms (the last one: ` +
           `${JSON.stringify(atom.name)}); atoms are never freed there: use a Map with string keys, or keys: 'strings'`,
       )
     }
-    if (this.#known.size >= this.#limits.peerAtoms && atom.name !== UNENCODABLE) {
+    if (this.#known.size >= this.#limits.peerAtoms && atom.name !== UNENCODABLE_REASON) {
       throw new TsunagiError(
         'ERR_ATOM_LIMIT',
         `more than ${this.#limits.peerAtoms} different atoms were sent to this node (the last one: ` +
@@ -99,14 +99,14 @@ export class NoAtomCache implements AtomRefs {
  * Source: OTP, "Distribution Header". Atoms of more than 255 bytes are never cached, so the long form is never needed.
  */
 export class OutgoingAtomCache implements AtomRefs {
-  #slots: (Atom | undefined)[] = new Array(FIRST_SLOTS).fill(undefined)
-  #mask = FIRST_SLOTS - 1
+  #slots: (Atom | undefined)[] = new Array(INITIAL_SLOTS).fill(undefined)
+  #mask = INITIAL_SLOTS - 1
   /** For each slot: the last message that used it, and its reference index in that message. */
-  #usedBy = new Int32Array(FIRST_SLOTS)
-  #indexOf = new Uint8Array(FIRST_SLOTS)
+  #usedBy = new Int32Array(INITIAL_SLOTS)
+  #refIndex = new Uint8Array(INITIAL_SLOTS)
   #evictions = 0
   readonly #budget: AtomBudget | undefined
-  #message = 0
+  #messageId = 0
   /** The current message's references: their slots, and whether each is new to the peer. */
   readonly #refs = new Uint16Array(MAX_REFS)
   readonly #isNew = new Uint8Array(MAX_REFS)
@@ -125,23 +125,23 @@ export class OutgoingAtomCache implements AtomRefs {
     if (this.#replaced.length > 0) this.#replaced.length = 0
     if (this.#evictions > MAX_EVICTIONS && this.#slots.length < SLOTS) this.#grow()
 
-    if (++this.#message === 0x7fffffff) {
+    if (++this.#messageId === 0x7fffffff) {
       this.#usedBy.fill(0)
-      this.#message = 1
+      this.#messageId = 1
     }
   }
 
   index(atom: Atom, isKey: boolean): number {
     const slot = atom.id & this.#mask
     if (this.#slots[slot] === atom) {
-      if (this.#usedBy[slot] === this.#message) return this.#indexOf[slot] as number
+      if (this.#usedBy[slot] === this.#messageId) return this.#refIndex[slot] as number
       if (this.#count === MAX_REFS) return -1
       return this.#add(slot, 0, 1)
     }
 
     this.#budget?.admit(atom, isKey)
     const { length } = atom.utf8
-    if (this.#usedBy[slot] === this.#message || this.#count === MAX_REFS || length > 255) return -1
+    if (this.#usedBy[slot] === this.#messageId || this.#count === MAX_REFS || length > 255) return -1
 
     const evicted = this.#slots[slot]
     if (evicted !== undefined) this.#evictions++
@@ -160,18 +160,18 @@ export class OutgoingAtomCache implements AtomRefs {
     for (const [slot, atom] of this.#slots.entries()) slots[slot] = atom
     const [usedBy, indexOf] = [new Int32Array(SLOTS), new Uint8Array(SLOTS)]
     usedBy.set(this.#usedBy)
-    indexOf.set(this.#indexOf)
+    indexOf.set(this.#refIndex)
 
     this.#slots = slots
     this.#usedBy = usedBy
-    this.#indexOf = indexOf
+    this.#refIndex = indexOf
     this.#mask = SLOTS - 1
   }
 
   #add(slot: number, isNew: number, bytes: number): number {
     const index = this.#count++
-    this.#usedBy[slot] = this.#message
-    this.#indexOf[slot] = index
+    this.#usedBy[slot] = this.#messageId
+    this.#refIndex[slot] = index
     this.#refs[index] = slot
     this.#isNew[index] = isNew
     this.#refBytes += bytes
@@ -221,7 +221,7 @@ export class OutgoingAtomCache implements AtomRefs {
 /** The receiving half of the atom cache. Reads the header of each message. */
 export class IncomingAtomCache {
   /** The slots, in chunks that are allocated when their first atom arrives. */
-  readonly #chunks: ((Atom | undefined)[] | undefined)[] = new Array(SLOTS / CHUNK).fill(undefined)
+  readonly #chunks: ((Atom | undefined)[] | undefined)[] = new Array(SLOTS / CHUNK_SLOTS).fill(undefined)
   /**
    * The atoms of the current message by reference index. Only the first `count` are valid, and the next header
    * overwrites them.
@@ -231,7 +231,7 @@ export class IncomingAtomCache {
 
   /** Reads the header at `at` and returns the position after it. */
   readHeader(bytes: Buffer, at: number, end: number): number {
-    if (at >= end) throw truncated()
+    if (at >= end) throw truncatedHeaderError()
     const count = bytes[at++] as number
     const { refs } = this
     this.count = count
@@ -239,27 +239,27 @@ export class IncomingAtomCache {
 
     const flags = at
     at += (count >> 1) + 1
-    if (at > end) throw truncated()
+    if (at > end) throw truncatedHeaderError()
     const last = bytes[flags + (count >> 1)] as number
     const longAtoms = (((count & 1) === 0 ? last : last >> 4) & 1) === 1
 
     for (let i = 0; i < count; i++) {
       const byte = bytes[flags + (i >> 1)] as number
       const nibble = (i & 1) === 0 ? byte & 0xf : byte >> 4
-      if (at >= end) throw truncated()
+      if (at >= end) throw truncatedHeaderError()
       const slot = ((nibble & 7) << 8) | (bytes[at++] as number)
       if ((nibble & 8) === 0) {
-        const atom = this.#chunks[slot >> CHUNK_BITS]?.[slot & (CHUNK - 1)]
+        const atom = this.#chunks[slot >> CHUNK_BITS]?.[slot & (CHUNK_SLOTS - 1)]
         if (atom === undefined) throw new ProtocolError('a header refers to an atom that was never sent')
         refs[i] = atom
         continue
       }
 
       const width = longAtoms ? 2 : 1
-      if (at + width > end) throw truncated()
+      if (at + width > end) throw truncatedHeaderError()
       const length = longAtoms ? bytes.readUInt16BE(at) : (bytes[at] as number)
       at += width
-      if (at + length > end) throw truncated()
+      if (at + length > end) throw truncatedHeaderError()
 
       const atom = atomFromUtf8(bytes, at, length)
       if (atom === undefined) throw new ProtocolError('a header contains an atom that is too long or not valid UTF-8')
@@ -273,13 +273,13 @@ export class IncomingAtomCache {
   #store(slot: number, atom: Atom): void {
     let chunk = this.#chunks[slot >> CHUNK_BITS]
     if (chunk === undefined) {
-      chunk = new Array(CHUNK).fill(undefined)
+      chunk = new Array(CHUNK_SLOTS).fill(undefined)
       this.#chunks[slot >> CHUNK_BITS] = chunk
     }
-    chunk[slot & (CHUNK - 1)] = atom
+    chunk[slot & (CHUNK_SLOTS - 1)] = atom
   }
 }
 
-function truncated(): ProtocolError {
+function truncatedHeaderError(): ProtocolError {
   return new ProtocolError('a frame ends inside its distribution header')
 }

@@ -33,25 +33,25 @@ export interface ControlReaderOptions {
  * handler. Throws a {@link ProtocolError} for everything that OTP treats as an invalid distribution message.
  */
 export class ControlReader {
-  readonly #in: Decoder
+  readonly #decoder: Decoder
   readonly #self: Atom
   readonly #peer: Atom
   readonly #handler: SignalHandler
   readonly #terms: DecodeOptions
-  readonly #versions: boolean
+  readonly #hasVersionBytes: boolean
   #size = 0
   /** Start of the payload of the current message. */
-  #start = 0
+  #payloadStart = 0
   /** Set if the current message's payload was discarded, to the error that explains why. */
-  #refusal: TsunagiError | undefined
+  #rejection: TsunagiError | undefined
 
   constructor(decoder: Decoder, options: ControlReaderOptions) {
-    this.#in = decoder
+    this.#decoder = decoder
     this.#self = options.self
     this.#peer = options.peer
     this.#handler = options.handler
     this.#terms = options.terms
-    this.#versions = options.versions
+    this.#hasVersionBytes = options.versions
   }
 
   /**
@@ -60,19 +60,19 @@ export class ControlReader {
    * reply.
    */
   refuse(why: TsunagiError): void {
-    this.#refusal = why
+    this.#rejection = why
     try {
       this.read(0)
     } finally {
-      this.#refusal = undefined
+      this.#rejection = undefined
     }
   }
 
   /** Reads the message at the decoder's position. `size` is its size on the wire in bytes. */
   read(size: number): void {
-    const decoder = this.#in
+    const decoder = this.#decoder
     this.#size = size
-    if (this.#versions) this.#version()
+    if (this.#hasVersionBytes) this.#expectVersion()
 
     if (decoder.u8() !== tag.SMALL_TUPLE) throw new ProtocolError('a control message is not a tuple')
     const arity = decoder.u8()
@@ -82,23 +82,23 @@ export class ControlReader {
     switch (operation) {
       case op.REG_SEND:
       case op.REG_SEND_TT:
-        this.#arity(operation, arity, operation === op.REG_SEND ? 4 : 5)
+        this.#checkArity(operation, arity, operation === op.REG_SEND ? 4 : 5)
         this.#skipPid()
         decoder.read()
         return this.#regSend(operation === op.REG_SEND_TT)
       case op.SEND:
       case op.SEND_TT:
-        this.#arity(operation, arity, operation === op.SEND ? 3 : 4)
+        this.#checkArity(operation, arity, operation === op.SEND ? 3 : 4)
         decoder.read()
         return this.#send(operation === op.SEND_TT)
       case op.SEND_SENDER:
       case op.SEND_SENDER_TT:
-        this.#arity(operation, arity, operation === op.SEND_SENDER ? 3 : 4)
+        this.#checkArity(operation, arity, operation === op.SEND_SENDER ? 3 : 4)
         this.#skipPid()
         return this.#send(operation === op.SEND_SENDER_TT)
       case op.ALIAS_SEND:
       case op.ALIAS_SEND_TT: {
-        this.#arity(operation, arity, operation === op.ALIAS_SEND ? 3 : 4)
+        this.#checkArity(operation, arity, operation === op.ALIAS_SEND ? 3 : 4)
         this.#skipPid()
         const alias = this.#ref()
         const token = operation === op.ALIAS_SEND_TT ? decoder.read() : undefined
@@ -106,13 +106,13 @@ export class ControlReader {
       }
       default:
         // Not a `case`: V8 only builds a jump table if the numbers are close together.
-        return operation === op.CALL ? this.#call(arity) : this.#rare(operation, arity)
+        return operation === op.CALL ? this.#call(arity) : this.#readOtherSignal(operation, arity)
     }
   }
 
   #call(arity: number): void {
-    this.#arity(op.CALL, arity, 4)
-    const from = this.#foreign()
+    this.#checkArity(op.CALL, arity, 4)
+    const from = this.#peerPid()
     const ref = this.#ref()
     const to = this.#pidOrName(this.#self)
     this.#handler.monitor(from, to, ref, true)
@@ -120,21 +120,21 @@ export class ControlReader {
   }
 
   #regSend(token: boolean): void {
-    const name = this.#in.atom()
-    const trace = token ? this.#in.read() : undefined
+    const name = this.#decoder.atom()
+    const trace = token ? this.#decoder.read() : undefined
     this.#deliver(this.#handler.receiverByName(name), trace)
   }
 
   /** Reads the receiver's pid without creating an object for it. */
   #send(token: boolean): void {
-    const decoder = this.#in
+    const decoder = this.#decoder
     let receiver: Receiver | undefined
     if (decoder.bytes[decoder.position] === tag.NEW_PID) {
       decoder.u8()
       if (decoder.atom() !== this.#self) throw new ProtocolError('a message is addressed to a process of another node')
       receiver = this.#handler.receiverByPid(decoder.u32(), decoder.u32(), decoder.u32())
     } else {
-      const to = this.#own(decoder.read())
+      const to = this.#checkOwnPid(decoder.read())
       receiver = this.#handler.receiverByPid(to.id, to.serial, to.creation)
     }
 
@@ -144,99 +144,109 @@ export class ControlReader {
 
   /** Decodes the payload with the receiver's options. Without a receiver it is not decoded at all. */
   #deliver(receiver: Receiver | undefined, token?: Term): void {
-    if (this.#refusal !== undefined) return this.#handler.refused?.(this.#request(), this.#refusal)
+    if (this.#rejection !== undefined) return this.#handler.refused?.(this.#readRequestHead(), this.#rejection)
     if (receiver === undefined) return
-    this.#start = this.#in.position
-    receiver.deliver(this.#payloadAs(receiver.terms), this.#size, this.#peer, this.#as, token)
+    this.#payloadStart = this.#decoder.position
+    receiver.deliver(this.#payloadAs(receiver.terms), this.#size, this.#peer, this.#decodeAgain, token)
   }
 
   /**
    * Reads the label and caller of a `gen` request, `{'$gen_call', From, Request}`. Returns an empty array if the
    * payload is not a 3-tuple.
    */
-  #request(): readonly Term[] {
-    const decoder = this.#in
-    if (this.#versions) this.#version()
+  #readRequestHead(): readonly Term[] {
+    const decoder = this.#decoder
+    if (this.#hasVersionBytes) this.#expectVersion()
     return decoder.u8() === tag.SMALL_TUPLE && decoder.u8() === 3 ? [decoder.read(), decoder.read()] : []
   }
 
-  readonly #as = (terms: DecodeOptions): Term => {
-    this.#in.position = this.#start
+  readonly #decodeAgain = (terms: DecodeOptions): Term => {
+    this.#decoder.position = this.#payloadStart
     return this.#payloadAs(terms)
   }
 
   #payloadAs(terms: DecodeOptions | undefined): Term {
     if (terms === undefined) return this.#payload()
-    this.#in.configure(terms)
+    this.#decoder.configure(terms)
     try {
       return this.#payload()
     } finally {
-      this.#in.configure(this.#terms)
+      this.#decoder.configure(this.#terms)
     }
   }
 
   #payload(): Term {
-    if (this.#refusal !== undefined) return this.#refusal.message
-    const decoder = this.#in
-    if (this.#versions) this.#version()
+    if (this.#rejection !== undefined) return this.#rejection.message
+    const decoder = this.#decoder
+    if (this.#hasVersionBytes) this.#expectVersion()
     const term = decoder.read()
     if (decoder.position !== decoder.end) throw new ProtocolError('a message contains extra bytes after its terms')
     return term
   }
 
-  #version(): void {
-    if (this.#in.u8() !== tag.VERSION) throw new ProtocolError('a term has no version')
+  #expectVersion(): void {
+    if (this.#decoder.u8() !== tag.VERSION) throw new ProtocolError('a term has no version')
   }
 
-  #rare(operation: number, arity: number): void {
+  #readOtherSignal(operation: number, arity: number): void {
     const handler = this.#handler
     switch (operation) {
       case op.LINK:
-        this.#arity(operation, arity, 3)
-        return handler.link(this.#foreign(), this.#ownPid())
+        this.#checkArity(operation, arity, 3)
+        return handler.link(this.#peerPid(), this.#ownPid())
       case op.UNLINK:
         // Sent by nodes that do not support UNLINK_ID. They expect no acknowledgment.
-        this.#arity(operation, arity, 3)
-        return handler.unlink(undefined, this.#foreign(), this.#ownPid())
+        this.#checkArity(operation, arity, 3)
+        return handler.unlink(undefined, this.#peerPid(), this.#ownPid())
       case op.UNLINK_ID:
-        this.#arity(operation, arity, 4)
-        return handler.unlink(this.#unlinkId(), this.#foreign(), this.#ownPid())
+        this.#checkArity(operation, arity, 4)
+        return handler.unlink(this.#unlinkId(), this.#peerPid(), this.#ownPid())
       case op.UNLINK_ID_ACK:
-        this.#arity(operation, arity, 4)
-        return handler.unlinkAck(this.#unlinkId(), this.#foreign(), this.#ownPid())
+        this.#checkArity(operation, arity, 4)
+        return handler.unlinkAck(this.#unlinkId(), this.#peerPid(), this.#ownPid())
       case op.EXIT:
       case op.EXIT_TT: {
-        const [from, to] = this.#pair(operation, arity, operation === op.EXIT ? 4 : 5, operation === op.EXIT_TT)
-        return handler.exit(from, to, this.#in.read(), this.#size)
+        const [from, to] = this.#readFromAndTo(
+          operation,
+          arity,
+          operation === op.EXIT ? 4 : 5,
+          operation === op.EXIT_TT,
+        )
+        return handler.exit(from, to, this.#decoder.read(), this.#size)
       }
       case op.EXIT2:
       case op.EXIT2_TT: {
-        const [from, to] = this.#pair(operation, arity, operation === op.EXIT2 ? 4 : 5, operation === op.EXIT2_TT)
-        return handler.exit2(from, to, this.#in.read(), this.#size)
+        const [from, to] = this.#readFromAndTo(
+          operation,
+          arity,
+          operation === op.EXIT2 ? 4 : 5,
+          operation === op.EXIT2_TT,
+        )
+        return handler.exit2(from, to, this.#decoder.read(), this.#size)
       }
       case op.PAYLOAD_EXIT:
       case op.PAYLOAD_EXIT_TT: {
         const token = operation === op.PAYLOAD_EXIT_TT
-        const [from, to] = this.#pair(operation, arity, token ? 4 : 3, token)
+        const [from, to] = this.#readFromAndTo(operation, arity, token ? 4 : 3, token)
         return handler.exit(from, to, this.#payload(), this.#size)
       }
       case op.PAYLOAD_EXIT2:
       case op.PAYLOAD_EXIT2_TT: {
         const token = operation === op.PAYLOAD_EXIT2_TT
-        const [from, to] = this.#pair(operation, arity, token ? 4 : 3, token)
+        const [from, to] = this.#readFromAndTo(operation, arity, token ? 4 : 3, token)
         return handler.exit2(from, to, this.#payload(), this.#size)
       }
       case op.MONITOR_P:
-        this.#arity(operation, arity, 4)
-        return handler.monitor(this.#foreign(), this.#pidOrName(this.#self), this.#ref())
+        this.#checkArity(operation, arity, 4)
+        return handler.monitor(this.#peerPid(), this.#pidOrName(this.#self), this.#ref())
       case op.DEMONITOR_P:
-        this.#arity(operation, arity, 4)
-        return handler.demonitor(this.#foreign(), this.#pidOrName(this.#self), this.#ref())
+        this.#checkArity(operation, arity, 4)
+        return handler.demonitor(this.#peerPid(), this.#pidOrName(this.#self), this.#ref())
       case op.MONITOR_P_EXIT:
-        this.#arity(operation, arity, 5)
-        return handler.monitorExit(this.#pidOrName(this.#peer), this.#ownPid(), this.#ref(), this.#in.read())
+        this.#checkArity(operation, arity, 5)
+        return handler.monitorExit(this.#pidOrName(this.#peer), this.#ownPid(), this.#ref(), this.#decoder.read())
       case op.PAYLOAD_MONITOR_P_EXIT: {
-        this.#arity(operation, arity, 4)
+        this.#checkArity(operation, arity, 4)
         const from = this.#pidOrName(this.#peer)
         const to = this.#ownPid()
         const ref = this.#ref()
@@ -244,17 +254,17 @@ export class ControlReader {
       }
       case op.SPAWN_REQUEST:
       case op.SPAWN_REQUEST_TT:
-        this.#arity(operation, arity, operation === op.SPAWN_REQUEST ? 6 : 7)
+        this.#checkArity(operation, arity, operation === op.SPAWN_REQUEST ? 6 : 7)
         return this.#spawnRequest(operation === op.SPAWN_REQUEST_TT)
       case op.SPAWN_REPLY:
       case op.SPAWN_REPLY_TT:
-        this.#arity(operation, arity, operation === op.SPAWN_REPLY ? 5 : 6)
+        this.#checkArity(operation, arity, operation === op.SPAWN_REPLY ? 5 : 6)
         return handler.spawnReply(this.#ref(), this.#ownPid(), this.#integer(), this.#pidOrError())
       case op.ALTACT_SIG_SEND:
         return this.#altact(arity)
       case op.GROUP_LEADER:
         // Tsunagi has no group leaders, so the signal is accepted and ignored.
-        this.#arity(operation, arity, 3)
+        this.#checkArity(operation, arity, 3)
         this.#pid()
         this.#pid()
         return
@@ -267,9 +277,9 @@ export class ControlReader {
   #altact(arity: number): void {
     if (arity < 4) throw new ProtocolError(`control operation ${op.ALTACT_SIG_SEND} with ${arity} elements`)
     const flags = this.#integer()
-    const from = this.#foreign()
-    const to = flags & op.ALTACT.name ? this.#in.atom() : flags & op.ALTACT.alias ? this.#ref() : this.#ownPid()
-    for (let i = 4; i < arity; i++) this.#in.read()
+    const from = this.#peerPid()
+    const to = flags & op.ALTACT.name ? this.#decoder.atom() : flags & op.ALTACT.alias ? this.#ref() : this.#ownPid()
+    for (let i = 4; i < arity; i++) this.#decoder.read()
 
     if (flags & op.ALTACT.exit) this.#handler.exit2(from, to, this.#payload(), this.#size)
     else this.#deliver(this.#receiver(to))
@@ -281,9 +291,9 @@ export class ControlReader {
   }
 
   #spawnRequest(token: boolean): void {
-    const decoder = this.#in
+    const decoder = this.#decoder
     const id = this.#ref()
-    const from = this.#foreign()
+    const from = this.#peerPid()
     // Skip the group leader, which Tsunagi does not use.
     this.#pid()
 
@@ -295,11 +305,11 @@ export class ControlReader {
     const trace = token ? decoder.read() : undefined
 
     const start = decoder.position
-    const refused = this.#refusal !== undefined
-    const args = refused ? [] : this.#list(this.#payload())
+    const refused = this.#rejection !== undefined
+    const args = refused ? [] : this.#checkArgs(this.#payload())
     const argsAs = (terms: DecodeOptions): readonly Term[] => {
       decoder.position = start
-      return this.#list(this.#payloadAs(terms))
+      return this.#checkArgs(this.#payloadAs(terms))
     }
 
     const [module, name] = mfa as unknown as [AtomValue, AtomValue]
@@ -310,20 +320,20 @@ export class ControlReader {
   }
 
   /** Validates the argument list of a spawn request. */
-  #list(args: Term): readonly Term[] {
+  #checkArgs(args: Term): readonly Term[] {
     if (!Array.isArray(args) || isTuple(args)) throw new ProtocolError('a spawn request has no list of arguments')
     return args
   }
 
-  #pair(operation: number, arity: number, expected: number, token: boolean): [Pid, Pid] {
-    this.#arity(operation, arity, expected)
-    const from = this.#foreign()
+  #readFromAndTo(operation: number, arity: number, expected: number, token: boolean): [Pid, Pid] {
+    this.#checkArity(operation, arity, expected)
+    const from = this.#peerPid()
     const to = this.#ownPid()
-    if (token) this.#in.read()
+    if (token) this.#decoder.read()
     return [from, to]
   }
 
-  #arity(operation: number, arity: number, expected: number): void {
+  #checkArity(operation: number, arity: number, expected: number): void {
     if (arity !== expected) {
       throw new ProtocolError(`control operation ${operation} with ${arity} elements instead of ${expected}`)
     }
@@ -331,7 +341,7 @@ export class ControlReader {
 
   /** Skips the sender's pid, which is not needed, without creating an object for it. */
   #skipPid(): void {
-    const decoder = this.#in
+    const decoder = this.#decoder
     if (decoder.bytes[decoder.position] !== tag.NEW_PID) {
       if (!(decoder.read() instanceof Pid)) throw new ProtocolError('the sender of a message is not a pid')
       return
@@ -345,14 +355,14 @@ export class ControlReader {
 
   /** Reads a pid that may belong to any node. */
   #pid(): Pid {
-    const pid = this.#in.read()
+    const pid = this.#decoder.read()
     if (!(pid instanceof Pid)) throw new ProtocolError('a signal contains another term instead of a pid')
     return pid
   }
 
   /** Reads the result of a spawn request: a pid, or an atom that gives the reason for the failure. */
   #pidOrError(): Term {
-    const result = this.#in.read()
+    const result = this.#decoder.read()
     const isPid = result instanceof Pid && result.nodeAtom === this.#peer
     // Some atoms are represented by JavaScript values: true, false, null and undefined.
     const isError = isAtom(result) || typeof result === 'boolean' || result === null || result === undefined
@@ -361,25 +371,25 @@ export class ControlReader {
   }
 
   /** Reads a pid, which must belong to the peer. */
-  #foreign(): Pid {
-    const pid = this.#in.read()
+  #peerPid(): Pid {
+    const pid = this.#decoder.read()
     if (!(pid instanceof Pid)) throw new ProtocolError('the sender of a signal is not a pid')
     if (pid.nodeAtom !== this.#peer) throw new ProtocolError(`a signal claims to come from a process of ${pid.node}`)
     return pid
   }
 
   #ownPid(): Pid {
-    return this.#own(this.#in.read())
+    return this.#checkOwnPid(this.#decoder.read())
   }
 
-  #own(pid: Term): Pid {
+  #checkOwnPid(pid: Term): Pid {
     if (!(pid instanceof Pid)) throw new ProtocolError('the receiver of a signal is not a pid')
     if (pid.nodeAtom !== this.#self) throw new ProtocolError(`a signal is addressed to a process of ${pid.node}`)
     return pid
   }
 
   #pidOrName(node: Atom): Pid | Atom {
-    const decoder = this.#in
+    const decoder = this.#decoder
     if (decoder.bytes[decoder.position] !== tag.NEW_PID) return decoder.atom()
     const target = decoder.read() as Pid
     if (target.nodeAtom !== node) throw new ProtocolError(`a monitor signal concerns a process of ${target.node}`)
@@ -387,13 +397,13 @@ export class ControlReader {
   }
 
   #ref(): Reference {
-    const ref = this.#in.read()
+    const ref = this.#decoder.read()
     if (!(ref instanceof Reference)) throw new ProtocolError('a signal has no reference')
     return ref
   }
 
   #unlinkId(): number | bigint {
-    const id = this.#in.read()
+    const id = this.#decoder.read()
     const isInteger = typeof id === 'bigint' || Number.isInteger(id)
     if (!isInteger || (id as number | bigint) < 1 || (id as number | bigint) > 0xffff_ffff_ffff_ffffn) {
       throw new ProtocolError('an unlink signal has no valid id')
@@ -402,7 +412,7 @@ export class ControlReader {
   }
 
   #integer(): number {
-    const value = this.#in.read()
+    const value = this.#decoder.read()
     if (typeof value === 'bigint') return Number(BigInt.asUintN(32, value))
     if (typeof value !== 'number' || !Number.isInteger(value)) throw new ProtocolError('a signal has no flags')
     return value

@@ -41,7 +41,7 @@ export const FRAGMENT_ABOVE = FRAGMENT_BYTES + 1024
  * together over the limit for incomplete messages, the buffer gets only one eighth of headroom.
  */
 const RESERVED_BYTES = 2 * 1024 * 1024
-const RESERVED_TIMES = 8
+const RESERVE_FACTOR = 8
 
 /** Creates the error for a message that exceeds the receiver's size limit. `by` names the receiving node. */
 export function messageTooLarge(bytes: number, limit: number, by: string): TsunagiError {
@@ -50,7 +50,7 @@ export function messageTooLarge(bytes: number, limit: number, by: string): Tsuna
 }
 
 /** Minimum number of bytes charged per fragment. Otherwise a peer could send unlimited empty fragments. */
-const LEAST_COST = 256
+const MIN_FRAGMENT_COST_BYTES = 256
 
 /**
  * A large outgoing message, split into frames:
@@ -65,7 +65,7 @@ export class OutgoingFragments {
   readonly #atoms: Buffer
   readonly #body: Buffer
   #offset = 0
-  #left: number
+  #fragmentsLeft: number
 
   /**
    * Retains both buffers without copying them.
@@ -77,11 +77,11 @@ export class OutgoingFragments {
     this.#sequence = sequence
     this.#atoms = atoms
     this.#body = body
-    this.#left = Math.max(1, Math.ceil(body.length / FRAGMENT_BYTES))
+    this.#fragmentsLeft = Math.max(1, Math.ceil(body.length / FRAGMENT_BYTES))
   }
 
   get done(): boolean {
-    return this.#left === 0
+    return this.#fragmentsLeft === 0
   }
 
   /** Bytes of the message that are still to be sent. */
@@ -98,10 +98,10 @@ export class OutgoingFragments {
     head[4] = tag.VERSION
     head[5] = first ? tag.FIRST_FRAGMENT : tag.NEXT_FRAGMENT
     head.writeBigUInt64BE(BigInt(this.#sequence), 6)
-    head.writeBigUInt64BE(BigInt(this.#left), 14)
+    head.writeBigUInt64BE(BigInt(this.#fragmentsLeft), 14)
     if (first) this.#atoms.copy(head, 22)
     this.#offset += data.length
-    this.#left--
+    this.#fragmentsLeft--
     return [head, data]
   }
 }
@@ -130,7 +130,7 @@ export interface Assembled {
   readonly discarded?: number | undefined
 }
 
-const NOTHING = Buffer.alloc(0)
+const EMPTY_BUFFER = Buffer.alloc(0)
 
 /**
  * Assembles incoming fragments within limits. Sequences may interleave, but the fragments of each must arrive in order.
@@ -168,7 +168,7 @@ export class IncomingFragments {
 
     const sequence = {
       refs,
-      memory: NOTHING,
+      memory: EMPTY_BUFFER,
       bytes: 0,
       cost: 0,
       left: left + 1n,
@@ -195,7 +195,7 @@ export class IncomingFragments {
     const { fragmentedBytes } = this.#limits
     const bytes = sequence.bytes + data.length
     if (!sequence.discarded) {
-      const cost = Math.max(data.length, LEAST_COST)
+      const cost = Math.max(data.length, MIN_FRAGMENT_COST_BYTES)
       sequence.cost += cost
       this.#cost += cost
       if (this.#cost > fragmentedBytes) {
@@ -236,7 +236,7 @@ export class IncomingFragments {
     const { memory } = sequence
     const announced = bytes + Number(sequence.left - 1n) * FRAGMENT_BYTES
     const others = this.#reserved - memory.length
-    let size = Math.min(announced, Math.max(RESERVED_BYTES, bytes * RESERVED_TIMES))
+    let size = Math.min(announced, Math.max(RESERVED_BYTES, bytes * RESERVE_FACTOR))
     if (others + size > this.#limits.fragmentedBytes) size = Math.min(announced, bytes + (bytes >> 3))
     sequence.memory = Buffer.allocUnsafeSlow(size)
     sequence.memory.set(memory.subarray(0, sequence.bytes))
@@ -287,7 +287,7 @@ interface Sender {
 }
 
 /** Bytes of the length, version and tag before the atom header. */
-const BEFORE_ATOMS = 6
+const ATOM_HEADER_OFFSET = 6
 
 /**
  * Sends large messages in fragments. While the carrier has room, fragments are sent round-robin, so that one large
@@ -327,9 +327,9 @@ export class BigMessages {
 
   /** Whether a message from `from` to `to` may have to wait for an in-flight message. */
   holds(from: Source, to: Target): boolean {
-    if (this.#crowded) return true
+    if (this.#atStreamLimit) return true
     const sender = this.#senders.get(from.key)
-    return sender !== undefined && (sender.streams.has(keyOf(to)) || mustWait(sender, to))
+    return sender !== undefined && (sender.streams.has(targetKey(to)) || mustWait(sender, to))
   }
 
   /**
@@ -349,8 +349,8 @@ export class BigMessages {
       return
     }
 
-    this.#take(sender, to, message)
-    this.#forget(sender)
+    this.#dispatch(sender, to, message)
+    this.#removeIfIdle(sender)
     if (!this.#outbox.blocked) this.feed()
   }
 
@@ -362,28 +362,28 @@ export class BigMessages {
       // Round-robin: move the stream to the back of the queue.
       this.#streams.delete(stream)
       this.#streams.add(stream)
-      this.#put(stream)
+      this.#sendNextFragment(stream)
     }
   }
 
   /** Sends everything, even if the carrier is full. Called before the link closes. */
   flush(): void {
-    while (this.#streams.size > 0) for (const stream of [...this.#streams]) this.#put(stream)
+    while (this.#streams.size > 0) for (const stream of [...this.#streams]) this.#sendNextFragment(stream)
   }
 
   /** Whether starting another message could exceed the peer's limit on concurrent fragment sequences. */
-  get #crowded(): boolean {
+  get #atStreamLimit(): boolean {
     return this.#streams.size + this.#parked.size >= this.#maxStreams
   }
 
-  #take(sender: Sender, to: Target, message: FramedMessage): void {
-    const key = keyOf(to)
+  #dispatch(sender: Sender, to: Target, message: FramedMessage): void {
+    const key = targetKey(to)
     const stream = sender.streams.get(key)
     if (stream !== undefined) {
       stream.waiting.push(message)
       this.#bytesLeft += message.frame.length
     } else if (message.fragmented) {
-      const started = { sender, to, key, current: this.#cut(message), slab: message.slab, size: 0, waiting: [] }
+      const started = { sender, to, key, current: this.#split(message), slab: message.slab, size: 0, waiting: [] }
       sender.streams.set(key, started)
       this.#start(started)
     } else {
@@ -398,11 +398,11 @@ export class BigMessages {
 
   #start(stream: Stream): void {
     const { bytesLeft } = stream.current
-    const crowded = this.#crowded
+    const atStreamLimit = this.#atStreamLimit
     stream.size = bytesLeft
     this.#bytesLeft += bytesLeft
     this.#parked.add(stream)
-    if (!crowded) this.#put(stream)
+    if (!atStreamLimit) this.#sendNextFragment(stream)
     this.#unpark()
   }
 
@@ -416,7 +416,7 @@ export class BigMessages {
     }
   }
 
-  #put(stream: Stream): void {
+  #sendNextFragment(stream: Stream): void {
     const [head, data] = stream.current.next()
     this.#outbox.push(head)
     this.#outbox.push(data, stream.slab)
@@ -435,7 +435,7 @@ export class BigMessages {
     for (const [i, next] of waiting.entries()) {
       this.#bytesLeft -= next.frame.length
       if (next.fragmented) {
-        stream.current = this.#cut(next)
+        stream.current = this.#split(next)
         stream.slab = next.slab
         waiting.splice(0, i + 1)
         return this.#start(stream)
@@ -459,21 +459,25 @@ export class BigMessages {
       if (isAmbiguous(sender, to)) break
       released++
       this.#bytesLeft -= message.frame.length
-      this.#take(sender, to, message)
+      this.#dispatch(sender, to, message)
     }
 
     waiting.splice(0, released)
     sender.releasing = false
-    this.#forget(sender)
+    this.#removeIfIdle(sender)
   }
 
-  #forget(sender: Sender): void {
+  #removeIfIdle(sender: Sender): void {
     if (sender.streams.size === 0 && sender.waiting.length === 0) this.#senders.delete(sender.key)
   }
 
-  #cut({ frame, bodyOffset }: FramedMessage): OutgoingFragments {
+  #split({ frame, bodyOffset }: FramedMessage): OutgoingFragments {
     this.#sequence = this.#sequence === Number.MAX_SAFE_INTEGER ? 1 : this.#sequence + 1
-    return new OutgoingFragments(this.#sequence, frame.subarray(BEFORE_ATOMS, bodyOffset), frame.subarray(bodyOffset))
+    return new OutgoingFragments(
+      this.#sequence,
+      frame.subarray(ATOM_HEADER_OFFSET, bodyOffset),
+      frame.subarray(bodyOffset),
+    )
   }
 }
 
@@ -483,16 +487,17 @@ function mustWait(sender: Sender, to: Target): boolean {
 
 /** Whether an in-flight message may be for the same process under a different address. */
 function isAmbiguous(sender: Sender, to: Target): boolean {
-  const key = keyOf(to)
-  for (const stream of sender.streams.values()) if (stream.key !== key && !areTwo(stream.to, to)) return true
+  const key = targetKey(to)
+  for (const stream of sender.streams.values())
+    if (stream.key !== key && !areDistinctProcesses(stream.to, to)) return true
   return false
 }
 
 /** Whether two different addresses must belong to different processes: a process has one pid and at most one name. */
-function areTwo(a: Target, b: Target): boolean {
+function areDistinctProcesses(a: Target, b: Target): boolean {
   return (a instanceof Pid && b instanceof Pid) || (isAtom(a) && isAtom(b))
 }
 
-function keyOf(to: Target): string {
+function targetKey(to: Target): string {
   return 'key' in to ? to.key : to.name
 }

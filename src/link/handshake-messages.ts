@@ -112,7 +112,7 @@ function atomBytes(text: string): Uint8Array {
 const atomText = (bytes: Uint8Array): string => bufferOf(bytes).toString('latin1')
 
 /** `any*`: bytes that later versions may add. */
-function withMore<T>(layout: Layout<T>): Layout<T> {
+function withTrailingBytes<T>(layout: Layout<T>): Layout<T> {
   return {
     write: layout.write,
     read(from, at) {
@@ -138,7 +138,7 @@ const creation6 = mapped(
   (creation: number | undefined) => creation ?? 0,
   (creation) => creation,
 )
-const name6 = withMore(mapped(sized, atomBytes, atomText))
+const name6 = withTrailingBytes(mapped(sized, atomBytes, atomText))
 
 export const sendName: HandshakeMessage<SendName> = message(
   'its name',
@@ -146,7 +146,7 @@ export const sendName: HandshakeMessage<SendName> = message(
     N: fields<SendName>({ version: version6, flags: u64, creation: creation6, name: name6 }),
     n: fields<SendName>({ version: version5, flags: flags5, creation: absent(undefined), name: name5 }),
   },
-  ({ flags, name }) => invalidName(name, (flags & DFLAG.NAME_ME) !== 0n),
+  ({ flags, name }) => validateName(name, (flags & DFLAG.NAME_ME) !== 0n),
 )
 
 export const challenge: HandshakeMessage<Challenge> = message(
@@ -161,12 +161,12 @@ export const challenge: HandshakeMessage<Challenge> = message(
       name: name5,
     }),
   },
-  ({ name }) => invalidName(name),
+  ({ name }) => validateName(name),
 )
 
 const named = fields<{ name: string; creation: number }>({
   name: text,
-  creation: withMore(u32),
+  creation: withTrailingBytes(u32),
 })
 
 /** A field that holds one of the given words and extends to the end of the message. */
@@ -197,7 +197,7 @@ export const status: HandshakeMessage<Status> = message(
       },
     },
   },
-  (it) => (it.status === 'named' ? invalidName(it.name) : undefined),
+  (it) => (it.status === 'named' ? validateName(it.name) : undefined),
 )
 
 /** The dialing node's reply to `alive`: "true" continues, "false" gives up. */
@@ -245,7 +245,7 @@ export function randomChallenge(): number {
   return randomBytes(4).readUInt32BE(0)
 }
 
-function invalidName(name: string, hostOnly = false): string | undefined {
+function validateName(name: string, hostOnly = false): string | undefined {
   if (splitNodeName(hostOnly ? `x@${name}` : name) !== undefined) return undefined
   return hostOnly ? 'an invalid host' : 'an invalid node name'
 }

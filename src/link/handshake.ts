@@ -37,7 +37,10 @@ export function startHandshake(config: HandshakeConfig): Step {
 
   const version = 'name' in own ? (config.version ?? 6) : 6
   const identity = 'name' in own ? own : { name: own.host, creation: 0 }
-  return proceed({ phase: 'await-status' }, wire.sendName.encode({ version, flags: announced(config), ...identity }))
+  return proceed(
+    { phase: 'await-status' },
+    wire.sendName.encode({ version, flags: announcedFlags(config), ...identity }),
+  )
 }
 
 /**
@@ -51,7 +54,7 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
   const peerName = 'accepted' in state ? state.accepted.peer.name : 'peerName' in config ? config.peerName : undefined
   const peer = peerName ?? 'the peer'
 
-  const speaksOther = (what: string): Step => {
+  const protocolMismatch = (what: string): Step => {
     const reason = `${peer} does not speak the Erlang distribution protocol: ${what}`
     return fail(new ConnectError('ERR_CONNECT_PROTOCOL', peerName, reason))
   }
@@ -60,7 +63,7 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
     case 'message':
       try {
         const message = phase.awaits.decode(event.message)
-        if ('malformed' in message) return speaksOther(`it sent ${message.detail}`)
+        if ('malformed' in message) return protocolMismatch(`it sent ${message.detail}`)
         return phase.next(config, state, message)
       } catch (cause) {
         const reason = `the handshake with ${peer} failed because of an error in this node: ${cause}`
@@ -76,7 +79,7 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
     }
     case 'too-long': {
       const { bytes, limit, hint } = event
-      return speaksOther(hint ?? `it announced a message of ${bytes} bytes, and at most ${limit} are allowed`)
+      return protocolMismatch(hint ?? `it announced a message of ${bytes} bytes, and at most ${limit} are allowed`)
     }
   }
 }
@@ -106,7 +109,7 @@ export function refuseToDial(own: DialConfig['own'], peerName: string): ConnectE
 }
 
 /** As in OTP, a node that requests a name is hidden until it has one. */
-function announced({ own, flags }: DialConfig): bigint {
+function announcedFlags({ own, flags }: DialConfig): bigint {
   return 'name' in own ? flags & ~DFLAG.NAME_ME : (flags & ~DFLAG.PUBLISHED) | DFLAG.NAME_ME
 }
 
@@ -138,16 +141,19 @@ const phases: Phases = {
       }
 
       if (status.status === 'named') {
-        if ('name' in own) return fail(unasked(peerName, 'assigned a name to this node, which already has one'))
+        if ('name' in own)
+          return fail(nameAssignmentError(peerName, 'assigned a name to this node, which already has one'))
         if (hostOf(status.name) !== own.host) {
-          return fail(unasked(peerName, 'assigned this node a name on another host'))
+          return fail(nameAssignmentError(peerName, 'assigned this node a name on another host'))
         }
         const given = { name: status.name, creation: status.creation }
         return proceed({ phase: 'await-challenge', own: given, welcome: 'ok' })
       }
 
       if (!('name' in own)) {
-        return fail(unasked(peerName, 'did not assign a name to this node: it is older than OTP 23, or assigns none'))
+        return fail(
+          nameAssignmentError(peerName, 'did not assign a name to this node: it is older than OTP 23, or assigns none'),
+        )
       }
 
       switch (status.status) {
@@ -193,7 +199,7 @@ const phases: Phases = {
 
       // This node started with version 5, and the peer supports version 6.
       const isIncomplete = config.version === 5 && message.version === 6
-      const rest = { flags: announced(config), creation: own.creation }
+      const rest = { flags: announcedFlags(config), creation: own.creation }
       const complement = isIncomplete ? [wire.complement.encode(rest)] : []
       return proceed({ phase: 'await-ack', own, welcome, peer, challenge }, ...complement, reply)
     },
@@ -212,7 +218,7 @@ const phases: Phases = {
         return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
       }
 
-      const result = { own, peer, flags: announced(config) & peer.flags, welcome }
+      const result = { own, peer, flags: announcedFlags(config) & peer.flags, welcome }
       return { state: { phase: 'over' }, actions: [{ do: 'done', result }] }
     },
     closed({ cookieFor, peerName }, _state, cause) {
@@ -225,14 +231,14 @@ const phases: Phases = {
 
       const reason =
         `${peerName} closed the connection after this node sent the digest of its cookie, so the cookies differ: ` +
-        `give both nodes the same \`cookie\`${quotesIn(cookieFor(peerName))}`
+        `give both nodes the same \`cookie\`${quotedCookieHint(cookieFor(peerName))}`
       return new ConnectError('ERR_CONNECT_COOKIE', peerName, reason, { cause, permanent: true })
     },
   },
   'await-name': {
     awaits: wire.sendName,
     next(config, _state, message: SendName) {
-      if ((message.flags & DFLAG.NAME_ME) !== 0n) return onNameless(config, message)
+      if ((message.flags & DFLAG.NAME_ME) !== 0n) return handleNameRequest(config, message)
 
       const { creation, name, version } = message
       const peer = { name, flags: withImplied(message.flags), creation: creation ?? 0 }
@@ -241,7 +247,7 @@ const phases: Phases = {
         return refuse(new ConnectError('ERR_CONNECT_SELF', name, reason, { permanent: true }))
       }
 
-      const refusal = missingFlags(config, peer, version === 5 ? LOWER_32 : ~0n) ?? config.refuses?.(name)
+      const refusal = missingFlags(config, peer, version === 5 ? LOWER_32_BITS : ~0n) ?? config.refuses?.(name)
       if (refusal !== undefined) return refuse(refusal)
 
       const decision = config.decide(name, { flags: peer.flags, creation, hidden: isHidden(peer.flags) })
@@ -253,10 +259,10 @@ const phases: Phases = {
         case 'alive':
           return proceed({ phase: 'await-alive-answer', accepted }, wire.status.encode({ status: decision }))
         case 'busy':
-          return fail(refusals.busy(name))
+          return fail(rejectionErrors.busy(name))
         case 'nok':
         case 'not_allowed':
-          return fail(refusals[decision](name), wire.status.encode({ status: decision }))
+          return fail(rejectionErrors[decision](name), wire.status.encode({ status: decision }))
       }
     },
     closed(_config, _state, cause) {
@@ -267,8 +273,8 @@ const phases: Phases = {
   'await-alive-answer': {
     awaits: wire.aliveAnswer,
     next: (config, { accepted }, { goOn }: { readonly goOn: boolean }) =>
-      goOn ? challengePeer(config, accepted) : fail(gaveUp(accepted)),
-    closed: (_config, { accepted }, cause) => gaveUp(accepted, cause),
+      goOn ? challengePeer(config, accepted) : fail(alreadyConnectedError(accepted)),
+    closed: (_config, { accepted }, cause) => alreadyConnectedError(accepted, cause),
   },
   'await-complement': {
     awaits: wire.complement,
@@ -286,7 +292,7 @@ const phases: Phases = {
       const { peer, ownFlags, replaces } = accepted
       const cookie = cookieFor(peer.name)
       if (!sameDigest(reply.digest, digest(cookie, challenge))) {
-        const reason = `${peer.name} tried to connect with a different cookie: give both nodes the same one${quotesIn(cookie)}`
+        const reason = `${peer.name} tried to connect with a different cookie: give both nodes the same one${quotedCookieHint(cookie)}`
         return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
       }
 
@@ -304,12 +310,12 @@ const phases: Phases = {
 }
 
 /** Returns a hint to append to a cookie mismatch error if the cookie is quoted, as can happen with env files. */
-function quotesIn(cookie: string): string {
+function quotedCookieHint(cookie: string): string {
   if (!/^(["']).*\1$/s.test(cookie)) return ''
   return ". This node's cookie has quotes around it, which `docker run --env-file` does not remove"
 }
 
-function unasked(peerName: string, what: string): ConnectError {
+function nameAssignmentError(peerName: string, what: string): ConnectError {
   return new ConnectError('ERR_CONNECT_PROTOCOL', peerName, `${peerName} ${what}`, { permanent: true })
 }
 
@@ -317,14 +323,14 @@ function isReset(error: Error): boolean {
   return 'code' in error && (error.code === 'ECONNRESET' || error.code === 'EPIPE' || error.code === 'ECONNABORTED')
 }
 
-const LOWER_32 = 0xffff_ffffn
+const LOWER_32_BITS = 0xffff_ffffn
 
 /** Tells the peer that it may not connect. */
 function refuse(error: ConnectError): Step {
   return fail(error, wire.status.encode({ status: 'not_allowed' }))
 }
 
-function gaveUp({ peer }: Accepted, cause?: Error): ConnectError {
+function alreadyConnectedError({ peer }: Accepted, cause?: Error): ConnectError {
   const reason = `${peer.name} gave up its connection, because it is already connected`
   return new ConnectError('ERR_CONNECT_ALREADY_CONNECTED', peer.name, reason, { cause })
 }
@@ -341,7 +347,7 @@ function closedAfterChallenge(
 }
 
 /** Handles a dialing node that sent only its host and requests a name. */
-function onNameless(config: AcceptConfig, { name: host, flags, version }: SendName): Step {
+function handleNameRequest(config: AcceptConfig, { name: host, flags, version }: SendName): Step {
   const identity = config.nameFor?.(host)
   if (identity === undefined) {
     const reason = `a node on ${host} requested a name, and this node assigns none`
@@ -370,7 +376,7 @@ function challengePeer(config: AcceptConfig, accepted: Accepted, ...before: read
   return proceed({ phase, accepted, challenge }, ...before, message)
 }
 
-const refusals: Record<Extract<Decision, 'nok' | 'busy' | 'not_allowed'>, (peerName: string) => ConnectError> = {
+const rejectionErrors: Record<Extract<Decision, 'nok' | 'busy' | 'not_allowed'>, (peerName: string) => ConnectError> = {
   nok: (peerName) => {
     const reason = `${peerName} and this node dialled each other at the same time, and this node's connection takes precedence`
     return new ConnectError('ERR_CONNECT_SIMULTANEOUS', peerName, reason)

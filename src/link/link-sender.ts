@@ -50,12 +50,12 @@ export class LinkSender {
   readonly #limits: Limits
   readonly #options: LinkSenderOptions
   readonly #outbox: Outbox
-  readonly #big: BigMessages
-  readonly #main: MessageWriter
+  readonly #fragments: BigMessages
+  readonly #mainWriter: MessageWriter
   readonly #refs: AtomRefs
   readonly #framing: { readonly header: boolean }
   #isForTsunagi = false
-  #largest = Number.POSITIVE_INFINITY
+  #maxMessageBytes = Number.POSITIVE_INFINITY
   #full = false
   /** The number of messages sent so far. */
   messages = 0
@@ -71,20 +71,20 @@ export class LinkSender {
 
     this.#limits = options.limits
     this.#outbox = new Outbox(options.carrier, {
-      onRoom: () => this.#big.feed(),
+      onRoom: () => this.#fragments.feed(),
       onWritten: () => this.#onWritten(),
     })
-    this.#big = new BigMessages(this.#outbox, options.limits)
+    this.#fragments = new BigMessages(this.#outbox, options.limits)
 
     const cached = this.#has(DFLAG.DIST_HDR_ATOM_CACHE)
     this.#framing = { header: cached || this.#has(DFLAG.FRAGMENTS) }
     this.#refs = cached ? new OutgoingAtomCache(options.budget) : new NoAtomCache(options.budget)
-    this.#main = this.#writer(this.#outbox.writer, this.#refs)
+    this.#mainWriter = this.#createWriter(this.#outbox.writer, this.#refs)
   }
 
   /** Bytes that have not left this process yet. */
   get queuedBytes(): number {
-    return this.#outbox.queuedBytes + this.#big.bytesLeft
+    return this.#outbox.queuedBytes + this.#fragments.bytesLeft
   }
 
   /** Bytes sent or queued so far. */
@@ -108,7 +108,7 @@ export class LinkSender {
    */
   peerIsTsunagi(): void {
     this.#isForTsunagi = true
-    this.#main.isForTsunagi = true
+    this.#mainWriter.isForTsunagi = true
     this.#options.budget?.removeLimits()
     // Assume that the peer's limit equals this node's until the peer announces its own (`LARGEST_MESSAGE_FEATURE`).
     this.largest = this.#limits.fragmentedBytes
@@ -116,17 +116,17 @@ export class LinkSender {
 
   /** The size of the largest message that the peer accepts, in bytes. Larger ones throw `ERR_LIMIT`. */
   get largest(): number {
-    return this.#largest
+    return this.#maxMessageBytes
   }
 
   set largest(bytes: number) {
-    this.#largest = bytes
-    this.#main.largest = bytes
+    this.#maxMessageBytes = bytes
+    this.#mainWriter.largest = bytes
   }
 
   /** @throws TsunagiError `ERR_LIMIT` if the peer rejects messages of this size, in bytes. */
   checkSize(bytes: number): void {
-    if (bytes > this.#largest) throw messageTooLarge(bytes, this.#largest, 'the other node')
+    if (bytes > this.#maxMessageBytes) throw messageTooLarge(bytes, this.#maxMessageBytes, 'the other node')
   }
 
   /** Call this when the carrier has room again. */
@@ -141,13 +141,13 @@ export class LinkSender {
 
   /** Passes everything that is queued to the carrier, including large messages. Later messages are dropped. */
   close(): void {
-    this.#big.flush()
+    this.#fragments.flush()
     this.#outbox.close()
   }
 
   /** REG_SEND; or REG_SEND_TT with a token, if the peer runs Tsunagi. */
   sendToName(from: Pid, name: Atom, message: Term, stringKeys?: boolean, token?: Term): boolean {
-    this.#admit()
+    this.#checkQueueLimit()
 
     const traced = token !== undefined && this.#isForTsunagi
     const writer = this.#begin(from, name, traced ? 5 : 4, traced ? op.REG_SEND_TT : op.REG_SEND)
@@ -166,7 +166,7 @@ export class LinkSender {
 
   /** CALL: a message that also makes the sender monitor the receiver. The peer must support the `call` feature. */
   call(from: Pid, to: Pid | Atom, ref: Reference, message: Term): boolean {
-    this.#admit()
+    this.#checkQueueLimit()
 
     const writer = this.#begin(from, to, 4, op.CALL)
     try {
@@ -184,7 +184,7 @@ export class LinkSender {
 
   /** SEND_SENDER, or SEND if the peer does not support it; or SEND_SENDER_TT with a token, if the peer runs Tsunagi. */
   sendToPid(from: Pid, to: Pid, message: Term, stringKeys?: boolean, token?: Term): boolean {
-    this.#admit()
+    this.#checkQueueLimit()
 
     const sender = this.#sendSender
     const traced = token !== undefined && sender && this.#isForTsunagi
@@ -211,7 +211,7 @@ export class LinkSender {
    */
   sendToAlias(from: Pid, to: Reference, message: Term, owner?: Pid): boolean {
     if (!this.#alias) return true
-    this.#admit()
+    this.#checkQueueLimit()
 
     const altact = this.#altact
     const receiver = owner ?? to
@@ -262,22 +262,22 @@ export class LinkSender {
    * MONITOR_P. Does nothing if the peer does not support monitors: then the monitor fires only when the link closes.
    */
   monitor(from: Pid, target: Pid | Atom, ref: Reference): boolean {
-    return this.#monitoring(op.MONITOR_P, from, target, ref)
+    return this.#sendMonitorSignal(op.MONITOR_P, from, target, ref)
   }
 
   demonitor(from: Pid, target: Pid | Atom, ref: Reference): boolean {
-    return this.#monitoring(op.DEMONITOR_P, from, target, ref)
+    return this.#sendMonitorSignal(op.DEMONITOR_P, from, target, ref)
   }
 
   /** Written without an array of fields, because every call sends a MONITOR_P and a DEMONITOR_P. */
-  #monitoring(operation: number, from: Pid, target: Pid | Atom, ref: Reference): boolean {
+  #sendMonitorSignal(operation: number, from: Pid, target: Pid | Atom, ref: Reference): boolean {
     const byPid = target instanceof Pid
     if (!(byPid ? this.#monitorsPids : this.#monitorsNames)) return true
 
     const writer = this.#begin(from, target, 4, operation)
     try {
       // Only a monitor by name can introduce an atom that the peer does not know.
-      this.#exempt(byPid || operation === op.DEMONITOR_P)
+      this.#setBudgetExempt(byPid || operation === op.DEMONITOR_P)
       writer.pid(from)
       if (byPid) writer.pid(target)
       else writer.atom(target)
@@ -285,7 +285,7 @@ export class LinkSender {
     } catch (error) {
       throw writer.fail(ref, error)
     } finally {
-      this.#exempt(false)
+      this.#setBudgetExempt(false)
     }
 
     return this.#end(writer, from, target)
@@ -326,20 +326,20 @@ export class LinkSender {
   #control(from: Source, to: Target, operation: number, fields: readonly Term[], payload?: readonly [Term]): boolean {
     const writer = this.#begin(from, to, fields.length + 1, operation)
     try {
-      this.#exempt(operation !== op.SPAWN_REQUEST && operation !== op.SPAWN_REQUEST_TT)
+      this.#setBudgetExempt(operation !== op.SPAWN_REQUEST && operation !== op.SPAWN_REQUEST_TT)
       for (const field of fields) writer.write(field)
-      this.#exempt(false)
+      this.#setBudgetExempt(false)
       if (payload !== undefined) writer.payload(payload[0])
     } catch (error) {
       throw writer.fail(payload?.[0] ?? fields.at(-1), error)
     } finally {
-      this.#exempt(false)
+      this.#setBudgetExempt(false)
     }
 
     return this.#end(writer, from, to)
   }
 
-  #exempt(exempt: boolean): void {
+  #setBudgetExempt(exempt: boolean): void {
     const { budget } = this.#options
     if (budget !== undefined) budget.exempt = exempt
   }
@@ -348,7 +348,7 @@ export class LinkSender {
     return (this.#flags & flag) !== 0n
   }
 
-  #writer(out: Writer, refs: AtomRefs): MessageWriter {
+  #createWriter(out: Writer, refs: AtomRefs): MessageWriter {
     const { stringKeys } = this.#options
     const nativeRecords = this.#has(DFLAG.NATIVE_RECORDS)
     const writer = new MessageWriter(out, this.#framing, refs, {
@@ -356,11 +356,11 @@ export class LinkSender {
       markBytes: this.#isForTsunagi,
       nativeRecords,
     })
-    writer.largest = this.#largest
+    writer.largest = this.#maxMessageBytes
     return writer
   }
 
-  #admit(): void {
+  #checkQueueLimit(): void {
     if (this.queuedBytes <= this.#limits.linkMax) return
     throw new TsunagiError(
       'ERR_LINK_FULL',
@@ -373,8 +373,10 @@ export class LinkSender {
    * position among the other messages is not known yet.
    */
   #begin(from: Source, to: Target, arity: number, operation: number): MessageWriter {
-    const aside = this.#big.busy && this.#big.holds(from, to)
-    const writer = aside ? this.#writer(new Writer(1024), new NoAtomCache(this.#options.budget)) : this.#main
+    const mustWait = this.#fragments.busy && this.#fragments.holds(from, to)
+    const writer = mustWait
+      ? this.#createWriter(new Writer(1024), new NoAtomCache(this.#options.budget))
+      : this.#mainWriter
     writer.begin(arity, operation)
     return writer
   }
@@ -382,18 +384,18 @@ export class LinkSender {
   #end(writer: MessageWriter, from: Source, to: Target): boolean {
     const size = writer.end()
     this.messages++
-    if (writer === this.#main && size <= FRAGMENT_ABOVE) this.#outbox.commit(size)
-    else this.#endBig(writer, from, to, size)
+    if (writer === this.#mainWriter && size <= FRAGMENT_ABOVE) this.#outbox.commit(size)
+    else this.#queueLargeMessage(writer, from, to, size)
     if (this.queuedBytes <= this.#limits.linkHighWater) return true
     this.#full = true
     return false
   }
 
-  #endBig(writer: MessageWriter, from: Source, to: Target, size: number): void {
+  #queueLargeMessage(writer: MessageWriter, from: Source, to: Target, size: number): void {
     const { bodyOffset } = writer
     const { frame, slab } = this.#outbox.take(writer.out)
     const fragmented = size > FRAGMENT_ABOVE && this.#has(DFLAG.FRAGMENTS)
-    this.#big.add(from, to, { frame, slab, bodyOffset, fragmented })
+    this.#fragments.add(from, to, { frame, slab, bodyOffset, fragmented })
   }
 
   #onWritten(): void {
@@ -421,8 +423,8 @@ export interface WriterOptions {
 const LENGTH_BYTES = 4
 
 /** The largest buffer that is kept after a message failed to encode. */
-const KEEP_BYTES = 1024 * 1024
-const FRESH_BYTES = 16 * 1024
+const MAX_RETAINED_BYTES = 1024 * 1024
+const NEW_BUFFER_BYTES = 16 * 1024
 
 /**
  * Appends messages to an output buffer: length, header, control tuple, payload.
@@ -434,7 +436,7 @@ const FRESH_BYTES = 16 * 1024
 export class MessageWriter extends Encoder {
   readonly #cache: OutgoingAtomCache | undefined
   readonly #header: boolean
-  #guess = 0
+  #reservedHeaderBytes = 0
   #headerBytes = 0
   #unfinished = false
   /** The size of the largest message that the peer accepts, in bytes. */
@@ -448,7 +450,7 @@ export class MessageWriter extends Encoder {
     this.isForTsunagi = options.markBytes
     this.#cache = refs instanceof OutgoingAtomCache ? refs : undefined
     this.#header = framing.header
-    this.#guess = framing.header ? 3 : 1
+    this.#reservedHeaderBytes = framing.header ? 3 : 1
   }
 
   /**
@@ -468,9 +470,9 @@ export class MessageWriter extends Encoder {
 
     this.#cache?.begin()
     out.start = out.position
-    out.ensure(LENGTH_BYTES + this.#guess + 5)
+    out.ensure(LENGTH_BYTES + this.#reservedHeaderBytes + 5)
 
-    let at = out.start + LENGTH_BYTES + this.#guess
+    let at = out.start + LENGTH_BYTES + this.#reservedHeaderBytes
     const { bytes } = out
     if (!this.#header) bytes[at++] = tag.VERSION
     bytes[at++] = tag.SMALL_TUPLE
@@ -496,12 +498,12 @@ export class MessageWriter extends Encoder {
     if (!this.#header) out.u8(tag.VERSION)
     if (stringKeys === undefined) this.write(term)
     else {
-      const usual = this.stringKeys
+      const previous = this.stringKeys
       this.stringKeys = stringKeys
       try {
         this.write(term)
       } finally {
-        this.stringKeys = usual
+        this.stringKeys = previous
       }
     }
 
@@ -515,7 +517,7 @@ export class MessageWriter extends Encoder {
   end(): number {
     const { out } = this
     const needed = this.#header ? 2 + (this.#cache?.headerBytes ?? 1) : 1
-    if (needed !== this.#guess) this.#shift(needed - this.#guess)
+    if (needed !== this.#reservedHeaderBytes) this.#shift(needed - this.#reservedHeaderBytes)
     this.#headerBytes = needed
 
     const { bytes, start } = out
@@ -541,10 +543,10 @@ export class MessageWriter extends Encoder {
   #shift(by: number): void {
     const { out } = this
     if (by > 0) out.ensure(by)
-    const body = out.start + LENGTH_BYTES + this.#guess
+    const body = out.start + LENGTH_BYTES + this.#reservedHeaderBytes
     out.bytes.copyWithin(body + by, body, out.position)
     out.position += by
-    this.#guess += by
+    this.#reservedHeaderBytes += by
   }
 
   /** Start of the body, relative to the start of the completed message. */
@@ -557,7 +559,7 @@ export class MessageWriter extends Encoder {
     const { out } = this
     this.#unfinished = false
     out.position = out.start
-    if (out.bytes.length > KEEP_BYTES) out.detach(FRESH_BYTES)
+    if (out.bytes.length > MAX_RETAINED_BYTES) out.detach(NEW_BUFFER_BYTES)
     this.#cache?.rewind()
     return located(term, error, this)
   }

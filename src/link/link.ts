@@ -83,8 +83,8 @@ export class Link {
    * Reading from the peer pauses while the send queue exceeds this many bytes. Ordinary messages alone cannot fill the
    * queue this far.
    */
-  readonly #readLimit: number
-  #reads = true
+  readonly #pauseReadingAboveBytes: number
+  #isReading = true
   #bytesIn = 0
   #messagesIn = 0
   #down = false
@@ -92,8 +92,8 @@ export class Link {
   #bytesSeen = 0
   #bytesSent = 0
   #bytesWritten = 0
-  #quietTicks = 0
-  #isTurnAwaited = false
+  #idleTicks = 0
+  #isYielding = false
 
   constructor(options: LinkOptions) {
     const { established, limits } = options
@@ -108,7 +108,7 @@ export class Link {
     this.welcome = established.welcome
 
     this.#header = (this.flags & (DFLAG.DIST_HDR_ATOM_CACHE | DFLAG.FRAGMENTS)) !== 0n
-    this.#readLimit = limits.linkMax + limits.fragmentedBytes
+    this.#pauseReadingAboveBytes = limits.linkMax + limits.fragmentedBytes
     this.#fragments = new IncomingFragments(limits)
     this.#frames = new FrameReader(limits.frameBytes, (bytes, start, end, owned) =>
       this.#frame(bytes, start, end, owned),
@@ -210,19 +210,19 @@ export class Link {
       this.#end('protocol_error', cause)
     }
 
-    if (this.#reads && this.send.queuedBytes > this.#readLimit) this.#pauseReading()
-    if (isTurnOver()) this.#readNextTurn()
+    if (this.#isReading && this.send.queuedBytes > this.#pauseReadingAboveBytes) this.#pauseReading()
+    if (isTurnOver()) this.#yieldToEventLoop()
   }
 
   /** Yields to the event loop, so that processes can handle their queued messages before more are read. */
-  #readNextTurn(): void {
-    if (this.#down || !this.#reads || this.#isTurnAwaited) return
-    this.#isTurnAwaited = true
+  #yieldToEventLoop(): void {
+    if (this.#down || !this.#isReading || this.#isYielding) return
+    this.#isYielding = true
     const { carrier } = this.#options.established
     carrier.pause()
     nextTurn(() => {
-      this.#isTurnAwaited = false
-      if (this.#reads && !this.#down) carrier.resume()
+      this.#isYielding = false
+      if (this.#isReading && !this.#down) carrier.resume()
     })
   }
 
@@ -233,13 +233,13 @@ export class Link {
    */
   #pauseReading(): void {
     if (this.#down) return
-    this.#reads = false
+    this.#isReading = false
     this.#options.established.carrier.pause()
   }
 
   #resumeReading(): void {
-    if (this.#reads || this.#down || this.send.queuedBytes > this.#options.limits.linkMax) return
-    this.#reads = true
+    if (this.#isReading || this.#down || this.send.queuedBytes > this.#options.limits.linkMax) return
+    this.#isReading = true
     this.#options.established.carrier.resume()
   }
 
@@ -312,12 +312,12 @@ export class Link {
    */
   #tick(): void {
     const { writtenBytes } = this.send
-    const isAlive = this.#bytesIn !== this.#bytesSeen || (!this.#reads && writtenBytes !== this.#bytesWritten)
-    this.#quietTicks = isAlive ? 0 : this.#quietTicks + 1
+    const isAlive = this.#bytesIn !== this.#bytesSeen || (!this.#isReading && writtenBytes !== this.#bytesWritten)
+    this.#idleTicks = isAlive ? 0 : this.#idleTicks + 1
     this.#bytesSeen = this.#bytesIn
     this.#bytesWritten = writtenBytes
 
-    if (this.#quietTicks >= TICK_INTENSITY) return this.#end('net_tick_timeout', undefined)
+    if (this.#idleTicks >= TICK_INTENSITY) return this.#end('net_tick_timeout', undefined)
     if (this.send.bytes === this.#bytesSent && this.send.queuedBytes === 0) this.send.tick()
     this.#bytesSent = this.send.bytes
     this.#scheduleTick()
@@ -349,10 +349,10 @@ export class FrameReader {
   #length = 0
   #filled = 0
   /** Whether `#frame` is the shared buffer. */
-  #borrows = false
+  #usesScratch = false
   /** The received part of an incomplete length prefix. */
   readonly #prefix = Buffer.alloc(4)
-  #prefixed = 0
+  #prefixFilled = 0
 
   /**
    * @param limit the longest frame in bytes
@@ -373,7 +373,7 @@ export class FrameReader {
         at = this.#fill(bytes, at, end)
         continue
       }
-      if (this.#prefixed > 0 || end - at < 4) {
+      if (this.#prefixFilled > 0 || end - at < 4) {
         at = this.#fillPrefix(bytes, at, end)
         continue
       }
@@ -388,7 +388,7 @@ export class FrameReader {
       if (length === 0) continue
 
       if (length <= end - at) {
-        this.#check(length)
+        this.#checkLength(length)
         this.#onFrame(bytes, at, at + length, false)
         at += length
       } else {
@@ -398,15 +398,15 @@ export class FrameReader {
     }
   }
 
-  #check(length: number): void {
+  #checkLength(length: number): void {
     if (length > this.#limit)
       throw new ProtocolError(`a frame has ${length} bytes, and at most ${this.#limit} are allowed`)
   }
 
   #start(length: number, isFragment = false): void {
-    this.#check(length)
-    this.#borrows = isFragment && length <= SCRATCH_BYTES
-    if (this.#borrows) {
+    this.#checkLength(length)
+    this.#usesScratch = isFragment && length <= SCRATCH_BYTES
+    if (this.#usesScratch) {
       this.#frame = scratch ?? Buffer.allocUnsafeSlow(SCRATCH_BYTES)
       scratch = undefined
     } else {
@@ -418,13 +418,13 @@ export class FrameReader {
 
   #fill(bytes: Buffer, at: number, end: number): number {
     const take = Math.min(end - at, this.#length - this.#filled)
-    const frame = this.#room(this.#filled + take)
+    const frame = this.#ensureCapacity(this.#filled + take)
     bytes.copy(frame, this.#filled, at, at + take)
     this.#filled += take
     if (this.#filled === this.#length) {
       this.#frame = undefined
-      this.#onFrame(frame, 0, this.#length, !this.#borrows)
-      if (this.#borrows) scratch = frame
+      this.#onFrame(frame, 0, this.#length, !this.#usesScratch)
+      if (this.#usesScratch) scratch = frame
     }
     return at + take
   }
@@ -433,7 +433,7 @@ export class FrameReader {
    * Returns the frame's buffer with room for `bytes`. It never allocates more than twice that, or more than the frame's
    * length.
    */
-  #room(bytes: number): Buffer {
+  #ensureCapacity(bytes: number): Buffer {
     const frame = this.#frame as Buffer
     if (bytes <= frame.length) return frame
     const larger = Buffer.allocUnsafeSlow(Math.min(this.#length, bytes * 2))
@@ -443,9 +443,9 @@ export class FrameReader {
   }
 
   #fillPrefix(bytes: Buffer, at: number, end: number): number {
-    while (this.#prefixed < 4 && at < end) this.#prefix[this.#prefixed++] = bytes[at++] as number
-    if (this.#prefixed < 4) return at
-    this.#prefixed = 0
+    while (this.#prefixFilled < 4 && at < end) this.#prefix[this.#prefixFilled++] = bytes[at++] as number
+    if (this.#prefixFilled < 4) return at
+    this.#prefixFilled = 0
     const length = this.#prefix.readUInt32BE(0)
     if (length > 0) this.#start(length)
     return at

@@ -50,9 +50,9 @@ export interface AcceptCounts {
   readonly refused: number
 }
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 /** The decisions that allow a handshake to continue. */
-const LETS_IN: ReadonlySet<Decision> = new Set(['ok', 'ok_simultaneous', 'alive'])
+const ADMITTING_DECISIONS: ReadonlySet<Decision> = new Set(['ok', 'ok_simultaneous', 'alive'])
 
 /**
  * Performs the handshake on incoming connections of any carrier, and passes on those that succeed.
@@ -82,7 +82,7 @@ export class Listener {
     this.#options = options
     const { failedHandshakes, pendingHandshakes } = options.limits ?? defaultLimits
     this.#limit = pendingHandshakes
-    this.#budget = new FailureBudget({ clock: options.clock, most: failedHandshakes, per: MINUTE })
+    this.#budget = new FailureBudget({ clock: options.clock, most: failedHandshakes, per: MINUTE_MS })
     this.#log = new FailureLog(options.logger, options.clock)
   }
 
@@ -100,12 +100,12 @@ export class Listener {
    * socket before they create a carrier.
    */
   admits(address: string): boolean {
-    return !this.#isClosed && !this.#refuses(address)
+    return !this.#isClosed && !this.#isRateLimited(address)
   }
 
   /** Starts the handshake on a new connection. */
   accept(carrier: Carrier): void {
-    if (this.#isClosed || this.#refuses(carrier.remoteAddress)) {
+    if (this.#isClosed || this.#isRateLimited(carrier.remoteAddress)) {
       carrier.destroy()
       return
     }
@@ -114,7 +114,7 @@ export class Listener {
     const { handshake, clock, setupTimeout, limits, onReplace } = this.#options
     const decide: AcceptConfig['decide'] = (peerName, claim) => {
       const decision = handshake.decide(peerName, claim)
-      if (LETS_IN.has(decision)) this.#setups.set(setup, peerName)
+      if (ADMITTING_DECISIONS.has(decision)) this.#setups.set(setup, peerName)
       return decision
     }
     const setup = new Setup({
@@ -147,7 +147,7 @@ export class Listener {
     }
   }
 
-  #refuses(address: string | undefined): boolean {
+  #isRateLimited(address: string | undefined): boolean {
     if (address === undefined || this.#budget.wait(address) === 0) return false
     this.#refused++
     return true
@@ -188,9 +188,9 @@ export class Listener {
     if (!(error instanceof ConnectError)) return
 
     const { isConnecting } = this.#options
-    const isOvertaken =
+    const isSuperseded =
       error.code === 'ERR_CONNECT_CLOSED' && error.node !== undefined && isConnecting?.(error.node) === true
-    const harmless = isOvertaken || isHarmless(error)
+    const harmless = isSuperseded || isHarmless(error)
 
     this.#log.failed(error, address, harmless)
     if (!harmless) this.#count(error, address)
@@ -217,7 +217,7 @@ function isPeerFault({ code }: ConnectError): boolean {
 }
 
 /** Minimum interval between warnings about the same failure. */
-const REPEAT_AFTER = 600_000
+const WARNING_INTERVAL_MS = 600_000
 /** Maximum number of distinct failures tracked. */
 const MAX_FAILURES = 1024
 
@@ -245,15 +245,15 @@ export class FailureLog {
 
   failed(error: ConnectError, address: string | undefined, harmless = isHarmless(error)): void {
     const data = { code: error.code, node: error.node, address, error }
-    const sentence = `connection from ${address ?? 'a peer'} failed: ${error.reason}`
-    if (harmless) return this.#logger.debug(data, sentence)
-    this.#note(`${address} ${error.code}`, data, sentence)
+    const message = `connection from ${address ?? 'a peer'} failed: ${error.reason}`
+    if (harmless) return this.#logger.debug(data, message)
+    this.#logRateLimited(`${address} ${error.code}`, data, message)
   }
 
   /** Logs that this address is being rate-limited. */
   tooMany(address: string): void {
     const text = `too many connections from ${address} have failed: new ones are closed for now`
-    this.#note(`${address} too many`, { address }, text)
+    this.#logRateLimited(`${address} too many`, { address }, text)
   }
 
   /**
@@ -266,27 +266,27 @@ export class FailureLog {
     }
   }
 
-  #note(
+  #logRateLimited(
     key: string,
     data: { readonly node?: string | undefined; readonly address: string | undefined },
-    sentence: string,
+    message: string,
   ): void {
-    this.#forgetOld()
+    this.#removeExpired()
     const entry = this.#entries.get(key)
     if (entry !== undefined) {
       entry.repeats++
-      this.#logger.debug({ ...data, repeats: entry.repeats }, sentence)
+      this.#logger.debug({ ...data, repeats: entry.repeats }, message)
     } else if (this.#entries.size >= MAX_FAILURES) {
-      this.#logger.debug(data, sentence)
+      this.#logger.debug(data, message)
     } else {
       this.#entries.set(key, { since: this.#clock.now(), node: data.node, repeats: 0 })
-      this.#logger.warn(data, sentence)
+      this.#logger.warn(data, message)
     }
   }
 
   /** Removes expired entries. Relies on the entries being in chronological order. */
-  #forgetOld(): void {
-    const before = this.#clock.now() - REPEAT_AFTER
+  #removeExpired(): void {
+    const before = this.#clock.now() - WARNING_INTERVAL_MS
     for (const [key, { since }] of this.#entries) {
       if (since > before) return
       this.#entries.delete(key)

@@ -89,7 +89,7 @@ class Cable implements MemoryCable {
   }
 }
 
-interface Piece {
+interface QueuedChunk {
   /** Undefined marks the end of the connection. */
   readonly bytes: Uint8Array | undefined
   readonly written: (() => void) | undefined
@@ -107,7 +107,7 @@ class MemoryCarrier implements Carrier {
   readonly #highWater: number
   #peer!: MemoryCarrier
   #handler: CarrierHandler | undefined
-  #queue: Piece[] = []
+  #queue: QueuedChunk[] = []
   #queuedBytes = 0
   #needsDrain = false
   #isScheduled = false
@@ -199,7 +199,7 @@ class MemoryCarrier implements Carrier {
       this.#isScheduled = false
       if (this.#queue.length === 0 || !this.#canDeliver()) return
 
-      const { bytes, written } = this.#queue.shift() as Piece
+      const { bytes, written } = this.#queue.shift() as QueuedChunk
       if (bytes === undefined) {
         this.#peer.lose(undefined)
         this.lose(undefined)

@@ -6,13 +6,13 @@ import type { Carrier } from './carrier.ts'
 const INITIAL_BYTES = 8 * 1024
 
 /** Size of a new output buffer after a large message has taken the old one. */
-const FRESH_BYTES = 16 * 1024
+const NEW_BUFFER_BYTES = 16 * 1024
 
 /**
  * If nothing else is queued, a batch of this size is flushed before the event loop turn finishes. The peer can then
  * handle the first of many calls while the rest are still being encoded.
  */
-const EARLY_BYTES = 2048
+const EARLY_FLUSH_BYTES = 2048
 
 /** A buffer that messages are written into. It is reused when all its data has been sent. */
 export interface Slab {
@@ -41,7 +41,7 @@ export class Outbox {
   /** Called when bytes have been sent. */
   readonly #onWritten: () => void
   /** Offset in the writer's buffer of the first complete message not yet passed to the carrier. */
-  #handedOver = 0
+  #flushedOffset = 0
   /** The slab of the writer's buffer. */
   #slab: Slab = { pending: 0, sealed: undefined }
   readonly #waiting: Chunk[] = []
@@ -83,15 +83,15 @@ export class Outbox {
     this.writer.start = this.writer.position
     this.#accepted += size
     if (!this.#scheduled) return this.#schedule()
-    const ready = this.writer.start - this.#handedOver
-    if (ready >= EARLY_BYTES && this.#accepted - this.#written === ready) this.#handOver()
+    const ready = this.writer.start - this.#flushedOffset
+    if (ready >= EARLY_FLUSH_BYTES && this.#accepted - this.#written === ready) this.#flushWriter()
   }
 
   /** Queues a buffer behind everything written before. It must not change until it has been sent. */
   push(bytes: Buffer, slab?: Slab): void {
-    this.#handOver()
+    this.#flushWriter()
     this.#accepted += bytes.length
-    this.#give({ bytes, slab })
+    this.#enqueue({ bytes, slab })
   }
 
   /**
@@ -105,12 +105,12 @@ export class Outbox {
     }
     const slab = this.#slab
     slab.pending++
-    return { frame: writer.detach(FRESH_BYTES), slab }
+    return { frame: writer.detach(NEW_BUFFER_BYTES), slab }
   }
 
   /** Call this after all parts of a message from {@link take} have been pushed. */
   release(slab: Slab): void {
-    if (--slab.pending === 0) this.#left(slab)
+    if (--slab.pending === 0) this.#recycle(slab)
   }
 
   /** Passes everything to the carrier, even if it is full. Later data is dropped. */
@@ -118,7 +118,7 @@ export class Outbox {
     this.#blocked = false
     for (const chunk of this.#waiting.splice(0)) this.#write(chunk)
     this.#blocked = false
-    this.#handOver()
+    this.#flushWriter()
     this.#closed = true
   }
 
@@ -127,7 +127,7 @@ export class Outbox {
     this.#blocked = false
     while (this.#waiting.length > 0 && !this.#blocked) this.#write(this.#waiting.shift() as Chunk)
     if (this.#blocked) return
-    this.#handOver()
+    this.#flushWriter()
     if (!this.#blocked) this.#onRoom()
   }
 
@@ -141,28 +141,28 @@ export class Outbox {
 
   readonly #flush = (): void => {
     this.#scheduled = false
-    if (!this.#blocked) this.#handOver()
+    if (!this.#blocked) this.#flushWriter()
   }
 
-  #handOver(): void {
+  #flushWriter(): void {
     const { writer } = this
-    if (writer.start === this.#handedOver) return
-    const bytes = writer.bytes.subarray(this.#handedOver, writer.start)
-    this.#handedOver = writer.start
-    this.#give({ bytes, slab: this.#slab })
+    if (writer.start === this.#flushedOffset) return
+    const bytes = writer.bytes.subarray(this.#flushedOffset, writer.start)
+    this.#flushedOffset = writer.start
+    this.#enqueue({ bytes, slab: this.#slab })
   }
 
   /** Called when the writer moves on to another buffer. */
   #seal(bytes: Buffer, end: number): void {
-    const [from, slab] = [this.#handedOver, this.#slab]
-    this.#handedOver = 0
+    const [from, slab] = [this.#flushedOffset, this.#slab]
+    this.#flushedOffset = 0
     this.#slab = { pending: 0, sealed: undefined }
     slab.sealed = bytes
-    if (from < end) this.#give({ bytes: bytes.subarray(from, end), slab })
-    else if (slab.pending === 0) this.#left(slab)
+    if (from < end) this.#enqueue({ bytes: bytes.subarray(from, end), slab })
+    else if (slab.pending === 0) this.#recycle(slab)
   }
 
-  #give(chunk: Chunk): void {
+  #enqueue(chunk: Chunk): void {
     if (chunk.slab !== undefined) chunk.slab.pending++
     if (this.#blocked) this.#waiting.push(chunk)
     else this.#write(chunk)
@@ -180,12 +180,12 @@ export class Outbox {
   }
 
   /** Called when all data of a slab has been sent. */
-  #left(slab: Slab): void {
+  #recycle(slab: Slab): void {
     if (slab.sealed !== undefined) return bufferPool.give(slab.sealed)
     const { writer } = this
-    if (slab !== this.#slab || writer.start !== this.#handedOver || writer.position !== writer.start) return
+    if (slab !== this.#slab || writer.start !== this.#flushedOffset || writer.position !== writer.start) return
     writer.start = 0
     writer.position = 0
-    this.#handedOver = 0
+    this.#flushedOffset = 0
   }
 }

@@ -39,7 +39,7 @@ export interface SetupOptions {
   readonly onReplace?: (peerName: string) => void
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 
 /**
  * Performs a handshake over a carrier: splits received data into messages, runs the timer, and carries out the actions
@@ -54,7 +54,7 @@ export class Setup {
   readonly #limit: number
   #state: HandshakeState
   #timer: Timer | undefined
-  #pending: Uint8Array = NOTHING
+  #pending: Uint8Array = EMPTY_BYTES
   #over = false
   #resolve!: (established: Established) => void
   #reject!: (reason: unknown) => void
@@ -82,7 +82,7 @@ export class Setup {
       drain: () => {},
       closed: (error) => this.#event({ on: 'closed', error }),
     })
-    this.#take(startHandshake(this.#handshake))
+    this.#applyStep(startHandshake(this.#handshake))
   }
 
   /** Stops the handshake: `result` rejects with `reason`, and the carrier is destroyed. */
@@ -113,18 +113,18 @@ export class Setup {
   }
 
   #event(event: HandshakeEvent): void {
-    if (!this.#over) this.#take(advanceHandshake(this.#handshake, this.#state, event))
+    if (!this.#over) this.#applyStep(advanceHandshake(this.#handshake, this.#state, event))
   }
 
-  #take({ state, actions }: Step): void {
+  #applyStep({ state, actions }: Step): void {
     this.#state = state
-    for (const action of actions) this.#act(action)
+    for (const action of actions) this.#perform(action)
   }
 
-  #act(action: HandshakeAction): void {
+  #perform(action: HandshakeAction): void {
     switch (action.do) {
       case 'send':
-        this.#options.carrier.write(framed(action.message, this.#options.carrier.prefixBytes))
+        this.#options.carrier.write(addLengthPrefix(action.message, this.#options.carrier.prefixBytes))
         return
       case 'restart-timer':
         this.#restartTimer()
@@ -156,9 +156,9 @@ export class Setup {
   }
 
   /** Unless `immediately` is true, queued messages are still sent, so that the peer receives its status. */
-  #fail(reason: unknown, atOnce = false): void {
+  #fail(reason: unknown, immediately = false): void {
     this.#end()
-    if (atOnce) this.#options.carrier.destroy()
+    if (immediately) this.#options.carrier.destroy()
     else this.#options.carrier.close()
     this.#reject(reason)
   }
@@ -171,7 +171,7 @@ export class Setup {
 }
 
 /** Adds the length prefix. Prefix and message are sent in one packet. */
-function framed(message: Uint8Array, prefixBytes: 2 | 4): Uint8Array {
+function addLengthPrefix(message: Uint8Array, prefixBytes: 2 | 4): Uint8Array {
   const frame = Buffer.allocUnsafe(prefixBytes + message.length)
   frame.writeUIntBE(message.length, 0, prefixBytes)
   frame.set(message, prefixBytes)

@@ -43,20 +43,20 @@ export async function openSocket(options: DialTcpOptions): Promise<Socket> {
   })
 
   try {
-    return await withTimeout({ clock, timeout, signal }, () => timedOut(address, node, timeout), connected)
+    return await withTimeout({ clock, timeout, signal }, () => timeoutError(address, node, timeout), connected)
   } catch (error) {
     socket.destroy()
     throw error
   }
 }
 
-function timedOut(address: string, node: string | undefined, ms: number): ConnectError {
-  const reason = `${address}${ofNode(node)} did not accept a connection within ${ms} ms: a firewall may be blocking it`
+function timeoutError(address: string, node: string | undefined, ms: number): ConnectError {
+  const reason = `${address}${nodeSuffix(node)} did not accept a connection within ${ms} ms: a firewall may be blocking it`
   return new ConnectError('ERR_CONNECT_TIMEOUT', node, reason)
 }
 
 function dialError(cause: NodeJS.ErrnoException, address: string, node: string | undefined): ConnectError {
-  const what = `${address}${ofNode(node)}`
+  const what = `${address}${nodeSuffix(node)}`
   switch (cause.code) {
     case 'ECONNREFUSED':
       return new ConnectError('ERR_CONNECT_REFUSED', node, `nothing listens on ${what}`, { cause })
@@ -75,7 +75,7 @@ function dialError(cause: NodeJS.ErrnoException, address: string, node: string |
   }
 }
 
-function ofNode(node: string | undefined): string {
+function nodeSuffix(node: string | undefined): string {
   return node === undefined ? '' : ` (${node})`
 }
 
@@ -116,7 +116,7 @@ export async function listenTcp(options: ListenTcpOptions): Promise<TcpListener>
     else onCarrier(carry(socket))
   })
 
-  await listening(server, host, port)
+  await startListening(server, host, port)
   server.on('error', (error) => onError?.(error))
   const bound = server.address()
   if (bound === null || typeof bound === 'string') throw new TypeError('expected the TCP server to have an address')
@@ -139,7 +139,7 @@ const listenErrors: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
 }
 
-async function listening(server: Server, host: string, port: number): Promise<void> {
+async function startListening(server: Server, host: string, port: number): Promise<void> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause: NodeJS.ErrnoException) => {
       const why = listenErrors[cause.code ?? ''] ?? cause.message
@@ -154,7 +154,7 @@ async function listening(server: Server, host: string, port: number): Promise<vo
 }
 
 /** A closing connection is destroyed after making no progress for this long. */
-const LINGER = 5000
+const LINGER_MS = 5000
 /** `write` returns false while more bytes than this are queued. Node.js' default differs between releases. */
 export const HIGH_WATER = 256 * 1024
 
@@ -294,7 +294,7 @@ export class SocketCarrier implements Carrier {
   /** Destroys the connection if no data has been sent for a while, or if the peer does not close its side. */
   #watchLinger(): void {
     const queued = this.#socket.writableLength
-    this.#linger = this.#clock.after(LINGER, () => {
+    this.#linger = this.#clock.after(LINGER_MS, () => {
       if (this.#socket.writableLength < queued) this.#watchLinger()
       else this.#socket.destroy()
     })
@@ -310,7 +310,7 @@ export class SocketCarrier implements Carrier {
 const READ_BYTES = 64 * 1024
 
 /** All sockets of this thread read into this buffer. The data of each read is processed before the next. */
-let shared: Buffer | undefined
+let sharedReadBuffer: Buffer | undefined
 
 /**
  * Makes a socket read into one shared buffer. Otherwise Node.js allocates 64 KiB for each read, and V8 runs a full
@@ -329,12 +329,12 @@ export function readDirectly(socket: Socket, take: (bytes: Buffer) => void): boo
   if (process.platform === 'win32' || buffer === undefined || callback === undefined) return false
   if (typeof handle?.useUserBuffer !== 'function') return false
 
-  shared ??= Buffer.allocUnsafeSlow(READ_BYTES)
-  const taken = (count: number, bytes: Buffer): boolean => {
+  sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
+  const onRead = (count: number, bytes: Buffer): boolean => {
     take(bytes.subarray(0, count))
     return true
   }
-  Object.assign(socket, { [buffer]: shared, [callback]: taken })
-  handle.useUserBuffer(shared)
+  Object.assign(socket, { [buffer]: sharedReadBuffer, [callback]: onRead })
+  handle.useUserBuffer(sharedReadBuffer)
   return true
 }

@@ -14,7 +14,7 @@ export interface OwnCertificate extends Certificate {
   readonly use: 'server' | 'client' | 'both' | 'authority'
 }
 
-const HOUR = 3_600_000
+const HOUR_MS = 3_600_000
 
 /** The settings for new links. */
 export interface TlsSettings extends ResolvedTls {
@@ -36,7 +36,7 @@ export interface CredentialsOptions {
 }
 
 /** The PEM data for one role (client or server). */
-interface Material {
+interface PemData {
   readonly cert: string | undefined
   readonly key: string | undefined
   readonly ca: string | undefined
@@ -82,17 +82,17 @@ export class TlsCredentials implements Disposable {
    * certificate.
    */
   watch(onExpiring: (certificate: OwnCertificate, daysLeft: number) => void): void {
-    const look = (): void => {
+    const check = (): void => {
       if (this.#closed) return
       this.#expiry.check(this.#settings.certificates, onExpiring)
       const { reloadInterval } = this.#settings
       // Checks expiry dates hourly even if files are checked less often.
-      this.#timer = this.#options.clock.after(Math.min(reloadInterval, HOUR), () => {
-        if (Number.isFinite(reloadInterval)) void this.reload().then(look)
-        else look()
+      this.#timer = this.#options.clock.after(Math.min(reloadInterval, HOUR_MS), () => {
+        if (Number.isFinite(reloadInterval)) void this.reload().then(check)
+        else check()
       })
     }
-    this.#timer = this.#options.clock.after(0, look)
+    this.#timer = this.#options.clock.after(0, check)
   }
 
   /** Reloads the certificates now. Resolves to true if they have changed. Errors are logged, not thrown. */
@@ -126,16 +126,16 @@ export class TlsCredentials implements Disposable {
   async #load(): Promise<boolean> {
     const { source, listens } = this.#options
     const resolved = resolveTls(typeof source === 'function' ? await source() : source, listens)
-    const client = await read(resolved.client)
-    const server = resolved.server === undefined ? undefined : await read(resolved.server)
+    const client = await readPemData(resolved.client)
+    const server = resolved.server === undefined ? undefined : await readPemData(resolved.server)
 
-    const digest = digestOf(resolved, client, server)
+    const digest = hashSettings(resolved, client, server)
     if (digest === this.#digest) return false
 
     const settings = {
       ...resolved,
-      clientContext: contextOf(resolved.client, client, 'client'),
-      serverContext: resolved.server && server && contextOf(resolved.server, server, 'server'),
+      clientContext: buildSecureContext(resolved.client, client, 'client'),
+      serverContext: resolved.server && server && buildSecureContext(resolved.server, server, 'server'),
       certificates: ownCertificates(client, server),
     }
 
@@ -146,31 +146,39 @@ export class TlsCredentials implements Disposable {
   }
 }
 
-async function read({ cert, certFile, key, keyFile, ca, caFile }: ResolvedTlsRole): Promise<Material> {
-  const [itsCert, itsKey, itsCa] = await Promise.all([pem(cert, certFile), pem(key, keyFile), pem(ca, caFile)])
-  return { cert: itsCert, key: itsKey ?? itsCert, ca: itsCa }
+async function readPemData({ cert, certFile, key, keyFile, ca, caFile }: ResolvedTlsRole): Promise<PemData> {
+  const [certPem, keyPem, caPem] = await Promise.all([
+    readPem(cert, certFile),
+    readPem(key, keyFile),
+    readPem(ca, caFile),
+  ])
+  return { cert: certPem, key: keyPem ?? certPem, ca: caPem }
 }
 
 /**
  * Returns the given PEM data, or reads it from `file`. PEM is ASCII, but the comments around it can use any encoding.
  */
-async function pem(given: string | Uint8Array | undefined, file: string | undefined): Promise<string | undefined> {
+async function readPem(given: string | Uint8Array | undefined, file: string | undefined): Promise<string | undefined> {
   if (given !== undefined) return typeof given === 'string' ? given : Buffer.from(given).toString('utf8')
   if (file === undefined) return undefined
   try {
     return decodeFile(await readFile(file), 'latin1')
   } catch (cause) {
-    throw unusable(`${file} cannot be read: ${(cause as NodeJS.ErrnoException).code}`, cause)
+    throw credentialsError(`${file} cannot be read: ${(cause as NodeJS.ErrnoException).code}`, cause)
   }
 }
 
 /** @throws TsunagiError `ERR_TLS_CREDENTIALS`, without the content of the files */
-function contextOf(role: ResolvedTlsRole, { cert, key, ca }: Material, name: 'server' | 'client'): SecureContext {
+function buildSecureContext(
+  role: ResolvedTlsRole,
+  { cert, key, ca }: PemData,
+  name: 'server' | 'client',
+): SecureContext {
   const { passphrase, minVersion, maxVersion, ciphers, verify } = role
   const what = `tls, as ${name}`
   if (cert !== undefined) checkKey(cert, key, passphrase, `${what}: ${role.certFile ?? 'cert'}`, role.keyFile ?? 'key')
-  if (verify === 'peer' && certificatesIn(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`).length === 0) {
-    throw unusable(`${what}: ${role.caFile ?? 'ca'} contains no certificate`)
+  if (verify === 'peer' && parseCertificatesOrThrow(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`).length === 0) {
+    throw credentialsError(`${what}: ${role.caFile ?? 'ca'} contains no certificate`)
   }
 
   try {
@@ -187,7 +195,7 @@ function contextOf(role: ResolvedTlsRole, { cert, key, ca }: Material, name: 'se
       sessionIdContext: randomBytes(16).toString('hex'),
     })
   } catch (cause) {
-    throw unusable(`${what}: ${(cause as { reason?: string }).reason ?? (cause as Error).message}`, cause)
+    throw credentialsError(`${what}: ${(cause as { reason?: string }).reason ?? (cause as Error).message}`, cause)
   }
 }
 
@@ -196,46 +204,46 @@ function checkKey(
   cert: string,
   key: string | undefined,
   passphrase: string | undefined,
-  of: string,
+  label: string,
   file: string,
 ): void {
-  const [own] = certificatesIn(cert, of)
-  if (own === undefined) throw unusable(`${of} contains no certificate`)
+  const [own] = parseCertificatesOrThrow(cert, label)
+  if (own === undefined) throw credentialsError(`${label} contains no certificate`)
 
-  let fits: boolean
+  let keyMatches: boolean
   try {
-    fits = own.checkPrivateKey(
+    keyMatches = own.checkPrivateKey(
       createPrivateKey({ key: key ?? '', ...(passphrase === undefined ? {} : { passphrase }) }),
     )
   } catch (cause) {
     const hint = passphrase === undefined && key?.includes('ENCRYPTED') ? ': it needs a passphrase' : ''
-    throw unusable(`${of}: its key (${file}) cannot be read${hint}`, cause)
+    throw credentialsError(`${label}: its key (${file}) cannot be read${hint}`, cause)
   }
-  if (!fits) throw unusable(`${of}: its key (${file}) belongs to another certificate`)
+  if (!keyMatches) throw credentialsError(`${label}: its key (${file}) belongs to another certificate`)
 }
 
-function certificatesIn(text: string, of: string): X509Certificate[] {
+function parseCertificatesOrThrow(text: string, label: string): X509Certificate[] {
   try {
     return certificatesOf(text)
   } catch (cause) {
-    throw unusable(`${of} contains an invalid certificate`, cause)
+    throw credentialsError(`${label} contains an invalid certificate`, cause)
   }
 }
 
-function unusable(reason: string, cause?: unknown): TsunagiError {
+function credentialsError(reason: string, cause?: unknown): TsunagiError {
   return new TsunagiError('ERR_TLS_CREDENTIALS', reason, { cause })
 }
 
 /** Lists the node's own certificates and the CAs that issued them. A certificate used for both roles is listed once. */
-function ownCertificates(client: Material, server: Material | undefined): OwnCertificate[] {
+function ownCertificates(client: PemData, server: PemData | undefined): OwnCertificate[] {
   const found = new Map<string, OwnCertificate>()
   for (const [use, material] of [['server', server] as const, ['client', client] as const]) {
-    const [own, ...between] = certificatesOf(material?.cert ?? '')
+    const [own, ...intermediates] = certificatesOf(material?.cert ?? '')
     if (own === undefined) continue
     const same = found.get(own.fingerprint256)
     found.set(own.fingerprint256, { ...describeCertificate(own), use: same === undefined ? use : 'both' })
 
-    const authorities = [...between, ...certificatesOf(material?.ca ?? '')]
+    const authorities = [...intermediates, ...certificatesOf(material?.ca ?? '')]
     for (let x509: X509Certificate | undefined = own; x509 !== undefined; ) {
       const child: X509Certificate = x509
       x509 = authorities.find((each) => !found.has(each.fingerprint256) && child.checkIssued(each))
@@ -246,7 +254,7 @@ function ownCertificates(client: Material, server: Material | undefined): OwnCer
 }
 
 /** A hash of everything that affects new links. */
-function digestOf(resolved: ResolvedTls, ...materials: readonly (Material | undefined)[]): string {
+function hashSettings(resolved: ResolvedTls, ...materials: readonly (PemData | undefined)[]): string {
   const { requireName, ...rest } = resolved
   const plain = (_: string, value: unknown): unknown =>
     value instanceof Uint8Array ? Buffer.from(value).toString('hex') : value
@@ -254,9 +262,9 @@ function digestOf(resolved: ResolvedTls, ...materials: readonly (Material | unde
   return createHash('sha256').update(text).digest('base64')
 }
 
-const DAY = 86_400_000
+const DAY_MS = 86_400_000
 /** Days before expiry at which a warning is logged. 0 is the expiry itself. */
-const STAGES = [0, 1, 7, 30] as const
+const WARNING_DAYS = [0, 1, 7, 30] as const
 
 /** Logs a warning 30 days, 7 days and 1 day before a certificate expires, and when it has expired. */
 export class ExpiryWatch {
@@ -278,19 +286,19 @@ export class ExpiryWatch {
     for (const fingerprint of this.#stages.keys()) if (!known.has(fingerprint)) this.#stages.delete(fingerprint)
 
     for (const certificate of certificates) {
-      const daysLeft = (certificate.expires - this.#wallClock()) / DAY
-      const stage = STAGES.find((days) => daysLeft <= days)
+      const daysLeft = (certificate.expires - this.#wallClock()) / DAY_MS
+      const stage = WARNING_DAYS.find((days) => daysLeft <= days)
       if (stage === undefined || stage >= (this.#stages.get(certificate.fingerprint) ?? Number.POSITIVE_INFINITY))
         continue
 
       this.#stages.set(certificate.fingerprint, stage)
-      this.#logger.warn({ certificate, daysLeft: Math.floor(daysLeft) }, sentence(certificate, daysLeft))
+      this.#logger.warn({ certificate, daysLeft: Math.floor(daysLeft) }, expiryMessage(certificate, daysLeft))
       onExpiring(certificate, daysLeft)
     }
   }
 }
 
-function sentence({ subject, use, expires }: OwnCertificate, daysLeft: number): string {
+function expiryMessage({ subject, use, expires }: OwnCertificate, daysLeft: number): string {
   const whose =
     use === 'authority' ? `the CA ${subject} that issued this node's certificate` : `this node's certificate ${subject}`
   const when = new Date(expires).toISOString()

@@ -97,12 +97,12 @@ const pem: Check<string | Uint8Array> = (value, option) => {
     typeof value === 'string' ? value : value instanceof Uint8Array ? Buffer.from(value).toString('latin1') : ''
   if (text.includes('-----BEGIN ')) return value as string | Uint8Array
   const hint = typeof value === 'string' && !value.includes('\n') ? `; use ${option}File for a file` : ''
-  throw wrong(option, `expected PEM (the value is not shown)${hint}`)
+  throw redactedError(option, `expected PEM (the value is not shown)${hint}`)
 }
 
 const passphrase: Check<string> = (value, option) => {
   if (typeof value === 'string') return value
-  throw wrong(option, 'expected a string (the value is not shown)')
+  throw redactedError(option, 'expected a string (the value is not shown)')
 }
 
 const ROLE_RULES = {
@@ -172,7 +172,7 @@ export function checkTlsSource(source: unknown, listens: boolean): TlsSource {
   return source as TlsSource
 }
 
-const WHAT = 'an object of TLS options'
+const EXPECTED_TYPE = 'an object of TLS options'
 
 /**
  * @param listens whether the node accepts connections, which requires a certificate
@@ -180,58 +180,58 @@ const WHAT = 'an object of TLS options'
  */
 export function resolveTls(given: unknown, listens: boolean): ResolvedTls {
   const options = withoutNulls(given as TlsOptions)
-  const resolved = resolveOptions(options, WHAT, RULES, 'tls.', ['server', 'client', ...ROLE_OPTIONS])
+  const resolved = resolveOptions(options, EXPECTED_TYPE, RULES, 'tls.', ['server', 'client', ...ROLE_OPTIONS])
 
-  const server = listens ? role(options, options.server, 'tls.server') : undefined
-  const client = role(options, options.client, 'tls.client')
+  const server = listens ? resolveRole(options, options.server, 'tls.server') : undefined
+  const client = resolveRole(options, options.client, 'tls.client')
   if (server !== undefined && server.cert === undefined && server.certFile === undefined) {
-    throw wrong('tls.cert', 'a node that accepts connections needs a certificate (tls.cert or tls.certFile)')
+    throw redactedError('tls.cert', 'a node that accepts connections needs a certificate (tls.cert or tls.certFile)')
   }
 
   const { requireCertificate = server?.verify !== 'none' } = resolved
   if (resolved.requireName !== false || resolved.allowedNames !== undefined) {
     if (client.verify === 'none' || server?.verify === 'none') {
       const option = resolved.requireName === false ? 'tls.allowedNames' : 'tls.requireName'
-      throw wrong(option, 'requires verify: "peer", since names in unverified certificates prove nothing')
+      throw redactedError(option, 'requires verify: "peer", since names in unverified certificates prove nothing')
     }
     if (!requireCertificate) {
-      throw wrong('tls.requireCertificate', 'must be true, because names in certificates are required')
+      throw redactedError('tls.requireCertificate', 'must be true, because names in certificates are required')
     }
   }
 
   return { ...resolved, server, client, requireCertificate }
 }
 
-function role(shared: TlsRoleOptions, given: TlsRoleOptions | undefined, name: string): ResolvedTlsRole {
+function resolveRole(shared: TlsRoleOptions, given: TlsRoleOptions | undefined, name: string): ResolvedTlsRole {
   const path = given === undefined ? 'tls.' : `${name}.`
-  const own = withoutNulls(plainObject<TlsRoleOptions>(given ?? {}, name, WHAT))
+  const own = withoutNulls(plainObject<TlsRoleOptions>(given ?? {}, name, EXPECTED_TYPE))
   knownOnly(own, ROLE_OPTIONS, path)
-  const role = resolveOptions(merged(shared, own), WHAT, ROLE_RULES, path)
+  const role = resolveOptions(mergeRoleOptions(shared, own), EXPECTED_TYPE, ROLE_RULES, path)
 
   for (const kind of ['cert', 'key', 'ca'] as const) {
     if (role[kind] === undefined || role[`${kind}File`] === undefined) continue
-    throw wrong(`${path}${kind}`, `cannot be combined with ${kind}File`)
+    throw redactedError(`${path}${kind}`, `cannot be combined with ${kind}File`)
   }
 
   const { ca, caFile, maxVersion, minVersion, verify } = role
   if (minVersion > maxVersion) throw new OptionError(`${path}minVersion`, minVersion, `at most ${maxVersion}`)
   if (verify === 'peer' && ca === undefined && caFile === undefined) {
-    throw wrong(`${path}ca`, 'needed to verify the certificates of peers (ca or caFile)')
+    throw redactedError(`${path}ca`, 'needed to verify the certificates of peers (ca or caFile)')
   }
   return role
 }
 
 /** Merges the settings. A role's own `cert` also overrides the shared `certFile`, and vice versa. */
-function merged(shared: TlsRoleOptions, own: TlsRoleOptions): TlsRoleOptions {
+function mergeRoleOptions(shared: TlsRoleOptions, own: TlsRoleOptions): TlsRoleOptions {
   const all: Record<string, unknown> = {}
   for (const option of ROLE_OPTIONS) {
-    const twin = (option.endsWith('File') ? option.slice(0, -4) : `${option}File`) as keyof TlsRoleOptions
-    all[option] = own[option] ?? (own[twin] === undefined ? shared[option] : undefined)
+    const counterpart = (option.endsWith('File') ? option.slice(0, -4) : `${option}File`) as keyof TlsRoleOptions
+    all[option] = own[option] ?? (own[counterpart] === undefined ? shared[option] : undefined)
   }
   return all
 }
 
 /** Creates an option error that omits the value, which may be a secret. */
-function wrong(option: string, reason: string): OptionError {
+function redactedError(option: string, reason: string): OptionError {
   return new OptionError(option, undefined, '', `${option}: ${reason}`)
 }

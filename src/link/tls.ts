@@ -49,7 +49,7 @@ export class TlsTransport implements Disposable {
  * but a peer that does nothing else would waste this node's CPU time, so it is disconnected. Node.js enforces such a
  * limit only in its own TLS server.
  */
-const BETWEEN_NEGOTIATIONS = 4096
+const MIN_RENEGOTIATION_GAP_BYTES = 4096
 
 /** A {@link Carrier} over a TLS connection. */
 class TlsCarrier extends SocketCarrier {
@@ -88,15 +88,15 @@ class TlsCarrier extends SocketCarrier {
       )
     }
 
-    const has = certificate.names.join(', ') || certificate.subject
+    const names = certificate.names.join(', ') || certificate.subject
     if (allowedNames !== undefined && !isAmong(certificate, allowedNames)) {
-      const what = `has a certificate without any of the names in tls.allowedNames; its names are ${has}`
+      const what = `has a certificate without any of the names in tls.allowedNames; its names are ${names}`
       return tlsError(['ERR_CONNECT_TLS_NAME', what], peerName)
     }
 
     if (isNameAllowed(requireName, peerName, x509, certificate)) return undefined
-    const wanted = mismatchOf(requireName, peerName)
-    return tlsError(['ERR_CONNECT_TLS_NAME', `${wanted}; its names are ${has}`], peerName)
+    const wanted = describeNameMismatch(requireName, peerName)
+    return tlsError(['ERR_CONNECT_TLS_NAME', `${wanted}; its names are ${names}`], peerName)
   }
 
   protected override explain(error: Error | undefined): Error | undefined {
@@ -114,7 +114,7 @@ class TlsCarrier extends SocketCarrier {
     const since = this.#negotiatedAt === undefined ? undefined : bytesRead - this.#negotiatedAt
     this.#negotiatedAt = bytesRead
     if (since === undefined) return this.#accepted()
-    if (since >= BETWEEN_NEGOTIATIONS) return
+    if (since >= MIN_RENEGOTIATION_GAP_BYTES) return
     this.#socket.destroy(tlsError(['ERR_CONNECT_TLS', 'renegotiates TLS too often'], undefined))
   }
 
@@ -157,14 +157,14 @@ function isNameAllowed(
   }
 }
 
-function mismatchOf(required: TlsSettings['requireName'], name: string): string {
+function describeNameMismatch(required: TlsSettings['requireName'], name: string): string {
   if (required === 'host') return `has a certificate that does not match its host ${hostOf(name)} (tls.requireName)`
   if (typeof required === 'function')
     return 'has a certificate that the function tls.requireName does not accept for this name'
-  return `has a certificate without its node name URI:erlang://${uriOf(name)} (tls.requireName)`
+  return `has a certificate without its node name URI:erlang://${formatNodeUri(name)} (tls.requireName)`
 }
 
-function uriOf(name: string): string {
+function formatNodeUri(name: string): string {
   const host = hostOf(name)
   return host.includes(':') ? name.replace(host, `[${host}]`) : name
 }
@@ -235,7 +235,7 @@ export async function dialTls(options: DialTlsOptions): Promise<Carrier> {
   })
 
   try {
-    return await withTimeout({ clock, timeout, signal }, () => timedOut(node, timeout), secured)
+    return await withTimeout({ clock, timeout, signal }, () => timeoutError(node, timeout), secured)
   } catch (error) {
     socket.destroy()
     throw error
@@ -255,13 +255,13 @@ function hasNoCertificate({ client }: TlsSettings): boolean {
   return client.cert === undefined && client.certFile === undefined
 }
 
-function timedOut(node: string, ms: number): ConnectError {
+function timeoutError(node: string, ms: number): ConnectError {
   const reason = `${node} did not complete the TLS handshake within ${ms} ms: it is hung, is overloaded, or does not use TLS`
   return new ConnectError('ERR_CONNECT_TIMEOUT', node, reason)
 }
 
 /** The start of a subject alternative name for a node: `URI:erlang://app@10.0.0.5`. */
-const NODE_URI = 'URI:erlang://'
+const NODE_URI_PREFIX = 'URI:erlang://'
 
 /**
  * Whether the certificate contains this node's name: `URI:erlang://app@host`. In both parts, `*` stands for any
@@ -270,17 +270,17 @@ const NODE_URI = 'URI:erlang://'
  */
 export function ownsName({ names }: Certificate, nodeName: string): boolean {
   const name = splitNodeName(nodeName)
-  return name !== undefined && names.some((each) => each.startsWith(NODE_URI) && isNodeUri(each, name))
+  return name !== undefined && names.some((each) => each.startsWith(NODE_URI_PREFIX) && isNodeUri(each, name))
 }
 
 function isNodeUri(uri: string, { alive, host }: NodeName): boolean {
-  const parts = /^([^@/?#]+)@(?:\[([^\]]+)\]|([^@/?#[\]]+))\/?$/.exec(uri.slice(NODE_URI.length))
+  const parts = /^([^@/?#]+)@(?:\[([^\]]+)\]|([^@/?#[\]]+))\/?$/.exec(uri.slice(NODE_URI_PREFIX.length))
   if (parts === null) return false
-  const [, itsAlive = '', address, itsHost = ''] = parts
-  return matches(decoded(itsAlive), alive) && matches(address ?? decoded(itsHost), host)
+  const [, alivePattern = '', address, hostPattern = ''] = parts
+  return matches(percentDecode(alivePattern), alive) && matches(address ?? percentDecode(hostPattern), host)
 }
 
-function decoded(part: string): string {
+function percentDecode(part: string): string {
   try {
     return decodeURIComponent(part)
   } catch {
@@ -326,14 +326,14 @@ export function matches(pattern: string, text: string): boolean {
 }
 
 /** An error code, and the rest of a sentence that starts with the peer's name. */
-type Finding = readonly [code: ConnectErrorCode, what: string]
+type Diagnosis = readonly [code: ConnectErrorCode, what: string]
 
-const PERMANENT = new Set<ConnectErrorCode>(['ERR_CONNECT_TLS_PLAIN', 'ERR_CONNECT_TLS_VERSION'])
+const PERMANENT_CODES = new Set<ConnectErrorCode>(['ERR_CONNECT_TLS_PLAIN', 'ERR_CONNECT_TLS_VERSION'])
 
-const UNTRUSTED = 'has a certificate from a CA that this node does not trust (tls.ca)'
+const UNTRUSTED_MESSAGE = 'has a certificate from a CA that this node does not trust (tls.ca)'
 
 /** OpenSSL verification errors (`X509_V_ERR_…`): reasons for this node to reject a peer's certificate. */
-const verifications: Readonly<Record<string, Finding>> = {
+const verificationErrors: Readonly<Record<string, Diagnosis>> = {
   CERT_HAS_EXPIRED: ['ERR_CONNECT_TLS_EXPIRED', 'has an expired certificate, or one from an expired CA'],
   CERT_NOT_YET_VALID: [
     'ERR_CONNECT_TLS_EXPIRED',
@@ -341,17 +341,17 @@ const verifications: Readonly<Record<string, Finding>> = {
   ],
   ERR_TLS_CERT_ALTNAME_INVALID: ['ERR_CONNECT_TLS_HOST', 'has a certificate for other hosts'],
   HOSTNAME_MISMATCH: ['ERR_CONNECT_TLS_HOST', 'has a certificate for other hosts'],
-  UNABLE_TO_GET_ISSUER_CERT: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED],
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED],
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED],
-  SELF_SIGNED_CERT_IN_CHAIN: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED],
-  DEPTH_ZERO_SELF_SIGNED_CERT: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED],
+  UNABLE_TO_GET_ISSUER_CERT: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
+  SELF_SIGNED_CERT_IN_CHAIN: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
+  DEPTH_ZERO_SELF_SIGNED_CERT: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
   CERT_SIGNATURE_FAILURE: ['ERR_CONNECT_TLS_UNTRUSTED', 'has a certificate with an invalid signature'],
   INVALID_PURPOSE: ['ERR_CONNECT_TLS_UNTRUSTED', 'has a certificate that does not allow this use (extendedKeyUsage)'],
 }
 
 /** Alerts that a peer sends before it closes the connection. Source: RFC 8446, section 6, and OTP's `ssl_alert.erl`. */
-const alerts: readonly (readonly [RegExp, Finding])[] = [
+const alerts: readonly (readonly [RegExp, Diagnosis])[] = [
   [/UNKNOWN_CA/, ['ERR_CONNECT_TLS_REFUSED', "does not trust the CA that issued this node's certificate"]],
   [
     /CERTIFICATE_EXPIRED/,
@@ -375,14 +375,14 @@ const alerts: readonly (readonly [RegExp, Finding])[] = [
   ],
 ]
 
-const PLAIN: Finding = [
+const PLAINTEXT_PEER: Diagnosis = [
   'ERR_CONNECT_TLS_PLAIN',
   'does not use TLS, but this node does: start the other node with it (-proto_dist inet_tls), or this one without',
 ]
 
 /** OpenSSL errors caused by data from the peer. */
-const faults: readonly (readonly [RegExp, Finding])[] = [
-  [/WRONG_VERSION_NUMBER|HTTP_REQUEST|PACKET_LENGTH_TOO_LONG|HTTPS_PROXY_REQUEST|BAD_RECORD_TYPE/, PLAIN],
+const protocolErrors: readonly (readonly [RegExp, Diagnosis])[] = [
+  [/WRONG_VERSION_NUMBER|HTTP_REQUEST|PACKET_LENGTH_TOO_LONG|HTTPS_PROXY_REQUEST|BAD_RECORD_TYPE/, PLAINTEXT_PEER],
   [
     /DID_NOT_RETURN_A_CERTIFICATE/,
     ['ERR_CONNECT_TLS_NO_CERTIFICATE', 'presented no certificate from a CA that this node trusts'],
@@ -405,9 +405,10 @@ const faults: readonly (readonly [RegExp, Finding])[] = [
 export function explainTls(error: Error, peerName: string | undefined, isAnonymous = false): Error {
   if (error instanceof ConnectError) return error
   const { code = '' } = error as NodeJS.ErrnoException
-  const finding =
-    verifications[code] ?? findingOf(isAnonymous ? code.replace('HANDSHAKE_FAILURE', 'CERTIFICATE_REQUIRED') : code)
-  return finding === undefined ? error : tlsError(finding, peerName, detailOf(error), error)
+  const diagnosis =
+    verificationErrors[code] ??
+    diagnoseSslError(isAnonymous ? code.replace('HANDSHAKE_FAILURE', 'CERTIFICATE_REQUIRED') : code)
+  return diagnosis === undefined ? error : tlsError(diagnosis, peerName, errorDetail(error), error)
 }
 
 /**
@@ -416,8 +417,8 @@ export function explainTls(error: Error, peerName: string | undefined, isAnonymo
  */
 export function untrusted(error: Error, peerName: string | undefined): ConnectError {
   const { code = '' } = error as NodeJS.ErrnoException
-  const finding = verifications[code] ?? ['ERR_CONNECT_TLS_UNTRUSTED', 'has an invalid certificate']
-  return tlsError(finding, peerName, detailOf(error), error)
+  const diagnosis = verificationErrors[code] ?? ['ERR_CONNECT_TLS_UNTRUSTED', 'has an invalid certificate']
+  return tlsError(diagnosis, peerName, errorDetail(error), error)
 }
 
 /** The peer closed the connection during the TLS handshake, or right after it, without an alert. */
@@ -436,23 +437,23 @@ export function closedAfterTls(peerName: string, cause?: Error): ConnectError {
 }
 
 export function tlsError(
-  [code, what]: Finding,
+  [code, what]: Diagnosis,
   peerName: string | undefined,
   detail?: string,
   cause?: Error,
 ): ConnectError {
   const reason = `${peerName ?? 'the peer'} ${what}${detail === undefined ? '' : ` (${detail})`}`
-  return new ConnectError(code, peerName, reason, { permanent: PERMANENT.has(code), ...(cause && { cause }) })
+  return new ConnectError(code, peerName, reason, { permanent: PERMANENT_CODES.has(code), ...(cause && { cause }) })
 }
 
-function findingOf(code: string): Finding | undefined {
+function diagnoseSslError(code: string): Diagnosis | undefined {
   if (!code.startsWith('ERR_SSL_')) return undefined
-  const [, finding] = (code.includes('ALERT') ? alerts : faults).find(([pattern]) => pattern.test(code)) ?? []
-  return finding ?? ['ERR_CONNECT_TLS', 'and this node could not agree on TLS settings']
+  const [, diagnosis] = (code.includes('ALERT') ? alerts : protocolErrors).find(([pattern]) => pattern.test(code)) ?? []
+  return diagnosis ?? ['ERR_CONNECT_TLS', 'and this node could not agree on TLS settings']
 }
 
 /** Returns OpenSSL's reason or, for a name mismatch, the names in the certificate. Neither contains secrets. */
-function detailOf(error: Error & { reason?: unknown }): string | undefined {
+function errorDetail(error: Error & { reason?: unknown }): string | undefined {
   if (typeof error.reason === 'string') return error.reason.replace(/\.$/, '')
   return (error as NodeJS.ErrnoException).code
 }

@@ -39,7 +39,7 @@ class AtomImpl implements Atom {
   constructor(name: string, id: number) {
     this.name = name
     this.id = id
-    this.value = special.has(name) ? special.get(name) : this
+    this.value = specialValues.has(name) ? specialValues.get(name) : this
     // Not from the shared buffer pool: a long-lived atom would keep the whole pool slab in memory.
     const utf8 = Buffer.allocUnsafeSlow(Buffer.byteLength(name))
     utf8.write(name)
@@ -60,9 +60,9 @@ class AtomImpl implements Atom {
   }
 }
 
-const RECENT_ATOMS = 4096
+const MAX_RECENT_ATOMS = 4096
 
-const special = new Map<string, AtomValue>([
+const specialValues = new Map<string, AtomValue>([
   ['true', true],
   ['false', false],
   ['nil', null],
@@ -104,16 +104,16 @@ function sharedTable(): Table {
  * @throws TsunagiError `ERR_ENCODE` if the text is longer than 255 characters or has lone surrogates.
  */
 export function atom(name: string): Atom {
-  return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? make(name))
+  return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? createAtom(name))
 }
 
 function remember(found: Atom): Atom {
-  if (table.recent.size >= RECENT_ATOMS) table.recent.clear()
+  if (table.recent.size >= MAX_RECENT_ATOMS) table.recent.clear()
   table.recent.set(found.name, found)
   return found
 }
 
-function make(name: string): Atom {
+function createAtom(name: string): Atom {
   if (name.length > MAX_ATOM_CHARACTERS && [...name].length > MAX_ATOM_CHARACTERS) {
     throw new TsunagiError('ERR_ENCODE', `an atom has at most ${MAX_ATOM_CHARACTERS} characters, got ${name.length}`)
   }
@@ -121,10 +121,10 @@ function make(name: string): Atom {
     throw new TsunagiError('ERR_ENCODE', `an atom must be well-formed Unicode, got ${JSON.stringify(name)}`)
   }
 
-  const made = new table.AtomClass(name, table.nextId++)
-  table.atoms.set(name, new WeakRef(made))
-  table.collected.register(made, name)
-  return made
+  const created = new table.AtomClass(name, table.nextId++)
+  table.atoms.set(name, new WeakRef(created))
+  table.collected.register(created, name)
+  return created
 }
 
 /**
@@ -154,7 +154,7 @@ export function atomName(value: unknown): string | undefined {
 /** The class of atom objects, for fast checks in the encoder and decoder. */
 export const AtomClass = table.AtomClass
 
-const RESERVED = new Set(
+const RESERVED_WORDS = new Set(
   (
     'after and andalso band begin bnot bor bsl bsr bxor case catch cond div else end fun if let maybe not of or ' +
     'orelse receive rem try when xor'
@@ -163,7 +163,7 @@ const RESERVED = new Set(
 
 /** Formats an atom as in Erlang source, with quotes if needed. */
 export function quoteAtom(name: string): string {
-  if (/^[a-z][a-zA-Z0-9_@]*$/.test(name) && !RESERVED.has(name)) return name
+  if (/^[a-z][a-zA-Z0-9_@]*$/.test(name) && !RESERVED_WORDS.has(name)) return name
   return `'${escapeText(name, "'")}'`
 }
 

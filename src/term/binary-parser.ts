@@ -31,12 +31,12 @@ export class BinaryParser {
    * Remaining bit budget for all binaries in the input. Without a limit, a short input could request any amount of
    * memory.
    */
-  #left: number
+  #bitsLeft: number
 
   constructor(parser: TokenReader, options: DecodeOptions, maxBytes: number) {
     this.#parser = parser
     this.#options = options
-    this.#left = maxBytes * 8
+    this.#bitsLeft = maxBytes * 8
   }
 
   /** Reads the segments up to `>>`. The `<<` has been read. */
@@ -129,7 +129,7 @@ export class BinaryParser {
   }
 
   #integer(out: BitWriter, value: number | bigint, { size = 8, little }: Specification, at: Token): void {
-    this.#spend(size, at)
+    this.#chargeBits(size, at)
     if (size === 8 && typeof value === 'number') out.byte(value & 0xff)
     else out.integer(BigInt(value), size, little)
   }
@@ -138,7 +138,7 @@ export class BinaryParser {
     if (size !== 64 && size !== 32) throw this.#parser.fail('a float must have 32 or 64 bits', at)
     if (!Number.isFinite(size === 32 ? Math.fround(value) : value))
       throw this.#parser.fail('the float is too large', at)
-    this.#spend(size, at)
+    this.#chargeBits(size, at)
     out.float(value, size, little)
   }
 
@@ -149,14 +149,14 @@ export class BinaryParser {
         throw this.#parser.fail('a character does not fit in one byte', at, 'add /utf8 after the string')
       }
       const bytes = Buffer.from(text, type === 'utf8' ? 'utf8' : 'latin1')
-      this.#spend(bytes.length * 8, at)
+      this.#chargeBits(bytes.length * 8, at)
       return out.bytes(bytes)
     }
 
     for (const char of text) {
       const code = char.codePointAt(0) as number
       if (type === 'utf16') {
-        this.#spend(char.length * 16, at)
+        this.#chargeBits(char.length * 16, at)
         for (let i = 0; i < char.length; i++) out.integer(BigInt(char.charCodeAt(i)), 16, little)
       } else {
         this.#integer(out, code, { type, little, size: type === 'utf32' ? 32 : size }, at)
@@ -164,9 +164,9 @@ export class BinaryParser {
     }
   }
 
-  #spend(bits: number, at: Token): void {
-    this.#left -= bits
-    if (!(this.#left >= 0)) throw this.#parser.fail('the binaries in the input are too large', at)
+  #chargeBits(bits: number, at: Token): void {
+    this.#bitsLeft -= bits
+    if (!(this.#bitsLeft >= 0)) throw this.#parser.fail('the binaries in the input are too large', at)
   }
 }
 

@@ -13,11 +13,11 @@ export interface ExternalDecodeOptions extends DecodeOptions {
   readonly limits?: Partial<Pick<Limits, 'termDepth' | 'termCount' | 'inflatedBytes'>>
 }
 
-const KNOWN = [...TERM_OPTIONS, 'limits']
+const KNOWN_OPTIONS = [...TERM_OPTIONS, 'limits']
 
 /** One decoder is enough, because decoding runs no user code that could call `decode` again. */
-const shared = new Decoder()
-const none = Buffer.alloc(0)
+const sharedDecoder = new Decoder()
+const EMPTY_BUFFER = Buffer.alloc(0)
 
 /**
  * Decodes one term in the External Term Format, including the version byte, like `binary_to_term/1`. Accepts compressed
@@ -29,17 +29,17 @@ const none = Buffer.alloc(0)
  * decode(Buffer.from('83680277026f6b612a', 'hex')) // {ok,42}
  */
 export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): Term {
-  warnOfUnknown(options, KNOWN, 'decode')
+  warnOfUnknown(options, KNOWN_OPTIONS, 'decode')
   const input = bufferOf(bytes)
   if (input[0] !== VERSION)
     throw new DecodeError(`expected the version byte ${VERSION}, got ${input[0] ?? 'nothing'}`, 0)
 
-  let decoder = shared
+  let decoder = sharedDecoder
   if (options.limits === undefined) decoder.configure(options)
   else decoder = new Decoder(options, { ...defaultLimits, ...options.limits })
   if (input[1] === COMPRESSED) {
-    const unpacked = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes)
-    decoder.reset(unpacked, 0, unpacked.length)
+    const inflated = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes)
+    decoder.reset(inflated, 0, inflated.length)
   } else {
     decoder.reset(input, 1, input.length)
   }
@@ -50,7 +50,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
     return received(term, options)
   } finally {
     // Releases the input.
-    decoder.reset(none, 0, 0)
+    decoder.reset(EMPTY_BUFFER, 0, 0)
   }
 }
 
@@ -58,10 +58,10 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
  * COMPRESSED: the decompressed size as u32, then zlib data. The data must decompress to exactly that size, with no
  * bytes left over.
  */
-function inflate(input: Buffer, most: number): Buffer {
+function inflate(input: Buffer, maxBytes: number): Buffer {
   if (input.length < 6) throw new DecodeError('the input ends inside a term', input.length)
   const size = input.readUInt32BE(2)
-  if (size > most) throw new DecodeError(`the term would decompress to ${size} bytes; ${most} are allowed`, 2)
+  if (size > maxBytes) throw new DecodeError(`the term would decompress to ${size} bytes; ${maxBytes} are allowed`, 2)
 
   // Loaded lazily, because few terms are compressed.
   const { inflateSync } = process.getBuiltinModule('node:zlib')

@@ -20,7 +20,7 @@ const float = new Float64Array(1)
 const floatBytes = new Uint8Array(float.buffer)
 
 /** Binaries of at least this size are copied into uninitialized memory, which `slice` would zero first. */
-const LARGE = 4096
+const LARGE_BINARY_BYTES = 4096
 
 /** V8 limits a bigint to 2^30 bits. */
 const MAX_BIG_BYTES = 2 ** 27 - 1
@@ -83,7 +83,7 @@ export class Decoder {
     return new DecodeError(message, this.position)
   }
 
-  #need(count: number): number {
+  #consume(count: number): number {
     const { position } = this
     if (count > this.end - position) throw this.fail('the input ends inside a term')
     this.position = position + count
@@ -91,16 +91,16 @@ export class Decoder {
   }
 
   u8(): number {
-    return this.bytes[this.#need(1)] as number
+    return this.bytes[this.#consume(1)] as number
   }
 
   u16(): number {
-    const at = this.#need(2)
+    const at = this.#consume(2)
     return ((this.bytes[at] as number) << 8) | (this.bytes[at + 1] as number)
   }
 
   u32(): number {
-    const at = this.#need(4)
+    const at = this.#consume(4)
     const { bytes } = this
     return (
       (((bytes[at] as number) << 24) |
@@ -126,7 +126,7 @@ export class Decoder {
       case tag.ATOM_UTF8:
       case tag.ATOM:
       case tag.SMALL_ATOM:
-        return this.#atomOf(kind).value
+        return this.#readAtom(kind).value
       case tag.BINARY:
         return this.#binary(this.u32())
       case tag.SMALL_TUPLE:
@@ -186,10 +186,10 @@ export class Decoder {
 
   /** Reads an atom as an {@link Atom} object, even `true` or `undefined`. */
   atom(): Atom {
-    return this.#atomOf(this.u8())
+    return this.#readAtom(this.u8())
   }
 
-  #atomOf(kind: number): Atom {
+  #readAtom(kind: number): Atom {
     switch (kind) {
       case tag.ATOM_CACHE_REF: {
         const index = this.u8()
@@ -212,13 +212,13 @@ export class Decoder {
   }
 
   #utf8Atom(length: number): Atom {
-    const found = atomFromUtf8(this.bytes, this.#need(length), length)
+    const found = atomFromUtf8(this.bytes, this.#consume(length), length)
     if (found === undefined) throw this.fail('an atom is not valid UTF-8, or too long')
     return found
   }
 
   #latin1Atom(length: number): Atom {
-    const at = this.#need(length)
+    const at = this.#consume(length)
     if (length > 255) throw this.fail('an atom has more than 255 characters')
     return atom(this.bytes.toString('latin1', at, at + length))
   }
@@ -227,8 +227,8 @@ export class Decoder {
    * Checks an element count before any memory is allocated for it. Every element takes at least one byte, so a count
    * that exceeds the remaining input is invalid.
    */
-  #checkCount(count: number, least: number, depth: number): void {
-    if (count * least > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`)
+  #checkCount(count: number, minBytesEach: number, depth: number): void {
+    if (count * minBytesEach > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`)
     if (depth >= this.#maxDepth) throw this.fail(`the term nests deeper than ${this.#maxDepth} levels`)
     this.#countParts(count)
   }
@@ -240,9 +240,9 @@ export class Decoder {
 
   #tuple(arity: number, depth: number): Tuple {
     this.#checkCount(arity, 1, depth)
-    const made = new Tuple(arity)
-    for (let i = 0; i < arity; i++) made[i] = this.#term(depth + 1)
-    return made
+    const result = new Tuple(arity)
+    for (let i = 0; i < arity; i++) result[i] = this.#term(depth + 1)
+    return result
   }
 
   #list(length: number, depth: number): Term {
@@ -286,7 +286,7 @@ export class Decoder {
   }
 
   #byteList(length: number): number[] {
-    const at = this.#need(length)
+    const at = this.#consume(length)
     this.#countParts(length)
     const { bytes } = this
     const list: number[] = []
@@ -295,7 +295,7 @@ export class Decoder {
   }
 
   #binary(length: number): string | Uint8Array {
-    const at = this.#need(length)
+    const at = this.#consume(length)
     if (this.#binaries !== 'bytes') {
       const text = readUtf8(this.bytes, at, at + length)
       if (text !== undefined) return text
@@ -315,7 +315,7 @@ export class Decoder {
     const { bytes } = this
     if (this.lend && length * 2 > bytes.length) return new Uint8Array(bytes.buffer, bytes.byteOffset + at, length)
     const source = new Uint8Array(bytes.buffer, bytes.byteOffset + at, length)
-    if (length < LARGE) return Uint8Array.prototype.slice.call(source)
+    if (length < LARGE_BINARY_BYTES) return Uint8Array.prototype.slice.call(source)
     const copy = new Uint8Array(Buffer.allocUnsafeSlow(length).buffer)
     copy.set(source)
     return copy
@@ -325,14 +325,14 @@ export class Decoder {
   #bitBinary(): Term {
     const length = this.u32()
     const bits = this.u8()
-    const at = this.#need(length)
+    const at = this.#consume(length)
     if (bits < 1 || bits > 8 || length === 0) throw this.fail('a bit string has no bits')
     if (bits < 8) return new Bitstring(this.#copy(at, length), bits)
     return this.#binaries === 'string' ? this.bytes.toString('utf8', at, at + length) : this.#bytes(at, length)
   }
 
   #newFloat(): Term {
-    const at = this.#need(8)
+    const at = this.#consume(8)
     const { bytes } = this
     for (let i = 0; i < 8; i++) floatBytes[7 - i] = bytes[at + i] as number
     return this.#float(float[0] as number)
@@ -345,7 +345,7 @@ export class Decoder {
 
   /** FLOAT_EXT: 31 bytes of text, `%.20e`, padded with zeros. */
   #textFloat(): Term {
-    const at = this.#need(31)
+    const at = this.#consume(31)
     const text = this.bytes.toString('latin1', at, at + 31).replace(/\0+$/, '')
     if (!/^\s*[-+]?\d+(\.\d*)?(e[-+]?\d+)?$/i.test(text)) throw this.fail('a float is not a number')
     return this.#float(Number(text))
@@ -353,7 +353,7 @@ export class Decoder {
 
   #big(length: number): number | bigint {
     const sign = this.u8()
-    const at = this.#need(length)
+    const at = this.#consume(length)
     if (sign > 1) throw this.fail('the sign of an integer is neither 0 nor 1')
 
     if (length <= 6) {
@@ -371,11 +371,11 @@ export class Decoder {
   }
 
   /** NEWER_REFERENCE_EXT, or NEW_REFERENCE_EXT with three words and two bits of the creation. */
-  #reference(most: 3 | 5): Reference {
+  #reference(maxWords: 3 | 5): Reference {
     const count = this.u16()
-    if (count < 1 || count > most) throw this.fail(`a reference has ${count} words`)
+    if (count < 1 || count > maxWords) throw this.fail(`a reference has ${count} words`)
     const node = this.atom()
-    const creation = most === 5 ? this.u32() : this.u8() & 3
+    const creation = maxWords === 5 ? this.u32() : this.u8() & 3
     const words: number[] = []
     for (let i = 0; i < count; i++) words.push(this.u32())
     return new Reference(node, words, creation)
@@ -394,7 +394,7 @@ export class Decoder {
     const start = this.position
     const size = this.u32()
     const arity = this.u8()
-    const uniq = this.#copy(this.#need(16), 16)
+    const uniq = this.#copy(this.#consume(16), 16)
     const index = this.u32()
     const count = this.u32()
     const module = this.atom()
@@ -442,30 +442,30 @@ export class Decoder {
     if (this.#maps === 'map') return this.#fillMap(new Map(), pairs, depth)
 
     const keys: Atom[] = []
-    const made: Record<string, Term> = {}
+    const result: Record<string, Term> = {}
     for (let i = 0; i < pairs; i++) {
       const before = this.position
       const kind = this.bytes[before] as number
       if (kind !== tag.ATOM_CACHE_REF && kind !== tag.SMALL_ATOM_UTF8 && !isAtomTag(kind)) {
-        if (this.#maps === 'object') return this.#fillObject(made, i, pairs, depth)
-        return this.#fillMap(new Map(keys.map((key) => [key.value, made[key.name]])), pairs - i, depth)
+        if (this.#maps === 'object') return this.#fillObject(result, i, pairs, depth)
+        return this.#fillMap(new Map(keys.map((key) => [key.value, result[key.name]])), pairs - i, depth)
       }
 
       this.position = before + 1
-      const key = this.#atomOf(kind)
+      const key = this.#readAtom(kind)
       if (i < 9) {
         for (let j = 0; j < i; j++) if (keys[j] === key) throw this.fail(`a map has the key ${key.name} twice`)
-      } else if (Object.hasOwn(made, key.name)) {
+      } else if (Object.hasOwn(result, key.name)) {
         throw this.fail(`a map has the key ${key.name} twice`)
       }
 
       keys.push(key)
       const value = this.#term(depth + 1)
-      if (key.name === '__proto__') setProperty(made, key.name, value)
-      else made[key.name] = value
+      if (key.name === '__proto__') setProperty(result, key.name, value)
+      else result[key.name] = value
     }
 
-    return made
+    return result
   }
 
   /**
@@ -473,7 +473,7 @@ export class Decoder {
    * entry otherwise. A `Map` cannot find duplicates among keys that are objects. Their bytes are compared instead,
    * which works because a sender encodes equal terms identically.
    */
-  #fillMap(made: Map<Term, Term>, pairs: number, depth: number): Map<Term, Term> {
+  #fillMap(result: Map<Term, Term>, pairs: number, depth: number): Map<Term, Term> {
     const exactFloats = this.#exactFloats
     let seen: Set<string> | undefined
     for (let i = 0; i < pairs; i++) {
@@ -486,16 +486,16 @@ export class Decoder {
         seen ??= new Set()
         if (seen.has(encoded)) throw this.fail('a map has the same key twice')
         seen.add(encoded)
-      } else if (made.has(key) && (typeof key !== 'string' || this.#binaries !== 'string')) {
+      } else if (result.has(key) && (typeof key !== 'string' || this.#binaries !== 'string')) {
         throw this.fail('a map has the same key twice')
       }
-      made.set(key, this.#term(depth + 1))
+      result.set(key, this.#term(depth + 1))
     }
-    return made
+    return result
   }
 
   /** Reads pairs into an object for `maps: 'object'`. Keys can be atoms, strings and numbers. */
-  #fillObject(made: Record<string, Term>, from: number, pairs: number, depth: number): Term {
+  #fillObject(result: Record<string, Term>, from: number, pairs: number, depth: number): Term {
     for (let i = from; i < pairs; i++) {
       const start = this.position
       const kind = this.bytes[start] as number
@@ -507,9 +507,9 @@ export class Decoder {
       }
       const name = String(key)
       const value = this.#term(depth + 1)
-      setProperty(made, name, value)
+      setProperty(result, name, value)
     }
-    return made
+    return result
   }
 }
 
@@ -524,9 +524,9 @@ function isAtomTag(kind: number): boolean {
 }
 
 /** Sets an own property. An assignment to `__proto__` would change the object's prototype. */
-export function setProperty(made: Record<string, Term>, name: string, value: Term): void {
-  if (name !== '__proto__') made[name] = value
-  else Object.defineProperty(made, name, { value, writable: true, enumerable: true, configurable: true })
+export function setProperty(result: Record<string, Term>, name: string, value: Term): void {
+  if (name !== '__proto__') result[name] = value
+  else Object.defineProperty(result, name, { value, writable: true, enumerable: true, configurable: true })
 }
 
 /** Node.js `Buffer` methods that are missing from its type declarations. */

@@ -16,31 +16,31 @@ export interface ExternalEncodeOptions extends EncodeOptions {
   readonly compressed?: boolean | number
 }
 
-const KNOWN = [...TERM_OPTIONS, 'compressed']
-const INITIAL = 4096
+const KNOWN_OPTIONS = [...TERM_OPTIONS, 'compressed']
+const INITIAL_BYTES = 4096
 
-interface Workbench {
+interface EncodeContext {
   readonly writer: Writer
   readonly encoder: Encoder
 }
 
 /** Reused between calls. Undefined during a call, because a getter in the value could call `encode` again. */
-let spare: Workbench | undefined
+let cachedContext: EncodeContext | undefined
 
-function workbench(): Workbench {
-  const writer = new Writer(INITIAL)
+function createContext(): EncodeContext {
+  const writer = new Writer(INITIAL_BYTES)
   return { writer, encoder: new Encoder(writer) }
 }
 
-function takeWorkbench(): Workbench {
-  const bench = spare ?? workbench()
-  spare = undefined
-  return bench
+function acquireContext(): EncodeContext {
+  const context = cachedContext ?? createContext()
+  cachedContext = undefined
+  return context
 }
 
 /** Appends a term to the writer's contents, and returns a copy of all the bytes. */
-function written(term: Term, bench: Workbench): Buffer {
-  const { writer, encoder } = bench
+function writeTerm(term: Term, context: EncodeContext): Buffer {
+  const { writer, encoder } = context
   try {
     encoder.write(term)
   } catch (error) {
@@ -50,7 +50,7 @@ function written(term: Term, bench: Workbench): Buffer {
   const bytes = Buffer.allocUnsafe(writer.position)
   writer.bytes.copy(bytes, 0, 0, writer.position)
   writer.reset()
-  spare = bench
+  cachedContext = context
   return bytes
 }
 
@@ -63,14 +63,14 @@ function written(term: Term, bench: Workbench): Buffer {
  * encode(tuple(atom('ok'), 42)) // <Buffer 83 68 02 77 02 6f 6b 61 2a>
  */
 export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer {
-  warnOfUnknown(options, KNOWN, 'encode')
+  warnOfUnknown(options, KNOWN_OPTIONS, 'encode')
   const term = options === undefined ? (value as Term) : sent(value, options)
   const compressed = options?.compressed ?? false
-  const bench = takeWorkbench()
-  bench.encoder.stringKeys = options?.keys === 'strings'
-  bench.writer.u8(VERSION)
-  const bytes = written(term, bench)
-  return compressed === false ? bytes : deflated(bytes, compressed === true ? 6 : compressed)
+  const context = acquireContext()
+  context.encoder.stringKeys = options?.keys === 'strings'
+  context.writer.u8(VERSION)
+  const bytes = writeTerm(term, context)
+  return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed)
 }
 
 /** Options of {@link encodeTerm}. */
@@ -92,8 +92,8 @@ export interface EncodedTermOptions extends EncodeOptions {
  */
 export function encodeTerm(value: Term, options: EncodedTermOptions = {}): EncodedTerm {
   const term = sent(value, options)
-  const bench = takeWorkbench()
-  const { encoder } = bench
+  const context = acquireContext()
+  const { encoder } = context
   const forTsunagi = options.forTsunagi === true
   const refs = forTsunagi ? undefined : new AtomList()
 
@@ -103,7 +103,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}): Encod
   encoder.forBeam = !forTsunagi
   encoder.nativeRecords = options.nativeRecords === true
 
-  const bytes = written(term, bench)
+  const bytes = writeTerm(term, context)
 
   encoder.refs = undefined
   encoder.markBytes = false
@@ -127,7 +127,7 @@ class AtomList implements AtomRefs {
 }
 
 /** COMPRESSED: the uncompressed size as u32, then zlib data. Returns the input if compression would make it longer. */
-function deflated(bytes: Buffer, level: number): Buffer {
+function compress(bytes: Buffer, level: number): Buffer {
   const { deflateSync } = process.getBuiltinModule('node:zlib')
   const packed = deflateSync(bytes.subarray(1), { level })
   if (packed.length + 5 >= bytes.length) return bytes
@@ -146,14 +146,14 @@ export function located(term: unknown, error: unknown, by: Encoder): unknown {
   if (!(error instanceof TsunagiError) || error.code !== 'ERR_ENCODE') return error
   if (error instanceof EncodeError && error.path !== '') return error
 
-  const probe = workbench()
+  const probe = createContext()
   probe.encoder.stringKeys = by.stringKeys
   probe.encoder.forBeam = by.forBeam
   probe.encoder.nativeRecords = by.nativeRecords
   return new EncodeError(error.message, locate(term, '', 0, probe))
 }
 
-function locate(value: unknown, path: string, depth: number, probe: Workbench): string | undefined {
+function locate(value: unknown, path: string, depth: number, probe: EncodeContext): string | undefined {
   if (depth > 100) return undefined
   probe.writer.position = 0
   try {

@@ -23,7 +23,7 @@ const MAX_DEPTH = 2000
  * them, so the encoder rejects such terms. Integers have been limited to 65,535 words since OTP 26, and tuples to this
  * size since OTP 27.
  */
-const BEAM = { integerBytes: 65_535 * 8, tupleElements: 2 ** 24 - 1, funFree: 255 }
+const BEAM_LIMITS = { integerBytes: 65_535 * 8, tupleElements: 2 ** 24 - 1, funFree: 255 }
 
 const TRUE = atom('true')
 const FALSE = atom('false')
@@ -100,7 +100,8 @@ export class Encoder {
       out.bytes[out.position++] = tag.SMALL_TUPLE
       out.bytes[out.position++] = length
     } else {
-      if (this.forBeam && length > BEAM.tupleElements) throw tooLarge('a tuple', length, BEAM.tupleElements, 'elements')
+      if (this.forBeam && length > BEAM_LIMITS.tupleElements)
+        throw tooLarge('a tuple', length, BEAM_LIMITS.tupleElements, 'elements')
       out.tag32(tag.LARGE_TUPLE, length)
     }
     this.#elements(tuple, depth)
@@ -153,7 +154,8 @@ export class Encoder {
     let hex = magnitude.toString(16)
     if (hex.length % 2 === 1) hex = `0${hex}`
     const length = hex.length / 2
-    if (this.forBeam && length > BEAM.integerBytes) throw tooLarge('an integer', length, BEAM.integerBytes, 'bytes')
+    if (this.forBeam && length > BEAM_LIMITS.integerBytes)
+      throw tooLarge('an integer', length, BEAM_LIMITS.integerBytes, 'bytes')
 
     out.ensure(length + 6)
     if (length < 256) {
@@ -316,16 +318,16 @@ export class Encoder {
     out.tag32(tag.MAP, 0)
 
     let pairs = 0
-    let areKeysWhole = true
+    let keysWellFormed = true
     for (const key in value) {
       if (!Object.hasOwn(value, key)) continue
       pairs++
-      if (this.stringKeys) areKeysWhole = this.#string(key) && areKeysWhole
+      if (this.stringKeys) keysWellFormed = this.#string(key) && keysWellFormed
       else this.atom(atom(key), true)
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
 
-    if (!areKeysWhole && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) {
+    if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) {
       throw new EncodeError('two keys of an object are the same string once their lone surrogates are replaced')
     }
 
@@ -397,7 +399,8 @@ export class Encoder {
   #fun(value: Fun, depth: number): void {
     const out = this.out
     const { arity, uniq, index, module, oldIndex, oldUniq, pid, free } = value.fields
-    if (this.forBeam && free.length > BEAM.funFree) throw tooLarge('a function', free.length, BEAM.funFree, 'values')
+    if (this.forBeam && free.length > BEAM_LIMITS.funFree)
+      throw tooLarge('a function', free.length, BEAM_LIMITS.funFree, 'values')
 
     out.u8(tag.NEW_FUN)
     const at = out.position - out.start

@@ -28,7 +28,7 @@ import {
  * @throws TsunagiError `ERR_LIMIT` for terms that are nested deeper than 2000 levels or contain themselves.
  */
 export function equal(a: Term, b: Term): boolean {
-  const pairs = new Pairs()
+  const pairs = new PairStack()
   pairs.push(a, b, 0)
   return pairs.allSame()
 }
@@ -46,19 +46,19 @@ export function mapGet(map: MapLike, key: Term): Term | undefined {
     const name = atomName(key)
     return name !== undefined && Object.hasOwn(map, name) ? (map as Record<string, Term>)[name] : undefined
   }
-  const found = keyIn(map, key)
+  const found = findKey(map, key)
   return found === undefined ? undefined : map.get(found.key)
 }
 
 /** Whether a map contains a key. Compares keys like {@link mapGet}. */
 export function mapHas(map: MapLike, key: Term): boolean {
-  if (isMap(map)) return keyIn(map, key) !== undefined
+  if (isMap(map)) return findKey(map, key) !== undefined
   const name = atomName(key)
   return name !== undefined && Object.hasOwn(map, name)
 }
 
 /** Finds the object that the map uses as this key. */
-function keyIn(map: ReadonlyMap<Term, Term>, key: Term): { readonly key: Term } | undefined {
+function findKey(map: ReadonlyMap<Term, Term>, key: Term): { readonly key: Term } | undefined {
   // A `Map` treats −0 and 0 as the same key, but they are a float and an integer.
   if (map.has(key) && !Object.is(key, -0)) return { key }
   for (const candidate of map.keys()) if (equal(candidate, key)) return { key: candidate }
@@ -69,7 +69,7 @@ function keyIn(map: ReadonlyMap<Term, Term>, key: Term): { readonly key: Term } 
  * A stack of term pairs still to be compared, with their depths. It replaces recursion, because terms can be deeply
  * nested.
  */
-class Pairs {
+class PairStack {
   readonly #terms: Term[] = []
   readonly #depths: number[] = []
 
@@ -84,14 +84,14 @@ class Pairs {
     for (let depth = this.#depths.pop(); depth !== undefined; depth = this.#depths.pop()) {
       const b = this.#terms.pop()
       const a = this.#terms.pop()
-      if (!same(a, b, depth, this)) return false
+      if (!shallowEqual(a, b, depth, this)) return false
     }
     return true
   }
 }
 
 /** Compares two terms shallowly, and pushes their children onto `pairs` to be compared later. */
-function same(a: Term, b: Term, depth: number, pairs: Pairs): boolean {
+function shallowEqual(a: Term, b: Term, depth: number, pairs: PairStack): boolean {
   if (a === b) return a !== 0 || Object.is(a, b)
   if (typeof a === 'string') return typeof b === 'string' ? sameText(a, b) : isBytes(b) && sameBytes(b, a)
   if (isSimple(a)) return isSimple(b) && termKey(a) === termKey(b)
@@ -117,7 +117,7 @@ function isSimple(term: Term): boolean {
   return typeof term !== 'object' || term instanceof Float || atomName(term) !== undefined
 }
 
-function addAll(a: readonly Term[], b: readonly Term[], depth: number, pairs: Pairs): boolean {
+function addAll(a: readonly Term[], b: readonly Term[], depth: number, pairs: PairStack): boolean {
   if (a.length !== b.length) return false
   // In reverse, so that the first elements are compared first.
   for (let i = a.length - 1; i >= 0; i--) pairs.push(a[i], b[i], depth)
@@ -137,7 +137,7 @@ function sameText(a: string, b: string): boolean {
 /**
  * Compares maps in linear time. Finds keys by name or identity if possible, otherwise with an index by {@link termKey}.
  */
-function addMaps(a: MapLike, b: MapLike, depth: number, pairs: Pairs): boolean {
+function addMaps(a: MapLike, b: MapLike, depth: number, pairs: PairStack): boolean {
   if (!isMap(a)) return addProperties(a as Record<string, Term>, b, depth, pairs)
   if (!isMap(b)) return addProperties(b as Record<string, Term>, a, depth, pairs)
   if (a.size !== b.size) return false
@@ -156,7 +156,7 @@ function addMaps(a: MapLike, b: MapLike, depth: number, pairs: Pairs): boolean {
   return true
 }
 
-function addProperties(a: Readonly<Record<string, Term>>, b: MapLike, depth: number, pairs: Pairs): boolean {
+function addProperties(a: Readonly<Record<string, Term>>, b: MapLike, depth: number, pairs: PairStack): boolean {
   const others = isMap(b) ? Array.from(b as ReadonlyMap<Term, Term>) : Object.entries(b)
   if (Object.keys(a).length !== others.length) return false
   for (const [key, value] of others) {
@@ -184,7 +184,7 @@ export function floatOf(value: unknown): number | undefined {
  * @throws TsunagiError `ERR_LIMIT` for a term that is nested deeper than 2000 levels or contains itself.
  */
 export function termKey(term: Term): unknown {
-  return keyOf(term, false)
+  return computeKey(term, false)
 }
 
 /**
@@ -192,10 +192,10 @@ export function termKey(term: Term): unknown {
  * OTP 26), and references that differ only in trailing zeros.
  */
 export function beamKey(term: Term): unknown {
-  return keyOf(term, true)
+  return computeKey(term, true)
 }
 
-function keyOf(term: Term, loose: boolean): unknown {
+function computeKey(term: Term, loose: boolean): unknown {
   if (typeof term === 'number' && floatOf(term) === undefined) return term
   if (typeof term === 'bigint') return Number.isSafeInteger(Number(term)) ? Number(term) : term
   const name = atomName(term)
@@ -223,47 +223,47 @@ function keyText(term: Term, depth: number, loose: boolean): string {
   checkDepth(depth)
 
   const name = atomName(term)
-  if (name !== undefined) return text('a', name)
+  if (name !== undefined) return stringKey('a', name)
   const float = floatOf(term)
   if (float !== undefined) return `f${Object.is(float, -0) && !loose ? '-0' : float};`
   if (typeof term === 'number' || typeof term === 'bigint') return `i${term};`
-  if (typeof term === 'string') return text('s', term.toWellFormed())
-  if (isBytes(term)) return bytes(term)
+  if (typeof term === 'string') return stringKey('s', term.toWellFormed())
+  if (isBytes(term)) return bytesKey(term)
 
-  if (term instanceof Tuple) return all('t', term, depth, loose)
-  if (Array.isArray(term)) return all('l', term, depth, loose)
-  if (term instanceof ImproperList) return all('h', [...term.elements, term.tail], depth, loose)
+  if (term instanceof Tuple) return sequenceKey('t', term, depth, loose)
+  if (Array.isArray(term)) return sequenceKey('l', term, depth, loose)
+  if (term instanceof ImproperList) return sequenceKey('h', [...term.elements, term.tail], depth, loose)
 
-  if (term instanceof Pid) return text('p', term.key)
-  if (term instanceof Port) return text('o', term.key)
-  if (term instanceof Reference) return text('r', loose ? trimmed(term).key : term.key)
-  if (term instanceof Bitstring) return text(`x${term.bits}.`, latin1(term.bytes))
-  if (term instanceof ExternalFun) return all('e', [term.module, term.function, term.arity], depth, loose)
-  if (term instanceof Fun) return all('u', funParts(term), depth, loose)
-  if (term instanceof NativeRecord) return all('n', recordParts(term), depth, loose)
+  if (term instanceof Pid) return stringKey('p', term.key)
+  if (term instanceof Port) return stringKey('o', term.key)
+  if (term instanceof Reference) return stringKey('r', loose ? trimTrailingZeros(term).key : term.key)
+  if (term instanceof Bitstring) return stringKey(`x${term.bits}.`, latin1(term.bytes))
+  if (term instanceof ExternalFun) return sequenceKey('e', [term.module, term.function, term.arity], depth, loose)
+  if (term instanceof Fun) return sequenceKey('u', funParts(term), depth, loose)
+  if (term instanceof NativeRecord) return sequenceKey('n', recordParts(term), depth, loose)
 
-  const pairs = Array.from(entries(term as MapLike), (pair) => all('k', pair, depth, loose))
+  const pairs = Array.from(entries(term as MapLike), (pair) => sequenceKey('k', pair, depth, loose))
   return `m${pairs.length}:${pairs.sort().join('')}`
 }
 
-function all(kind: string, terms: readonly Term[], depth: number, loose: boolean): string {
+function sequenceKey(kind: string, terms: readonly Term[], depth: number, loose: boolean): string {
   let result = `${kind}${terms.length}:`
   for (const term of terms) result += keyText(term, depth + 1, loose)
   return result
 }
 
-function trimmed({ nodeAtom, words, creation }: Reference): Reference {
+function trimTrailingZeros({ nodeAtom, words, creation }: Reference): Reference {
   const last = words.findLastIndex((word) => word !== 0)
   return new Reference(nodeAtom, words.slice(0, Math.max(last, 0) + 1), creation)
 }
 
-function text(kind: string, value: string): string {
+function stringKey(kind: string, value: string): string {
   return `${kind}${value.length}:${value}`
 }
 
 /** Bytes that are valid UTF-8 are the same binary as the corresponding text. */
-function bytes(value: Uint8Array): string {
-  return isUtf8(value) ? text('s', bufferOf(value).toString('utf8')) : text('b', latin1(value))
+function bytesKey(value: Uint8Array): string {
+  return isUtf8(value) ? stringKey('s', bufferOf(value).toString('utf8')) : stringKey('b', latin1(value))
 }
 
 function latin1(value: Uint8Array): string {

@@ -42,7 +42,7 @@ export class EncodeError extends TsunagiError {
 }
 
 /** Number of characters shown on each side of the error's position. */
-const AROUND = 40
+const CONTEXT_CHARS = 40
 
 /**
  * Text that is not a valid Erlang term. `code` is `ERR_PARSE`. The message ends with the line of the error and a caret
@@ -68,8 +68,8 @@ export class ParseError extends TsunagiError {
     const line = text.slice(0, start).split('\n').length
     const column = [...text.slice(start, offset)].length + 1
     const advice = hint === undefined ? '' : `: ${hint}`
-    const picture = drawing(text.slice(start, end === -1 ? text.length : end), offset - start)
-    super('ERR_PARSE', `${problem} (line ${line}, column ${column})${advice}\n${picture}`)
+    const excerpt = formatExcerpt(text.slice(start, end === -1 ? text.length : end), offset - start)
+    super('ERR_PARSE', `${problem} (line ${line}, column ${column})${advice}\n${excerpt}`)
     this.offset = offset
     this.line = line
     this.column = column
@@ -81,14 +81,14 @@ export class ParseError extends TsunagiError {
   }
 }
 
-function drawing(line: string, at: number): string {
-  const from = Math.max(0, at - AROUND)
-  const before = `${from > 0 ? '…' : ''}${visible(line.slice(from, at))}`
-  const after = `${visible(line.slice(at, at + AROUND))}${at + AROUND < line.length ? '…' : ''}`
+function formatExcerpt(line: string, at: number): string {
+  const from = Math.max(0, at - CONTEXT_CHARS)
+  const before = `${from > 0 ? '…' : ''}${sanitize(line.slice(from, at))}`
+  const after = `${sanitize(line.slice(at, at + CONTEXT_CHARS))}${at + CONTEXT_CHARS < line.length ? '…' : ''}`
   return `  ${before}${after}\n  ${' '.repeat([...before].length)}^`
 }
 
 /** Control characters would move the caret, or send commands to a terminal. */
-function visible(text: string): string {
+function sanitize(text: string): string {
   return text.toWellFormed().replace(/\p{Cc}/gu, ' ')
 }

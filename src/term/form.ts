@@ -68,15 +68,15 @@ type Values<E extends Elements> = {
 export function tupleOf<E extends Elements>(elements: E): Form<Values<E>> {
   const all = Object.entries(elements)
   const isOpen = all.at(-1)?.[1] === rest
-  const least = isOpen ? all.length - 1 : all.length
+  const minLength = isOpen ? all.length - 1 : all.length
 
   return {
     write(value) {
       const terms = all.map(([name, form]) => form.write((value as Record<string, unknown>)[name]))
-      return isOpen ? tuple(...terms.slice(0, least), ...((terms[least] ?? []) as Term[])) : tuple(...terms)
+      return isOpen ? tuple(...terms.slice(0, minLength), ...((terms[minLength] ?? []) as Term[])) : tuple(...terms)
     },
     read(term) {
-      if (!isTuple(term) || (isOpen ? term.length < least : term.length !== least)) return INVALID
+      if (!isTuple(term) || (isOpen ? term.length < minLength : term.length !== minLength)) return INVALID
 
       const values: Record<string, unknown> = {}
       for (const [i, [name, form]] of all.entries()) {

@@ -8,11 +8,11 @@ import { isBytes, isMap, isPlainObject, isTermObject } from './recognize.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 
 /** An object that is being converted, with a link to its parent for cycle detection and error paths. */
-interface Place {
+interface PathNode {
   readonly value: object
   /** The path from the parent to this object, such as `.rows` or `[3]`. */
   readonly step: string
-  readonly above: Place | undefined
+  readonly parent: PathNode | undefined
 }
 
 /**
@@ -37,14 +37,14 @@ export function sent(value: unknown, options: Pick<EncodeOptions, 'values'>): Te
   return options.values === 'json' ? jsonTerm(value) : (value as Term)
 }
 
-function convert(given: unknown, key: string, step: string, above: Place | undefined): Term {
+function convert(given: unknown, key: string, step: string, parent: PathNode | undefined): Term {
   const value = hasToJSON(given) && !isBytes(given) && !isTermObject(given) ? given.toJSON(key) : given
   switch (typeof value) {
     case 'number':
       // JSON writes -0 as 0.
       return Number.isFinite(value) ? value + 0 : null
     case 'object':
-      return value === null ? null : convertObject(value, step, above)
+      return value === null ? null : convertObject(value, step, parent)
     case 'function':
     case 'symbol':
       return undefined
@@ -53,27 +53,28 @@ function convert(given: unknown, key: string, step: string, above: Place | undef
   }
 }
 
-function convertObject(value: object, step: string, above: Place | undefined): Term {
+function convertObject(value: object, step: string, parent: PathNode | undefined): Term {
   if (isBytes(value)) return value
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
   if (types.isAnyArrayBuffer(value)) return new Uint8Array(value)
-  if (types.isBoxedPrimitive(value)) return convert(value.valueOf(), '', step, above)
+  if (types.isBoxedPrimitive(value)) return convert(value.valueOf(), '', step, parent)
   if (isTermObject(value) && !isTuple(value)) return value as Term
 
-  const here: Place = { value, step, above }
-  for (let place = above; place !== undefined; place = place.above) {
-    if (place.value === value) throw new EncodeError('an object that contains itself has no Erlang form', pathOf(here))
+  const current: PathNode = { value, step, parent }
+  for (let node = parent; node !== undefined; node = node.parent) {
+    if (node.value === value)
+      throw new EncodeError('an object that contains itself has no Erlang form', formatPath(current))
   }
 
-  if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, here)) as Tuple
-  if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, here) ?? null)
+  if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current)) as Tuple
+  if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null)
 
-  const made: Record<string, Term> = {}
+  const result: Record<string, Term> = {}
   for (const key of Object.keys(value)) {
-    const item = convert((value as Record<string, unknown>)[key], key, `.${key}`, here)
-    if (item !== undefined) setProperty(made, key, item)
+    const item = convert((value as Record<string, unknown>)[key], key, `.${key}`, current)
+    if (item !== undefined) setProperty(result, key, item)
   }
-  return made
+  return result
 }
 
 function hasToJSON(value: unknown): value is { toJSON(key: string): unknown } {
@@ -83,8 +84,8 @@ function hasToJSON(value: unknown): value is { toJSON(key: string): unknown } {
   )
 }
 
-function pathOf(place: Place): string {
-  return place.above === undefined ? place.step : pathOf(place.above) + place.step
+function formatPath(node: PathNode): string {
+  return node.parent === undefined ? node.step : formatPath(node.parent) + node.step
 }
 
 /**
@@ -92,13 +93,13 @@ function pathOf(place: Place): string {
  * modified: arrays, tuples and maps that contain bytes are copied, and everything else is shared.
  */
 export function withBuffers<T>(value: T): T {
-  return replaced(value, (part) => (isBytes(part) ? bufferOf(part) : part)) as T
+  return replaceDeep(value, (part) => (isBytes(part) ? bufferOf(part) : part)) as T
 }
 
 /** Converts an incoming term for the application according to the `atoms` option. */
 export function received(term: Term, options: Pick<DecodeOptions, 'atoms'> | undefined): Term {
   if (options?.atoms !== 'strings') return term
-  return replaced(term, (part) => (isAtom(part) ? part.name : part)) as Term
+  return replaceDeep(term, (part) => (isAtom(part) ? part.name : part)) as Term
 }
 
 /** Like {@link received}, for the result of a call. Rejects if `call` throws. */
@@ -112,35 +113,35 @@ export function receivedFrom(call: () => Promise<Term>, options: Pick<DecodeOpti
 }
 
 /** Applies `replace` to the objects inside lists, tuples and maps. Only containers that change are copied. */
-function replaced(value: unknown, replace: (part: object) => unknown): unknown {
+function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
 
   if (Array.isArray(value)) {
-    let made: unknown[] | undefined
+    let result: unknown[] | undefined
     for (let i = 0; i < value.length; i++) {
-      const item = replaced(value[i], replace)
+      const item = replaceDeep(value[i], replace)
       if (item !== value[i]) {
-        made ??= value.slice()
-        made[i] = item
+        result ??= value.slice()
+        result[i] = item
       }
     }
-    return made ?? value
+    return result ?? value
   }
 
   if (isMap(value)) {
     const pairs = [...value]
-    const made = replaced(pairs, replace)
-    return made === pairs ? value : new Map(made as typeof pairs)
+    const result = replaceDeep(pairs, replace)
+    return result === pairs ? value : new Map(result as typeof pairs)
   }
 
   if (!isPlainObject(value)) return replace(value)
-  let made: Record<string, unknown> | undefined
+  let result: Record<string, unknown> | undefined
   for (const key of Object.keys(value)) {
-    const item = replaced(value[key], replace)
+    const item = replaceDeep(value[key], replace)
     if (item !== value[key]) {
-      made ??= { ...value }
-      made[key] = item
+      result ??= { ...value }
+      result[key] = item
     }
   }
-  return made ?? value
+  return result ?? value
 }

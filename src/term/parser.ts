@@ -132,16 +132,16 @@ class MapContainer extends Container {
 
   override term(): Term {
     if (this.#form === 'map') return new Map(this.#pairs)
-    const made: Record<string, Term> = {}
+    const result: Record<string, Term> = {}
     for (const [key, value] of this.#pairs) {
-      const name = atomName(key) ?? (this.#form === 'object' ? this.#textOf(key) : undefined)
+      const name = atomName(key) ?? (this.#form === 'object' ? this.#keyToString(key) : undefined)
       if (name === undefined) return new Map(this.#pairs)
-      setProperty(made, name, value)
+      setProperty(result, name, value)
     }
-    return made
+    return result
   }
 
-  #textOf(key: Term): string {
+  #keyToString(key: Term): string {
     if (typeof key === 'string' || typeof key === 'number' || typeof key === 'bigint') return String(key)
     throw this.parser.fail("a map key is not an atom, string or number (maps: 'object')", this.#start)
   }
@@ -230,19 +230,19 @@ class Parser extends TokenReader {
    * stack.
    */
   #term(): Term {
-    const around: Container[] = []
+    const stack: Container[] = []
     for (;;) {
-      const opened = this.#open(around.length)
+      const opened = this.#open(stack.length)
       if (opened !== undefined) {
-        around.push(opened)
+        stack.push(opened)
         if (!opened.isEmpty()) continue
       }
 
-      let term = opened === undefined ? this.#leaf() : (around.pop() as Container).term()
-      for (let container = around.at(-1); ; container = around.at(-1)) {
+      let term = opened === undefined ? this.#leaf() : (stack.pop() as Container).term()
+      for (let container = stack.at(-1); ; container = stack.at(-1)) {
         if (container === undefined) return term
         if (!container.add(term)) break
-        around.pop()
+        stack.pop()
         term = container.term()
       }
     }
@@ -337,12 +337,12 @@ class Parser extends TokenReader {
     if (creation === undefined)
       throw this.fail('the creation is missing', token, 'write it after a slash, as in …85.0/1699>')
 
-    const most = token.type === 'Port' ? 2n ** 64n : 2n ** 32n
+    const limit = token.type === 'Port' ? 2n ** 64n : 2n ** 32n
     const count = { Pid: [2, 2], Port: [1, 1], Ref: [1, 5] }[token.type] as [number, number]
     if (words.length < count[0] || words.length > count[1] || words.includes('')) {
       throw this.fail(`${token.type} has ${words.length} numbers`, token)
     }
-    if (creation >= 2 ** 32 || words.some((word) => BigInt(word) >= most))
+    if (creation >= 2 ** 32 || words.some((word) => BigInt(word) >= limit))
       throw this.fail('a number is too large', token)
 
     const node = atom(token.node)
@@ -382,7 +382,7 @@ export interface ParseOptions extends Omit<DecodeOptions, 'atoms'> {
  * parse('{ok, #{name => <<"Ada">>, tags => [a, "chars", 1.5]}}')
  */
 export function parse(text: string, options: ParseOptions = {}): Term {
-  return parser(text, options).one()
+  return createParser(text, options).one()
 }
 
 /**
@@ -392,10 +392,10 @@ export function parse(text: string, options: ParseOptions = {}): Term {
  * @throws ParseError (`ERR_PARSE`)
  */
 export function parseAll(text: string, options: ParseOptions = {}): Term[] {
-  return parser(text, options).all()
+  return createParser(text, options).all()
 }
 
-function parser(text: string, options: ParseOptions): Parser {
+function createParser(text: string, options: ParseOptions): Parser {
   warnOfUnknown(options, ['binaries', 'maps', 'floats', 'creation', 'limits'], 'parse')
   return new Parser(text, { floats: 'exact', ...options }, { ...defaultLimits, ...options.limits })
 }

@@ -1,7 +1,7 @@
 /** The initial value of Erlang's hash functions, derived from the golden ratio. */
-const GOLDEN = 0x9e3779b9
+const GOLDEN_RATIO = 0x9e3779b9
 /** The initial value for binaries. Other types have their own. */
-const BINARY = 0x08d12e65
+const BINARY_SEED = 0x08d12e65
 
 /**
  * Computes `erlang:phash2(Binary, Range)`: a number from 0 to `range - 1` that is the same on every node and in every
@@ -13,14 +13,14 @@ const BINARY = 0x08d12e65
  */
 export function phash2Binary(binary: string | Uint8Array, range: number = 2 ** 27): number {
   const bytes = typeof binary === 'string' ? Buffer.from(binary) : binary
-  return (bytes.length === 0 ? BINARY : blockHash(bytes)) % range
+  return (bytes.length === 0 ? BINARY_SEED : blockHash(bytes)) % range
 }
 
 function blockHash(k: Uint8Array): number {
   const { length } = k
-  let a = GOLDEN | 0
-  let b = GOLDEN | 0
-  let c = BINARY
+  let a = GOLDEN_RATIO | 0
+  let b = GOLDEN_RATIO | 0
+  let c = BINARY_SEED
 
   // Missing bytes at the end count as zeros. The length goes into the lowest byte of the last block's third word.
   for (let i = 0; ; i += 12) {

@@ -23,7 +23,7 @@ export function printValue(value: unknown, options: PrintOptions = {}): string {
   return manyLines(pieces, options.width ?? 80, options.indent)
 }
 
-const MORE = '...'
+const ELLIPSIS = '...'
 
 /** A container whose contents are being printed. */
 interface Frame {
@@ -43,7 +43,7 @@ class Printer {
   readonly #pieces: Piece[] = []
   readonly #frames: Frame[] = []
   /** The containers that enclose the current value, to detect cycles. */
-  readonly #around = new Set<object>()
+  readonly #ancestors = new Set<object>()
   /** Characters printed so far. */
   #length = 0
 
@@ -73,7 +73,7 @@ class Printer {
       if (this.#length < this.#limit) {
         this.#value(value)
       } else {
-        this.#text(MORE)
+        this.#text(ELLIPSIS)
         this.#close(frame)
       }
     }
@@ -92,11 +92,11 @@ class Printer {
   /** Prints a simple value, or opens a container. */
   #value(value: unknown): void {
     const shape = this.#shape(value)
-    if (typeof shape === 'string') return this.#text(this.#cut(shape))
+    if (typeof shape === 'string') return this.#text(this.#truncate(shape))
 
     const container = value as object
-    if (this.#around.has(container)) return this.#text('#Circular')
-    if (this.#frames.length >= this.#depth) return this.#text(MORE)
+    if (this.#ancestors.has(container)) return this.#text('#Circular')
+    if (this.#frames.length >= this.#depth) return this.#text(ELLIPSIS)
 
     const outer = this.#frames.at(-1)
     if (outer !== undefined) outer.open.leaves = false
@@ -104,13 +104,13 @@ class Printer {
     const { close, parts } = shape
     const start = this.#length
     this.#frames.push({ value: container, close, parts: parts[Symbol.iterator](), open, start, empty: true })
-    this.#around.add(container)
+    this.#ancestors.add(container)
     this.#add(open)
   }
 
   #close(frame: Frame): void {
     this.#frames.pop()
-    this.#around.delete(frame.value)
+    this.#ancestors.delete(frame.value)
     this.#add({ kind: 'close', text: frame.close })
     frame.open.length = this.#length - frame.start
   }
@@ -143,15 +143,16 @@ class Printer {
   }
 
   /** Characters left until the limit. */
-  get #left(): number {
+  get #remaining(): number {
     return Math.max(0, this.#limit - this.#length)
   }
 
   #string(value: string): string {
     // Don't cut a surrogate pair in half.
-    const text = value.length > this.#left ? value.slice(0, this.#left).replace(/[\ud800-\udbff]$/, '') : value
+    const text =
+      value.length > this.#remaining ? value.slice(0, this.#remaining).replace(/[\ud800-\udbff]$/, '') : value
     if (!text.isWellFormed()) return notATerm(value)
-    const more = text.length < value.length ? MORE : ''
+    const more = text.length < value.length ? ELLIPSIS : ''
     if (text === '') return `<<${more}>>`
     // Erlang's scanner rejects these two code points, even escaped.
     if (/[\uFFFE\uFFFF]/.test(text)) return this.#bytes(Buffer.from(value, 'utf8'))
@@ -161,14 +162,14 @@ class Printer {
 
   #bytes(bytes: Uint8Array): string {
     // A byte takes at most four characters.
-    const shown = bytes.length * 4 > this.#left ? Math.floor(this.#left / 4) : bytes.length
+    const shown = bytes.length * 4 > this.#remaining ? Math.floor(this.#remaining / 4) : bytes.length
     if (shown === bytes.length) return `<<${bytes.join(',')}>>`
-    return `<<${[...bytes.subarray(0, shown), MORE].join(',')}>>`
+    return `<<${[...bytes.subarray(0, shown), ELLIPSIS].join(',')}>>`
   }
 
   /** Shortens text that is far over the limit. Strings and bytes were already cut at a suitable place. */
-  #cut(text: string): string {
-    return text.length > this.#left + 40 ? `${text.slice(0, this.#left).toWellFormed()}${MORE}` : text
+  #truncate(text: string): string {
+    return text.length > this.#remaining + 40 ? `${text.slice(0, this.#remaining).toWellFormed()}${ELLIPSIS}` : text
   }
 }
 

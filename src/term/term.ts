@@ -97,8 +97,8 @@ const checkValues = oneOf('terms', 'json')
 
 /** Checks the given options and fills in missing ones from `defaults`. @throws OptionError */
 export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {}): Required<TermOptions> {
-  const pick = <T>(value: T | undefined, fallback: T | undefined, usual: T): T =>
-    value === undefined ? (fallback ?? usual) : value
+  const pick = <T>(value: T | undefined, fallback: T | undefined, builtIn: T): T =>
+    value === undefined ? (fallback ?? builtIn) : value
   return {
     binaries: checkBinaries(pick(given.binaries, defaults.binaries, 'auto'), 'binaries'),
     maps: checkMaps(pick(given.maps, defaults.maps, 'auto'), 'maps'),
@@ -165,9 +165,9 @@ export class Tuple extends Array<Term> implements Printable {
 
 /** Creates a tuple: `tuple(atom('ok'), 42)` is `{ok, 42}`. */
 export function tuple(...elements: Term[]): Tuple {
-  const made = new Tuple(elements.length)
-  for (let i = 0; i < elements.length; i++) made[i] = elements[i] as Term
-  return made
+  const result = new Tuple(elements.length)
+  for (let i = 0; i < elements.length; i++) result[i] = elements[i] as Term
+  return result
 }
 
 export function isTuple(value: unknown): value is Tuple {

@@ -51,7 +51,7 @@ export class TokenReader {
 
   unexpected(expected: string): Error {
     const hint = hintAt(this.#tokens.text, this.#token, this.#last)
-    return this.fail(`expected ${expected}, found ${shown(this.#token)}`, this.#token, hint)
+    return this.fail(`expected ${expected}, found ${describeToken(this.#token)}`, this.#token, hint)
   }
 
   /** Reads a number with any signs before it. Returns undefined if there is none. */
@@ -81,7 +81,7 @@ export class TokenReader {
   /** Creates the error for a missing term. */
   noTerm(): Error {
     const hint = hintBefore(this.#tokens.text, this.#token, this.#last)
-    return this.fail(`expected a term, found ${shown(this.#token)}`, this.#token, hint)
+    return this.fail(`expected a term, found ${describeToken(this.#token)}`, this.#token, hint)
   }
 
   atom(): Atom {
@@ -96,7 +96,7 @@ export class TokenReader {
 }
 
 /** Describes a token in an error message. */
-function shown(token: Token): string {
+function describeToken(token: Token): string {
   switch (token.kind) {
     case 'end':
       return 'the end of the text'

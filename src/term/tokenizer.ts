@@ -27,14 +27,14 @@ interface Positioned {
 const ATOM = /[a-zß-öø-ÿ][\wÀ-ÖØ-öø-ÿ@]*/y
 const VARIABLE = /[A-ZÀ-ÖØ-Þ_][\wÀ-ÖØ-öø-ÿ@]*/y
 const DIGITS = /\d[\d_]*/y
-const BASED = /\w+/y
+const RADIX_DIGITS = /\w+/y
 const FRACTION = /\.\d[\d_]*(?:[eE][-+]?\d[\d_]*)?/y
-const MARK = /<<|>>|=>|:=|[\s\S]/uy
+const PUNCTUATION = /<<|>>|=>|:=|[\s\S]/uy
 /** The form in which `print` writes a pid, port or reference: node, numbers and creation. */
 const IDENTIFIER = /#(Pid|Port|Ref)<(?:([a-z][\w@]*)|'((?:[^'\\]|\\[\s\S]){0,2600})')\.([\d.]{1,60}(?:\/\d{1,10})?)>/y
 
 // Without `maybe` and `else`: they are reserved only since OTP 27, and older releases print them without quotes.
-const RESERVED = new Set(
+const RESERVED_WORDS = new Set(
   (
     'after and andalso band begin bnot bor bsl bsr bxor case catch cond div end fun if let not of or orelse receive ' +
     'rem try when xor'
@@ -84,7 +84,7 @@ export class Tokenizer {
     const name = this.#match(ATOM)
     if (name !== undefined) {
       const end = this.#position
-      return RESERVED.has(name)
+      return RESERVED_WORDS.has(name)
         ? { kind: 'word', text: name, start, end }
         : { kind: 'atom', name, quoted: false, start, end }
     }
@@ -97,7 +97,7 @@ export class Tokenizer {
       if (found !== null) return this.#identifier(found, start)
     }
     if (char === '.' && endsTerm(text.charCodeAt(start + 1))) return { kind: 'dot', start, end: start + 1 }
-    return { kind: 'mark', text: this.#match(MARK) as string, start, end: this.#position }
+    return { kind: 'mark', text: this.#match(PUNCTUATION) as string, start, end: this.#position }
   }
 
   /** Skips white space and comments. */
@@ -135,7 +135,7 @@ export class Tokenizer {
     const digits = this.#digits(DIGITS) as string
     let token: Token
     if (this.text[this.#position] === '#') {
-      token = this.#based(start, Number(digits))
+      token = this.#radixInteger(start, Number(digits))
     } else {
       const fraction = this.#digits(FRACTION)
       token =
@@ -164,12 +164,12 @@ export class Tokenizer {
     return digits.replaceAll('_', '')
   }
 
-  #based(start: number, base: number): Token {
+  #radixInteger(start: number, base: number): Token {
     if (!(base >= 2 && base <= 36)) throw this.fail(`there is no base ${base}: expected 2 to 36`, start)
 
     this.#position++
     const at = this.#position
-    const digits = this.#digits(BASED)?.toLowerCase()
+    const digits = this.#digits(RADIX_DIGITS)?.toLowerCase()
     if (digits === undefined) throw this.fail(`expected digits of base ${base}`, at)
     for (const digit of digits) {
       if (Number.parseInt(digit, 36) >= base) throw this.fail(`${digit} is not a digit of base ${base}`, at)

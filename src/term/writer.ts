@@ -1,8 +1,8 @@
 import { systemClock, type Timer } from '../base/clock.ts'
 
 /** `reset` replaces a buffer larger than this with one of {@link IDLE_BYTES}. */
-const MAX_IDLE_SIZE = 64 * 1024
-const IDLE_SIZE = 4 * 1024
+const MAX_IDLE_BYTES = 64 * 1024
+const IDLE_BYTES = 4 * 1024
 
 /**
  * A growing buffer for encoded frames. The bytes before `start` are finished. When the buffer grows, only the
@@ -49,9 +49,9 @@ export class Writer {
 
   /** Discards all bytes and releases large buffers. */
   reset(): void {
-    if (this.bytes.length > MAX_IDLE_SIZE) {
+    if (this.bytes.length > MAX_IDLE_BYTES) {
       bufferPool.give(this.bytes)
-      this.bytes = Buffer.allocUnsafeSlow(IDLE_SIZE)
+      this.bytes = Buffer.allocUnsafeSlow(IDLE_BYTES)
     }
     this.start = 0
     this.position = 0
@@ -125,48 +125,48 @@ export const ENOUGH = 144 * 1024
  * Maximum number of standard buffers in the pool, 2.25 MiB in total: enough for one link to queue up to its high-water
  * mark, plus a few spares.
  */
-const MAX_KEPT = 16
+const MAX_POOLED_BUFFERS = 16
 
 /** Maximum total size of the larger buffers in the pool. */
 const MAX_LARGE_BYTES = 32 * 1024 * 1024
 
 /** The pool is emptied if no buffer has been requested for this long. */
-const IDLE_TIME = 5_000
+const IDLE_TIMEOUT_MS = 5_000
 
 /**
  * Reuses the buffers that terms are encoded into. Writing to new memory is expensive: the kernel clears each page, and
  * V8 marks its whole heap after every few megabytes of external allocations.
  */
 export class BufferPool {
-  readonly #usual: Buffer[] = []
+  readonly #standard: Buffer[] = []
   readonly #large: Buffer[] = []
   #largeBytes = 0
-  #needed = false
+  #recentlyUsed = false
   #timer: Timer | undefined
 
   /** Returns a buffer of at least `size` bytes with arbitrary contents. */
   take(size: number): Buffer {
     if (size * 2 <= ENOUGH) return Buffer.allocUnsafeSlow(size)
-    this.#needed = true
+    this.#recentlyUsed = true
     if (size > ENOUGH) return this.#takeLarge(size) ?? Buffer.allocUnsafeSlow(size)
-    return this.#usual.pop() ?? Buffer.allocUnsafeSlow(ENOUGH)
+    return this.#standard.pop() ?? Buffer.allocUnsafeSlow(ENOUGH)
   }
 
   /** Takes back a buffer that is no longer used. */
   give(buffer: Buffer): void {
     const { length } = buffer
-    if (length === ENOUGH && this.#usual.length < MAX_KEPT) {
-      this.#usual.push(buffer)
+    if (length === ENOUGH && this.#standard.length < MAX_POOLED_BUFFERS) {
+      this.#standard.push(buffer)
     } else if (length > ENOUGH && this.#largeBytes + length <= MAX_LARGE_BYTES) {
       this.#large.push(buffer)
       this.#largeBytes += length
     } else return
-    this.#timer ??= systemClock.after(IDLE_TIME, this.#tick)
+    this.#timer ??= systemClock.after(IDLE_TIMEOUT_MS, this.#tick)
   }
 
   /** Total size of the pooled buffers, in bytes. */
   get bytes(): number {
-    return this.#usual.length * ENOUGH + this.#largeBytes
+    return this.#standard.length * ENOUGH + this.#largeBytes
   }
 
   /** Returns the smallest pooled buffer that is large enough, unless it is more than four times as large as needed. */
@@ -187,13 +187,13 @@ export class BufferPool {
 
   readonly #tick = (): void => {
     this.#timer = undefined
-    if (!this.#needed) {
-      this.#usual.length = 0
+    if (!this.#recentlyUsed) {
+      this.#standard.length = 0
       this.#large.length = 0
       this.#largeBytes = 0
     }
-    this.#needed = false
-    if (this.bytes > 0) this.#timer = systemClock.after(IDLE_TIME, this.#tick)
+    this.#recentlyUsed = false
+    if (this.bytes > 0) this.#timer = systemClock.after(IDLE_TIMEOUT_MS, this.#tick)
   }
 }
 
