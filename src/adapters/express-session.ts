@@ -187,10 +187,7 @@ export class TsunagiSessionStore extends SessionStore {
 
   async #failed(err: unknown): Promise<void> {
     const opened = await this.#open().catch(() => undefined)
-    opened?.node.serviceHost.logger.warn(
-      { err },
-      `express-session: a call without a callback failed: ${messageOf(err)}`,
-    )
+    opened?.node.logger.warn({ err }, `express-session: a call without a callback failed: ${messageOf(err)}`)
   }
 }
 

@@ -154,7 +154,7 @@ export class KeyvTsunagi extends EventEmitter {
       const { node, store } = await this.#open()
       if (this.#namespacesOfKeyv5.size > 1) {
         const names = [...this.#namespacesOfKeyv5].join(', ')
-        node.serviceHost.logger.warn(
+        node.logger.warn(
           { namespaces: names },
           `keyv: clear() empties ${names}, because these caches share one KeyvTsunagi. Give each of them its own`,
         )

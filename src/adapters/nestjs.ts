@@ -298,7 +298,7 @@ function groupOf(pattern: string, name = 'nestjs'): string {
 }
 
 function logFailure(node: TsunagiNode, err: unknown, what: string): void {
-  node.serviceHost.logger.error({ err }, `nestjs: ${what}: ${messageOf(err)}`)
+  node.logger.error({ err }, `nestjs: ${what}: ${messageOf(err)}`)
 }
 
 /** Starts a process that handles messages until it is ended, or its node closes. */

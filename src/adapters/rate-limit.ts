@@ -76,7 +76,7 @@ export class TsunagiRateLimitStore {
       // Others have taken the last hit back at the same time.
       if (left < 0) await hits.increment(key, 1, { ttl: this.#window })
     } catch (err) {
-      node.serviceHost.logger.warn({ err, client }, 'rate limit: a request could not be uncounted')
+      node.logger.warn({ err, client }, 'rate limit: a request could not be uncounted')
     }
   }
 

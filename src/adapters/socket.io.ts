@@ -427,7 +427,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     const text = `socket.io: a message of ${namespace} ${what}: ${messageOf(err)}`
     if (this.#logged.has(text) || this.#logged.size === 1000) return
     this.#logged.add(text)
-    const logger = this.#connection?.node.serviceHost.logger ?? stderrLogger
+    const logger = this.#connection?.node.logger ?? stderrLogger
     logger.error({ err, namespace }, text)
   }
 }

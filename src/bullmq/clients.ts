@@ -94,7 +94,7 @@ export class Clients {
    * a refused connection proves that it has exited: its accept queue can fill up, which makes probes time out.
    */
   async #hasEnded(client: string): Promise<boolean> {
-    const { clock } = this.#node.serviceHost
+    const { clock } = this.#node
     const deadline = clock.now() + RECONNECT_TIMEOUT_MS
     const backoff = new Backoff(PROBE_BACKOFF_MS)
     let hasAccepted = false

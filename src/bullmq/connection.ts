@@ -38,7 +38,7 @@ const RULES = { directory: [string], members: [listOf(nodeName, 'names of nodes'
 /** @throws OptionError */
 export function connect(given: TsunagiConnection): Connection {
   const connection = plainObject<TsunagiConnection>(given, 'connection', EXPECTED)
-  if ('serviceHost' in connection || 'then' in connection) return { client: opener({})(connection) }
+  if ('isReady' in connection || 'then' in connection) return { client: opener({})(connection) }
 
   if ('node' in connection || !('cluster' in connection)) {
     const { node, ...options } = connection as QueuesConnection

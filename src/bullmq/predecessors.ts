@@ -40,7 +40,7 @@ export class Predecessors {
     const name = nodeOf(client)
     if (!this.#servers.has(name)) return false
 
-    const result = await probeClient(client, this.#node.serviceHost.clock, signal)
+    const result = await probeClient(client, this.#node.clock, signal)
     return result !== 'refused' && this.#servers.has(name)
   }
 }

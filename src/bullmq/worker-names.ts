@@ -11,7 +11,9 @@ export class WorkerNames {
 
   constructor(node: TsunagiNode) {
     this.#scope = node.pg(SCOPE)
-    this.pid = node.serviceHost.serve(undefined, {}, () => {}).pid
+    this.pid = node.spawn(async (self) => {
+      for await (const _ of self);
+    })
   }
 
   add(name: string): void {

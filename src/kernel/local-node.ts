@@ -1,6 +1,8 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
+import type { Clock } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import type { Logger } from '../base/logger.ts'
 import { checkNodeName, inDialOrder } from '../base/node-name.ts'
 import { duration, integer, knownOnly, oneOf } from '../base/options.ts'
 import { setImmediate } from '../base/timers.ts'
@@ -260,12 +262,26 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return this.#kernel.global
   }
 
-  /** Functions for topologies, pub/sub, stores and reports, beyond the public methods. */
+  /** The node's logger, for adapters and other code that should log alongside the node. */
+  get logger(): Logger {
+    return this.#core.options.logger
+  }
+
+  /** The node's monotonic clock and timers. An application's fake timers do not affect them. */
+  get clock(): Clock {
+    return this.#core.options.clock
+  }
+
+  /**
+   * The internals on which Tsunagi's own layers are built.
+   *
+   * @deprecated In applications and adapters, use {@link logger}, {@link clock} and the node's events.
+   */
   get serviceHost(): ServiceHost {
     return this.#kernel.host
   }
 
-  /** @deprecated Use {@link serviceHost}. */
+  /** @deprecated The former name of {@link serviceHost}. */
   get discovery(): ServiceHost {
     return this.#kernel.host
   }

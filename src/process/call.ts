@@ -136,7 +136,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   #askLocal(message: Term): void {
     const process = this.#table.lookUp(this.#to)
     if (process === undefined) return this.down(NOPROC)
-    if (process.pid === this.#caller.pid) {
+    if (process.pid.equals(this.#caller.pid)) {
       // As in OTP: the process would wait for itself.
       throw new CallError('ERR_CALL_EXIT', `${process.pid} calls itself`, this.#to, CALLING_SELF)
     }

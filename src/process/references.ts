@@ -184,6 +184,7 @@ export class ReferenceMap<Value> {
 }
 
 function same(a: Reference, b: Reference): boolean {
+  // Identity: a fast path before the fields are compared.
   if (a === b) return true
   if (a.nodeAtom !== b.nodeAtom || a.creation !== b.creation || a.words.length !== b.words.length) return false
   for (let i = 0; i < a.words.length; i++) if (a.words[i] !== b.words[i]) return false

@@ -17,17 +17,17 @@ export interface LeaderEvents {
 }
 
 /** Which node leads, as this node sees it. `store.leader` returns one. */
-export class Leader implements AsyncDisposable {
+export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposable {
   readonly name: string
   readonly #self: string
   readonly #roles: Roles
   readonly #candidacy: Candidacy | undefined
-  readonly #emitter = new EventEmitter<LeaderEvents>()
   readonly #stopListening: () => void
   #last: Holder | undefined
 
   /** Use `store.leader`. */
   constructor(core: StoreCore, roles: Roles, self: string, name: string, isCandidate: boolean) {
+    super()
     this.name = name
     this.#self = self
     this.#roles = roles
@@ -56,24 +56,6 @@ export class Leader implements AsyncDisposable {
     return this.#holder?.fence
   }
 
-  /** Calls `listener` for each event of this name. If it throws, that is an uncaught exception of the process. */
-  on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this {
-    this.#emitter.on(event, listener as never)
-    return this
-  }
-
-  /** Like {@link Leader.on}, but only for the next event. */
-  once<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this {
-    this.#emitter.once(event, listener as never)
-    return this
-  }
-
-  /** Removes a listener. Does nothing if there is none. */
-  off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this {
-    this.#emitter.off(event, listener as never)
-    return this
-  }
-
   /** This node no longer leads, nor watches who does. Another candidate becomes the leader. Idempotent. */
   async close(): Promise<void> {
     await this.#candidacy?.close()
@@ -91,6 +73,6 @@ export class Leader implements AsyncDisposable {
   #changed(): void {
     const before = this.#last
     this.#last = this.#holder
-    if (this.#last?.fence !== before?.fence) emit(this.#emitter, 'change', this.#last?.node)
+    if (this.#last?.fence !== before?.fence) emit(this, 'change', this.#last?.node)
   }
 }

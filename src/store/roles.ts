@@ -25,7 +25,7 @@ const CLOSE_TIME = 5000
 const RETRY = 1000
 
 /** What the holder of a lock or a singleton gets. */
-export interface Tenure {
+export interface LockHandle {
   /** A number that is higher for each holder. Pass it to writes, so that they fail if this node is not the holder. */
   readonly fence: number
   /**
@@ -34,6 +34,9 @@ export interface Tenure {
    */
   readonly signal: AbortSignal
 }
+
+/** @deprecated Use {@link LockHandle}. */
+export type Tenure = LockHandle
 
 /** How to wait for a role. */
 export interface HoldOptions extends WaitOptions {
@@ -50,7 +53,7 @@ const LOSSES: Readonly<Record<Loss, string>> = {
 }
 
 /** A candidate of this node, from when it joins the queue until it leaves. */
-export class Applicant implements Tenure {
+export class Applicant implements LockHandle {
   readonly kind: RoleKind
   readonly name: string
   readonly #granted = deferred()
@@ -226,7 +229,7 @@ export class Roles {
    *
    * @throws what `start` throws; what `store.put` throws
    */
-  async whileStarting({ fence, signal }: Tenure, start: () => Promise<void>): Promise<void> {
+  async whileStarting({ fence, signal }: LockHandle, start: () => Promise<void>): Promise<void> {
     const { engine } = this.#core
     const [holder] = [...this.#applicants].find(([, applicant]) => applicant.fence === fence) ?? ['']
     const key = startupKey(fence)
@@ -375,7 +378,7 @@ export class Candidacy {
     roles: Roles,
     clock: Clock,
     role: readonly [kind: RoleKind, name: string],
-    use: (tenure: Tenure) => Promise<void>,
+    use: (tenure: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ) {
     this.#ended = this.#run(roles, clock, role, use, failed)
@@ -392,7 +395,7 @@ export class Candidacy {
     roles: Roles,
     clock: Clock,
     [kind, name]: readonly [kind: RoleKind, name: string],
-    use: (tenure: Tenure) => Promise<void>,
+    use: (tenure: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ): Promise<void> {
     const { signal } = this.#closing

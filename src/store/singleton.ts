@@ -1,4 +1,4 @@
-import { aborted, Candidacy, type Roles, type Tenure } from './roles.ts'
+import { aborted, Candidacy, type LockHandle, type Roles } from './roles.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** Ends an instance of a singleton. */
@@ -9,7 +9,7 @@ export type Stop = (() => unknown) | Disposable | AsyncDisposable
  * instance has ended when the function's promise has settled, too.
  */
 // biome-ignore lint/suspicious/noConfusingVoidType: a function without a result
-export type StartSingleton = (tenure: Tenure) => Promise<unknown> | Stop | void
+export type StartSingleton = (tenure: LockHandle) => Promise<unknown> | Stop | void
 
 /** An instance that runs on one node of the cluster at a time. `store.singleton` returns one. */
 export class Singleton implements AsyncDisposable {
@@ -22,7 +22,7 @@ export class Singleton implements AsyncDisposable {
   constructor(core: StoreCore, roles: Roles, name: string, start: StartSingleton, failed: (error: unknown) => void) {
     this.name = name
     this.#start = start
-    const run = (tenure: Tenure): Promise<void> => this.#run(tenure)
+    const run = (tenure: LockHandle): Promise<void> => this.#run(tenure)
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name], run, failed)
   }
 
@@ -43,7 +43,7 @@ export class Singleton implements AsyncDisposable {
     return this.close()
   }
 
-  async #run({ fence, signal }: Tenure): Promise<void> {
+  async #run({ fence, signal }: LockHandle): Promise<void> {
     this.#isRunning = true
     const failure = new AbortController()
     try {

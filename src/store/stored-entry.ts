@@ -301,6 +301,7 @@ export class StoredEntry implements Entry {
     if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NEVER ? staleAt : undefined
     this.staleAt = owner === undefined ? staleAt : expiresAt
     this.expiresAt = expiresAt
+    // Identity: an equal copy of the version only takes more space.
     if (owner !== undefined || origin !== version) this.#rare = { origin, owner, reportedIn: 0 }
     if (typeof this.#bytes === 'number') this.#value = undefined
     else if (this.#bytes.length > SHORT) reader.loaded?.(this)

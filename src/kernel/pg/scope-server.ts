@@ -349,6 +349,7 @@ export class GroupMonitors {
    * Chooses a peer that monitors `groups`, if there is none. To be called when the scope of a peer is known, or gone.
    */
   async choose(groups: () => Iterable<{ readonly key: unknown; readonly name: Term }>): Promise<void> {
+    // Identity: a scope that is rediscovered after a reconnect has lost its monitors, even with the same pid.
     if (this.#observer !== undefined && this.#observer.peer.scope !== this.#observer.scope) this.#observer = undefined
     if (this.#observer !== undefined || this.#choosing || this.#closed) return
     this.#choosing = true

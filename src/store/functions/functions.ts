@@ -322,7 +322,8 @@ export class Functions {
         if (!isConflict(error) || attempt === ATTEMPTS) throw error
         // The loader has a newer definition, which has not arrived here yet.
         const current = this.#engine.read(put.key)?.version
-        if (current === entry?.version) await this.#nextChange(put.key, options)
+        const isUnchanged = current?.equals(entry?.version) ?? entry === undefined
+        if (isUnchanged) await this.#nextChange(put.key, options)
       }
     }
   }

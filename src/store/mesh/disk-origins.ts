@@ -14,6 +14,7 @@ const unread: ValueReader = { read: () => ({ value: undefined, shared: false }) 
 /** An entry, after an entry without bytes that has the version of its origin. */
 export function withOrigin(entry: StoredEntry): StoredEntry[] {
   const { key, origin, version } = entry
+  // Identity: an equal copy of the version only takes more space.
   if (origin === version) return [entry]
   const { bytes, lifetime } = entry
   return [

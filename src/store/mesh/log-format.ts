@@ -130,6 +130,7 @@ const lifetime: Format<StoredEntry['lifetime']> = (io, { staleAt, expiresAt }) =
 
 /** A value of a table. */
 export const stored: Format<StoredEntry> = (io, value) => {
+  // Identity: an equal copy of the version only takes more space.
   const origin = io.origin(value.origin === value.version ? undefined : value.origin)
   const key = io.key(value.key)
   const version = io.version(value.version)

@@ -83,6 +83,7 @@ const append: Format<Append> = (io, message) => {
 }
 
 const mergeEntry: Format<MergeEntry> = (io, given) => {
+  // Identity: an equal copy of the version only takes more space.
   const origin = io.origin(given.origin === given.version ? undefined : given.origin)
   const [key, version] = [io.key(given.key), io.version(given.version)]
   return {

@@ -148,6 +148,7 @@ export class Storage {
     const own = { meta: noMeta, state: replica.table.state(), entries: [] }
     // A node with the data may connect in the meantime.
     const isWanted = (): boolean =>
+      // Identity: an installed snapshot replaces the object, even if the version is equal.
       replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded && !replica.outdated.isReleased
 
     const finish = (saved: Saved | undefined): void => {

@@ -364,6 +364,7 @@ export class Log {
       const writes = entry.operation.writes as Write[]
       for (const [i, write] of writes.entries()) {
         const stored = write.bytes && read(write.key)
+        // Identity: the table entry was created from this log entry.
         if (stored?.version === entry.version && stored.missingBytes === undefined)
           writes[i] = new SharedWrite(stored, write)
       }

@@ -25,7 +25,7 @@ export function unchanged(value: unknown, { early = false }: { readonly early?: 
   return new Unchanged(value, early)
 }
 
-/** See {@link noted}. */
+/** See {@link withReplayToken}. */
 export class Noted {
   readonly answer: unknown
   readonly note: unknown
@@ -37,9 +37,14 @@ export class Noted {
 }
 
 /**
- * Marks what `handleCall` returns: of a long answer, only the `note` is stored. If the call is sent again, `recall` of
- * the instance gets the note, and makes the answer from it and the state.
+ * Wraps a large reply of `handleCall`, so that only the `token` is stored. If the call is retried, the instance's
+ * `recall` method rebuilds the reply from the token and the state.
  */
+export function withReplayToken(reply: unknown, token: unknown): Noted {
+  return new Noted(reply, token)
+}
+
+/** @deprecated Use {@link withReplayToken}. */
 export function noted(answer: unknown, note: unknown): Noted {
-  return new Noted(answer, note)
+  return withReplayToken(answer, note)
 }
