@@ -125,6 +125,15 @@ export class Candidates {
   }
 
   /**
+   * The condition for writing a candidate's key. A write that was reported as failed can still be committed. Repeating
+   * it must not move a holder to the end of the queue, because its successor would start before it knows. If the
+   * condition fails, the key counts as written.
+   */
+  get expected(): 'absent' | undefined {
+    return this.#options.hasMembers ? 'absent' : undefined
+  }
+
+  /**
    * Adds a candidate of this node to a queue. Returns the key to write, as an ephemeral value. Then `written` must be
    * called.
    */

@@ -284,7 +284,12 @@ export class Roles {
   }
 
   async #put(key: string, options: SubmitOptions): Promise<void> {
-    await this.#core.engine.submit({ kind: 'put', key, value: null, ephemeral: true }, options)
+    const { expected } = this.#candidates
+    try {
+      await this.#core.engine.submit({ kind: 'put', key, value: null, ephemeral: true, expected }, options)
+    } catch (error) {
+      if (!hasCode(error, 'ERR_VERSION')) throw error
+    }
     this.#candidates.written(key)
     this.#act()
   }

@@ -115,6 +115,10 @@ it('no second singleton starts after the loader was frozen, also without members
   }
 })
 
+it('a holder keeps its place when the write of its key is repeated after a refusal', () => {
+  for (const seed of [1375, 1598, 2386]) expect(checkRoles({ voters: true, seed }).overlap).toBe(0)
+})
+
 it('an old fence is refused, also if the loader of another partition has given out the same number', () => {
   expect(checkRoles({ voters: false, seed: 1640346579 }).refused).toBeGreaterThan(0)
 })

@@ -155,8 +155,8 @@ export class RoleCluster implements SimulationObserver {
   }
 
   #put(actor: Actor, key: string): void {
-    const { process } = actor
-    const write = { key, bytes: Buffer.of(), ttl: NEVER, stale: process.replica.owner, expected: undefined }
+    const { candidates, process } = actor
+    const write = { key, bytes: Buffer.of(), ttl: NEVER, stale: process.replica.owner, expected: candidates.expected }
     actor.puts.set(this.simulation.submit(process, { kind: 'write', writes: [write] }, 'majority'), key)
   }
 
