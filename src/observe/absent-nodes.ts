@@ -5,15 +5,15 @@ import { runsAfter } from './report/absences.ts'
 import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
-/** A BEAM node that closed its connections is reported for this many milliseconds. */
+/** How long a BEAM node that closed its connections is reported. */
 const BEAM_GONE = 10 * 60_000
-/** Nodes that fell silent within this many milliseconds of each other have the same cause. */
+/** Nodes that become unresponsive within this time of each other are assumed to share a cause. */
 const AT_ONCE = 30_000
 
 /**
- * Nodes that are gone, silent, cut off or refused.
+ * Finds nodes that are lost, unresponsive, partitioned or rejected.
  *
- * @param alarmed nodes that have had a severe problem before
+ * @param alarmed nodes that already have an alarm-level problem
  */
 export function absentNodes(
   model: ClusterModel,
@@ -34,18 +34,18 @@ export function absentNodes(
   const unreachable: Unreachable[] = silentNodes(model)
   for (const departure of departed) {
     const { at, heardAt, hidden, left, node, ours, reason } = departure
-    // Hidden BEAM nodes are tools that come and go.
+    // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
     if (left || (hidden && !ours)) continue
     const obstacle = obstacleOf(node, model)
     const base = { subject: nameOf(node), nodes: [node], since: at, noted: true }
     if (!ours && reason === 'connection_closed') {
-      // A problem must not look less severe because the node then ends.
+      // Do not downgrade an existing alarm to a warning just because the node has now exited.
       const kind = alarmed.has(node) ? 'lost' : 'gone'
       if (now - at < BEAM_GONE) found.push({ ...base, kind, reason: null, clearsAt: at + BEAM_GONE })
     } else if (obstacle?.runs === true) {
       found.push({ ...base, ...obstacle.cure, kind: 'lost', reason: obstacle.reason })
     } else if (reason === 'net_tick_timeout' && obstacle?.runs !== false) {
-      // Some nodes may still have a link to it.
+      // Other nodes may still be connected to it, so remove any duplicate entry.
       const silent = unreachable.findIndex((it) => it.node === node)
       if (silent !== -1) unreachable.splice(silent, 1)
       unreachable.push({ node, since: heardAt ?? at, isConnected: false })
@@ -65,21 +65,21 @@ const LOSSES: Readonly<Record<string, string>> = {
   protocol_error: 'it violated the protocol',
 }
 
-/** Why a node cannot connect, and whether it runs: `undefined` if that is unknown. */
+/** The reason a node cannot connect, and whether it is running (`undefined` if unknown). */
 interface Obstacle {
   readonly reason: string
   readonly runs: boolean | undefined
   readonly cure: Pick<Found, 'advice' | 'command'>
 }
 
-/** What to do about nodes that run and cannot connect. */
+/** Advice for nodes that are running but cannot connect, by error code. */
 const CURES: Readonly<Record<string, string>> = {
   ERR_CONNECT_COOKIE: 'It runs. Start it with the cookie of the other nodes.',
   ERR_CONNECT_NOT_ALLOWED: 'It runs. Add it to the option allow of the other nodes.',
   ERR_CONNECT_TLS_EXPIRED: 'It runs. Renew its certificate: it reads the new file by itself.',
 }
 
-/** Why the last dial to a node failed, or why it was refused: here, or else on any other node. */
+/** Finds why the last connection to or from a node failed. Checks the local node first, then all other nodes. */
 function obstacleOf(name: string, model: ClusterModel): Obstacle | undefined {
   const command = isWord(name) ? `tsunagi doctor ${name}` : null
   const unknown = { advice: 'It runs, but cannot connect. See which step fails.', command }
@@ -87,7 +87,7 @@ function obstacleOf(name: string, model: ClusterModel): Obstacle | undefined {
     const refusal = refusals.find(({ node }) => node === name)
     if (refusal !== undefined) return { reason: withoutName(refusal.reason, name), runs: true, cure: unknown }
     const link = sees === undefined ? undefined : links.find(({ to }) => to === name)
-    // A link without a failed dial has the reason of its loss there.
+    // Until a reconnect fails, `error` holds the disconnect reason rather than a connect error.
     if (link?.state === 'connected' || link?.error?.code.startsWith('ERR_') !== true) continue
     const { code, reason } = link.error
     const advice = CURES[code]
@@ -97,23 +97,23 @@ function obstacleOf(name: string, model: ClusterModel): Obstacle | undefined {
   return undefined
 }
 
-/** Many errors begin with the name of the node, which the problem names already. */
+/** Strips the node name that many error messages start with, because the problem text already includes it. */
 function withoutName(reason: string, node: string): string {
   if (reason.startsWith(`${node}: `)) return reason.slice(node.length + 2)
   return reason.startsWith(`${node} `) ? `it ${reason.slice(node.length + 1)}` : reason
 }
 
-/** A node from which nothing arrives, although nobody has closed the connection. */
+/** A node that has stopped sending data without closing its connections. */
 interface Unreachable {
   readonly node: string
   readonly since: number | undefined
   readonly isConnected: boolean
 }
 
-/** Nodes that are connected, but answer neither reports nor pings. */
+/** Finds nodes that are connected but respond to neither report requests nor pings. */
 function silentNodes(model: ClusterModel): Unreachable[] {
   const silent = new Map<string, number | undefined>()
-  // Questions and answers wait in the queue of a full link, so their absence says nothing about the node.
+  // On a congested connection, requests and replies wait in the send queue, so a timeout says nothing about the peer.
   const full = new Set<string>()
   for (const { links } of model.nodes) {
     for (const link of links) if (link.full) full.add(`${link.from} ${link.to}`).add(`${link.to} ${link.from}`)
@@ -126,7 +126,7 @@ function silentNodes(model: ClusterModel): Unreachable[] {
     if (!isCurrent(node)) continue
     for (const { silentSince, state, to } of links) {
       if (state !== 'connected' || silentSince === null || full.has(`${name} ${to}`)) continue
-      // The last node that heard from it knows best.
+      // The most recent contact is the best estimate of when the node stopped responding.
       silent.set(to, Math.max(silentSince, silent.get(to) ?? 0))
     }
   }
@@ -137,8 +137,8 @@ function silentNodes(model: ClusterModel): Unreachable[] {
 }
 
 /**
- * One node from which nothing arrives may hang. Several on other machines at once are behind a network that does not
- * work, and are still connected to each other, as far as anyone here can tell.
+ * Classifies unreachable nodes. A single node is probably hung. If several nodes on other hosts become unreachable at
+ * about the same time, a network partition is assumed, and they may well still be connected to each other.
  */
 function unreachableNodes(all: readonly Unreachable[], model: ClusterModel, nameOf: NameOf): Found[] {
   const names = new Set(all.map(({ node }) => node))
@@ -166,11 +166,11 @@ function unreachableNodes(all: readonly Unreachable[], model: ClusterModel, name
   return [{ kind: 'split', subject: '', reason, nodes, since, noted }, ...found]
 }
 
-/** What to do about a node whose silence has ended its connections. */
+/** Advice for a node whose connections have timed out. */
 const GIVEN_UP =
   'Its process hangs, or its machine cannot be reached. Restart it. If it is gone for good, dismiss the loss.'
 
-/** Pairs of running nodes that do not see each other. */
+/** Finds pairs of running nodes that are not connected to each other. */
 function cuts(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): Found[] {
   const found = new Map<string, OddPair[]>()
   for (const pair of pairs) {
@@ -200,7 +200,9 @@ function cuts(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): F
   })
 }
 
-/** When a node lost its link to another one, or else could first have had one; undefined if that is unknown. */
+/**
+ * Returns when `from` lost its connection to `to`, falling back to when both were first running. Undefined if unknown.
+ */
 function lostAt(from: string, to: string, model: ClusterModel): number | undefined {
   const node = model.find(from)
   const at = node?.links.find((link) => link.to === to)?.error?.at
@@ -208,12 +210,12 @@ function lostAt(from: string, to: string, model: ClusterModel): number | undefin
   return at ?? (Math.max(...starts.map((start) => start ?? 0)) || undefined)
 }
 
-/** Since when two nodes run, can be reached by others, and have no link; undefined if that is unknown. */
+/** Returns the time since which two nodes have been reachable by others but not connected. Undefined if unknown. */
 function cutSince(from: string, to: string, model: ClusterModel): number | undefined {
   const lost = lostAt(from, to, model)
   if (lost === undefined) return undefined
   const links = [...model.nodes].flatMap((node) => (isCurrent(node) ? node.links : []))
-  // After a split, all links come back one after the other.
+  // After a partition heals, connections are restored one at a time.
   const reached = [from, to].map((name) => {
     const ups = links.flatMap((link) => (link.from === name || link.to === name ? (link.upSince ?? []) : []))
     return ups.length === 0 ? 0 : Math.min(...ups)
@@ -221,7 +223,7 @@ function cutSince(from: string, to: string, model: ClusterModel): number | undef
   return Math.max(lost, ...reached)
 }
 
-/** Nodes that should be connected and have not been, or that come back with a wrong cookie. */
+/** Finds expected nodes that never connected, and nodes that return but are rejected, such as for a wrong cookie. */
 function missingNodes(departed: readonly DepartureReport[], model: ClusterModel, nameOf: NameOf): Found[] {
   const gone = new Map(departed.map((departure) => [departure.node, departure]))
   const found = new Map<string, Found>()
@@ -229,7 +231,7 @@ function missingNodes(departed: readonly DepartureReport[], model: ClusterModel,
     if (node.state !== 'connecting') continue
     const obstacle = obstacleOf(node.name, model)
     const departure = gone.get(node.name)
-    // A node that said goodbye is not missed, unless it runs again.
+    // A node that shut down gracefully is reported only if it is running again.
     if (departure !== undefined && (!departure.left || obstacle?.runs !== true)) continue
     const cure = obstacle?.runs === true ? obstacle.cure : {}
     const base = about(node, 'missing', nameOf, obstacle?.reason ?? null)

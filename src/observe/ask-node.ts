@@ -9,7 +9,7 @@ import { REPORTER } from './report/report-service.ts'
 import { cut, type Shape, type Shaped } from './shape.ts'
 import type { NodeAnswer } from './view.ts'
 
-/** Why a node did not answer. Internal: callers of the observatory get a TsunagiError instead. */
+/** A failed request to another node. Internal: callers of the observatory get a TsunagiError instead. */
 export class AskError extends Error {
   /** `absent`: the node has no report service, or no such function. Otherwise see {@link NodeAnswer}. */
   readonly state: Exclude<NodeAnswer['state'], 'answers' | 'waiting'> | 'absent'
@@ -31,10 +31,10 @@ export interface AskOptions {
 }
 
 /**
- * Sends a request to the report service of a Tsunagi node, and resolves with the parsed but unchecked answer. Uses only
- * an existing link: observing a cluster must not change it.
+ * Sends a request to a Tsunagi node's report service, and resolves with the parsed but unvalidated response. It never
+ * opens a connection, because observing a cluster must not change it.
  *
- * @throws AskError
+ * @throws ObserveRequestError
  */
 export async function ask(
   node: LocalNode,
@@ -64,8 +64,10 @@ export async function ask(
 }
 
 /**
- * @param aheadOf by how many milliseconds the clock that a report comes from is ahead of this node's
- * @throws AskError
+ * Requests and validates a node's report.
+ *
+ * @param getClockOffset returns how far the sender's clock is ahead of the local clock, in milliseconds
+ * @throws ObserveRequestError
  */
 export async function askReport(
   node: LocalNode,
@@ -80,7 +82,7 @@ export async function askReport(
   return report
 }
 
-/** Checks an answer against its shape. @throws AskError */
+/** Validates a response against its schema. @throws ObserveRequestError */
 export function readAnswer<T>(answer: unknown, shape: Shape<T>, ahead?: number): T {
   try {
     return shape(answer, '', ahead)
@@ -98,7 +100,7 @@ function refusalOf(why: Term): AskError {
   return new AskError('refused', `it answered ${cut(print(why), 100)}`)
 }
 
-/** Why a call or an `rpc` failed. */
+/** Converts the error from a failed call or `rpc`. */
 export function asAskError(error: unknown): AskError {
   if (error instanceof CallError || error instanceof RpcError) {
     if (error.code === 'ERR_NOPROC') return new AskError('absent', 'it has no report service')

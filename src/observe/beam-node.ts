@@ -8,7 +8,7 @@ import { pidText } from './report/reporter.ts'
 import { cut } from './shape.ts'
 import type { NodeView, Runtime } from './view.ts'
 
-/** The facts of a BEAM node that do not change while it runs. */
+/** The properties of a BEAM node that do not change while it is running. */
 export interface BeamIdentity {
   readonly runtime: Exclude<Runtime, 'typescript' | 'unknown'>
   readonly versions: Readonly<Record<string, string>>
@@ -28,7 +28,7 @@ export interface BeamState {
   readonly memory: Readonly<Record<string, number>>
 }
 
-/** Limits on what is read from one answer. */
+/** Limits on how much of a response is read. */
 const MAX_NODES = 1000
 const MAX_NAMES = 50
 const MAX_MEMORY = 20
@@ -63,7 +63,7 @@ const STATE: readonly Question[] = [
 /** Modules of Gleam's standard libraries, under their names on the BEAM. */
 const GLEAM = ['gleam@list', 'gleam@string', 'gleam@io', 'gleam@option', 'gleam@otp@actor', 'gleam@erlang@process']
 
-/** Finds out the runtime, versions and system of a BEAM node, in two or three calls. @throws AskError */
+/** Detects the runtime, versions and operating system of a BEAM node in two or three calls. @throws ObserveRequestError */
 export async function identifyBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamIdentity> {
   const answers = await askAll(node, name, IDENTITY, options)
   const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = answers
@@ -84,7 +84,7 @@ export async function identifyBeam(node: LocalNode, name: string, options: AskOp
   }
 }
 
-/** Reads the current state of a BEAM node, in one call. @throws AskError */
+/** Reads the current state of a BEAM node, in one call. @throws ObserveRequestError */
 export async function askBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamState> {
   const [visible, hidden, registered, processes, runQueue, memory] = await askAll(node, name, STATE, options)
   const names = namesOf(registered, MAX_SORTED)
@@ -99,21 +99,21 @@ export async function askBeam(node: LocalNode, name: string, options: AskOptions
   }
 }
 
-/** The registered names of a BEAM node, sorted; at most 20,000. @throws AskError */
+/** The registered names of a BEAM node, sorted; at most 20,000. @throws ObserveRequestError */
 export async function beamNames(node: LocalNode, name: string, options: AskOptions): Promise<string[]> {
   const [registered] = await askAll(node, name, [['erlang', 'registered']], options)
   return namesOf(registered, MAX_SORTED).sort()
 }
 
-/** The deepest level of supervisors that is read, and the most supervisors. */
+/** Limits on the depth of the supervision tree and the number of supervisors that are read. */
 const MAX_LEVELS = 8
 const MAX_SUPERVISORS = 200
 
 /**
- * The supervisors of a BEAM node, from the top of each application down, as Erlang's Observer finds them. Children of
- * those with more than 100 are only counted, because their list could be very long.
+ * Walks each application's supervision tree on a BEAM node from the top down, as Erlang's Observer does. If a
+ * supervisor has more than 100 children, they are only counted, because the list could be very long.
  *
- * @throws AskError
+ * @throws ObserveRequestError
  */
 export async function beamSupervisors(node: LocalNode, name: string, options: AskOptions): Promise<SupervisorView[]> {
   const all = async (
@@ -137,7 +137,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
   const found: SupervisorView[] = []
   let level = tops.filter(isPid)
   for (let depth = 0; depth < MAX_LEVELS && level.length > 0 && found.length < MAX_SUPERVISORS; depth++) {
-    // Only supervisors understand the questions below. Other processes could end because of them.
+    // Only supervisors understand the calls below. Any other process could crash on them.
     const kinds = await all('proc_lib', 'translate_initial_call', level)
     const pids = level.filter((_pid, at) => isTuple(kinds[at]) && (kinds[at] as Tuple)[0] === atom('supervisor'))
     const counts = (await all('supervisor', 'count_children', pids)).map(
@@ -158,7 +158,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
         restarts: null,
         maxRestarts: null,
         maxSeconds: null,
-        // A supervisor lists the child that it started last first.
+        // `which_children` returns the most recently started child first.
         children: children.map((child) => beamChild(child as Tuple)).reverse(),
         childCount: counts[at] as number,
       })
@@ -213,7 +213,7 @@ async function elixirVersion(node: LocalNode, name: string, options: AskOptions)
   }
 }
 
-/** Modules are loaded on first use, so a Gleam node that has not used any of them yet is taken for Erlang. */
+/** Modules are loaded on first use, so a Gleam node that has not used any of these yet is reported as Erlang. */
 async function runsGleam(node: LocalNode, name: string, options: AskOptions): Promise<boolean> {
   const questions = GLEAM.map((module): Question => ['erlang', 'module_loaded', atom(module)])
   return (await askAll(node, name, questions, options)).includes(true)

@@ -1,9 +1,9 @@
 import type { Sample } from './report/report.ts'
 import type { ChartColumn, ChartNode, ChartsView, Metric } from './view.ts'
 
-/** Ten minutes. */
+/** Ten minutes of data. */
 const COLUMNS = 120
-/** Milliseconds between two columns. */
+/** The interval between columns. */
 export const CHART_STEP = 5000
 const MAX_CHARTS = 100
 
@@ -31,7 +31,7 @@ export class Charts {
   readonly #nodes = new Map<string, Series>()
   #view: ChartsView | undefined
 
-  /** Starts with ten minutes of empty columns, which `fill` can complete. */
+  /** Starts with ten minutes of empty columns, which `fill` can backfill. */
   constructor(now: number) {
     this.#times = Array.from({ length: COLUMNS }, (_, i) => now - (COLUMNS - 1 - i) * CHART_STEP)
   }

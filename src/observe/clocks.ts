@@ -3,10 +3,12 @@ import type { ClusterModel } from './cluster-model.ts'
 import type { Found, NameOf } from './found.ts'
 import type { KnownNode } from './known-node.ts'
 
-/** A smaller difference of two clocks, in milliseconds, harms nothing. */
+/** Clock skew below this threshold is harmless. */
 const TOLERANCE = 5000
 
-/** Clocks that differ from those of most nodes. Of two, nobody can tell which one is wrong. */
+/**
+ * Finds clocks that differ from the cluster's median. With only two nodes, either could be wrong, so both are named.
+ */
 export function wrongClocks(model: ClusterModel, nameOf: NameOf): Found[] {
   const nodes = [...model.nodes].filter(({ isSelf, isTsunagi, sees }) => isSelf || (isTsunagi && sees !== undefined))
   const sorted = nodes.toSorted((a, b) => a.ahead.least - b.ahead.least)
@@ -33,7 +35,7 @@ export function wrongClocks(model: ClusterModel, nameOf: NameOf): Found[] {
   })
 }
 
-/** By how much the clock of a node is ahead of another one at least; 0 if that may be nothing. */
+/** Returns the minimum skew between two clocks (positive if the first is ahead), or 0 if it may be within tolerance. */
 function differenceOf({ ahead: a }: KnownNode, { ahead: b }: KnownNode): number {
   if (a.least - b.most > TOLERANCE) return a.least - b.most
   return b.least - a.most > TOLERANCE ? a.most - b.least : 0
@@ -43,7 +45,7 @@ function setAt({ since, vitals }: KnownNode): number {
   return vitals?.clockSetAt ?? since
 }
 
-/** `9 min` */
+/** Formats a duration, such as `9 min`. */
 function lengthOf(ms: number): string {
   const seconds = Math.round(Math.abs(ms) / 1000)
   if (seconds < 120) return `${seconds} s`

@@ -3,11 +3,13 @@ import { KnownNode } from './known-node.ts'
 import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
-/** Nodes that are down are remembered for this many milliseconds. */
+/** How long a node stays in the model after it goes down. */
 const REMEMBERED = 10 * 60_000
 const MAX_NODES = 500
 
-/** All nodes of the cluster that this node knows of. The views, the verdict and the charts are computed from it. */
+/**
+ * Every cluster node known to the local node. The views, the verdict and the charts are all derived from this model.
+ */
 export class ClusterModel {
   readonly self: KnownNode
   readonly #nodes = new Map<string, KnownNode>()
@@ -43,20 +45,20 @@ export class ClusterModel {
     return this.sorted().filter((node) => node.sees !== undefined)
   }
 
-  /** Nodes that report a link to this one. */
+  /** Returns the nodes that report a connection to the named node. */
   seenBy(name: string): string[] {
     const names: string[] = []
     for (const node of this.#nodes.values()) if (node.sees?.has(name) === true) names.push(node.name)
     return names.sort(compareNames)
   }
 
-  /** Whether any node has a link to it. */
+  /** Whether any node is connected to the named node. */
   isUp(name: string): boolean {
     const node = this.#nodes.get(name)
     return node !== undefined && (node.isSelf || node.state === 'connected' || node.state === 'remote')
   }
 
-  /** How the nodes that are not up have departed, by the latest report about each. */
+  /** The latest reported departure of each node that is not up. */
   get departures(): Iterable<DepartureReport> {
     return [...this.#departures.values()].filter(({ node }) => !this.isUp(node))
   }
@@ -67,7 +69,7 @@ export class ClusterModel {
     const own = new Map(this.self.links.map((link) => [link.to, link]))
     const seen = new Set<string>()
     for (const { answeredAt, sees = [] } of this.#nodes.values()) {
-      // A node that has not answered for some time may still list one that has ended since.
+      // A stale report may still list a node that has gone down since the report was made.
       for (const name of sees) if ((this.#departures.get(name)?.at ?? 0) <= answeredAt) seen.add(name)
     }
     const wanted = this.#wanted()
@@ -112,10 +114,10 @@ export class ClusterModel {
   }
 }
 
-/** Nodes notice the same departure within this many milliseconds of each other, as far as their clocks are compared. */
+/** Reports of a departure within this window, after clock correction, are treated as the same event. */
 const SAME = 5000
 
-/** The latest departure of each node. If anyone knows that it was on purpose, or that the node was replaced, it was. */
+/** Returns each node's latest departure. It is graceful if any observer saw a graceful shutdown or a replacement. */
 function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, DepartureReport> {
   const all = new Map<string, DepartureReport[]>()
   for (const { departures } of nodes) {
@@ -132,14 +134,12 @@ function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, Depar
 }
 
 const MAX_PAIRS = 100
-/**
- * Reports are not taken at the same moment, so a disagreement counts only after it has lasted this many milliseconds.
- */
+/** Nodes report at slightly different times, so a disagreement is ignored until it has lasted this long. */
 const SETTLED = 2000
 
 /**
- * Finds pairs of running nodes where one does not see the other although it should: because it tries to connect to it,
- * because the other one reports the link, or because both are visible BEAM nodes.
+ * Finds pairs of running nodes that should be connected, but where one node does not report the connection. A
+ * connection is expected if the node is trying to connect, if the peer reports it, or if both are visible BEAM nodes.
  */
 export class OddPairs {
   readonly #first = new Map<string, { readonly pair: OddPair; readonly at: number }>()
@@ -150,7 +150,7 @@ export class OddPairs {
     return this.#pairs
   }
 
-  /** Whether a disagreement is too recent to count. */
+  /** Whether any disagreement is still too recent to report. */
   get isPending(): boolean {
     return this.#isPending
   }
@@ -178,7 +178,7 @@ export class OddPairs {
   }
 }
 
-/** Running nodes that a node should be connected to and is not. */
+/** Returns the running nodes that a node should be connected to but is not. */
 function missedBy(node: KnownNode, sees: ReadonlySet<string>, model: ClusterModel): string[] {
   const wanted = new Set<string>()
   const barred = new Set<string>()

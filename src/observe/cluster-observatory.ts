@@ -36,22 +36,22 @@ export interface ObservatoryOptions {
   readonly wallClock?: () => number
 }
 
-/** Polling interval in milliseconds, with and without followers. */
+/** The polling interval, with and without listeners. */
 const INTERVAL = { watched: 1000, unwatched: 5000 }
 /** Above this number of nodes the interval grows in proportion, because each node reports its links to all others. */
 const FULL_SPEED_NODES = 40
-/** Milliseconds between two polls of a BEAM node. */
+/** The polling interval for BEAM nodes. */
 const BEAM_INTERVAL = { watched: 2000, unwatched: 10_000 }
-/** Milliseconds between two polls that request every part of the reports, including those without followers. */
+/** The interval between polls that request every part of the report, including parts that no listener needs. */
 const ALL_PARTS_INTERVAL = { watched: 10_000, unwatched: 30_000 }
-/** Followers get an update when all nodes have answered, at the latest after this many milliseconds. */
+/** Listeners get an update once all nodes have responded, or after this timeout. */
 const ROUND_TIMEOUT = 400
-/** Milliseconds between an event on this node and the update about it. */
+/** The delay before a local event is published, or before an out-of-schedule polling round starts. */
 const PROMPTLY = 100
 
 const ALL_PARTS: readonly Part[] = ['topologies', 'processes', 'pubsubs', 'stores']
 
-/** The part of the reports that a section needs, if it has to be requested. */
+/** The optional report part that each section needs, if any. */
 const PART_OF: Readonly<Partial<Record<SectionName, Part>>> = {
   discovery: 'topologies',
   processes: 'processes',
@@ -60,11 +60,11 @@ const PART_OF: Readonly<Partial<Record<SectionName, Part>>> = {
 }
 
 /**
- * Observes the whole cluster from a node: every second while the observatory has followers, otherwise every five
+ * Observes the whole cluster from a node: every second while the observatory has listeners, otherwise every five
  * seconds. Tsunagi nodes report their own state, unless started with `observable: false`; BEAM nodes are queried by
  * `rpc`. The observatory closes with the node.
  *
- * @param node returned by `startNode`. For its promise, the result is a promise, too
+ * @param node the node returned by `startNode`. If you pass a promise, the result is also a promise
  * @throws OptionError; TsunagiError `ERR_CLOSED`
  * @example
  * const observatory = openObservatory(node)
@@ -228,7 +228,9 @@ class ClusterObservatory implements Observatory {
     this.#schedule(this.#interval)
   }
 
-  /** What looks wrong in a part that is rarely requested must be confirmed, and must not stay when it is over. */
+  /**
+   * Returns the report parts that show a problem. They are polled every round to confirm it and to clear it promptly.
+   */
   #doubtfulParts(): Part[] {
     const nodes = [...this.#model.nodes]
     const parts: Part[] = nodes.some(hasDoubtfulStore) ? ['stores'] : []
@@ -243,7 +245,7 @@ class ClusterObservatory implements Observatory {
     this.#nextRound = clock.after(ms, () => this.#round())
   }
 
-  /** A viewer is waiting for data. */
+  /** Moves the next polling round forward, because a viewer is waiting for data. */
   #roundPromptly(): void {
     if (this.#closed || this.#nextRoundAt - this.#node.serviceHost.clock.now() <= PROMPTLY) return
     this.#schedule(PROMPTLY)
@@ -273,14 +275,14 @@ class ClusterObservatory implements Observatory {
     if (samples !== null) this.#charts.fill(known.name, samples)
   }
 
-  /** BEAM nodes keep no journal: their events are derived from changes of their links. */
+  /** BEAM nodes keep no journal, so their events are derived from changes in their connections. */
   #notePeerChange(known: KnownNode, peer: string, isUp: boolean): void {
     const text = isUp ? `${peer} is up` : `${peer} is down`
     const kind = isUp ? 'node-up' : 'node-down'
     this.#timeline.note(known.name, this.#now, { kind, severity: isUp ? 'good' : 'error', peer, text })
   }
 
-  /** Adds problems that begin or end to the timeline, unless the nodes report them as events. */
+  /** Adds new and resolved problems to the timeline, unless the nodes already report them as events. */
   #noteProblems(): void {
     for (const { at, isOver, problem } of this.#verdicts.takeChanges()) {
       const { kind, level, nodes, reason, what } = problem

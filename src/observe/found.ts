@@ -3,40 +3,40 @@ import type { ClusterModel } from './cluster-model.ts'
 import type { KnownNode } from './known-node.ts'
 import type { Problem, ProblemKind } from './view.ts'
 
-/** A problem before it is known whether it lasts. */
+/** A potential problem seen in the latest reports. It is reported only once it has persisted long enough. */
 export interface Found {
   readonly kind: ProblemKind
-  /** What it is about, in the words of `KINDS`: `payments on b`. */
+  /** The subject inserted into the message template of the problem's kind, such as `payments on b`. */
   readonly subject: string
   readonly reason: string | null
   readonly nodes: readonly string[]
   readonly item?: string
-  /** When it began; undefined if only its presence is known. */
+  /** When the problem started, or undefined if that is unknown. */
   readonly since?: number | undefined
   /**
-   * Whether a node has noted that it happened. Anything else is measured: it must be found for some time, and is not
-   * over because it was not found once.
+   * Whether a node recorded the problem as an event. All other problems are sampled: they must persist for a while
+   * before they are reported, and one good sample does not clear them.
    */
   readonly noted?: boolean
-  /** When the report was made that shows it, if that is not the latest of the node. */
+  /** The time of the report that shows the problem, if that is not the node's latest report. */
   readonly shownAt?: number
-  /** When it ends by itself. */
+  /** When the problem clears automatically. */
   readonly clearsAt?: number
-  /** Connections that are involved. By default none. */
+  /** The connections involved. Default: none. */
   readonly links?: Problem['links']
-  /** Replaces the advice of its kind, and the command. */
+  /** Overrides for the default advice and command of the problem's kind. */
   readonly advice?: string
   readonly command?: string | null
-  /** Whether the loss of its nodes can be dismissed, if that is not so for all of its kind. */
+  /** Overrides whether problems of this kind can be dismissed. */
   readonly dismissible?: boolean
 }
 
-/** Whether a name from the cluster is nothing but a word in a shell. */
+/** Whether a name received from the cluster is safe to use unquoted in a shell command. */
 export function isWord(name: string): boolean {
   return /^\w[\w.:@-]*$/.test(name)
 }
 
-/** The part of a node's name before the `@`, unless another node has the same one. */
+/** Returns a node's display name: the part before the `@`, or the full name if that part is ambiguous. */
 export type NameOf = (node: string) => string
 
 export function namesIn(model: ClusterModel): NameOf {
@@ -50,23 +50,23 @@ export function about({ name }: KnownNode, kind: ProblemKind, nameOf: NameOf, re
   return { kind, subject: nameOf(name), reason, nodes: [name] }
 }
 
-/** The nodes that are up, without visits of the command. */
+/** Returns the nodes that are up, excluding CLI nodes. */
 export function membersOf(model: ClusterModel): KnownNode[] {
   return [...model.nodes].filter(({ name }) => model.isUp(name) && !isVisitor(name))
 }
 
-/** Whether a node answers, so that what it reported last is true. */
+/** Whether a node is responding, so that its last report is up to date. */
 export function isCurrent({ answer, sees }: KnownNode): boolean {
   return sees !== undefined && answer.state !== 'late'
 }
 
-/** `a b c and 7 more` */
+/** Formats a list of at most `max` names, such as `a b c and 7 more`. */
 export function listOf(names: readonly string[], most: number, separator = ', '): string {
   const more = names.length - most
   return more <= 0 ? names.join(separator) : `${names.slice(0, most).join(separator)} and ${more} more`
 }
 
-/** `1.2 GB` */
+/** Formats a size, such as `1.2 GB`. */
 export function sizeText(bytes: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB']
   const power = bytes < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log10(bytes) / 3))

@@ -62,7 +62,7 @@ export interface KnownPubSub {
   readonly top: readonly Omit<TopicView, 'nodes'>[]
 }
 
-/** Clock differences that change by less than this many milliseconds count as unchanged. */
+/** Changes in a node's clock offset that are smaller than this are ignored. */
 const CLOCK_TOLERANCE = 1000
 
 /**
@@ -77,12 +77,12 @@ export class KnownNode {
   answer: NodeAnswer = { state: 'waiting', at: null, reason: null }
   /** When it last answered. */
   answeredAt = 0
-  /** Whether it has answered since it was last connected. Until then, another node may have taken over its name. */
+  /** Whether the node has responded since it last connected. Until then, its name may belong to a different node. */
   confirmed = false
   facts: NodeFacts = UNKNOWN
   /** Sorted by `to`. Outdated while {@link sees} is undefined. */
   links: readonly LinkView[] = []
-  /** The nodes it is connected to, by its own report; undefined if it has none that is current. */
+  /** The nodes it reports being connected to; undefined if there is no current report. */
   sees: ReadonlySet<string> | undefined
   /** Peers that it knows to be Tsunagi nodes. */
   tsunagiPeers: ReadonlySet<string> = new Set()
@@ -92,25 +92,28 @@ export class KnownNode {
   stores: readonly StoreReport[] = []
   /** When it last reported its stores. */
   storesAt = 0
-  /** Undefined before the first report, and for nodes that have none. */
+  /** Undefined before the first report, and for nodes that do not report vitals. */
   vitals: VitalsReport | undefined
   /**
-   * By how many milliseconds its clock is ahead of this node's: the time between question and answer leaves a doubt.
+   * Bounds on how far the node's clock is ahead of the local clock, in milliseconds. The range reflects the request's
+   * round-trip time.
    */
   ahead: { readonly least: number; readonly most: number } = { least: 0, most: 0 }
-  /** What the times that it reports are corrected by. */
+  /** The offset subtracted from the timestamps that the node reports, in milliseconds. */
   correction = 0
-  /** Nodes that are not connected to it, and failures on it. Kept from its last report. */
+  /** Disconnected peers and failures, from the node's last report. */
   departures: readonly DepartureReport[] = []
   refusals: readonly RefusalReport[] = []
   failures: readonly FailureReport[] = []
   servers: readonly ServerReport[] = []
   topicRates: readonly TopicRateReport[] = []
-  /** Processes with unread messages, the most first. `grows`: there are more than in the report before. */
+  /**
+   * Processes with unread messages, longest mailbox first. `grows` is true if it has grown since the previous report.
+   */
   mailboxes: readonly (MailboxReport & { readonly grows: boolean })[] = []
   /** Round-trip time from this node. */
   rtt: Rtt | undefined
-  /** What does not change while a BEAM node runs. */
+  /** The static properties of a BEAM node. */
   identity: BeamIdentity | undefined
   /** Whether a request to it is pending. */
   asking = false
@@ -121,11 +124,11 @@ export class KnownNode {
   #report: Report | undefined
   #pubsubsBefore: { readonly at: number; readonly pubsubs: readonly PubSubReport[] } | undefined
   #traffic = new TrafficMeter()
-  /** Its latest counters, and what they say together with those before. */
+  /** The node's latest counters, and the rates computed from them and the previous counters. */
   #reading: Reading | undefined
   #sample: Sample['values'] | undefined
   #linkRates: ReadonlyMap<string, Traffic> = new Map()
-  /** The reading behind its last column in the charts. */
+  /** The reading from which its last chart column was computed. */
   #column: Reading | undefined
 
   constructor(name: string, isSelf: boolean, now: number) {
@@ -148,27 +151,27 @@ export class KnownNode {
     this.since = now
   }
 
-  /** Another node knows it to be a Tsunagi node, even if it does not report itself. */
+  /** Marks the node as a Tsunagi node based on a peer's information, even if it sends no reports itself. */
   becomeTsunagi(): void {
     if (!this.isTsunagi) this.facts = { ...UNKNOWN, runtime: 'typescript' }
   }
 
   /**
-   * Compares its clock with this node's. Returns by how much the times in its report have to be corrected.
+   * Estimates the node's clock offset, and returns the correction to apply to the timestamps in its report.
    *
-   * @param askedAt when the report was asked for
+   * @param askedAt when the report was requested
    */
   compareClocks({ at, run }: Pick<Report, 'at' | 'run'>, now: number, askedAt = now): number {
     const [least, most] = [at - now, at - askedAt]
     this.ahead = { least, most }
-    // The way of the answer must not move the times in each report.
+    // Use the smallest plausible offset, so that network latency does not shift the timestamps in every report.
     const ahead = least > 0 ? least : Math.min(0, most)
     if (run !== this.#report?.run || Math.abs(ahead - this.correction) > CLOCK_TOLERANCE) this.correction = ahead
     return this.correction
   }
 
   /**
-   * Takes over a report of a Tsunagi node, with times on this node's clock. Parts that it omits keep their last value.
+   * Applies a Tsunagi node's report, whose times must be on the local clock. Omitted parts keep their previous values.
    */
   take(report: Report, now: number): void {
     const isNewRun = this.#report?.run !== report.run
@@ -185,12 +188,12 @@ export class KnownNode {
     this.#answered(now)
   }
 
-  /** Since when a condition lasts, by its own account; see `Onsets`. Undefined if it does not know. */
+  /** Returns when a condition started according to the node, or undefined if unknown. See `ConditionStartTimes`. */
   onset(condition: string): number | undefined {
     return Object.hasOwn(this.vitals?.onsets ?? {}, condition) ? this.vitals?.onsets[condition] : undefined
   }
 
-  /** Takes over the answers of a BEAM node. */
+  /** Applies the state read from a BEAM node. */
   takeBeam(identity: BeamIdentity, state: BeamState, now: number): void {
     const { hidden, memory, nameCount, names, processes, runQueue, visible } = state
     const { os, runtime, startedAt, versions } = identity
@@ -224,13 +227,15 @@ export class KnownNode {
     this.#answered(now)
   }
 
-  /** It did not answer. The last known facts are kept, but unless it is only late, its links are no longer current. */
+  /**
+   * Records a failed request. The last known facts are kept, but its connections become stale unless it only timed out.
+   */
   fail(state: NodeAnswer['state'], reason: string): void {
     this.answer = { state, at: this.answer.at, reason }
     if (state !== 'late') this.sees = undefined
   }
 
-  /** The link to it is gone. Its facts are shown until it, or another node with its name, answers again. */
+  /** Records a disconnect. The last known facts are shown until a node with this name responds again. */
   disconnected(): void {
     this.sees = undefined
     this.rtt = undefined
@@ -240,7 +245,9 @@ export class KnownNode {
     this.#forgetCounters()
   }
 
-  /** Its values for the next column of the charts; undefined if it has not answered since the last one. */
+  /**
+   * Returns the node's values for the next chart column, or undefined if it has not responded since the last column.
+   */
   column(): Sample['values'] | undefined {
     const rtt = this.rtt === undefined ? {} : { rtt: this.rtt.last }
     if (this.isBeam) {
@@ -374,7 +381,7 @@ export class KnownNode {
   }
 }
 
-/** Per second, to one decimal place; 0 for counters that went back. */
+/** Computes a rate per second to one decimal place. Returns 0 if the counter decreased. */
 function rateOf(count: number, seconds: number): number {
   return seconds <= 0 ? 0 : rounded(Math.max(0, count) / seconds)
 }

@@ -7,9 +7,8 @@ import type { ObservedNode } from './report/observed-node.ts'
 import type { Part } from './report/questions.ts'
 import type { Report } from './report/report.ts'
 
-/** Milliseconds until a request times out. */
 const TIMEOUT = 5000
-/** Milliseconds until a node that refused a request, or sent an invalid answer, is asked again. */
+/** How long to wait before polling a node again after it rejected a request or sent an invalid response. */
 const REFUSED_INTERVAL = 30_000
 
 export interface PollerEvents {
@@ -22,7 +21,7 @@ export interface PollerEvents {
 export interface PollOptions {
   readonly parts: readonly Part[]
   readonly watched: boolean
-  /** Milliseconds between two polls of a BEAM node. */
+  /** The polling interval for BEAM nodes, in milliseconds. */
   readonly beamInterval: number
 }
 
@@ -76,7 +75,7 @@ export class NodePoller {
     this.#closing.abort()
   }
 
-  /** Returns false if the node has no report service, as BEAM nodes don't. */
+  /** Returns false if the node has no report service, which is the case for BEAM nodes. */
   async #pollReport(known: KnownNode, { parts, watched }: PollOptions): Promise<boolean> {
     const wanted: Part[] = known.confirmed ? [...parts] : ['samples', 'topologies', 'processes', 'pubsubs', 'stores']
     try {

@@ -89,8 +89,8 @@ export type PageQuery =
     }
   | {
       /**
-       * Keys of a store in order, starting after `after`. Default node: this one, or else the first that has the store
-       * open.
+       * A store's keys in sorted order, starting after `after`. `node` defaults to the local node, or else the first
+       * node that has the store open.
        */
       readonly list: 'keys'
       readonly store: string
@@ -100,7 +100,10 @@ export type PageQuery =
       readonly limit?: number
     }
   | {
-      /** Topics with subscribers on one node. Default node: this one, or else the first that has the pub/sub open. */
+      /**
+       * Topics with subscribers on one node. `node` defaults to the local node, or else the first node that has the
+       * pub/sub open.
+       */
       readonly list: 'topics'
       readonly pubsub: string
       readonly node?: string
@@ -115,8 +118,8 @@ export type PageQuery =
     }
   | {
       /**
-       * Processes, topics and keys of stores on all nodes, those named exactly like the filter first. Of stores with
-       * many keys, some keys that only contain the filter can be missing.
+       * Searches process names, topics and store keys on all nodes, with exact matches first. In very large stores,
+       * some partial matches may be missed.
        */
       readonly list: 'search'
       readonly node?: undefined
@@ -132,18 +135,18 @@ export interface Page<T> {
   readonly more: boolean
 }
 
-/** A key of a store. Values are never shown. */
+/** A store key. Values are never exposed. */
 export interface KeyView extends Fields<typeof keyFields> {}
 
 /** A supervisor and its children. */
 export interface SupervisorView extends Fields<typeof supervisorFields> {
-  /** In the order of their start; at most 100. */
+  /** In start order; at most 100. */
   readonly children: readonly ChildView[]
 }
 
 export interface ChildView extends Fields<typeof childFields> {}
 
-/** Something that a search has found. */
+/** A search result. */
 export interface SearchHit extends Fields<typeof hitFields> {
   readonly node: string
 }
@@ -163,8 +166,8 @@ export type PageOf<Q extends PageQuery> = Page<
 >
 
 /**
- * `node` is the node that runs the action; default this one. Any other must be a TypeScript node that allows it
- * (`observable: { actions: true }`).
+ * An operator action. `node` is the node that runs it, and defaults to the local node. Any other node must be a
+ * TypeScript node started with `observable: { actions: true }`.
  */
 export type Action =
   | {
@@ -175,8 +178,8 @@ export type Action =
     }
   | {
       /**
-       * All nodes forget that they have lost `peer`, for example because it is gone for good. If `peer` runs, it
-       * forgets what has failed on it.
+       * Makes all nodes forget the loss of `peer`, for example after it has been permanently removed. If `peer` is
+       * running, this clears its recorded failures.
        */
       readonly action: 'dismiss'
       readonly node?: undefined

@@ -105,7 +105,7 @@ class OpenTelemetryTracer implements CallTracer {
   }
 }
 
-/** Whether OpenTelemetry's environment variable for changed conventions asks for the stable ones alone. */
+/** Whether `OTEL_SEMCONV_STABILITY_OPT_IN` selects only the stable semantic conventions. */
 function isStable(): boolean {
   const wanted = (process.env.OTEL_SEMCONV_STABILITY_OPT_IN ?? '').split(',').map((it) => it.trim())
   return wanted.includes('rpc') && !wanted.includes('rpc/dup')

@@ -6,17 +6,17 @@ import { DISTANT, MANY_MESSAGES, SLOW_LOOP } from './report/onsets.ts'
 import type { FailureReport, VitalsReport } from './report/report.ts'
 import type { CertificateView, ProblemKind } from './view.ts'
 
-/** Certificates are reported this many milliseconds before they expire. */
+/** How long before its expiry a certificate is reported. */
 const EXPIRING = 14 * 24 * 60 * 60_000
-/** With a longer event loop delay, in milliseconds, a long round trip is not the fault of the network. */
+/** Above this event loop delay, a high round-trip time is attributed to the node rather than the network. */
 const BUSY_LOOP = 100
 
-/** The problems that nodes report about themselves and their links, each once. */
+/** Finds the problems that nodes report about themselves and their connections. */
 export function ownProblems(model: ClusterModel, now: number, nameOf: NameOf): Found[] {
   const found: Found[] = []
   for (const node of model.nodes) {
     if (node.answer.state === 'invalid') found.push(about(node, 'invalid', nameOf, node.answer.reason))
-    // How the command and its machine are is not a matter of the cluster.
+    // Skip stale reports, and CLI nodes, whose health is not a cluster problem.
     if (!isCurrent(node) || isVisitor(node.name)) continue
     found.push(...processProblems(node, nameOf), ...linkProblems(node, model, nameOf))
     found.push(...certificateProblems(node, now, nameOf), ...vitalProblems(node, now, nameOf))
@@ -55,7 +55,7 @@ function* processProblems(node: KnownNode, nameOf: NameOf): Iterable<Found> {
   }
 }
 
-/** `"no database", 4 crashes in 2 s` */
+/** Formats a failure, such as `"no database", 4 crashes in 2 s`. */
 function crashText({ crashes, firstAt, lastAt, reason }: FailureReport): string {
   return `"${reason.replace(/^Error: /, '')}", ${timesText(crashes, 'crash', firstAt, lastAt)}`
 }
@@ -75,7 +75,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NameOf): It
       yield { ...pair, kind: 'full', subject: `${nameOf(name)} to ${nameOf(to)}`, reason: null, since }
     }
     const peer = model.find(to)
-    // The peer finds it, too.
+    // If both ends report on this connection, only the node whose name sorts first reports the latency.
     if (full || state !== 'connected' || (name > to && peer !== undefined && isCurrent(peer) && peer.isTsunagi))
       continue
     const isBusy = [facts, peer?.facts].some((facts) => (facts?.eventLoop?.p99 ?? 0) > BUSY_LOOP)
@@ -101,8 +101,8 @@ function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: N
 }
 
 /**
- * Nodes that no new node can connect to, because their certificate has expired. A link shows the certificate with which
- * it began, so that alone says nothing: the node may have a new one.
+ * Finds nodes that reject new connections because their certificate has expired. An expired certificate on an existing
+ * connection is not enough evidence: it dates from the handshake, and the node may have renewed it since.
  */
 function* refusedCertificates(model: ClusterModel, now: number, nameOf: NameOf): Iterable<Found> {
   const refused = new Set<string>()
@@ -133,7 +133,7 @@ function onDay(at: number): string {
 
 type Shortage = VitalsReport['shortages'][number]
 
-/** What a node has noted, whether it was asked or not. */
+/** Finds problems in the health data that the node collects continuously. */
 function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf: NameOf): Iterable<Found> {
   if (vitals === undefined) return
   const at = nameOf(name)
@@ -168,7 +168,7 @@ function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf:
   }
 }
 
-/** What to do about messages that a pub/sub has lost, by the cause. */
+/** Advice for dropped pub/sub messages, by cause. */
 const LOSSES: Readonly<Record<string, string>> = {
   'slow-subscriber':
     'A subscriber reads more slowly than messages arrive. Let it do less for each, or raise its buffer.',

@@ -1,16 +1,16 @@
-/** What all problems of one kind have in common. */
+/** The severity, messages and timing shared by all problems of one kind. */
 export interface Kind {
   readonly level: 'warning' | 'alarm'
   readonly one: (subject: string) => string
   readonly many: (count: number) => string
   readonly advice: string
-  /** The command that the advice leads to, for a problem of these nodes. */
+  /** Builds the command that the advice recommends for the affected nodes. */
   readonly command?: (...nodes: readonly string[]) => string
-  /** What ends it: continues the sentence "It is over …". */
+  /** The condition that resolves the problem, as a clause that starts with "when". */
   readonly clears: string
-  /** How long it must last before it counts, in milliseconds. */
+  /** How long the problem must persist before it is reported, in milliseconds. */
   readonly steady: number
-  /** Whether the journals of the nodes tell about it, so that the timeline needs no entry for the problem. */
+  /** Whether the nodes' journals already record the problem, so that it needs no separate timeline entry. */
   readonly inJournal?: boolean
   readonly dismissible?: boolean
 }
@@ -36,7 +36,7 @@ const ALL = {
     advice: 'Start it again. If it is gone for good, dismiss the loss.',
     command: dismiss,
     clears: 'when it is connected again, or the loss is dismissed',
-    // Process managers start it again within seconds.
+    // A process manager usually restarts the node within seconds.
     steady: 5000,
     inJournal: true,
     dismissible: true,
@@ -81,7 +81,7 @@ const ALL = {
     advice: 'Check each step of the connection on the host of the first one.',
     command: doctor,
     clears: 'when they are connected',
-    // New nodes, and those behind a network that works again, connect one after the other.
+    // New nodes, and nodes recovering from a partition, establish their connections one at a time.
     steady: 8000,
   },
   silent: {
@@ -238,19 +238,36 @@ const ALL = {
 } satisfies Readonly<Record<string, Kind>>
 
 /**
- * What a problem is about, most severe first.
+ * The kind of a problem, listed from most to least severe.
  *
- * `split`: several machines cannot be reached at once. `lost`: a node ended without a goodbye. `disk-full`: nothing can
- * be written to a disk. `divided`: nodes have a store of one name open that do not share it, because their options
- * differ. `store`: a store accepts no writes. `gave-up`: a supervisor ended because its child kept crashing. `cut`: a
- * running node does not see another one. `silent`: a node is connected, but does not answer. `expired`: a certificate.
+ * Alarms:
+ * - `split`: several hosts became unreachable at the same time (a network partition).
+ * - `lost`: a node disconnected without shutting down gracefully.
+ * - `disk-full`: a disk has no space left.
+ * - `divided`: nodes opened a store with the same name but different options, so they do not share it.
+ * - `store`: a store is not accepting writes.
+ * - `gave-up`: a supervisor exited because its child kept crashing.
+ * - `cut`: two running nodes are not connected to each other.
+ * - `silent`: a node is connected but not responding.
+ * - `expired`: a certificate has expired.
  *
- * `missing`: a node that should be connected has not been. `restarts`: a program keeps crashing and is started again.
- * `crashes`: a supervised process keeps crashing. `memory`: a process or its machine is about to run out of it. `disk`:
- * it is almost full. `drops`: messages are lost. `mailbox`: a process has many unread messages. `full`: the send queue
- * of a link. `slow`: an event loop. `flaps`: a link is lost again and again. `distant`: the answers over a link take
- * long. `clock`: the clock of a machine is wrong. `gone`: a BEAM node closed its connections. `invalid`: a node sends
- * malformed reports. `discovery`: a topology cannot look up nodes. `expiring`: a certificate.
+ * Warnings:
+ * - `missing`: an expected node has not connected.
+ * - `restarts`: an application is in a crash loop.
+ * - `crashes`: a supervised process keeps crashing.
+ * - `memory`: a process or its host is about to run out of memory.
+ * - `disk`: a disk is almost full.
+ * - `drops`: messages are being dropped.
+ * - `mailbox`: a process has many unread messages.
+ * - `full`: a connection's send queue is full.
+ * - `slow`: an event loop is lagging.
+ * - `flaps`: a connection keeps dropping.
+ * - `distant`: a connection has high latency.
+ * - `clock`: a host's clock is wrong.
+ * - `gone`: a BEAM node closed its connections.
+ * - `invalid`: a node sends malformed reports.
+ * - `discovery`: a topology cannot look up nodes.
+ * - `expiring`: a certificate expires soon.
  */
 export type ProblemKind = keyof typeof ALL
 

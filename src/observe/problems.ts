@@ -7,7 +7,9 @@ import { storeProblems } from './store-problems.ts'
 import type { OddPair } from './view.ts'
 
 /**
- * All problems that the latest reports show, whether they last or not. Nodes in `alarmed` have had a severe one before.
+ * Finds every problem in the latest reports, including transient ones.
+ *
+ * @param alarmed nodes that already have an alarm-level problem
  */
 export function findProblems(
   model: ClusterModel,
@@ -17,7 +19,7 @@ export function findProblems(
 ): Found[] {
   const nameOf = namesIn(model)
   const stores = storeProblems(model, nameOf)
-  // If a store cannot write to a disk, the problem of the store says so, and that of the disk would repeat it.
+  // A store that cannot write already reports its full disk, so drop the duplicate disk problem.
   const full = stores.filter(({ kind }) => kind === 'disk-full')
   const own = ownProblems(model, now, nameOf).filter(({ item = '', kind, nodes: [node] }) => {
     const isDisk = kind === 'disk-full' || kind === 'disk'

@@ -30,15 +30,16 @@ import { dismiss } from './report/report-service.ts'
 import type { Reporter } from './report/reporter.ts'
 import { count, cut, fields, flag, list, maybe } from './shape.ts'
 
-/** An action can take as long as a connection attempt or a lookup; in milliseconds. */
+/** An action can take as long as a connection attempt or a discovery lookup. */
 const ACTION_TIMEOUT = 15_000
 const MAX_TAILS = 50
-/** Messages per second of one tail. */
+/** The maximum number of messages per second for one tail. */
 const MAX_TAIL_RATE = 50
 const MAX_MESSAGE_LENGTH = 2000
 
 /**
- * Implements `page`, `act` and `tail` of an observatory: runs each request on this node, or asks the node it is for.
+ * Implements an observatory's `page`, `act` and `tail` methods. Each request either runs locally or is forwarded to its
+ * target node.
  */
 export class Requests {
   readonly #model: ClusterModel
@@ -111,7 +112,7 @@ export class Requests {
         const now = Math.floor(clock.now() / 1000)
         if (now !== second) [second, shown] = [now, 0]
         if (++shown > MAX_TAIL_RATE) return void skipped++
-        // Printed longer than shown, to detect whether it has to be cut.
+        // Print more than the limit, so that truncation can be detected.
         const text = print(message, { length: 2 * MAX_MESSAGE_LENGTH })
         listener({
           at: times.now,
@@ -137,7 +138,7 @@ export class Requests {
     this.#tails.clear()
   }
 
-  /** The node that has the list. @throws TsunagiError `ERR_NOT_FOUND` */
+  /** Finds the node that holds the requested list. @throws TsunagiError `ERR_NOT_FOUND` */
   #targetOf(query: PageQuery): KnownNode {
     if (query.node !== undefined) {
       const node = this.#model.find(query.node)
@@ -145,7 +146,7 @@ export class Requests {
       throw new TsunagiError('ERR_NOT_FOUND', `unknown node ${query.node}`)
     }
     const isStore = query.list === 'keys'
-    // `checkQuery` has made sure that the other lists name their node.
+    // `checkQuery` guarantees that queries for all other lists specify a node.
     const name = isStore ? query.store : query.list === 'topics' ? query.pubsub : ''
     const has = (node: KnownNode): boolean => (isStore ? node.stores : node.pubsubs).some((it) => it.name === name)
     const target = this.#model.sorted().find(has)
@@ -153,7 +154,7 @@ export class Requests {
     throw new TsunagiError('ERR_NOT_FOUND', `no node reports a ${isStore ? 'store' : 'pub/sub'} named ${name}`)
   }
 
-  /** Asks all nodes at once. Those that cannot answer are left out. */
+  /** Queries all nodes concurrently, skipping any that fail to respond. */
   async #search(question: PageQuestion, options: AskOptions): Promise<Page<SearchHit>> {
     const wanted = question.filter ?? ''
     const limit = question.limit ?? 100
@@ -167,7 +168,7 @@ export class Requests {
         }
       }),
     )
-    // Every node has the keys of its stores: one of them is enough.
+    // Store keys are replicated to every node, so keep only one hit per key.
     const found = new Map<string, SearchHit>()
     for (const hit of pages.flat()) {
       const { kind, name, node, of } = hit
@@ -185,7 +186,7 @@ export class Requests {
     return items.map((hit) => ({ node, ...(hit as Omit<SearchHit, 'node'>) }))
   }
 
-  /** @throws AskError */
+  /** @throws ObserveRequestError */
   async #pageOn(known: KnownNode, question: PageQuestion, options: AskOptions): Promise<Page<unknown>> {
     const { node, times } = this.#reporter
     if (known.isSelf) return pageOf(node, question, times)

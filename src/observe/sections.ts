@@ -101,7 +101,7 @@ export class Sections {
     const text = JSON.stringify(name === 'overview' ? { ...value, at: 0 } : value)
     if (before?.text === text) {
       before.isStale = false
-      // Pages set their clocks by the overview, also when nothing but the time has changed.
+      // The dashboard synchronizes its clock with the overview, so update `at` even if nothing else has changed.
       if (name === 'overview') Object.assign(before.value, value)
       return before
     }
@@ -137,7 +137,7 @@ const MAX_BUSIEST = 5
 
 function busiestOf(model: ClusterModel): Busiest {
   const nodes = model.reporting()
-  /** Values below `least` are part of any operation. */
+  /** Returns the top items. Values up to `threshold` are normal and are omitted. */
   const top = <T>(itemsOf: (node: KnownNode) => readonly T[], value: (item: T) => number, least = 0): T[] => {
     const items = nodes.flatMap(itemsOf).filter((item) => value(item) > least)
     return items.sort((a, b) => value(b) - value(a)).slice(0, MAX_BUSIEST)
@@ -164,7 +164,7 @@ function busiestOf(model: ClusterModel): Busiest {
   }
 }
 
-/** To two significant digits, so that a steady load does not change the section each second. */
+/** Rounds to two significant digits, so that a steady load does not change the section every second. */
 function rounded(value: number): number {
   return Number(value.toPrecision(2))
 }
@@ -247,13 +247,13 @@ function processesOf(model: ClusterModel): ProcessesView {
   return { nodes: all.slice(0, MAX_PROCESS_NODES), total: all.length }
 }
 
-/** Something open on one node, such as a store. */
+/** A component, such as a store, that is open on one node. */
 interface Part<T> {
   readonly node: KnownNode
   readonly part: T
 }
 
-/** The parts of all nodes, grouped by name and sorted. */
+/** Groups the components of all nodes by name, in sorted order. */
 function byName<T extends { readonly name: string }>(
   model: ClusterModel,
   partsOf: (node: KnownNode) => readonly T[],

@@ -1,7 +1,7 @@
 /**
- * Checks an untrusted value and returns a clean copy, or throws a TypeError that names the invalid part. Strings and
- * lists that are too long are truncated; unknown properties are dropped. Each `time` is converted to this node's clock:
- * `ahead` is by how many milliseconds that of the sender is ahead.
+ * Validates an untrusted value and returns a sanitized copy, or throws a TypeError that names the invalid field.
+ * Overlong strings and lists are truncated, and unknown properties are dropped. Each `time` is converted to the local
+ * clock using `ahead`, the number of milliseconds by which the sender's clock is ahead.
  */
 export type Shape<T> = (value: unknown, path: string, ahead?: number) => T
 
@@ -28,10 +28,10 @@ export function number(min = -Number.MAX_VALUE, max = Number.MAX_VALUE): Shape<n
 /** A non-negative number. */
 export const count: Shape<number> = number(0, Number.MAX_SAFE_INTEGER)
 
-/** Milliseconds since 1970, whatever a clock shows. */
+/** Milliseconds since 1970, not corrected for clock skew. */
 export const date: Shape<number> = number(0, 8.64e15)
 
-/** Milliseconds since 1970, by the clock of the sender. */
+/** Milliseconds since 1970 on the sender's clock, converted to the local clock. */
 export const time: Shape<number> = (value, path, ahead = 0) => date(value, path) - ahead
 
 export const flag: Shape<boolean> = (value, path) => {
@@ -74,7 +74,7 @@ export function byName<T>(max: number, nameLength: number, shape: Shape<T>): Sha
   }
 }
 
-/** What {@link fields} returns, for interfaces. */
+/** The object type that {@link fields} produces, for use in interface declarations. */
 export type Fields<S> = { readonly [K in keyof S]: Shaped<S[K]> }
 
 /** An object with the given properties. */

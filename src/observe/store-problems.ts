@@ -3,7 +3,7 @@ import { type Found, isCurrent, type NameOf } from './found.ts'
 import type { KnownNode } from './known-node.ts'
 import type { StoreReport } from './report/report.ts'
 
-/** A store finds a new loader within its lease, which is 5 s by default. Writes wait for it. */
+/** A store elects a new loader within one lease (5 s by default), and writes wait for the election. */
 const LOADER_CHANGE = 8000
 
 interface Open {
@@ -11,10 +11,10 @@ interface Open {
   readonly store: StoreReport
 }
 
-/** What the error of a full disk says in all systems. */
+/** Matches the error message for a full disk on every platform. */
 const NO_SPACE = /cannot write to its disk: (.+): ENOSPC/
 
-/** Whether the reports of a node must have its stores each time, because one of them looks troubled. */
+/** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
 export function hasDoubtfulStore({ stores }: KnownNode): boolean {
   return stores.some((store) => isBlocked(store) || (store.excluded ?? []).length > 0)
 }
@@ -23,7 +23,7 @@ function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
   return role !== 'closed' && (missing !== null || (loader === null && engine === 'mesh'))
 }
 
-/** Stores that accept no writes or are divided, each once. */
+/** Finds stores that reject writes or are divided. Each store is reported once. */
 export function storeProblems(model: ClusterModel, nameOf: NameOf): Found[] {
   const stores = new Map<string, Open[]>()
   for (const node of model.nodes) {
@@ -60,7 +60,7 @@ function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable
     nodes: rest.map(({ node }) => node.name),
     item: name,
     since: beginOf(rest),
-    // Only a reason is certain. A loader may have been found since the report was made.
+    // Only an explicit reason is conclusive. Otherwise, a loader may have been elected since the report was made.
     shownAt: certain === undefined ? shownAt - LOADER_CHANGE : shownAt,
     ...(/cannot write to its disk/.test(store.missing ?? '')
       ? { advice: 'Repair the disk, or the rights to write there. The store then goes on by itself.' }
@@ -68,20 +68,20 @@ function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable
   }
 }
 
-/** When the first of the nodes noted that something is wrong with its store. */
+/** Returns the earliest time at which any of the nodes recorded a problem with the store. */
 function beginOf(open: readonly Open[]): number | undefined {
   const times = open.flatMap(({ node, store }) => node.onset(`store ${store.name}`) ?? [])
   return times.length === 0 ? undefined : Math.min(...times)
 }
 
-/** The nodes by the value that one of the options has there. */
+/** Groups the nodes by their value for one store option. */
 function differing(open: readonly Open[], value: (store: StoreReport) => string): ReadonlyMap<string, Open[]> {
   const found = new Map<string, Open[]>()
   for (const one of open) found.set(value(one.store), [...(found.get(value(one.store)) ?? []), one])
   return found
 }
 
-/** Connected nodes that have a store of the same name open, and do not share it. */
+/** Finds connected nodes that have a store with the same name open but do not share its data. */
 function* divided(name: string, open: readonly Open[], nameOf: NameOf): Iterable<Found> {
   const options = [
     ['members', differing(open, ({ members }) => members.toSorted().join(', '))],

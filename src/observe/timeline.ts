@@ -3,18 +3,15 @@ import type { JournalEntry } from './report/journal.ts'
 import type { EventReport } from './report/report.ts'
 import type { TimelineEvent, TimelineView } from './view.ts'
 
-/** Reports of several nodes about the same change are merged if they are at most this many milliseconds apart. */
+/** Reports from several nodes about the same change are merged if they fall within this window. */
 const MERGE_WINDOW = 10_000
-/** Longer for what nodes notice at their next lookup or heartbeat, and not at once. */
+/** A longer window, for changes that nodes notice only at their next lookup or heartbeat. */
 const LOCAL_MERGE_WINDOW = 30_000
-/**
- * BEAM nodes keep no journal. What changes there is seen when they are asked next, at most this many milliseconds
- * later.
- */
+/** BEAM nodes keep no journal, so their changes are detected at the next poll, with up to this much delay. */
 const SEEN_LATE = 20_000
-/** The number of nodes that an event lists. */
+/** The maximum number of nodes listed in an event. */
 const MAX_LISTED = 20
-/** The number of journal entries that one event stands for. */
+/** The maximum number of journal entries merged into one event. */
 const MAX_MERGED = 2000
 
 /** Kinds of events that are about the connection of the reporting node to its peer. */
@@ -24,7 +21,7 @@ interface MergedEvent {
   event: TimelineEvent
   /** The journal entries it was merged from: node, run and id. */
   readonly origins: Set<string>
-  /** All nodes that reported it, and all that they reported. The lists of the event are limited. */
+  /** All reporting nodes and all peers they reported on. The lists in `event` are truncated. */
   readonly reporters: Set<string>
   readonly peers: Set<string>
   /** The connections it is about, each as the reporting node and its peer. */
@@ -35,7 +32,7 @@ function linkOf(reporter: string, peer: string | null): string {
   return `${reporter} ${peer}`
 }
 
-/** The text of an event that several nodes report: `a and b lost c`. */
+/** Builds the text of an event that several nodes report, such as `a and b lost c`. */
 function sharedText({ event, peers, reporters }: MergedEvent, nameOf: (node: string) => string): string {
   const { kind, reason, severity } = event
   const listOf = (nodes: ReadonlySet<string>, most: number): string => {
@@ -60,7 +57,7 @@ function sharedText({ event, peers, reporters }: MergedEvent, nameOf: (node: str
 export class Timeline {
   readonly #capacity: number
   readonly #nameOf: (node: string) => string
-  /** By id; the last changed event comes last. */
+  /** Keyed by ID, with the most recently changed event last. */
   readonly #events = new Map<number, MergedEvent>()
   readonly #byOrigin = new Map<string, MergedEvent>()
   #cursor: number
@@ -69,7 +66,7 @@ export class Timeline {
 
   /**
    * @param start milliseconds since 1970. Cursors start from it, so that they also increase across restarts.
-   * @param nameOf how texts name a node
+   * @param nameOf formats a node name for event descriptions
    */
   constructor(start: number, capacity = 1000, nameOf = (node: string): string => node) {
     this.#cursor = Math.floor(start) * 1000
@@ -92,12 +89,12 @@ export class Timeline {
     if (origins.has(origin) && entry.count <= event.count && entry.lastAt <= event.lastAt) return
     origins.add(origin)
     this.#byOrigin.set(origin, merged)
-    // The other end of a connection has nothing to add.
+    // The other end of the same connection adds no information.
     if (peers.has(node)) return
     reporters.add(node)
     links.add(linkOf(node, entry.peer))
     if (entry.peer !== null) peers.add(entry.peer)
-    // BEAM nodes do not know whether a node has said goodbye, so one that does outweighs them.
+    // BEAM nodes cannot detect a graceful shutdown, so a report of one takes precedence over theirs.
     const outcome = entry.severity === 'info' && entry.reason !== 'replaced' ? entry : event
     merged.event = {
       ...event,
@@ -122,7 +119,7 @@ export class Timeline {
     this.add(node, 'seen', entry)
   }
 
-  /** When the other nodes have seen the same, which is closer to when it happened. */
+  /** Returns when other nodes saw the same change, which is more accurate than the polling time. */
   #timeOf(kind: string, peer: string, now: number): number {
     for (const { event, peers } of [...this.#events.values()].reverse()) {
       if (event.kind === kind && peers.has(peer) && now - event.lastAt <= SEEN_LATE) return Math.min(now, event.lastAt)
@@ -162,7 +159,7 @@ export class Timeline {
     this.#changed(merged)
   }
 
-  /** The event that other entries have made of the same change. */
+  /** Finds an existing event that describes the same change. */
   #findShared(node: string, entry: EventReport): MergedEvent | undefined {
     const isSame = LINK_KINDS.has(entry.kind) ? isSameConnection : isSameStatement
     for (const merged of [...this.#events.values()].reverse()) {
@@ -180,12 +177,15 @@ export class Timeline {
   }
 }
 
-/** Several nodes say the same about something that they share, such as the loader of a store. */
+/** Whether another node has reported the same fact about a shared resource, such as a store's new loader. */
 function isSameStatement({ event, reporters }: MergedEvent, node: string, { at, text }: EventReport): boolean {
   return event.text === text && !reporters.has(node) && Math.abs(event.lastAt - at) <= LOCAL_MERGE_WINDOW
 }
 
-/** Each end of a connection reports it, and a node that starts, ends or is cut off has many. */
+/**
+ * Whether an entry belongs to the same connection change. Both ends report each connection, and a node that starts,
+ * stops or is partitioned affects many connections.
+ */
 function isSameConnection(
   { event, links, peers, reporters }: MergedEvent,
   node: string,
@@ -193,13 +193,13 @@ function isSameConnection(
 ): boolean {
   if (peer === null || Math.abs(event.lastAt - at) > MERGE_WINDOW || links.has(linkOf(node, peer))) return false
   if (peers.has(peer)) return true
-  // The other end, or a node that has just started and connects to everybody.
+  // This is either the other end of a known connection, or a newly started node connecting to all its peers.
   if (links.has(linkOf(peer, node)) || (kind === 'node-up' && peers.has(node))) return true
   const isAtOnce = Math.abs(event.at - at) <= MERGE_WINDOW && event.severity === severity
   return isAtOnce && reporters.has(node) && withoutPeer(event.reason, event.peer) === withoutPeer(reason, peer)
 }
 
-/** A reason for which several connections can have failed. */
+/** Strips the peer's name from a reason, so that identical failures on different connections can be grouped. */
 function withoutPeer(reason: string | null, peer: string | null): string | null {
   const { alive, host } = splitNodeName(peer ?? '') ?? {}
   if (reason === null || alive === undefined || host === undefined) return reason

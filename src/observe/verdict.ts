@@ -8,25 +8,25 @@ import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 
 const MAX_PROBLEMS = 20
 const DAY = 86_400_000
-/** More problems of one kind than this are one line. */
+/** If there are more problems of one kind than this, they are collapsed into a single entry. */
 const MAX_OF_A_KIND = 2
-/** A measured problem is over when it has not been seen for this many milliseconds. */
+/** A sampled problem is resolved once it has not been seen for this long. */
 const OVER = 5000
 
 const ORDER = Object.keys(KINDS)
-/** Different nodes may report these, or be found one after the other. */
+/** Problem kinds whose identity does not depend on the affected nodes, because that set can vary between reports. */
 const SHARED: ReadonlySet<ProblemKind> = new Set(['split', 'divided', 'store', 'restarts'])
 
 interface Tracked {
   found: Found
-  /** When it was first and last found. */
+  /** When the problem was first and last seen. */
   readonly firstAt: number
   lastAt: number
-  /** Whether it has lasted long enough to count. */
+  /** Whether the problem has persisted long enough to be reported. */
   counts: boolean
 }
 
-/** A problem that began or ended, for the timeline. */
+/** A new or resolved problem, for the timeline. */
 export interface VerdictChange {
   readonly problem: Problem
   readonly at: number
@@ -34,12 +34,12 @@ export interface VerdictChange {
 }
 
 /**
- * Summarises the state of the cluster in one sentence. A single late sample changes nothing: a measured problem must
- * last, and it ends only when it has been away for some time.
+ * Summarizes the state of the cluster in one sentence. It applies hysteresis so that one outlier changes nothing: a
+ * sampled problem is reported only after it has persisted, and is resolved only after it has been absent for a while.
  */
 export class VerdictWriter {
   readonly #tracked = new Map<string, Tracked>()
-  /** The nodes of current severe problems. */
+  /** The nodes that currently have an alarm-level problem. */
   #alarmed: ReadonlySet<string> = new Set()
   #changes: VerdictChange[] = []
   #state = ''
@@ -60,7 +60,7 @@ export class VerdictWriter {
     const text = worst?.text ?? connectionText(up, model)
     const state = JSON.stringify([worst?.kind, worst?.nodes, worst?.item, up.map((node) => node.name).sort()])
     if (this.#state !== state) {
-      // If the cluster has only grown, and at first, the state has lasted since the newest link was established.
+      // At startup, or if nodes have only joined, the state dates from when the newest connection was established.
       const hasGrown = worst === undefined && !this.#hadProblem && up.length > this.#upCount
       this.#stateSince = hasGrown ? Math.min(now, Math.max(0, ...linkTimes(up))) || model.self.since : now
     }
@@ -73,7 +73,7 @@ export class VerdictWriter {
     return { level, text, since, sentence: sentenceOf(level, text, since, now), problems, settled }
   }
 
-  /** The problems that began or ended since the last call. */
+  /** Returns the problems that started or were resolved since the last call. */
   takeChanges(): VerdictChange[] {
     return this.#changes.splice(0)
   }
@@ -85,7 +85,7 @@ export class VerdictWriter {
       present.add(key)
       const tracked = this.#tracked.get(key) ?? { found, firstAt: now, lastAt: now, counts: false }
       this.#tracked.set(key, tracked)
-      // Several nodes may report it. The earliest knows best when it began.
+      // If several nodes report the same problem, use the earliest start time.
       const since = tracked.lastAt === now ? earliest(tracked.found.since, found.since) : found.since
       Object.assign(tracked, { found: { ...found, since }, lastAt: now })
       const begin = (found.noted ? found.since : undefined) ?? tracked.firstAt
@@ -99,7 +99,8 @@ export class VerdictWriter {
     for (const [key, tracked] of this.#tracked) {
       const { counts, found, lastAt } = tracked
       if (present.has(key) || (counts && found.noted !== true && now - lastAt < OVER)) continue
-      // The next problem of the same node is about to count. The state must not look good in between.
+      // Another problem on the same node is about to be confirmed. Keep this problem so that the cluster does not
+      // briefly appear healthy.
       if (counts && found.nodes.some((node) => pending.has(node))) continue
       this.#tracked.delete(key)
       if (counts) this.#changes.push({ problem: problemOf([tracked]), at: now, isOver: true })
@@ -111,13 +112,13 @@ function earliest(a: number | undefined, b: number | undefined): number | undefi
   return a === undefined || b === undefined ? (a ?? b) : Math.min(a, b)
 }
 
-/** What makes two findings the same problem, although its reason and the nodes that report it may change. */
+/** Builds a stable ID for a finding, which stays the same even if its reason or the reporting nodes change. */
 function idOf({ item, kind, nodes }: Found): string {
   const isShared = SHARED.has(kind)
   return [kind, ...(isShared ? [] : nodes), ...(item === undefined ? [] : [item])].join(' ')
 }
 
-/** The most severe first, and within a kind the latest. Many of one kind are one problem. */
+/** Sorts problems by severity, then newest first, and collapses many problems of one kind into a single entry. */
 function grouped(counting: readonly Tracked[]): Problem[] {
   const kinds = new Map<ProblemKind, Tracked[]>()
   for (const tracked of counting) {
@@ -192,7 +193,7 @@ function sentenceOf(level: Verdict['level'], text: string, since: number, now: n
   return `${text} since ${day}${at.toTimeString().slice(0, 8)}`
 }
 
-/** `3 h`; one unit is precise enough. */
+/** Formats a duration with a single unit, such as `3 h`. */
 export function lasting(ms: number): string {
   const minutes = Math.floor(ms / 60_000)
   if (minutes < 1) return 'less than a minute'

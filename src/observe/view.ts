@@ -63,7 +63,7 @@ export interface View {
 export type SectionName = keyof View
 
 /**
- * `good`: everything is in order. `warning`: something needs attention. `alarm`: a part of the cluster does not work.
+ * `good`: the cluster is healthy. `warning`: something needs attention. `alarm`: part of the cluster is not working.
  */
 export type Level = 'good' | 'warning' | 'alarm'
 
@@ -78,32 +78,34 @@ export interface Verdict {
   readonly since: number
   /** The problems, most severe first; at most 20. The sentence describes the first one. */
   readonly problems: readonly Problem[]
-  /** False while something looks wrong that has not lasted long enough to count. */
+  /** False while a suspected problem has not yet persisted long enough to be reported. */
   readonly settled: boolean
 }
 
-/** One entry of the list that the dashboard, `tsunagi status`, the metrics and the alerts share. */
+/** A cluster problem. The dashboard, `tsunagi status`, the metrics and the alerts all use the same list. */
 export interface Problem {
-  /** Stays the same while the problem lasts, and is the same on all nodes: `lost c@10.0.0.7`. */
+  /** An ID, such as `lost c@10.0.0.7`, that is stable while the problem lasts and is the same on all nodes. */
   readonly id: string
   readonly kind: ProblemKind
   readonly level: 'warning' | 'alarm'
-  /** What is wrong, and why: `payments on b gave up: "no database", 4 crashes in 2 s`. */
+  /** The description and its cause, such as `payments on b gave up: "no database", 4 crashes in 2 s`. */
   readonly text: string
   /** The two parts of `text`. The reason is null if it is unknown. */
   readonly what: string
   readonly reason: string | null
-  /** What to do about it. */
+  /** The recommended fix. */
   readonly advice: string
-  /** The advice as a command for a terminal: `tsunagi status --dismiss c@10.0.0.7`. Null if no command helps. */
+  /** A shell command for the advice, such as `tsunagi status --dismiss c@10.0.0.7`. Null if there is none. */
   readonly command: string | null
-  /** When it began, not when it was noticed. */
+  /** When the problem started, which may be earlier than when it was detected. */
   readonly since: number
-  /** What ends it: `c is connected again, or the loss is dismissed`. */
+  /** The condition that resolves the problem, such as `when it reconnects or the loss is dismissed`. */
   readonly clears: string
-  /** When it ends by itself at the latest; null if it lasts until then. */
+  /**
+   * The latest time at which the problem clears automatically; null if it lasts until the `clears` condition is met.
+   */
   readonly clearsAt: number | null
-  /** The nodes involved: those that have the problem, not those that report it. */
+  /** The affected nodes, which may differ from the nodes that reported the problem. */
   readonly nodes: readonly string[]
   /** The connections involved, in both or one direction. Empty if the problem is not about connections. */
   readonly links: readonly { readonly from: string; readonly to: string }[]
@@ -112,16 +114,16 @@ export interface Problem {
    * or a link.
    */
   readonly item: string | null
-  /** How many problems of this kind it stands for. */
+  /** The number of problems collapsed into this entry. */
   readonly count: number
-  /** Lost nodes that the action `dismiss` accepts. */
+  /** The lost nodes that can be passed to the `dismiss` action. */
   readonly dismissible: readonly string[]
 }
 
 export interface Overview {
   /** When this section was computed. A new `at` alone does not count as a change of the section. */
   readonly at: number
-  /** Random; differs after each start of the observatory. */
+  /** A random ID that changes each time the observatory starts. */
   readonly instance: string
   /** The node that runs the observatory. */
   readonly self: string
@@ -143,20 +145,20 @@ export interface Overview {
     /** Established links, each counted once. */
     readonly links: number
   }
-  /** All links of this node together. */
+  /** The total traffic on all of this node's connections. */
   readonly traffic: Traffic
-  /** What keeps the cluster busy. */
+  /** The cluster's current hot spots. */
   readonly busiest: Busiest
   /** The current polling interval in milliseconds. */
   readonly interval: number
 }
 
-/** The highest values of all Tsunagi nodes, at most five of each. */
+/** The highest values across all Tsunagi nodes, at most five per category. */
 export interface Busiest {
   readonly mailboxes: readonly { readonly node: string; readonly process: string; readonly messages: number }[]
-  /** Bytes that wait to be sent. */
+  /** Bytes queued for sending. */
   readonly queues: readonly { readonly from: string; readonly to: string; readonly bytes: number }[]
-  /** The 99th percentile of the time in which a server or function answered its last 200 calls, in milliseconds. */
+  /** The 99th percentile latency of a server's or function's last 200 calls, in milliseconds. */
   readonly servers: readonly { readonly node: string; readonly server: string; readonly p99: number }[]
   /** Broadcasts per second. */
   readonly topics: readonly {
@@ -188,10 +190,10 @@ export interface NodeView {
   readonly state: 'self' | 'connected' | 'remote' | 'connecting' | 'barred' | 'down'
   /** When it entered this state. */
   readonly since: number
-  /** Whether it is not connected because it said goodbye, or because somebody knows that it is gone for good. */
+  /** Whether it is disconnected because it shut down gracefully or its loss was dismissed. */
   readonly left: boolean
   readonly runtime: Runtime
-  /** The main version: `0.1.0` of Tsunagi, `1.17.3` of Elixir, `27` of OTP. */
+  /** The primary version, such as `0.1.0` for Tsunagi, `1.17.3` for Elixir or `27` for OTP. */
   readonly version: string | null
   /** All known versions by name: `tsunagi`, `node`, `v8`, `openssl`, `otp`, `erts`, `elixir`. */
   readonly versions: Readonly<Record<string, string>>
@@ -216,9 +218,9 @@ export interface NodeView {
     readonly runQueue: number | null
   } | null
   readonly os: Fields<typeof osFields> | null
-  /** What it can run out of. Empty for BEAM nodes, Tsunagi nodes of version 0.2.0, and in the first seconds. */
+  /** Memory and disk usage. Empty for BEAM nodes, for Tsunagi 0.2.0 nodes, and for a few seconds after startup. */
   readonly supplies: readonly SupplyView[]
-  /** The addresses it listens on; empty if it only dials, null if unknown. */
+  /** The addresses it listens on; empty if it makes only outgoing connections, null if unknown. */
   readonly listening: readonly { readonly host: string; readonly port: number; readonly tls: boolean }[] | null
   /** Whether it runs the EPMD of its host. */
   readonly servesEpmd: boolean | null
@@ -226,13 +228,13 @@ export interface NodeView {
   readonly certificates: readonly CertificateView[]
   /** Nodes that have a link to it. */
   readonly seenBy: readonly string[]
-  /** All its links together, as it counts them; null if it does not report them. */
+  /** The total traffic on all its connections, as it reports it; null if it does not. */
   readonly traffic: Traffic | null
-  /** Whether it accepts actions from this node: connect, disconnect, and those on topologies. */
+  /** Whether it accepts actions from this node: connect, disconnect and topology actions. */
   readonly actions: boolean
 }
 
-/** Memory or a disk that a node can use, in bytes. */
+/** The usage and limit of a node's memory or disk, in bytes. */
 export interface SupplyView extends Fields<typeof supplyFields> {}
 
 /** Whether a node answers the observatory's requests. */
@@ -244,7 +246,7 @@ export interface NodeAnswer {
   readonly state: 'answers' | 'waiting' | 'late' | 'refused' | 'invalid' | 'none'
   /** When it last answered. */
   readonly at: number | null
-  /** Why it does not answer. */
+  /** The reason it is not responding. */
   readonly reason: string | null
 }
 
@@ -257,7 +259,7 @@ export interface EventLoop extends Fields<typeof loopDelayFields> {
 export interface NodeMemory {
   /** TypeScript nodes: resident set size. BEAM nodes: everything the emulator has allocated. */
   readonly total: number
-  /** TypeScript nodes: V8's heap, and memory outside of it. */
+  /** TypeScript nodes: V8's heap, and memory outside it. */
   readonly heapUsed: number | null
   readonly heapTotal: number | null
   readonly external: number | null
@@ -290,9 +292,9 @@ export interface LinkView extends Fields<typeof linkFields> {
   /** The end that reports it. */
   readonly from: string
   readonly nodeType: 'visible' | 'hidden' | null
-  /** The end that dialled; null if unknown. */
+  /** The end that initiated the connection; null if unknown. */
   readonly dialledBy: string | null
-  /** Over the last interval; null if the end does not count it, as BEAM nodes don't. */
+  /** Rates over the last interval; null if the reporting node does not count traffic, as is the case for BEAM nodes. */
   readonly traffic: Traffic | null
   /** Totals since the link was established. */
   readonly totals: Traffic | null
@@ -393,7 +395,8 @@ export interface PubSubView {
   /** Topics with the most subscribers first; at most 100. `Observatory.page` returns more. */
   readonly topics: readonly TopicView[]
   /**
-   * The number of topics on all nodes. One that several nodes have is counted once if it is among the top 100 of each.
+   * The number of topics across all nodes. A topic that exists on several nodes is counted once if it is in the top 100
+   * on each of them.
    */
   readonly topicCount: number
 }
@@ -434,7 +437,7 @@ export interface StoreView {
   /** The configured voters; empty if none are configured. */
   readonly members: readonly string[]
   /**
-   * The number of keys that have a value. `Observatory.page` lists those outside of namespaces; values are never shown.
+   * The number of keys that have a value. `Observatory.page` lists those outside namespaces; values are never shown.
    */
   readonly size: number
   readonly nodes: readonly StoreNode[]
@@ -512,7 +515,7 @@ export interface TimelineView {
   readonly events: readonly TimelineEvent[]
 }
 
-/** Equal events within a short time are merged into one, which is then sent again with the same `id`. */
+/** Identical events within a short time are merged into one event, which is then sent again with the same `id`. */
 export interface TimelineEvent extends Fields<typeof eventFields> {
   readonly id: number
   /** Increases with each new or changed event, also across restarts of the node. */

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 
-/** Why a request was refused; used in responses and metrics. */
+/** The reason a request was rejected, as used in responses and metrics. */
 export type Refusal =
   | 'bad_request'
   | 'foreign_origin'
@@ -30,7 +30,7 @@ export function jsonAnswer(data: unknown, status = 200, headers: Readonly<Record
   return Response.json(data, { status, headers: { 'cache-control': 'no-store', ...headers } })
 }
 
-/** `{ error: { code, message } }` */
+/** Creates a JSON error response of the form `{ error: { code, message } }`. */
 export function errorAnswer(status: number, code: string, message: string, headers = {}): Response {
   return jsonAnswer({ error: { code, message } }, status, headers)
 }
@@ -74,10 +74,10 @@ export function secure(response: Response): Response {
   return response
 }
 
-/** Milliseconds between two log lines about the same kind of refusal. */
+/** The minimum interval between log lines about the same kind of rejection. */
 const LOG_INTERVAL = 60_000
 
-/** Counts refused requests, and logs each kind at most once a minute. */
+/** Counts rejected requests, and logs each kind at most once a minute. */
 export class Refusals {
   readonly counts = new Map<Refusal, number>()
   readonly #clock: Clock
@@ -110,10 +110,9 @@ export class Refusals {
   }
 }
 
-/** In bytes. */
 const MAX_BODY = 16 * 1024
 
-/** The body of a request as text; undefined if it is too long or not valid UTF-8. */
+/** Reads the request body as a string. Returns undefined if it is too long or not valid UTF-8. */
 export async function textOf(request: Request): Promise<string | undefined> {
   if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY) return undefined
   const chunks: Uint8Array[] = []

@@ -61,7 +61,8 @@ export class DashboardApp {
   }
 
   /**
-   * Never rejects. `bindings` have the client's address, and the original URL if a host application has rewritten it.
+   * Handles a request and never rejects. `bindings` provides the client's address, and the original URL if the host
+   * application has rewritten it.
    */
   async fetch(request: Request, bindings: NodeBindings = {}): Promise<Response> {
     try {
@@ -99,9 +100,9 @@ export class DashboardApp {
     }
     // Redirects are relative, as are the URLs in the page, because a proxy may serve the dashboard under any path.
     if (path === '' && options.path !== '') return redirect(`${basename(options.path)}/${url.search}`)
-    // Reloading the page after a failed login requests the address of the form.
+    // Reloading the page after a failed login sends a GET request to the form's URL.
     if (path === '/login' && request.method !== 'POST') return redirect('./')
-    // The login form is sent without a token, because it submits one.
+    // The login request needs no credentials, because its body contains the token.
     const isLogin = visit.method === 'POST' && path === '/login'
     const refused = isLogin ? gate.checkOrigin(visit) : gate.check(visit)
     if (refused !== undefined) return refused
@@ -245,7 +246,7 @@ function objectOf(text: string): object | undefined {
   }
 }
 
-/** The response for an error of the observatory. */
+/** Converts an observatory error to an HTTP response. */
 function failure(error: TsunagiError): Response {
   const statuses: Readonly<Record<string, number>> = {
     ERR_CLOSED: 503,

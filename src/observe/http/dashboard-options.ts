@@ -41,9 +41,9 @@ export interface DashboardAccess {
   readonly open?: readonly OpenEndpoint[]
   /** The number of other nodes that must be connected for `/ready` to succeed. Default 0. */
   readonly readyNodes?: number
-  /** The maximum number of open streams, of pages and of tails together; 1 to 10,000. Default 100. */
+  /** The maximum number of open event streams, counting both dashboard pages and tails; 1 to 10,000. Default 100. */
   readonly viewers?: number
-  /** Whether `/metrics` includes metrics of the process: CPU, memory, event loop, garbage collection. Default true. */
+  /** Whether `/metrics` includes process metrics: CPU, memory, event loop and garbage collection. Default true. */
   readonly processMetrics?: boolean
 }
 

@@ -19,12 +19,12 @@ export interface MountedDashboard extends AsyncDisposable {
   /** For `node:http`, Express, Connect, and Fastify's raw requests. */
   readonly handler: (request: IncomingMessage, response: ServerResponse) => void
   /**
-   * For Hono: `app.all('/cluster/*', (c) => dashboard.fetch(c.req.raw, c.env))`. `bindings` are those that
-   * `@hono/node-server` puts into `c.env`, `{ incoming, outgoing }`. The dashboard needs them for the client's address,
-   * and to disconnect clients that stop reading.
+   * For Hono: `app.all('/cluster/*', (c) => dashboard.fetch(c.req.raw, c.env))`. `bindings` is the `{ incoming,
+   * outgoing }` object that `@hono/node-server` puts in `c.env`. The dashboard needs it to get the client's address and
+   * to disconnect clients that stop reading.
    */
   readonly fetch: (request: Request, bindings?: unknown) => Promise<Response>
-  /** Ends all streams and rejects new ones. Called when the node closes. Idempotent. */
+  /** Closes all streams and rejects new ones. Called when the node closes. Idempotent. */
   close(): Promise<void>
 }
 
@@ -43,7 +43,7 @@ export interface DashboardInternals {
   readonly server?: Partial<ServerLimits>
 }
 
-/** Creates a dashboard for an existing server. It closes the observatory. */
+/** Creates a dashboard for an existing server. Closing the dashboard also closes the observatory. */
 export function attachDashboard(
   node: ObservedNode,
   observatory: Observatory,
@@ -56,7 +56,9 @@ export function attachDashboard(
 }
 
 /**
- * Starts a server for a dashboard. It closes the observatory. @throws TsunagiError `ERR_LISTEN` if the port is in use
+ * Starts a standalone dashboard server. Closing the dashboard also closes the observatory.
+ *
+ * @throws TsunagiError `ERR_LISTEN` if the port is in use
  */
 export async function serveDashboard(
   node: ObservedNode,
@@ -64,7 +66,7 @@ export async function serveDashboard(
   options: ResolvedDashboardOptions,
   internals: DashboardInternals = {},
 ): Promise<Dashboard> {
-  // A server bound to a host name can be reached by it.
+  // Always allow the host name that the server is bound to.
   const allowedHosts = new Set([...options.allowedHosts, options.host.toLowerCase()])
   const parts = assemble(node, observatory, { ...options, path: '', allowedHosts }, internals)
   try {
@@ -126,7 +128,7 @@ function assemble(
     metrics: () => metrics.answer(),
   })
   const listener = getRequestListener((request, bindings) => app.fetch(request, bindings as NodeBindings), {
-    // A library must not replace the global Request and Response of its host.
+    // A library must not replace the application's global Request and Response.
     overrideGlobalObjects: false,
     // Called if the request cannot be converted to a Request, for example without a host.
     errorHandler: () => secure(refusal('bad_request', 'invalid request')),
@@ -144,17 +146,17 @@ function assemble(
 
 /** Limits on clients; times in milliseconds. */
 export interface ServerLimits {
-  /** To receive a request's headers, from the start of the connection. */
+  /** The time allowed for receiving a request's headers, measured from the start of the connection. */
   readonly headersTimeout: number
-  /** To receive the whole request. */
+  /** The time allowed for receiving the whole request. */
   readonly requestTimeout: number
-  /** Between two requests on a connection. */
+  /** The time allowed between two requests on a connection. */
   readonly keepAliveTimeout: number
-  /** Without traffic in either direction. Must be longer than the heartbeat interval of streams. */
+  /** The time allowed without traffic in either direction. Must be longer than the streams' heartbeat interval. */
   readonly idleTimeout: number
   /** How often the timeouts above are checked. */
   readonly checkInterval: number
-  /** The number of connections allowed in addition to those of viewers. */
+  /** The number of connections allowed in addition to the viewers' streams. */
   readonly visitors: number
 }
 

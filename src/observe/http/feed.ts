@@ -4,7 +4,7 @@ import type { Observatory, Update } from '../observatory.ts'
 import { SECTIONS } from '../sections.ts'
 import type { SectionName, TimelineEvent } from '../view.ts'
 
-/** Milliseconds after which a browser reconnects. */
+/** The delay before a browser reconnects. */
 const RETRY = 2000
 
 interface Viewer {
@@ -21,7 +21,7 @@ type EncodedUpdates = Map<string, Uint8Array>
 
 /**
  * Streams changes to viewers. Each change is encoded once for all of them. A viewer that reads too slowly skips
- * intermediate versions of sections, and timeline events that the observatory has dropped in the meantime.
+ * intermediate versions of sections, and timeline events that the observatory has already dropped.
  */
 export class Feed {
   readonly #observatory: Observatory
@@ -57,7 +57,7 @@ export class Feed {
     const viewer: Viewer = { stream, sections, behind: new Set(sections), cursor }
     this.#open.add(viewer)
     this.#follow()
-    // Its time `at` is outdated: a new `at` alone does not count as a change.
+    // The cached overview has a stale `at`, because a new timestamp alone is not treated as a change.
     this.#encoded.delete('overview')
     stream.write(encodeRetry(RETRY))
     this.#catchUp(viewer)
@@ -88,7 +88,7 @@ export class Feed {
         this.#sendUpdate(viewer, updates, events, encodedColumn)
         continue
       }
-      // After a missed column, the viewer needs the whole charts.
+      // A viewer that has missed a column needs the complete charts again.
       if (column !== null && viewer.sections.has('charts')) viewer.behind.add('charts')
       if (events.length > 0 && viewer.sections.has('timeline')) viewer.behind.add('timeline')
     }
@@ -188,9 +188,9 @@ export function openTail(
   return stream
 }
 
-/** In milliseconds. Viewers that have read nothing between two heartbeats are disconnected. */
+/** Viewers that read nothing between two heartbeats are disconnected. */
 const HEARTBEAT_INTERVAL = 15_000
-/** Milliseconds between two log lines about rejected viewers. */
+/** The minimum interval between log lines about rejected viewers. */
 const LOG_INTERVAL = 60_000
 
 export interface Connection {
@@ -243,7 +243,7 @@ export class Viewers {
     return stream
   }
 
-  /** Ends all streams and rejects new ones. */
+  /** Closes all streams and rejects new ones. */
   close(): void {
     this.#closed = true
     this.#heartbeat?.cancel()
@@ -337,14 +337,14 @@ export class ViewerStream {
     return stalled
   }
 
-  /** Ends the stream after the buffered data. */
+  /** Closes the stream after the buffered data has been read. */
   close(): void {
     if (this.#ended) return
     this.#controller?.close()
     this.#end()
   }
 
-  /** Ends the stream at once and discards the buffered data. */
+  /** Aborts the stream immediately and discards the buffered data. */
   cut(): void {
     if (this.#ended) return
     const { cut } = this.#options

@@ -158,7 +158,9 @@ export class Credentials {
     return found
   }
 
-  /** For `Set-Cookie`. Has no path, so that the browser uses the directory it sees, which a proxy may have changed. */
+  /**
+   * Builds the `Set-Cookie` value. It has no `Path`, so the browser uses the URL it sees, which a proxy may rewrite.
+   */
   cookie(secure: boolean): string {
     return `${this.cookieName}=${this.#session}; HttpOnly; SameSite=Strict${secure ? '; Secure' : ''}`
   }
@@ -193,7 +195,7 @@ export class Attempts {
     return this.#budget.wait(address)
   }
 
-  /** Counts a wrong token. Logs the first one of an address, and the one that blocks it. */
+  /** Counts a wrong token. Logs an address's first failure and the failure that gets it blocked. */
   wrong(address: string): void {
     const left = this.#budget.charge(address)
     if (left === MAX_WRONG_TOKENS - 1) this.#logger.warn({ address }, `dashboard: wrong token from ${address}`)

@@ -23,9 +23,7 @@ const MAX_PROCESSES = 20_000
 /** The maximum number of peer certificates to report. */
 const MAX_CERTIFICATES = 200
 
-/**
- * Shared by all nodes of the process, and created on first use, because prom-client cannot stop its collectors again.
- */
+/** Shared by all nodes in the process and created on first use, because prom-client's collectors cannot be stopped. */
 let processRegistry: Registry | undefined
 
 function getProcessRegistry(): Registry {
@@ -171,7 +169,7 @@ class CallTimes {
   }
 }
 
-/** Only the codes of Tsunagi's errors become labels: their number is limited. */
+/** Only Tsunagi's error codes become label values, which keeps the cardinality bounded. */
 function resultOf(error: unknown): string {
   return error instanceof TsunagiError ? error.code : 'error'
 }
@@ -225,8 +223,8 @@ function* byKey(label: string, counts: Iterable<readonly [string, number]>, more
 }
 
 /**
- * Metrics that have a value for each link, topology, pub/sub or store; the label is its name. Counters end with
- * `_total`.
+ * Defines metrics with one value per link, topology, pub/sub or store, labeled with its name. A metric whose name has
+ * the suffix `_total` is a counter.
  */
 function forEach<T extends { readonly name: string }>(
   label: string,

@@ -7,7 +7,7 @@ import { pageFiles } from './page-files.ts'
 
 const compress = promisify(gzip)
 
-/** A file of the page, with its compressed variants. */
+/** A static file of the dashboard, with its compressed variants. */
 export interface Asset {
   readonly type: string
   readonly etag: string

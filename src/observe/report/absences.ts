@@ -4,20 +4,23 @@ import type { ConnectError } from '../../link/errors.ts'
 import type { Atom } from '../../term/index.ts'
 import { Replacements } from './replacements.ts'
 
-/** How the last link to a node that is not connected has ended. Times are by the node's clock. */
+/** Describes how the last connection to a now disconnected node closed. Times are on the local monotonic clock. */
 export interface Departure {
   readonly node: string
   readonly at: number
-  /** Whether it was on purpose: it said goodbye, or this node disconnected, or the loss was dismissed. */
+  /**
+   * Whether the disconnect was intentional: the peer shut down gracefully, this node disconnected it, or an operator
+   * dismissed the loss.
+   */
   readonly left: boolean
-  /** `connection_closed`, `net_tick_timeout`. */
+  /** The disconnect reason, such as `connection_closed` or `net_tick_timeout`. */
   readonly reason: string
-  /** Whether it was a Tsunagi node. BEAM nodes don't say goodbye. */
+  /** Whether the peer was a Tsunagi node. BEAM nodes do not announce a graceful shutdown. */
   readonly ours: boolean
   readonly hidden: boolean
 }
 
-/** A node that tries to connect, and is refused. */
+/** A node whose incoming connection attempts are being rejected. */
 export interface Refusal {
   readonly node: string
   readonly at: number
@@ -25,15 +28,15 @@ export interface Refusal {
   readonly reason: string
 }
 
-/** Nodes that have left are kept, too: a goodbye outweighs an older loss that another node remembers. */
+/** Includes graceful departures, because they override an older loss that another node still remembers. */
 const MAX_DEPARTURES = 500
 const MAX_REFUSALS = 20
-/** After this many milliseconds, a node without a name of its own is not missed any more. */
+/** A crashed auto-named node that was not replaced stops being reported as lost after this time. */
 const FORGOTTEN = 10 * 60_000
-/** A node that has not tried to connect for this many milliseconds does not count as refused any more. */
+/** A rejected node is forgotten once it has stopped trying to connect for this long. */
 const GIVEN_UP = 60_000
 
-/** What the codes of failed dials say about the node. All others come from a node that runs. */
+/** Maps connect error codes to whether the peer is running. Any code not listed implies a running peer. */
 const RUNS: Readonly<Record<string, false | undefined>> = {
   ERR_CONNECT_REFUSED: false,
   ERR_CONNECT_NOT_REGISTERED: false,
@@ -44,14 +47,14 @@ const RUNS: Readonly<Record<string, false | undefined>> = {
   ERR_CONNECT_TIMEOUT: undefined,
 }
 
-/** Whether a node runs after a dial to it has failed with this code: `undefined` if that is unknown. */
+/** Infers from a connect error code whether the peer is running. Returns `undefined` if the code is inconclusive. */
 export function runsAfter(code: string): boolean | undefined {
   return code in RUNS ? RUNS[code] : true
 }
 
 const known = new WeakMap<LocalNode, Absences>()
 
-/** What a node remembers. It does so from the first call on, which is when the node starts. */
+/** Returns the node's tracker, creating it on first use. The first call happens at node startup. */
 export function absencesOf(node: LocalNode): Absences {
   let absences = known.get(node)
   if (absences === undefined) {
@@ -61,10 +64,10 @@ export function absencesOf(node: LocalNode): Absences {
   return absences
 }
 
-/** Remembers why nodes are not connected, so that someone who looks hours later learns what happened. */
+/** Records why nodes are disconnected, so that an operator can still find the cause hours later. */
 export class Absences {
   readonly #node: LocalNode
-  /** By name; the latest comes last. */
+  /** Keyed by node name, oldest first. */
   readonly #departures = new Map<string, Departure>()
   readonly #replacements = new Replacements()
   readonly #refusals = new Map<string, Refusal>()
@@ -92,7 +95,7 @@ export class Absences {
     return this.#node.serviceHost.clock.now()
   }
 
-  /** The latest first. */
+  /** Newest first. */
   get departures(): readonly Departure[] {
     return Array.from(this.#departures.values(), (it) => ({ ...it, left: this.#hasLeft(it) })).reverse()
   }
@@ -103,20 +106,20 @@ export class Absences {
     return [...this.#refusals.values()]
   }
 
-  /** Whether the last link to a node ended on purpose. */
+  /** Whether the last connection to the node was closed intentionally. */
   hasLeft(node: string): boolean {
     const departure = this.#departures.get(node)
     return departure !== undefined && this.#hasLeft(departure)
   }
 
-  /** Whether a node was connected, and is not any more. */
+  /** Whether the node was connected earlier but is disconnected now. */
   isGone(node: string): boolean {
     return this.#departures.has(node)
   }
 
   /**
-   * Somebody knows that a node is gone for good, or has seen what failed on this one. Ignores what is no name of a
-   * node.
+   * Marks a node as permanently removed. Given the local node's name, clears its recorded supervisor failures instead.
+   * Invalid node names are ignored.
    */
   dismiss(node: string): void {
     if (splitNodeName(node) === undefined) return
@@ -150,7 +153,7 @@ export class Absences {
     this.#forget((all.find(({ left }) => left) ?? (all[0] as Departure)).node)
   }
 
-  /** The name is what the peer claims. */
+  /** The node name is unverified: it is whatever the peer sent in the handshake. */
   #refused({ node, reason }: ConnectError): void {
     if (node === undefined || isVisitor(node)) return
     const now = this.#now

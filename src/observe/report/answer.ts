@@ -19,9 +19,9 @@ import { MAX_ANSWER, REPORT_LIMITS, shortReason } from './report.ts'
 import { pidText, processReport, type Reporter, reporterOf, topTopics } from './reporter.ts'
 
 /**
- * Answers a request of a peer. The request and the answer are JSON.
+ * Handles a request from a peer. Both the request and the response are JSON strings.
  *
- * @throws TypeError, SyntaxError for an invalid request; TsunagiError `ERR_LIMIT` if the answer is too long
+ * @throws TypeError, SyntaxError for an invalid request; TsunagiError `ERR_LIMIT` if the response is too long
  */
 export async function answerOf(
   node: ObservedNode,
@@ -94,7 +94,7 @@ async function run(node: ObservedNode, { action, peer, topology: name }: ActionQ
   return `${peer} is connected`
 }
 
-/** Returns a page of a list of this node. @throws OptionError if the store or pub/sub is not open on this node */
+/** Returns one page of a list on this node. @throws OptionError if the store or pub/sub is not open on this node */
 export async function pageOf(node: ObservedNode, question: PageQuestion, times: WallTime): Promise<Page<unknown>> {
   const limit = question.limit ?? 100
   const filter = question.filter?.toLowerCase()
@@ -144,7 +144,7 @@ function childView({ crashes, lastReason, pid, process, restarting, spec: { id, 
   }
 }
 
-/** The most keys, names or topics that one search looks at in each list. */
+/** The maximum number of keys that one search scans in each store. */
 const SEARCHED = 20_000
 
 async function searchPage(node: ObservedNode, wanted: string, limit: number): Promise<Page<Omit<SearchHit, 'node'>>> {
@@ -159,7 +159,7 @@ async function searchPage(node: ObservedNode, wanted: string, limit: number): Pr
     const { keys } = await store.findKeys({ filter: wanted, limit, scan: SEARCHED })
     for (const { key } of keys) hits.push({ kind: 'key', name: key, of: store.name })
   }
-  // The sort is stable: what has exactly this name comes first.
+  // Move exact matches to the front. The sort is stable, so the remaining order is preserved.
   hits.sort((a, b) => Number(b.name === wanted) - Number(a.name === wanted))
   return { items: hits.slice(0, limit), total: null, more: hits.length > limit }
 }
@@ -191,7 +191,7 @@ function compare(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }
 
-/** @param all in order */
+/** @param all the names, already sorted */
 export function namePage(all: readonly string[], { filter, limit }: PageQuestion): Page<string> {
   const wanted = filter?.toLowerCase() ?? ''
   const names = all.filter((name) => name.toLowerCase().includes(wanted))
@@ -206,7 +206,7 @@ async function keyPage(
 ): Promise<Page<KeyView>> {
   const store = node.stores().find((it) => it.name === name)
   if (store === undefined) throw new OptionError('store', name, `the name of a store open on ${node.name}`)
-  // Without a filter, somebody only looks: the first keys are enough.
+  // An unfiltered first page is only a preview, so a bounded scan is enough.
   const scan = filter === null && after === null ? SEARCHED : undefined
   const page = await store.findKeys({ limit, after: after ?? undefined, filter: filter ?? undefined, scan })
   const items = page.keys.map(({ key, bytes, version, staleAt, expiresAt }) => ({

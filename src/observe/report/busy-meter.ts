@@ -4,12 +4,12 @@ import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import type { ServerReport, TopicRateReport } from './report.ts'
 
-/** The number of latest calls of a server that the percentile is computed from. */
+/** The number of recent calls per server from which the percentile is computed. */
 const CALLS = 200
 const MAX_SERVERS = 200
-/** A server that has answered no call for this many milliseconds is left out. */
+/** A server that has handled no call for this long is dropped from the report. */
 const QUIET = 60_000
-/** Servers of Erlang's kernel application. Round trips are measured with `net_kernel`. */
+/** Servers in Erlang's kernel application. They are hidden because our own round-trip pings call `net_kernel`. */
 const INTERNAL: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
 
 interface Server {
@@ -19,15 +19,15 @@ interface Server {
 }
 
 /**
- * Measures which servers of a node are slow, and which topics are loud. It slows down calls and broadcasts a little, so
- * it only runs while somebody looks.
+ * Measures a node's slowest servers and busiest topics. This adds a little overhead to calls and broadcasts, so it runs
+ * only while the node is being watched.
  */
 export class BusyMeter {
   readonly #node: ObservedNode
   readonly #servers = new Map<string, Server>()
-  /** When the topics of a pub/sub were last counted. */
+  /** When each pub/sub's topic counters were last read. */
   readonly #countedAt = new Map<PubSub, number>()
-  /** Stops measuring calls; undefined while it does not. */
+  /** Stops measuring calls. Undefined while the meter is stopped. */
   #stop: (() => void) | undefined
 
   constructor(node: ObservedNode) {
@@ -48,7 +48,7 @@ export class BusyMeter {
     this.#countedAt.clear()
   }
 
-  /** The slowest first, without those that belong to Tsunagi. */
+  /** Returns the slowest servers first, excluding Tsunagi's internal servers. */
   servers(limit: number): ServerReport[] {
     const now = this.#node.serviceHost.clock.now()
     const reports: ServerReport[] = []
@@ -67,7 +67,7 @@ export class BusyMeter {
     return INTERNAL.has(name) || (pid !== undefined && this.#node.processInfo(pid)?.kind === 'service')
   }
 
-  /** The topics that this node broadcasts to most often, per second since the last call. */
+  /** Returns the topics that this node broadcasts to most often, in messages per second since the previous call. */
   topics(limit: number): TopicRateReport[] {
     if (this.#stop === undefined) return []
     const now = this.#node.serviceHost.clock.now()

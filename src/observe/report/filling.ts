@@ -1,10 +1,10 @@
-/** Readings in this many milliseconds count as one, the lowest: a garbage collector lets memory rise and fall. */
+/** Only the lowest reading in each window is kept, which filters out the sawtooth caused by garbage collection. */
 const WINDOW = 15_000
-/** So many windows are compared. */
+/** The number of windows to keep, including the current, incomplete window. */
 const WINDOWS = 5
-/** What will be full within this many milliseconds is reported. */
+/** Exhaustion is reported only if it is predicted to happen within this time. */
 const SOON = 5 * 60_000
-/** Below this share, a growth is only a start. */
+/** Growth is ignored below this fraction of the limit, because it is probably just warm-up. */
 const MUCH = 0.6
 
 interface Window {
@@ -12,15 +12,18 @@ interface Window {
   used: number
 }
 
-/** Finds out whether something that can be full, such as memory or a disk, will soon be. Times are by any one clock. */
+/**
+ * Predicts whether a resource, such as memory or disk space, is about to run out. All times must come from the same
+ * clock.
+ */
 export class Filling {
   readonly #windows: Window[] = []
-  /** When it began; undefined if there is enough room. */
+  /** When the shortage started, or undefined if there is enough headroom. */
   since: number | undefined
-  /** When nothing will be left at the present speed; undefined if that is not soon. */
+  /** When the resource will run out at the current growth rate, or undefined if that is beyond the forecast horizon. */
   fullAt: number | undefined
 
-  /** @param isNear whether so little is left that it must be reported, whatever the speed */
+  /** @param isNear whether usage is so close to the limit that it must be reported regardless of the growth rate */
   add(now: number, used: number, limit: number, isNear: boolean): void {
     const last = this.#windows.at(-1)
     if (last === undefined || now - last.at >= WINDOW) this.#windows.push({ at: now, used })
@@ -31,7 +34,7 @@ export class Filling {
     else this.since = undefined
   }
 
-  /** The last window may have seen only what is garbage, so it does not count until the next one begins. */
+  /** Extrapolates linearly. The current window is excluded because it may not contain a garbage collection yet. */
   #forecast(limit: number): number | undefined {
     const whole = this.#windows.slice(0, -1)
     const [first] = whole

@@ -24,9 +24,9 @@ export interface JournalEntry {
   readonly peer?: string | null
 }
 
-/** Equal entries within this many milliseconds are merged into one event with a count. */
+/** Identical entries within this window are merged into one event with a count. */
 const MERGE_WINDOW = 10 * 60_000
-/** Shorter for nodes that come and go, so that the journal shows each time, unless a link flaps. */
+/** Node up and down events use a shorter window, so that each one is listed unless the connection is flapping. */
 const MERGE_WINDOW_OF_LINKS = 10_000
 
 interface KeptEvent {
@@ -38,9 +38,9 @@ interface KeptEvent {
 export class Journal {
   readonly #capacity: number
   readonly #wallClock: () => number
-  /** By id; the last changed event comes last. */
+  /** Keyed by ID, with the most recently changed event last. */
   readonly #events = new Map<number, KeptEvent>()
-  /** The last of equal events, by their key. */
+  /** The most recent event for each deduplication key. */
   readonly #last = new Map<string, KeptEvent>()
   #id = 0
   #revision = 0
@@ -57,7 +57,7 @@ export class Journal {
     return this.#revision
   }
 
-  /** Visits of the command are no events: someone who looks every minute would displace all others. */
+  /** Adds an entry. Entries about CLI nodes are ignored: running the CLI every minute would evict all other events. */
   add({ kind, severity, text, reason = null, peer = null }: JournalEntry): void {
     if (peer !== null && isVisitor(peer)) return
     const at = this.#wallClock()
@@ -101,14 +101,14 @@ export class Journal {
   }
 }
 
-/** Milliseconds between two entries about dropped messages with the same cause. */
+/** The minimum interval between two entries about messages dropped for the same cause. */
 const DROPS_INTERVAL = 5000
 
 /** Writes the events of a node to its journal, including those of the topologies, pub/subs and stores open on it. */
 export class JournalWriter {
   readonly #node: ObservedNode
   readonly #journal: Journal
-  /** The open parts it listens to, each with a function that removes the listeners. */
+  /** The open topologies, pub/subs and stores being watched, each with a function that removes its listeners. */
   readonly #parts = new Map<Topology | PubSub | Store, () => void>()
   readonly #stop: () => void
 
@@ -127,7 +127,7 @@ export class JournalWriter {
         journal.add({ kind: 'node-down', severity, peer, text: `${peer} is down`, reason })
       },
       'connect-failed': (peer, error) => {
-        // That a node is gone has an entry already. That it is still gone is no event.
+        // The node's departure is already in the journal, so failed reconnects add nothing unless it is running again.
         if (runsAfter(error.code) === true || !absences.isGone(peer)) this.#dialFailed(peer, error)
       },
       'accept-failed': (address, error) => {
@@ -147,7 +147,7 @@ export class JournalWriter {
     this.followOpenParts()
   }
 
-  /** Starts listening to parts that were opened since the last call, and stops for those that were closed. */
+  /** Starts listening to components opened since the last call, and stops listening to closed components. */
   followOpenParts(): void {
     const open = new Set<Topology | PubSub | Store>()
     for (const topology of this.#node.topologies()) this.#add(topology, open, () => this.#topology(topology))

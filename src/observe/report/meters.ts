@@ -6,7 +6,7 @@ import { atom, tuple } from '../../term/index.ts'
 import type { Rtt, Traffic } from '../view.ts'
 import { type LinkReport, type NodeReport, REPORT_LIMITS, type Sample } from './report.ts'
 
-/** Milliseconds between two samples. */
+/** The interval between metric samples. */
 export const SAMPLE_STEP = 5000
 
 /** The counters and gauges of a node at one moment. */
@@ -22,7 +22,7 @@ export interface Reading {
 
 const NO_TRAFFIC: Traffic = { bytesIn: 0, bytesOut: 0, messagesIn: 0, messagesOut: 0 }
 
-/** Computes each of the four counters. */
+/** Builds a {@link Traffic} object by computing each of its four counters. */
 export function mapTraffic(value: (key: keyof Traffic) => number): Traffic {
   return {
     bytesIn: value('bytesIn'),
@@ -32,16 +32,19 @@ export function mapTraffic(value: (key: keyof Traffic) => number): Traffic {
   }
 }
 
-/** A link whose counters begin at zero each time it is established: `ups` is how often it was. */
+/** A connection's counters, which reset on every reconnect. `ups` is the number of times it has been established. */
 type CountedLink = Pick<LinkReport, 'to' | 'ups' | 'totals'>
 
-/** Adds up what the links of a node carry. Misses what a link carried between the last look at it and its end. */
+/**
+ * Accumulates the traffic on all of a node's connections. Traffic between a connection's last reading and its close is
+ * not counted.
+ */
 export class TrafficMeter {
   #links: ReadonlyMap<string, CountedLink> = new Map()
   /** Includes links that have closed, so it never decreases. */
   total = NO_TRAFFIC
 
-  /** Returns what each link has carried since the last call. */
+  /** Returns the traffic on each connection since the previous call. */
   add(links: readonly CountedLink[]): ReadonlyMap<string, Traffic> {
     const carried = new Map<string, Traffic>()
     for (const { to, totals, ups } of links) {
@@ -58,7 +61,7 @@ export class TrafficMeter {
   }
 }
 
-/** Computes rates and ratios between two readings; gauges have the value of the second one. */
+/** Computes rates and ratios between two readings. Gauges take their value from the later reading. */
 export function sampleOf(before: Reading, now: Reading): Sample {
   const seconds = Math.max(0.001, (now.at - before.at) / 1000)
   const rate = (key: keyof Traffic): number => rounded(Math.max(0, now.traffic[key] - before.traffic[key]) / seconds)
@@ -88,7 +91,7 @@ function rounded(value: number): number {
   return Math.round(value * 1000) / 1000
 }
 
-/** The smallest value that is not below this share of them; 0 without values. */
+/** Returns the nearest-rank percentile for a fraction between 0 and 1, or 0 if there are no values. */
 export function percentile(sorted: readonly number[], share: number): number {
   return sorted[Math.ceil(sorted.length * share) - 1] ?? 0
 }
@@ -109,12 +112,12 @@ export class Recorder {
   }
 }
 
-/** A larger change of the difference between the two clocks, in milliseconds, means that the wall clock was set. */
+/** If the offset between the wall clock and the monotonic clock changes by more than this, the wall clock was reset. */
 const CLOCK_SET = 1000
 
 /**
- * Converts times of the monotonic clock to timestamps. Because it ignores small drift between the clocks, the same
- * event always gets the same timestamp.
+ * Converts monotonic times to wall-clock timestamps. Small drift between the two clocks is ignored, so the same event
+ * always gets the same timestamp.
  */
 export class WallTime {
   readonly #clock: Clock
@@ -134,17 +137,17 @@ export class WallTime {
     return Math.round(this.#clock.now() + this.#offset)
   }
 
-  /** The timestamp of a time of the monotonic clock. */
+  /** Converts a monotonic time to a timestamp. */
   at(time: number): number {
     return Math.round(time + this.#offset)
   }
 
-  /** The timestamp of so many milliseconds ago; null for undefined. */
+  /** Returns the timestamp `ms` milliseconds in the past, or null if `ms` is undefined. */
   ago(ms: number | undefined): number | null {
     return ms === undefined ? null : Math.round(this.#clock.now() - ms + this.#offset)
   }
 
-  /** The timestamp in so many milliseconds; null for undefined. */
+  /** Returns the timestamp `ms` milliseconds in the future, or null if `ms` is undefined. */
   in(ms: number | undefined): number | null {
     return ms === undefined ? null : this.ago(-ms)
   }
@@ -157,11 +160,9 @@ export interface LoopDelay {
   readonly max: number
 }
 
-/**
- * The sampling interval of the histogram in milliseconds. The histogram includes it in the delay, so it is subtracted.
- */
+/** The histogram's sampling interval. Recorded values include this interval, so it is subtracted from them. */
 const RESOLUTION = 50
-/** A measurement covers at least this many milliseconds. */
+/** The minimum period that one event loop delay measurement covers. */
 const LOOP_WINDOW = 1000
 
 // All nodes of a process share its event loop, and therefore one histogram.
@@ -192,7 +193,7 @@ export class EventLoopMeter {
     return lastDelay
   }
 
-  /** Milliseconds that the event loop has been busy and idle since the process started. */
+  /** The total time the event loop has been busy and idle since the process started, in milliseconds. */
   get times(): { readonly busy: number; readonly idle: number } {
     const { active, idle } = performance.eventLoopUtilization()
     return { busy: active, idle }
@@ -209,12 +210,11 @@ export class EventLoopMeter {
   }
 }
 
-/** The number of round trips that percentiles are computed from. */
+/** The number of recent round trips from which percentiles are computed. */
 const ROUND_TRIPS = 50
-/** Milliseconds until a ping times out. */
 const PING_TIMEOUT = 5000
 
-/** A node that has not answered a ping for this many milliseconds is reported as silent. */
+/** A node is reported as unresponsive once a ping has gone unanswered for this long. */
 const SILENT = 3000
 
 interface PingedPeer {
@@ -222,13 +222,13 @@ interface PingedPeer {
   readonly times: number[]
   isWaiting: boolean
   pingedAt: number
-  /** When the first ping was sent that has no answer; undefined if all have. */
+  /** When the first unanswered ping was sent, or undefined if the last ping was answered. */
   silentSince: number | undefined
 }
 
 /**
- * Measures the round-trip time of each link with the request of `net_adm:ping/1`, `{is_auth, Node}` to `net_kernel`,
- * which both Tsunagi and BEAM nodes answer immediately.
+ * Measures the round-trip time of each connection. It sends the same request as `net_adm:ping/1` (`{is_auth, Node}` to
+ * `net_kernel`), which both Tsunagi and BEAM nodes answer immediately.
  */
 export class RoundTrips {
   readonly #node: LocalNode
@@ -249,12 +249,12 @@ export class RoundTrips {
         peer = { times: [], isWaiting: false, pingedAt: Number.NEGATIVE_INFINITY, silentSince: undefined }
         this.#peers.set(name, peer)
       }
-      // Calls come about once per interval, and can be slightly early.
+      // This method is called about once per interval, sometimes slightly early.
       if (!peer.isWaiting && now - peer.pingedAt >= interval * 0.9) void this.#ping(name, peer)
     }
   }
 
-  /** Undefined if the node has not answered yet. */
+  /** Returns the round-trip times to a node, or undefined if it has not replied yet. */
   of(name: string): Rtt | undefined {
     const times = this.#peers.get(name)?.times
     const last = times?.at(-1)
@@ -263,7 +263,7 @@ export class RoundTrips {
     return { last: rounded(last), p50: rounded(percentile(sorted, 0.5)), p99: rounded(percentile(sorted, 0.99)) }
   }
 
-  /** For how many milliseconds the node has not answered; undefined if it does. */
+  /** Returns how long the node has been unresponsive, in milliseconds, or undefined if it is responding. */
   silence(name: string): number | undefined {
     const since = this.#peers.get(name)?.silentSince
     const silence = since === undefined ? 0 : this.#node.serviceHost.clock.now() - since

@@ -1,21 +1,19 @@
-/** The event loop delay, in milliseconds, above which a node is reported as slow. */
+/** A node is reported as slow when its event loop delay exceeds this threshold. */
 export const SLOW_LOOP = 250
-/** This many unread messages are either a backlog or a process that never reads. */
+/** A mailbox of this length is reported: the process either has a backlog or never reads its messages. */
 export const MANY_MESSAGES = 1000
-/**
- * The round-trip time, in milliseconds, above which a connection is reported. Between continents, it takes up to 300.
- */
+/** A connection is reported as slow above this round-trip time. Intercontinental round trips take up to 300 ms. */
 export const DISTANT = 400
 
-/** What was not seen for this many milliseconds has ended. */
+/** A condition is considered resolved once it has not been observed for this long. */
 const OVER = 12_000
 const MAX_ONSETS = 50
 
-/** Remembers when each of several conditions began, so that everyone who asks while it lasts gets the same time. */
+/** Tracks when each ongoing condition started, so that every observer sees the same start time. */
 export class Onsets {
   readonly #all = new Map<string, { readonly since: number; lastAt: number }>()
 
-  /** These conditions are there now. */
+  /** Records that the given conditions currently hold. */
   note(conditions: Iterable<string>, now: number): void {
     for (const [condition, { lastAt }] of this.#all) if (now - lastAt >= OVER) this.#all.delete(condition)
     for (const condition of conditions) {

@@ -11,14 +11,14 @@ export type Part = (typeof PARTS)[number]
 /** A request for a report. */
 export const reportQuestion = fields({
   parts: list(PARTS.length, choice(...PARTS)),
-  /** The `run` of the last report and the revision of its last event. The next report has only later events. */
+  /** The previous report's `run` and the revision of its last event. The next report contains only newer events. */
   run: maybe(text(60)),
   revision: count,
-  /** Whether the observatory has followers. Round trips are then measured more often. */
+  /** Whether the observatory has listeners. If so, round-trip times are measured more often. */
   watched: flag,
 })
 
-/** A key of a store. Values are never shown. */
+/** A store key. Values are never exposed. */
 export const keyFields = {
   key: text(4096),
   /** The encoded size of its value. */
@@ -29,12 +29,12 @@ export const keyFields = {
 }
 
 export const childFields = {
-  /** Its id or name; empty if it has neither. */
+  /** The child's ID or name, or an empty string if it has neither. */
   id: text(255),
   pid: maybe(text(60)),
   type: choice('worker', 'supervisor'),
   state: choice('running', 'restarting', 'stopped'),
-  /** How often it crashed, and why the last time. */
+  /** The number of crashes, and the reason for the last crash. */
   crashes: count,
   reason: maybe(reason),
 }
@@ -44,9 +44,9 @@ export const supervisorFields = {
   /** As printed on its own node. */
   pid: text(60),
   name: maybe(text(255)),
-  /** `one_for_one`; null on BEAM nodes, as are the restarts. */
+  /** The restart strategy, such as `one_for_one`. This field and the restart fields are null on BEAM nodes. */
   strategy: maybe(text(60)),
-  /** Restarts in the last `maxSeconds`. With more than `maxRestarts`, it gives up. */
+  /** Restarts in the last `maxSeconds`. The supervisor gives up when this exceeds `maxRestarts`. */
   restarts: maybe(count),
   maxRestarts: maybe(count),
   maxSeconds: maybe(count),
@@ -59,7 +59,7 @@ export const topicViewFields = {
   nodes: list(REPORT_LIMITS.names, fields({ node: text(255), subscribers: count })),
 }
 
-/** Something that a search has found on one node. */
+/** A search result from one node. */
 export const hitFields = {
   kind: choice('process', 'topic', 'key'),
   name: text(4096),
@@ -67,7 +67,7 @@ export const hitFields = {
   of: maybe(text(255)),
 }
 
-/** The items of each list that has pages. Released nodes refuse the last two. */
+/** The item schema for each paginated list. Older releases reject requests for the last two lists. */
 export const LISTS = {
   processes: fields(processFields),
   names: text(255),
@@ -100,9 +100,9 @@ export const actionQuestion = fields({
 
 export const actionResultFields = {
   ok: flag,
-  /** `b@host answered in 0.8 ms`, or the text of the error. */
+  /** The result, such as `b@host answered in 0.8 ms`, or the error message. */
   text: text(500),
-  /** The code of the error, if it has one. */
+  /** The error code, if any. */
   code: maybe(text(60)),
 }
 

@@ -1,27 +1,25 @@
 import type { Nameless } from '../../node/nameless.ts'
 
-/**
- * An end of something counts as the next of a series if it comes at most this many milliseconds after the one before.
- */
+/** Disconnects that are less than this far apart belong to the same series. */
 const SERIES = 10 * 60_000
-/** A series is over after this many milliseconds without an end, or later if the ends were further apart. */
+/** A series is resolved after this long without a disconnect, or after twice its longest gap if that is longer. */
 const CALM = 10_000
-/** So many ends are a series, and not an accident. */
+/** The minimum number of disconnects needed to report a crash loop or a flapping connection. */
 const MANY = 3
 const MAX_SERIES = 200
 
-/** A program that ends soon after each start, or a link that breaks again and again. Times are by the node's clock. */
+/** A crash loop or a flapping connection. Times are on the local monotonic clock. */
 export interface Relapse {
-  /** `restarts`: the program has ended each time. `flaps`: it runs, and only the link has ended. */
+  /** `restarts`: the process exited each time. `flaps`: the process kept running and only the connection dropped. */
   readonly kind: 'restarts' | 'flaps'
-  /** The name of the node, or of the program if its nodes get a new name at each start. */
+  /** The node name, or the application name if the node gets a new name on every start. */
   readonly subject: string
-  /** The node that ended the last time. */
+  /** The node that disconnected most recently. */
   readonly node: string
   readonly times: number
   readonly firstAt: number
   readonly lastAt: number
-  /** When the series is over, unless it goes on. */
+  /** When the series will be resolved if there is no further disconnect. */
   readonly until: number
 }
 
@@ -32,7 +30,7 @@ interface Run {
 
 interface End extends Run {
   readonly endedAt: number
-  /** The series of its program, if the node has no name of its own and counts as the next crash in it. */
+  /** For an auto-named node, the application's series in which this disconnect was counted as a crash. */
   readonly counted: Series | undefined
   readonly isNameless: boolean
 }
@@ -45,7 +43,7 @@ interface Series {
   node: string
 }
 
-/** Tells a program that keeps crashing from a link that keeps breaking, and both from a single accident. */
+/** Detects crash loops and flapping connections, and distinguishes both from a one-off failure. */
 export class Relapses {
   readonly #running = new Map<string, Run>()
   readonly #ended = new Map<string, End>()
@@ -59,13 +57,13 @@ export class Relapses {
     if (before === undefined) return
     const { counted, endedAt, isNameless, since } = before
     if (before.creation === creation) {
-      // The process has not crashed after all.
+      // The same incarnation reconnected, so the disconnect was not a crash.
       if (counted !== undefined) counted.times--
       this.#count('flaps', node, node, since, endedAt)
     } else if (!isNameless) this.#count('restarts', node, node, since, endedAt)
   }
 
-  /** @param process the one of the node, if its name is new at each start */
+  /** @param process identifies the node's process if the node gets a new name on every start */
   down(node: string, isOrderly: boolean, process: Nameless | undefined, now: number): void {
     const run = this.#running.get(node)
     this.#running.delete(node)
@@ -88,7 +86,10 @@ export class Relapses {
     return found
   }
 
-  /** Only what has started after the last end can repeat it: a crash of eight processes at once is no series. */
+  /**
+   * Adds a disconnect to a series. It extends the series only if its run started after the previous disconnect, so
+   * several processes crashing at the same time are not mistaken for a crash loop.
+   */
   #count(kind: Relapse['kind'], subject: string, node: string, startedAt: number, endedAt: number): Series | undefined {
     const series = this.#series[kind]
     const before = series.get(subject)

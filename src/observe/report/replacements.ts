@@ -1,6 +1,6 @@
 import type { Nameless } from '../../node/nameless.ts'
 
-/** How long a process that replaces another one runs beside it at most, in milliseconds. */
+/** The maximum time for which a replacement process may run alongside the process it replaces. */
 const MOST_OVERLAP = 120_000
 
 interface Running extends Nameless {
@@ -13,12 +13,12 @@ interface Crashed extends Nameless {
 }
 
 /**
- * Finds out which crashed processes have been replaced, by the names of their nodes. Managers start the new process
- * after the crash, or before they end the old one.
+ * Tracks, by node name, which crashed processes have been replaced. A process manager starts the replacement either
+ * after the crash or shortly before it stops the old process.
  */
 export class Replacements {
   readonly #running = new Map<string, Running>()
-  /** The earliest first. */
+  /** Oldest first. */
   readonly #crashed = new Map<string, Crashed>()
 
   started(node: string, process: Nameless): void {
@@ -41,7 +41,7 @@ export class Replacements {
     this.#crashed.delete(node)
   }
 
-  /** Whether a process of the node has crashed, and if so, whether another one has replaced it. */
+  /** Whether the node's crashed process has been replaced. Returns undefined if no crash is recorded for the node. */
   isReplaced(node: string): boolean | undefined {
     return this.#crashed.get(node)?.isReplaced
   }
@@ -59,7 +59,7 @@ export class Replacements {
 
 function replaces(it: Nameless, { program, startedAt, endedAt }: Crashed): boolean {
   if (it.program !== program) return false
-  // Processes that were started together are none of each other's replacements.
+  // Processes that started at about the same time are siblings, not replacements for each other.
   const longest = Math.min(MOST_OVERLAP, (it.startedAt - startedAt) / 4)
   return endedAt - it.startedAt <= longest
 }

@@ -8,13 +8,13 @@ import { absencesOf } from './absences.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { vitalsOf } from './vitals.ts'
 
-/** The registered name of the process that answers. */
+/** The registered name of the report service. */
 export const REPORTER = 'tsunagi_observe'
-/** The maximum cost of one peer's requests per second. Each costs 1, except for pages. */
+/** The rate limit per peer, in cost units per second. Every request costs 1, except page requests. */
 const BUDGET = 20
-/** Finding a page may mean searching a very large list. */
+/** Page requests cost more because they may scan a very large list. */
 const PAGE_COST = 5
-/** The maximum number of peers with a separate request count. */
+/** The maximum number of peers whose request costs are tracked. */
 const MAX_PEERS = 1000
 
 const CAST = atom('$gen_cast')
@@ -22,13 +22,13 @@ const DISMISS = atom('dismiss')
 const OK = atom('ok')
 const ERROR = atom('error')
 
-/** What observatories and dashboards of other nodes may do with this node, apart from reading its reports. */
+/** Controls what observatories and dashboards on other nodes may do with this node, besides reading its reports. */
 export interface Observable {
-  /** Allows them to run actions on this node: connect, disconnect, and those on topologies. Default false. */
+  /** Allows remote actions on this node: connect, disconnect and topology actions. Default false. */
   readonly actions?: boolean
 }
 
-/** Checks the option `observable`. Returns undefined if the node must not report. @throws OptionError */
+/** Validates the `observable` option. Returns undefined if reporting is disabled. @throws OptionError */
 export function checkObservable(value: boolean | Observable): Observable | undefined {
   if (typeof value === 'boolean') return value ? {} : undefined
   instance(value, 'observable', 'true, false, or { actions: true }', (it) => !Array.isArray(it))
@@ -38,8 +38,8 @@ export function checkObservable(value: boolean | Observable): Observable | undef
 }
 
 /**
- * Answers requests of observatories on other nodes, as the registered process `tsunagi_observe`. The code that creates
- * the answers is loaded on the first request.
+ * Serves requests from observatories on other nodes, under the registered name `tsunagi_observe`. The code that builds
+ * the responses is loaded on the first request.
  *
  * | call | reply |
  * |---|---|
@@ -47,8 +47,8 @@ export function checkObservable(value: boolean | Observable): Observable | undef
  * | `{page, 1, Json}` | `{ok, Json}`: one page of a list, such as the keys of a store |
  * | `{act, 1, Json}` | `{ok, Json}`: the result of an action; only with `observable: { actions: true }` |
  *
- * The cast `{dismiss, 1, Node}` makes the node forget that it has lost another one, for example because it is gone for
- * good.
+ * The cast `{dismiss, 1, Node}` makes the node forget the loss of `Node`, for example after that node has been
+ * permanently removed.
  *
  * Errors are `{error, Reason}`: `badarg` (invalid request), `version` (unsupported version), `busy` (more than 20
  * reports or 4 pages per second), `refused` (actions are disabled), `{failed, Text}`. Json is a UTF-8 binary, so that
@@ -112,7 +112,7 @@ export class ReportService {
   }
 }
 
-/** Makes this node and all that are connected to it forget a loss; see `Absences.dismiss`. */
+/** Makes this node and all connected nodes forget a lost node. See `AbsenceTracker.dismiss`. */
 export function dismiss(node: ObservedNode, lost: string): void {
   absencesOf(node).dismiss(lost)
   node.abcast(node.nodes(), REPORTER, tuple(DISMISS, 1, lost))

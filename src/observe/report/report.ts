@@ -16,11 +16,12 @@ import {
 } from '../shape.ts'
 
 /**
- * The version of the requests and answers in this file. New fields don't change it; a field with a new meaning does.
+ * The protocol version of the requests and responses in this file. Adding a field does not change the version, but
+ * changing the meaning of a field does.
  */
 export const REPORT_VERSION = 1
 
-/** The maximum length of an answer, in characters. */
+/** The maximum length of a response, in characters. */
 export const MAX_ANSWER = 2 * 1024 * 1024
 /** The maximum number of entries in each part of a report. Both the sender and the receiver drop the rest. */
 export const REPORT_LIMITS = {
@@ -46,14 +47,14 @@ export const REPORT_LIMITS = {
   relapses: 50,
   supervisors: 200,
   children: 100,
-  /** Processes, or topics, that are examined to find the top entries. */
+  /** The number of processes or topics scanned to find the top entries. */
   scan: 20_000,
 } as const
 
-/** The longest reason, in characters. */
+/** The maximum length of a reason, in characters. */
 const LONGEST_REASON = 300
 
-/** Shortens a reason to what a report takes. */
+/** Truncates a reason to the maximum length allowed in a report. */
 export function shortReason(given: string): string {
   return cut(given, LONGEST_REASON)
 }
@@ -61,7 +62,7 @@ export function shortReason(given: string): string {
 const nodeName = text(255)
 export const reason = text(LONGEST_REASON)
 
-// The tables that are exported describe types of the view, too.
+// The exported field tables also define the public types in `view.ts`.
 
 export const trafficFields = { bytesIn: count, bytesOut: count, messagesIn: count, messagesOut: count }
 
@@ -85,8 +86,8 @@ export const linkTlsFields = {
 export const linkFields = {
   to: nodeName,
   /**
-   * `connected`. `connecting`: being dialled. `waiting`: until the next attempt. `barred`: disconnected manually.
-   * `idle`: the node is known, but nothing asks for a link to it.
+   * `connected`: established. `connecting`: an attempt is in progress. `waiting`: backing off before the next attempt.
+   * `barred`: disconnected manually. `idle`: the node is known, but nothing requires a connection to it.
    */
   state: choice('connected', 'connecting', 'waiting', 'barred', 'idle'),
   /** When it was established; null if it is down. */
@@ -100,7 +101,7 @@ export const linkFields = {
   queuedBytes: maybe(count),
   /** Whether the queue is above its high-water mark: `send` returns false. */
   full: flag,
-  /** Since when `to` has not answered pings; null if it answers. */
+  /** When `to` stopped answering pings; null if it is responding. */
   silentSince: maybe(time),
 }
 
@@ -154,7 +155,7 @@ const node = fields({
 
 export const topologyFields = {
   name: text(200),
-  /** The name of its strategy: `dns`. */
+  /** The strategy name, such as `dns`. */
   strategy: text(100),
   /** `pull`: the strategy is queried at each interval. `push`: it reports changes itself. */
   mode: choice('pull', 'push'),
@@ -171,7 +172,7 @@ export const topologyFields = {
   /** Found but not connected. */
   missing: list(REPORT_LIMITS.names, fields({ node: nodeName, reason: maybe(reason) })),
   counts: fields({ found: count, connected: count, missing: count }),
-  /** Why the last lookup failed in whole or in part; at most 10. */
+  /** Errors from the last lookup, if it failed fully or partially; at most 10. */
   errors: list(10, reason),
   /** Results that are not valid node names; at most 10. */
   rejected: list(10, fields({ value: text(200), reason })),
@@ -233,9 +234,9 @@ export const roleFields = {
   kind: text(60),
   name: text(255),
   node: nodeName,
-  /** How many candidates wait behind the node. */
+  /** The number of candidates waiting to take over. */
   waiting: count,
-  /** Rises with each holder. */
+  /** The fencing token, which increases with each new holder. */
   fence: count,
 }
 
@@ -276,11 +277,11 @@ const store = fields({
     }),
   ),
   functionCount: count,
-  /** Why it accepts no writes; null if it does. */
+  /** The reason the store rejects writes; null if it accepts them. */
   missing: maybe(reason),
   roles: list(REPORT_LIMITS.roles, fields(roleFields)),
   roleCount: count,
-  /** Connected nodes that have a store of this name open and cannot share it. Null from nodes of version 0.2.0. */
+  /** Connected nodes that have an incompatible store with the same name. Null in reports from version 0.2.0. */
   excluded: maybe(list(10, fields({ node: nodeName, reason }))),
 })
 
@@ -309,9 +310,9 @@ export const eventFields = {
   severity: choice('info', 'good', 'warning', 'error'),
   /** The first node the event is about, if any. */
   peer: maybe(nodeName),
-  /** `b@host is down`. */
+  /** A description, such as `b@host is down`. */
   text: text(300),
-  /** The cause: `net_tick_timeout`, or the text of an error. */
+  /** The cause, such as `net_tick_timeout` or an error message. */
   reason: maybe(reason),
 }
 
@@ -331,11 +332,11 @@ const departure = fields({
   reason,
   ours: flag,
   hidden: flag,
-  /** When something last arrived from it. */
+  /** When data was last received from the node. */
   heardAt: maybe(time),
 })
 
-/** A node that tries to connect to this one, and is refused. */
+/** A node whose connection attempts this node rejects. */
 const refusal = fields({ node: nodeName, at: time, reason })
 
 /** See `ChildFailure` in `supervisor/failures.ts`. */
@@ -352,26 +353,26 @@ const failure = fields({
 /** A process with unread messages. */
 const mailbox = fields({ process: text(255), messages: count })
 
-/** A server with the 99th percentile of the time it took to answer its last calls, in milliseconds. */
+/** A server and the 99th percentile latency of its recent calls, in milliseconds. */
 const server = fields({ server: text(300), p99: count, calls: count })
 
-/** Broadcasts of this node per second. */
+/** The number of broadcasts per second from this node to a topic. */
 const topicRate = fields({ pubsub: text(255), topic: text(300), rate: count })
 
 export const supplyFields = {
-  /** `heap`: of V8. `container`: the memory of its control group. `machine`: all memory. `disk`. */
+  /** `heap`: the V8 heap. `container`: the cgroup's memory. `machine`: system memory. `disk`: disk space. */
   kind: text(30),
-  /** The directory where the disk is mounted; empty for memory. */
+  /** The disk's mount point; empty for memory. */
   path: text(300),
   used: count,
   limit: count,
 }
 
-/** What the node has noted about itself and its links, whether it was asked or not; see `vitals.ts`. */
+/** Health data that the node collects continuously about itself and its connections. See `vitals.ts`. */
 const vitals = fields({
-  /** When its wall clock was last set, or else when it started. */
+  /** When the node's wall clock was last reset, or when the node started if it never was. */
   clockSetAt: time,
-  /** Since when something is so: `slow`, `mailbox PROCESS`, `full NODE`, `distant NODE`, `store NAME`. */
+  /** The start time of each ongoing condition: `slow`, `mailbox PROCESS`, `full NODE`, `distant NODE`, `store NAME`. */
   onsets: byName(50, 320, time),
   supplies: list(REPORT_LIMITS.supplies, fields(supplyFields)),
   shortages: list(REPORT_LIMITS.supplies, fields({ ...supplyFields, full: flag, since: time, fullAt: maybe(time) })),
@@ -398,20 +399,21 @@ const sample = fields({ at: time, values: byName(20, 20, number()) })
 
 const origin = {
   version: number(REPORT_VERSION, REPORT_VERSION),
-  /** By the clock of the node. All other times are converted when the report is read. */
+  /** On the sender's clock. All other timestamps are converted to the receiver's clock when the report is parsed. */
   at: date,
-  /** Random; differs after each start of the node. */
+  /** A random ID that changes each time the node starts. */
   run: text(60),
 }
 
-/** Where a report comes from: the first that is read of it. */
+/** The report header. It is parsed first, because the clock offset is needed to parse the rest. */
 export const reportOrigin = fields(origin)
 
 /**
  * A node's report about itself. Parts that were not requested are null.
  *
- * Nodes of all versions exchange reports, and refuse one with a value that they don't know. So a new fact gets a new
- * field with `maybe`, which older nodes omit and ignore, and is never a new value of a `choice`.
+ * Nodes running different versions exchange reports, and reject a report that contains an unknown value. To stay
+ * compatible, add new information as a new `maybe` field, which older nodes omit and ignore. Never add a value to a
+ * `choice`.
  */
 export const reportShape = fields({
   ...origin,

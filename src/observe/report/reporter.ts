@@ -38,19 +38,19 @@ import {
 import type { Supply } from './supplies.ts'
 import { vitalsOf } from './vitals.ts'
 
-/** A node stops recording samples this many milliseconds after the last request for a report. */
+/** The node stops recording samples when no report has been requested for this long. */
 const IDLE = 15 * 60_000
-/** A node stops measuring calls and topics this many milliseconds after the last request for a report. */
+/** The node stops measuring calls and topics when it has not been watched for this long. */
 const UNWATCHED = 20_000
-/** The delay of a timer, in milliseconds, that is recorded as a standstill of the process. */
+/** A timer that fires at least this late is recorded as a process stall. */
 const STANDSTILL = 1000
-/** Milliseconds between two measurements of a round trip. */
+/** The interval between round-trip measurements. */
 const ROUND_TRIP_INTERVAL = { watched: 2000, unwatched: 3 * SAMPLE_STEP }
 
-/** One for each node, shared by all observatories and peers that request reports. */
+/** One reporter per node, shared by all observatories and peers that request reports. */
 const reporters = new WeakMap<ObservedNode, Reporter>()
 
-/** The reporter of a node. Created on first use, and closed with the node. */
+/** Returns the node's reporter, which is created on first use and closed with the node. */
 export function reporterOf(node: ObservedNode, wallClock: () => number = systemWallClock): Reporter {
   let reporter = reporters.get(node)
   if (reporter === undefined) {
@@ -179,7 +179,7 @@ export class Reporter {
     const { linkHighWater } = this.node.serviceHost.limits
     const links = new Map(this.node.links().map((link) => [link.node, link]))
     const peers = this.node.peers()
-    // Connected peers first: if the report is cut, they must be in it.
+    // Connected peers come first, so that they survive if the list is truncated.
     peers.sort((a, b) => Number(b.state === 'connected') - Number(a.state === 'connected'))
     return peers.map((peer) => {
       const link = links.get(peer.node)
@@ -205,7 +205,7 @@ export class Reporter {
     })
   }
 
-  /** A silence begins with the last sign of life, and not with the first ping without an answer. */
+  /** Dates the outage from the last data received, not from the first unanswered ping. */
   #silentSince(peer: string): number | null {
     const silence = this.#roundTrips.silence(peer)
     const heardAt = silence === undefined ? undefined : vitalsOf(this.node).heardAt(peer)
@@ -271,7 +271,7 @@ function absenceReport(node: ObservedNode, times: WallTime): Pick<Report, 'depar
   const { departures, refusals } = absencesOf(node)
   const wallTime = (at: number): number => times.at(at)
   return {
-    // Losses first: if the list is cut, they must be in it.
+    // Lost nodes come first, so that they survive if the list is truncated.
     departures: departures
       .toSorted((a, b) => Number(a.left) - Number(b.left))
       .slice(0, REPORT_LIMITS.departures)
@@ -401,7 +401,7 @@ export function processReport(info: ProcessInfo, times: WallTime): ProcessView {
   }
 }
 
-/** A pid as its own node prints it. */
+/** Formats a pid the way its own node prints it. */
 export function pidText({ id, serial }: ProcessInfo['pid']): string {
   return `<0.${id}.${serial}>`
 }

@@ -7,13 +7,13 @@ import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
 import type { Fields } from '../shape.ts'
 import type { supplyFields } from './report.ts'
 
-/** Something of which a process can have too little, in bytes. */
+/** The usage and limit of a resource (heap, memory or disk), in bytes. */
 export type Supply = Fields<typeof supplyFields>
 
-/** Reads how much memory this process can still get. Asks the operating system for a few numbers, and never blocks. */
+/** Reads the memory usage and limits of this process. It needs only a few cheap system calls and never blocks. */
 export async function readMemory(): Promise<Supply[]> {
   const found: Supply[] = [{ kind: 'heap', path: '', used: heapUsedBytes(), limit: heapLimitBytes() }]
-  // Elsewhere, memory that holds files counts as used, so that there is never much of it left.
+  // Other platforms report the file cache as used memory, so free memory would always look low.
   if (platform === 'linux' || platform === 'win32') {
     const limit = totalmem()
     found.push({ kind: 'machine', path: '', used: limit - freemem(), limit })
@@ -29,7 +29,7 @@ export async function readMemory(): Promise<Supply[]> {
 type ReadGroup = () => Promise<{ readonly used: number; readonly limit: number } | undefined>
 let group: Promise<ReadGroup | undefined> | undefined
 
-/** The files of the two versions of control groups. Source: docs.kernel.org/admin-guide/cgroup-v2, cgroup-v1/memory */
+/** The file names in cgroup v2 and v1. Source: docs.kernel.org/admin-guide/cgroup-v2, cgroup-v1/memory */
 const VERSIONS = [
   { line: /^0::(.*)$/m, root: '', limit: 'memory.max', used: 'memory.current', file: 'file', shared: 'shmem' },
   {
@@ -42,22 +42,22 @@ const VERSIONS = [
   },
 ] as const
 
-/** Finds the control group that limits the memory of this process: its own, or the nearest above it. */
+/** Finds the cgroup that limits this process's memory: its own cgroup or the nearest ancestor that has a limit. */
 export async function findControlGroup(root: string, self: string): Promise<ReadGroup | undefined> {
   const groups = await text(self)
   for (const { file, limit, line, root: below, shared, used } of VERSIONS) {
     const path = line.exec(groups)?.[1]
     if (path === undefined) continue
     const top = join(root, below)
-    // A container sees its own group as the root, often under the path that it has outside.
+    // A container sees its own cgroup at the root, although the path often still refers to the host's hierarchy.
     for (let group = join(top, path); ; group = dirname(group)) {
       const most = Number.parseInt(await text(join(group, limit)), 10)
-      // Without a limit, version 1 has a number that no machine reaches.
+      // cgroup v1 represents "no limit" as a huge number.
       if (most > 0 && most < 2 ** 60) {
         return async () => {
           const [all, details] = await Promise.all([text(join(group, used)), text(join(group, 'memory.stat'))])
           const count = (name: string): number => Number(new RegExp(`^${name} (\\d+)$`, 'm').exec(details)?.[1] ?? 0)
-          // The kernel can free what only holds files.
+          // Exclude the page cache, which the kernel can reclaim.
           const bytes = Number.parseInt(all, 10) - count(file) + count(shared)
           return Number.isNaN(bytes) ? undefined : { used: Math.max(0, bytes), limit: most }
         }
@@ -72,11 +72,11 @@ async function text(path: string): Promise<string> {
   return await readFile(path, 'utf8').catch(() => '')
 }
 
-/** Where the disk of each path is mounted; null if this process cannot write there. */
+/** Caches the mount point of each path; null if the path is not writable. */
 const mounts = new Map<string, Promise<{ readonly path: string; readonly device: number } | null>>()
 const MAX_MOUNTS = 100
 
-/** Reads how full the disks of these paths are, each disk once. */
+/** Reads the usage of the disks that contain these paths. Each disk is reported once. */
 export async function readDisks(paths: readonly string[]): Promise<Supply[]> {
   const found = new Map<number, Supply>()
   for (const path of paths) {
@@ -89,7 +89,7 @@ export async function readDisks(paths: readonly string[]): Promise<Supply[]> {
     if (disk === null || found.has(disk.device)) continue
     const sizes = await statfs(path).catch(() => undefined)
     if (sizes === undefined || sizes.blocks === 0) continue
-    // As `df` counts: the blocks that only the superuser can use are neither used nor free.
+    // Like `df`, treat blocks reserved for the superuser as neither used nor free.
     const limit = (sizes.blocks - sizes.bfree + sizes.bavail) * sizes.bsize
     found.set(disk.device, { kind: 'disk', path: disk.path, used: limit - sizes.bavail * sizes.bsize, limit })
   }
@@ -98,7 +98,7 @@ export async function readDisks(paths: readonly string[]): Promise<Supply[]> {
 
 async function findMount(path: string): Promise<{ path: string; device: number } | null> {
   try {
-    // An image that is read-only is always full.
+    // Skip read-only file systems, such as images, which always look full.
     await access(path, constants.W_OK)
     const { dev: device } = await stat(path)
     let top = path

@@ -10,40 +10,40 @@ import { type Relapse, Relapses } from './relapses.ts'
 import type { VitalsReport } from './report.ts'
 import { readDisks, readMemory, type Supply } from './supplies.ts'
 
-/** Milliseconds between two looks. */
+/** The interval between health checks. */
 const INTERVAL = 5000
-/** A larger change of the difference between the two clocks, in milliseconds, means that the wall clock was set. */
+/** If the offset between the wall clock and the monotonic clock changes by more than this, the wall clock was reset. */
 const CLOCK_SET = 1000
 const MAX_HEARD = 1000
-/** Messages are not lost any more after this many milliseconds without a loss. */
+/** Message loss is considered resolved after this long without a dropped message. */
 const CALM = 10_000
-/** Fewer lost messages than this are an accident. */
+/** Message loss is reported only after this many messages have been dropped. */
 const MANY = 10
 
-/** Of a heap or a machine, this share is left for what varies. */
+/** Warn when memory usage exceeds this fraction of the limit. */
 const MEMORY_USED = 0.9
-/** A disk is reported when it has less than this share left, and less than these bytes. */
+/** A disk is reported as almost full when its free space is below both this fraction and this number of bytes. */
 const DISK_LEFT = { share: 0.05, bytes: 2 * 1024 ** 3 }
-/** A disk with less than this left is full: the files of a store grow in larger steps. */
+/** A disk is treated as full below this much free space, because store files grow in larger increments. */
 const DISK_FULL = { share: 0.01, bytes: 4 * 1024 ** 2 }
 
-/** Messages that a pub/sub has lost for the same cause, never more than {@link CALM} apart. */
+/** A run of messages that a pub/sub dropped for the same cause, at most {@link LOSS_QUIET_PERIOD_MS} apart. */
 type Loss = VitalsReport['losses'][number]
 
-/** Memory or a disk that is almost used up. */
+/** Memory or disk space that is almost exhausted. */
 export interface Shortage extends Supply {
   readonly full: boolean
   readonly since: number
-  /** When nothing will be left; undefined if it does not grow fast. */
+  /** When the resource is predicted to run out; undefined if usage is not growing quickly. */
   readonly fullAt: number | undefined
 }
 
-/** These are faults of a message or its receiver, and not of the transport. */
+/** These drops are caused by the message or its recipient rather than the transport, so they are not reported. */
 const HARMLESS: ReadonlySet<DropCause> = new Set<DropCause>(['invalid', 'no-process'])
 
 const all = new WeakMap<ObservedNode, Vitals>()
 
-/** The vitals of a node. It notes them from the first call on, which is when the node starts. */
+/** Returns the node's vitals, creating them on first use. The first call happens at node startup. */
 export function vitalsOf(node: ObservedNode): Vitals {
   let vitals = all.get(node)
   if (vitals === undefined) {
@@ -54,22 +54,24 @@ export function vitalsOf(node: ObservedNode): Vitals {
 }
 
 /**
- * Notes every five seconds, in a few numbers, how a node is, whether anybody asks or not. So someone who looks later
- * learns since when something is wrong. Times are by the node's clock.
+ * Collects a few health indicators every five seconds, even if nothing is observing the node, so that a later report
+ * can show when a problem started. Times are on the local monotonic clock.
  */
 export class Vitals {
   readonly #node: ObservedNode
   readonly #relapses = new Relapses()
-  /** What has arrived over each link, also of links that have ended, and when that last changed. */
+  /** The bytes received from each peer, including disconnected peers, and when that count last changed. */
   readonly #heard = new Map<string, { bytes: number; at: number }>()
   readonly #losses = new Map<string, { total: number; loss: Loss | undefined }>()
   readonly #fillings = new Map<string, { readonly filling: Filling; supply: Supply }>()
   #supplies: readonly Supply[] = []
   #isReading = false
   #offset: number
-  /** Since when a store is blocked or divided: `store NAME`. Others can add what they find. */
+  /**
+   * Condition start times. This class records `store NAME` for blocked or divided stores; the reporter adds the rest.
+   */
   readonly onsets = new Onsets()
-  /** When the wall clock was last set, or else when the node started. */
+  /** When the wall clock was last reset, or when the node started if it never was. */
   clockSetAt: number
 
   constructor(node: ObservedNode) {
@@ -87,7 +89,7 @@ export class Vitals {
         this.#relapses.up(peer.name, serviceHost.linkTo(peer)?.peerCreation ?? 0, clock.now())
       },
       down: ({ name }, { announced, hidden, nameless, ours, reason }) => {
-        // Hidden BEAM nodes are tools that come and go.
+        // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
         const isOrderly = announced || reason === 'replaced' || (hidden && !ours)
         this.#relapses.down(name, isOrderly, nameless, clock.now())
       },
@@ -111,7 +113,7 @@ export class Vitals {
     })
   }
 
-  /** How much memory there is, and how full the disks are. Empty during the first seconds. */
+  /** Memory and disk usage. Empty for the first few seconds after startup. */
   get supplies(): readonly Supply[] {
     return this.#supplies
   }
@@ -123,7 +125,7 @@ export class Vitals {
     }).filter((it) => it !== undefined)
   }
 
-  /** When something last arrived from a node, to the nearest five seconds. */
+  /** Returns when data was last received from a node, accurate to five seconds. */
   heardAt(node: string): number | undefined {
     this.#listen(this.#node.serviceHost.clock.now())
     return this.#heard.get(node)?.at
@@ -160,7 +162,7 @@ export class Vitals {
         if (HARMLESS.has(cause as DropCause)) continue
         const key = `${cause} ${name}`
         const { loss, total: before } = this.#losses.get(key) ?? { total: 0, loss: undefined }
-        // A pub/sub that was opened again counts from zero.
+        // The counters restart from zero when a pub/sub is reopened.
         const messages = total >= before ? total - before : total
         if (messages === 0) continue
         const goesOn = loss !== undefined && now - loss.lastAt < CALM
@@ -177,7 +179,7 @@ export class Vitals {
     try {
       this.#supplies = [...(await readMemory()), ...(await readDisks([...directories, cwd()]))]
     } catch {
-      // The directory of the process was deleted, for example. The next look may succeed.
+      // This fails if, for example, the working directory was deleted. The next check will retry.
       return
     } finally {
       this.#isReading = false
