@@ -1,4 +1,5 @@
-// Runs before the page, on the website: `vite build web --mode demo`. It replaces the server by the same made-up cluster as `npm run web`.
+// Runs before the dashboard in the website demo (`vite build web --mode demo`). It replaces the server with the same
+// fake cluster that `npm run web` uses.
 import { fakeAnswer, fakeEvents, UPDATE_INTERVAL } from './fake-answers.ts'
 
 class FakeEventSource extends EventTarget {

@@ -1,13 +1,12 @@
 import { fakeColumn, fakePage, fakeView, HOSTILE } from './fake-cluster.ts'
 import { SCENES, type Scene } from './scenes.ts'
 
-/** In milliseconds. */
 export const UPDATE_INTERVAL = 1000
 
-/** An event of a stream. Messages without a name have the name `message`. */
+/** A server-sent event. Unnamed events use the name `message`. */
 export type FakeEvent = readonly [name: string, data: unknown]
 
-/** The JSON for a request of the page; undefined if the page does not make such a request. */
+/** Returns the JSON response to a dashboard request, or undefined for an unknown path. */
 export function fakeAnswer(path: string, query: URLSearchParams): unknown {
   if (path === 'api/page') return fakePage(query)
   if (path === 'api/actions')
@@ -15,7 +14,7 @@ export function fakeAnswer(path: string, query: URLSearchParams): unknown {
   return path === 'alive' || path === 'api/overview' ? {} : undefined
 }
 
-/** The events of a stream that the page opens: the first ones, and then new ones each {@link UPDATE_INTERVAL}. */
+/** Produces the events of a dashboard stream: an initial batch, then new events every {@link UPDATE_INTERVAL}. */
 export function fakeEvents(
   path: string,
   query: URLSearchParams,

@@ -12,10 +12,12 @@ import { NAMES, SCENES, type Scene } from './scenes.ts'
 
 const started = Date.now() - 47 * 60_000
 const [SELF = '', HARU = '', NATSU = '', FUYU = '', SAKURA = '', OTP = ''] = NAMES
-/** What happens in the cluster at the moment. */
+/** The current scenario. */
 let scene: Scene = SCENES.lost
 
-/** Text from other nodes can contain anything. In a browser, this is the website, which shows something friendlier. */
+/**
+ * Text from other nodes is untrusted, so the dev server includes an XSS probe. The website demo uses a harmless name.
+ */
 export const HOSTILE = 'document' in globalThis ? 'fuyu' : '<img src=x onerror=alert(1)>'
 
 function present(): readonly string[] {

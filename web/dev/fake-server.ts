@@ -3,7 +3,10 @@ import type { Plugin } from 'vite'
 import { fakeAnswer, fakeEvents, UPDATE_INTERVAL } from './fake-answers.ts'
 import { type Scene, sceneOf } from './scenes.ts'
 
-/** Lets `npm run web` show the page with made-up data, without a cluster, and at `/in/split/` with a problem. Not part of the build. */
+/**
+ * Serves fake data for `npm run web`, so that no cluster is needed. Paths such as `/in/split/` select a failure
+ * scenario. Not part of the build.
+ */
 export function fakeServer(): Plugin {
   return {
     name: 'fake-server',

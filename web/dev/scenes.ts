@@ -1,10 +1,10 @@
 import type { Problem, ProblemKind } from '../../src/observe/view.ts'
 
-/** Something that happens to the made-up cluster: `npm run web` shows it at `/in/split/`. */
+/** A scenario for the fake cluster. `npm run web` serves each scenario at a path such as `/in/split/`. */
 export interface Scene {
   /** Nodes that are not connected. */
   readonly absent: readonly string[]
-  /** The most severe first. */
+  /** Most severe first. */
   readonly problems: readonly Problem[]
 }
 

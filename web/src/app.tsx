@@ -28,7 +28,7 @@ export function App() {
     document.title = count + words.filter((word) => word !== undefined).join(' · ')
   }, [route.item, panel, self, problems])
 
-  // After a link is followed, keyboard and screen reader users continue in the new panel. Not on the first render.
+  // After navigation, move focus to the new panel for keyboard and screen reader users. Skip the first render.
   const place = `${panel.id}/${route.item ?? ''}`
   const shown = useRef(place)
   useEffect(() => {

@@ -20,7 +20,7 @@ interface ChartProps {
 const HEIGHT = 150
 const minute = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
 
-/** A line chart. The caption has the latest value of each line and, for screen readers, the highest. */
+/** A line chart. The caption shows each line's latest value and, for screen readers, its maximum. */
 export function Chart({ title, times, lines, format }: ChartProps) {
   const box = useRef<HTMLDivElement>(null)
   const plot = useRef<UPlot>(undefined)
@@ -116,7 +116,7 @@ function optionsOf(element: HTMLElement, labels: readonly string[], format: (val
         label,
         stroke: strokes[index % strokes.length] ?? soft,
         width: 1.75,
-        // The second line is dashed, so that it can be distinguished without colours.
+        // The second line is dashed, so that it can be distinguished without relying on color.
         ...(index % 2 === 1 ? { dash: [5, 3] } : { fill: `color-mix(in srgb, ${strokes[0]} 9%, transparent)` }),
         points: { show: false },
         spanGaps: false,

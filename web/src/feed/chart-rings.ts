@@ -5,7 +5,7 @@ const COLUMNS = 120
 
 type Series = Partial<Record<Metric, (number | null)[]>>
 
-/** The data of the charts. Starts with the server's view; each new column then replaces the oldest. */
+/** Chart data. It starts from the server's snapshot, and each new column then replaces the oldest. */
 export class ChartRings {
   /** Milliseconds since 1970, ascending. */
   readonly times: number[]

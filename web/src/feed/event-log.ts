@@ -1,13 +1,13 @@
 import type { TimelineEvent } from '../../../src/observe/view.ts'
 
-/** As on the server. */
+/** The same limit as on the server. */
 const LIMIT = 1000
 
 /** Events of the timeline. An event replaces an earlier one with the same `id`. */
 export class EventLog {
   readonly #events = new Map<number, TimelineEvent>()
   #sorted: readonly TimelineEvent[] | undefined
-  /** The last cursor received. After a gap, the server sends later events. */
+  /** The last cursor received. After a reconnect, the server resumes from this cursor. */
   cursor = 0
 
   add(event: TimelineEvent): void {

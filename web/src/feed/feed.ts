@@ -2,7 +2,7 @@ import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src
 import { ChartRings } from './chart-rings.ts'
 import { EventLog } from './event-log.ts'
 
-/** Sections that the server always sends as a whole. */
+/** Sections that the server always sends in full. */
 export type WholeSection = Exclude<SectionName, 'charts' | 'timeline'>
 
 const WHOLE: readonly WholeSection[] = [
@@ -16,26 +16,29 @@ const WHOLE: readonly WholeSection[] = [
   'store',
 ]
 
-/** `connecting`: for the first time. `lost`: reconnecting. `paused`: by the user. `asleep`: the page is in a hidden tab. */
+/**
+ * `connecting`: the initial connection. `lost`: reconnecting. `paused`: paused by the user. `asleep`: disconnected
+ * because the tab is hidden.
+ */
 export type FeedState = 'connecting' | 'live' | 'lost' | 'paused' | 'asleep'
 
-/** The changes that a listener can follow. */
+/** A kind of change that a listener can subscribe to. */
 export type Topic = SectionName | 'state'
 
-// All times are in milliseconds.
+// The bounds of the reconnect backoff.
 const RETRY_FIRST = 500
 const RETRY_LAST = 5_000
-/** Time until a page in a hidden tab disconnects. */
+/** A hidden tab disconnects after this delay. */
 const SLEEP_AFTER = 15_000
-/** Time in which changes are collected before they are rendered. */
+/** Changes are batched for this long before they are rendered. */
 const GATHER = 50
-/** Time without data until the page checks whether the server is alive. */
+/** After this long without data, the page checks whether the server is alive. */
 const SILENCE = 20_000
 const ALIVE_TIMEOUT = 5_000
 /** Unused sections are still received for this long, because users often switch back. */
 const LINGER = 20_000
 
-/** Receives the data of the server as a stream of events, and reconnects when it ends. */
+/** Receives server-sent events from the dashboard server, and reconnects when the stream closes. */
 export class Feed {
   state: FeedState = 'connecting'
   /** When the state changed, on the browser's clock. */
@@ -111,7 +114,7 @@ export class Feed {
     this.#settle = setTimeout(() => this.#updateSections(), missing ? 0 : LINGER)
   }
 
-  /** Reopens the stream if it has other sections than requested. */
+  /** Reopens the stream if its sections differ from the requested sections. */
   #updateSections(): void {
     const isUpToDate =
       this.#wanted.size === this.#streamed.size && [...this.#wanted.keys()].every((name) => this.#streamed.has(name))
@@ -181,7 +184,7 @@ export class Feed {
     if (answer?.status === 401) location.reload()
   }
 
-  /** Data has arrived: restart the silence timer. */
+  /** Restarts the idle timer after data has arrived. */
   #alive(): void {
     clearTimeout(this.#watch)
     this.#watch = setTimeout(() => void this.#checkAlive(), SILENCE)
@@ -223,7 +226,7 @@ export class Feed {
     this.#notify('state')
   }
 
-  /** The sections of an update arrive one by one. They are rendered together, because each rendering is expensive. */
+  /** The sections of an update arrive separately. Batch them, because each render is expensive. */
   #notify(topic: Topic): void {
     this.#changed.add(topic)
     this.#rendering ??= setTimeout(() => {

@@ -19,7 +19,7 @@ export async function act(action: Action): Promise<ActionResult> {
   }
 }
 
-/** Requests one page of a list. @throws Error with the message of the server */
+/** Requests one page of a list. @throws Error with the server's error message */
 export async function page<Q extends PageQuery>(query: Q, signal: AbortSignal): Promise<PageOf<Q>> {
   const words = new URLSearchParams()
   for (const [key, value] of Object.entries(query)) {

@@ -3,7 +3,7 @@ import type { TimelineEvent, View } from '../../../src/observe/view.ts'
 import type { ChartRings } from './chart-rings.ts'
 import { type FeedState, feed, type Topic, type WholeSection } from './feed.ts'
 
-/** Renders the component again after each change of a topic. */
+/** Re-renders the component whenever the topic changes. */
 function useTopic(topic: Topic): void {
   const [, render] = useReducer((count: number, _: undefined) => count + 1, 0)
   useEffect(() => {

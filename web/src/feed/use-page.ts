@@ -3,9 +3,8 @@ import type { PageOf, PageQuery } from '../../../src/observe/observatory.ts'
 import { feed } from './feed.ts'
 import { page } from './requests.ts'
 
-/** Milliseconds between two requests. */
 const INTERVAL = 3_000
-/** Milliseconds to wait for further key presses before the first request. */
+/** The delay before the first request, which lets the user finish typing. */
 const DEBOUNCE = 200
 
 export interface PageState<Q extends PageQuery> {
@@ -13,7 +12,7 @@ export interface PageState<Q extends PageQuery> {
   readonly error: string | undefined
 }
 
-/** Requests a page of a list regularly while the component is mounted. */
+/** Polls one page of a list while the component is mounted. */
 export function usePage<Q extends PageQuery>(query: Q): PageState<Q> {
   const [state, setState] = useState<PageState<Q>>({ page: undefined, error: undefined })
   const words = JSON.stringify(query)

@@ -1,13 +1,13 @@
 import { useEffect, useReducer, useRef } from 'preact/hooks'
 import type { TailMessage } from '../../../src/observe/observatory.ts'
 
-/** A message with a unique id, which lists need. */
+/** A message with a unique ID, used as its list key. */
 export interface Line extends TailMessage {
   readonly id: number
 }
 
 const MAX_LINES = 200
-/** Milliseconds between two updates of the list. Users cannot read faster. */
+/** The interval between list updates. Users could not read faster updates anyway. */
 const RENDER_INTERVAL = 400
 
 export interface Tail {

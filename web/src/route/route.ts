@@ -1,10 +1,10 @@
 import { useEffect, useState } from 'preact/hooks'
 
-/** The state of the page, as stored in the address: `#/links?filter=haru&sort=rtt`. */
+/** The page state, as stored in the URL: `#/links?filter=haru&sort=rtt`. */
 export interface Route {
-  /** The first part; empty for the overview. */
+  /** The first path segment; empty for the overview. */
   readonly panel: string
-  /** The second part: the name of a node. */
+  /** The second path segment, which is a node name. */
   readonly item: string | undefined
   readonly params: URLSearchParams
 }
@@ -23,7 +23,7 @@ function decode(word: string): string {
   }
 }
 
-/** The address of a panel. */
+/** Builds the URL of a panel. */
 export function hrefOf(panel: string, item?: string, params: Readonly<Record<string, string>> = {}): string {
   const query = new URLSearchParams(params).toString()
   const path = item === undefined ? panel : `${panel}/${encodeURIComponent(item)}`
@@ -50,7 +50,10 @@ export function useRoute(): Route {
   return route
 }
 
-/** A parameter of the address, such as a filter. Omitted if it has the default value. Changes add no entries to the history. */
+/**
+ * Binds a URL parameter, such as a filter. The default value is omitted from the URL, and changes add no history
+ * entries.
+ */
 export function useParam(name: string, initial = ''): [string, (value: string) => void] {
   const { params } = useRoute()
   const set = (value: string) => {

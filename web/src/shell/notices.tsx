@@ -6,7 +6,7 @@ interface Notice {
   readonly text: string
 }
 
-/** Successes disappear after this many milliseconds; errors stay until they are closed. */
+/** Success notices disappear after this delay. Errors stay until they are closed. */
 const VISIBLE = 6_000
 
 let notices: readonly Notice[] = []

@@ -23,14 +23,14 @@ import {
 } from '../ui/icons.tsx'
 
 export interface Panel {
-  /** The first part of the address. */
+  /** The first path segment of the URL. */
   readonly id: string
   readonly title: string
   readonly Icon: ComponentType
   readonly View: ComponentType
 }
 
-/** In the order of the navigation and of the keys 1 to 9. */
+/** In navigation order, which also determines the shortcut keys 1 to 9. */
 export const PANELS: readonly Panel[] = [
   { id: '', title: 'Overview', Icon: MapIcon, View: OverviewPanel },
   { id: 'nodes', title: 'Nodes', Icon: NodeIcon, View: NodesPanel },
@@ -43,10 +43,10 @@ export const PANELS: readonly Panel[] = [
   { id: 'store', title: 'Store', Icon: StoreIcon, View: StorePanel },
 ]
 
-/** Reached by the search field. */
+/** Opened from the search field rather than the navigation. */
 const SEARCH: Panel = { id: 'search', title: 'Search', Icon: SearchIcon, View: SearchPanel }
 
-/** The panel for an address; the first one if it is unknown. */
+/** Returns the panel with the given ID, or the first panel if the ID is unknown. */
 export function panelOf(id: string): Panel {
   if (id === SEARCH.id) return SEARCH
   return PANELS.find((panel) => panel.id === id) ?? (PANELS[0] as Panel)

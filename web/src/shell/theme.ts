@@ -19,7 +19,7 @@ export function currentTheme(): 'light' | 'dark' {
   return theme === 'system' ? (dark.matches ? 'dark' : 'light') : theme
 }
 
-/** Must be called before the first render, to avoid a flash in the wrong colours. */
+/** Must be called before the first render, to avoid a flash of the wrong theme. */
 export function applyTheme(): void {
   const theme = stored()
   if (theme === 'system') delete document.documentElement.dataset.theme
@@ -49,7 +49,9 @@ function changed(): void {
 
 dark.addEventListener('change', changed)
 
-/** Calls the listener when the theme changes, also by the system. Charts need it, because they don't use CSS colours. */
+/**
+ * Calls the listener when the user or the system changes the theme. Charts need this because they don't use CSS colors.
+ */
 export function followTheme(listener: () => void): () => void {
   listeners.add(listener)
   return () => {

@@ -9,7 +9,7 @@ import { Remedy } from '../ui/remedy.tsx'
 
 const TONES: Readonly<Record<Level, 'good' | 'warn' | 'bad'>> = { good: 'good', warning: 'warn', alarm: 'bad' }
 
-/** Milliseconds between two announcements, so that a flapping node does not keep a screen reader busy. */
+/** The minimum interval between announcements, so that a flapping node does not keep a screen reader busy. */
 const ANNOUNCE_INTERVAL = 5_000
 
 /** The state of the cluster in one sentence. */
@@ -45,7 +45,7 @@ export function Verdict() {
   )
 }
 
-/** A longer reason, such as that of a failed connection, gets a line of its own. */
+/** If the text is longer than this, the reason moves from the heading to its own line. */
 const MAX_HEADING = 110
 
 function headingOf({ problems: [worst], text }: VerdictView): string {

@@ -1,6 +1,6 @@
 import type { NodeView, Problem, ProblemKind } from '../../../src/observe/view.ts'
 
-/** What is wrong with a node, in a few words. */
+/** A short label for a node's problem. */
 export interface Sign {
   readonly level: Problem['level']
   readonly text: string
@@ -8,7 +8,7 @@ export interface Sign {
 
 export type Signs = ReadonlyMap<string, Sign>
 
-/** What is wrong with a node or a link, by the kind of its problem. */
+/** Short labels for node and connection problems, by kind. */
 export const WORDS: Readonly<Record<ProblemKind, string>> = {
   split: 'unreachable',
   lost: 'lost',
@@ -38,9 +38,9 @@ export const WORDS: Readonly<Record<ProblemKind, string>> = {
 }
 
 /**
- * The worst problem of each node.
+ * Returns the most severe problem of each node.
  *
- * @param without `links`: leaves out problems of connections, because the map shows them on the lines
+ * @param without pass `links` to omit connection problems, which the map shows on its edges
  */
 export function signsOf(problems: readonly Problem[], without?: 'links'): Signs {
   const signs = new Map<string, Sign>()
@@ -57,7 +57,7 @@ export function isUp({ state }: NodeView): boolean {
   return state === 'self' || state === 'connected' || state === 'remote'
 }
 
-/** What the state of a node is, unless something is wrong with it. */
+/** Returns the label for a node: its problem if it has one, and otherwise its state. */
 export function stateText({ answer, left, state }: NodeView, sign?: Sign): string {
   if (sign !== undefined) return sign.text
   if (state === 'connected' && answer.state === 'late') return 'slow to answer'
@@ -72,7 +72,7 @@ export function stateText({ answer, left, state }: NodeView, sign?: Sign): strin
   }[state]
 }
 
-/** The nodes that belong to the cluster now, or should. Those that left in good order do not. */
+/** Returns the current and expected cluster members, excluding nodes that shut down gracefully. */
 export function membersOf(nodes: readonly NodeView[], signs: Signs): readonly NodeView[] {
   return nodes.filter((node) => {
     return isUp(node) || signs.has(node.name) || node.state === 'barred' || (node.state === 'connecting' && !node.left)

@@ -7,9 +7,12 @@ export interface Edge {
   readonly id: string
   readonly source: string
   readonly target: string
-  /** `cut`: both nodes run, and at least one does not see the other. `weak`: it is slow, full or breaks. `dialling`: not established. */
+  /**
+   * `cut`: both nodes are running, but at least one does not report the connection. `weak`: it is slow, congested or
+   * flapping. `dialling`: it is not established yet.
+   */
   readonly state: 'up' | 'weak' | 'cut' | 'dialling'
-  /** What is wrong with it. */
+  /** The connection's problem, if any. */
   readonly trouble: string | null
   /** Per second, in both directions; null if neither end reports traffic. */
   readonly bytes: number | null
@@ -28,7 +31,7 @@ export function edgesOf(
   const troubles = troublesOf(problems)
   const beyond = beyondOf(problems)
   const pairs = new Map<string, LinkView[]>()
-  // No end of a cut connection may report it.
+  // A broken connection may be reported by neither end.
   for (const id of troubles.keys()) if (id.split('\n').every((name) => drawn.has(name))) pairs.set(id, [])
   for (const link of links) {
     if (!drawn.has(link.from) || !drawn.has(link.to) || link.state === 'idle' || link.state === 'barred') continue
@@ -54,16 +57,16 @@ export function edgesOf(
       rtt: largest(ends.map(({ rtt }) => rtt?.p50 ?? null)),
     }
   })
-  // What is wrong is drawn on top of the others.
+  // Draw unhealthy connections on top.
   return edges.sort((a, b) => Number(a.trouble !== null) - Number(b.trouble !== null))
 }
 
-/** The nodes on the other side of a split. */
+/** Returns the nodes on the other side of a network partition. */
 export function beyondOf(problems: readonly Problem[]): ReadonlySet<string> {
   return new Set(problems.flatMap(({ kind, nodes }) => (kind === 'split' ? nodes : [])))
 }
 
-/** The worst problem of each connection. */
+/** Returns the most severe problem of each connection. */
 function troublesOf(problems: readonly Problem[]): ReadonlyMap<string, Problem['kind']> {
   const troubles = new Map<string, Problem['kind']>()
   for (const { kind, links } of problems) {

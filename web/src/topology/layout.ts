@@ -13,7 +13,7 @@ import type { Edge } from './graph.ts'
 
 export interface Body extends SimulationNodeDatum {
   readonly name: string
-  /** On which side of a split it is, -1 or 1, and its angle there; 0 without a split. */
+  /** The node's side of a partition (-1 or 1) and its angle on that side; 0 if there is no partition. */
   side: number
   angle: number
   x: number
@@ -56,8 +56,8 @@ export class Layout {
   /**
    * Sets the nodes and links. Existing nodes stay near their positions.
    *
-   * @param upright whether the map is higher than it is wide
-   * @param beyond the nodes on the other side of a split
+   * @param upright whether the map is taller than it is wide
+   * @param beyond the nodes on the other side of a network partition
    */
   update(names: readonly string[], edges: readonly Edge[], upright: boolean, beyond: ReadonlySet<string>): void {
     const shape = JSON.stringify([names, edges.map(({ id }) => id), upright, [...beyond]])
@@ -113,7 +113,7 @@ export class Layout {
     this.#place()
   }
 
-  /** Moves a node to a fixed position, for example under the pointer. The others make room. */
+  /** Pins a node to a position, for example under the pointer. The other nodes move out of the way. */
   hold(name: string, x: number, y: number): void {
     const body = this.bodies.get(name)
     if (body === undefined) return
@@ -128,12 +128,12 @@ export class Layout {
     }
   }
 
-  /** Ends a movement. The node keeps its fixed position. */
+  /** Finishes a drag. The node stays pinned. */
   drop(): void {
     this.#simulation.alphaTarget(0)
   }
 
-  /** Releases all fixed positions. */
+  /** Unpins all nodes. */
   reset(): void {
     for (const [index, body] of [...this.bodies.values()].entries()) {
       body.fx = null
@@ -162,22 +162,22 @@ export class Layout {
   }
 }
 
-/** Pulls nodes towards an ellipse around the centre. Other forces determine their position on it. */
+/** Pulls nodes toward an ellipse around the center. Other forces determine their position on it. */
 export interface EllipseForce {
   (alpha: number): void
   initialize(bodies: readonly Body[]): void
-  /** Sets the half-axes; a strength of 0 disables the force. After a split, `upright` puts one side above the other. */
+  /** Sets the semi-axes; a strength of 0 disables the force. During a partition, `upright` stacks the two sides. */
   shape(width: number, height: number, strength: number, upright?: boolean): void
 }
 
-/** In a mesh, links cross everywhere inside the ellipse. Nodes on its edge don't cover them. */
+/** In a full mesh, edges cross the whole interior, so placing nodes on an ellipse keeps them clear of the edges. */
 export function ellipseForce(): EllipseForce {
   let bodies: readonly Body[] = []
   let [a, b, strength, upright] = [1, 1, 0, false]
   const force = (alpha: number) => {
     if (strength === 0) return
     for (const body of bodies) {
-      // Each side of a split has an ellipse of its own, with room between them.
+      // Each side of a partition gets its own ellipse, with a gap between them.
       const [x, y] = upright ? [0, body.side * b * 0.75] : [body.side * a * 0.65, 0]
       const [wide, high] = body.side === 0 ? [1, 1] : upright ? [0.9, 0.4] : [0.4, 0.8]
       const angle = body.side === 0 ? Math.atan2(body.y / b, body.x / a) : body.angle

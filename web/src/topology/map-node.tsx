@@ -28,8 +28,8 @@ interface MapNodeProps {
 }
 
 /**
- * A circle for Tsunagi nodes, a hexagon for BEAM nodes. Hidden nodes have a dashed outline, missing ones a cross, and those with a
- * problem its colour and an exclamation mark.
+ * A circle for Tsunagi nodes and a hexagon for BEAM nodes. Hidden nodes have a dashed outline, and missing nodes have a
+ * cross. A node with a problem gets the problem's color and an exclamation mark.
  */
 export function MapNode({ node, sign }: MapNodeProps) {
   const family = familyOf(node.runtime)

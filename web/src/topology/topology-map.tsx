@@ -10,7 +10,7 @@ interface TopologyMapProps {
   readonly nodes: readonly NodeView[]
   readonly edges: readonly Edge[]
   readonly signs: Signs
-  /** The nodes on the other side of a split. */
+  /** The nodes on the other side of a network partition. */
   readonly beyond: ReadonlySet<string>
   readonly selected: string | undefined
   readonly onSelect: (name: string | undefined) => void
@@ -19,7 +19,7 @@ interface TopologyMapProps {
 /** The minimum size of the visible area, so that two nodes don't fill the screen. */
 const WIDTH = 440
 const HEIGHT = 340
-/** Above this number, links are drawn faintly, except those of the selected node. */
+/** With more edges than this, only the selected node's edges are drawn at full opacity. */
 const CROWD = 60
 /** The distance that an arrow key moves a node. */
 const STEP = 24
@@ -139,7 +139,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
   )
 }
 
-/** A link with its label. A second, invisible line makes it easier to touch. */
+/** An edge with its label. A second, invisible line enlarges the touch target. */
 function MapEdge({ edge, selected }: { readonly edge: Edge; readonly selected: string | undefined }) {
   const mine = selected !== undefined && (edge.source === selected || edge.target === selected)
   const dim = selected !== undefined && !mine

@@ -6,7 +6,7 @@ import { useSection } from '../feed/use-feed.ts'
 import { notify } from '../shell/notices.tsx'
 
 interface ActionButtonProps {
-  /** Run one after the other. */
+  /** The actions to run, in order. */
   readonly actions: readonly Action[]
   /** Describes the action without the context of its row, for screen readers: `Disconnect natsu@host`. */
   readonly label: string

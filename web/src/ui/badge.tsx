@@ -8,7 +8,7 @@ interface BadgeProps {
   readonly title?: string | undefined
 }
 
-/** A word on a coloured background. The colour must not carry information that the word lacks. */
+/** A label on a colored background. The color must not carry information that the label lacks. */
 export function Badge({ tone = 'plain', children, title }: BadgeProps) {
   return (
     <span class="badge" data-tone={tone} title={title}>

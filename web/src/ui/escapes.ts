@@ -4,7 +4,7 @@ import { type ComponentChildren, options, type VNode } from 'preact'
 // biome-ignore lint/suspicious/noControlCharactersInRegex: matching them is the purpose
 const HIDDEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g
 
-/** Shows them as `\\u202e`. */
+/** Shows these characters as escapes, such as `\\u202e`. */
 function escaped(text: string): string {
   return text.replace(HIDDEN, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }

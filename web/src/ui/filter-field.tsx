@@ -5,7 +5,7 @@ interface FilterFieldProps {
   readonly param?: string
 }
 
-/** A filter that is stored in the address. The key `/` focuses the first one of a panel. */
+/** A filter that is stored in the URL. The `/` key focuses the first filter in a panel. */
 export function FilterField({ label, param = 'filter' }: FilterFieldProps) {
   const [filter, setFilter] = useParam(param)
   return (
@@ -22,7 +22,7 @@ export function FilterField({ label, param = 'filter' }: FilterFieldProps) {
   )
 }
 
-/** Whether one of the texts contains the filter. Ignores case. */
+/** Whether any of the strings contains the filter, ignoring case. */
 export function matches(filter: string, ...texts: readonly (string | null | undefined)[]): boolean {
   const wanted = filter.trim().toLowerCase()
   return wanted === '' || texts.some((text) => text?.toLowerCase().includes(wanted) === true)

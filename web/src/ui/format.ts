@@ -21,12 +21,12 @@ const DAY = 24 * HOUR
 /** Shown instead of unknown values. */
 export const UNKNOWN = '–'
 
-/** `12:03:10`, with the date if it is more than twelve hours away. */
+/** Formats a time as `12:03:10`, adding the date if it is more than twelve hours away. */
 export function formatTime(at: number, now: number): string {
   return Math.abs(now - at) < 12 * HOUR ? clockTime.format(at) : dayTime.format(at)
 }
 
-/** `3 h 20 min`, with at most two units. */
+/** Formats a duration with at most two units, such as `3 h 20 min`. */
 export function formatDuration(milliseconds: number): string {
   const ms = Math.max(0, milliseconds)
   if (ms < MINUTE) return `${Math.floor(ms / SECOND)} s`
@@ -42,7 +42,7 @@ function join(ms: number, large: number, largeName: string, small: number, small
   return count >= coarse || rest === 0 ? `${count} ${largeName}` : `${count} ${largeName} ${rest} ${smallName}`
 }
 
-/** `3 min ago`, `in 2 s`. */
+/** Formats a relative time, such as `3 min ago` or `in 2 s`. */
 export function formatRelative(at: number, now: number): string {
   const difference = at - now
   if (Math.abs(difference) < SECOND) return 'now'
@@ -51,7 +51,7 @@ export function formatRelative(at: number, now: number): string {
 
 const BYTES = ['B', 'kB', 'MB', 'GB', 'TB']
 
-/** `1.4 MB`, in steps of 1,000. */
+/** Formats a size in decimal units, such as `1.4 MB`. */
 export function formatBytes(bytes: number): string {
   let value = bytes
   let unit = 0
@@ -62,22 +62,22 @@ export function formatBytes(bytes: number): string {
   return `${unit === 0 ? Math.round(value) : three(value)} ${BYTES[unit]}`
 }
 
-/** `1.4 kB/s`. */
+/** Formats a data rate, such as `1.4 kB/s`. */
 export function formatByteRate(rate: number): string {
   return `${formatBytes(rate)}/s`
 }
 
-/** `1,204`, `3.2`. */
+/** Formats a number, such as `1,204` or `3.2`. */
 export function formatCount(count: number): string {
   return count.toLocaleString('en', { maximumFractionDigits: count < 10 ? 1 : 0 })
 }
 
-/** `0.42 ms`, `1.3 s`. */
+/** Formats a latency, such as `0.42 ms` or `1.3 s`. */
 export function formatMs(ms: number): string {
   return ms >= 1000 ? `${three(ms / 1000)} s` : `${three(ms)} ms`
 }
 
-/** `12 %`. */
+/** Formats a fraction as a percentage, such as `12 %`. */
 export function formatShare(share: number): string {
   return `${three(share * 100)} %`
 }
@@ -93,7 +93,7 @@ export function orUnknown<T>(value: T | null | undefined, format: (value: T) => 
   return value === null || value === undefined ? UNKNOWN : format(value)
 }
 
-/** `haru` of `haru@127.0.0.1`. */
+/** Returns the part of a node name before the `@`: `haru` for `haru@127.0.0.1`. */
 export function shortName(node: string): string {
   const at = node.indexOf('@')
   return at > 0 ? node.slice(0, at) : node
@@ -104,7 +104,7 @@ export function hostOf(node: string): string {
   return at > 0 ? node.slice(at + 1) : ''
 }
 
-/** `1 node`, `2 nodes`. */
+/** Formats a count with its noun, such as `1 node` or `2 nodes`. */
 export function plural(count: number, one: string, many = `${one}s`): string {
   return `${formatCount(count)} ${count === 1 ? one : many}`
 }

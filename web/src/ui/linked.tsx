@@ -2,15 +2,15 @@ import type { ComponentChildren } from 'preact'
 import { hrefOf } from '../route/route.ts'
 import { shortName } from './format.ts'
 
-/** Words and the addresses that they lead to. */
+/** Maps words to the URLs they should link to. */
 export type Places = Map<string, string>
 
-/** The places of nodes, by their whole and their short names. */
+/** Returns link targets for nodes, keyed by both their full and their short names. */
 export function placesOf(nodes: readonly string[]): Places {
   return new Map(nodes.flatMap((node) => [node, shortName(node)].map((word) => [word, hrefOf('nodes', node)] as const)))
 }
 
-/** Makes a link of each of these words in a text. */
+/** Turns each known word in a string into a link. */
 export function linked(text: string, places: Places): ComponentChildren {
   const words = [...places.keys()]
     .sort((a, b) => b.length - a.length)

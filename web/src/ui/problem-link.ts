@@ -1,7 +1,7 @@
 import type { Problem } from '../../../src/observe/view.ts'
 import { hrefOf } from '../route/route.ts'
 
-/** The address of the place where a problem can be seen, and something can be done about it. */
+/** Returns the URL of the panel where a problem can be inspected and fixed. */
 export function hrefOfProblem({ item, kind, links, nodes }: Problem): string {
   const [node = ''] = nodes
   const filter = item === null ? {} : { filter: item }

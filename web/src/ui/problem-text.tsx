@@ -5,11 +5,11 @@ import { hrefOfProblem } from './problem-link.ts'
 
 interface ProblemTextProps {
   readonly problem: Problem
-  /** Whether to add why. Default true. */
+  /** Whether to include the reason. Default true. */
   readonly reason?: boolean
 }
 
-/** What is wrong, and why. The nodes, stores and processes that it names are links. */
+/** A problem's description and reason, with links to the nodes, stores and processes that it names. */
 export function ProblemText({ problem, reason = true }: ProblemTextProps) {
   const all = useSection('nodes')?.nodes ?? []
   const { count, item, kind, links, nodes, what } = problem

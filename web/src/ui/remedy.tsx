@@ -5,10 +5,10 @@ import { ActionButton } from './action-button.tsx'
 import { shortName } from './format.ts'
 import { hrefOfProblem } from './problem-link.ts'
 
-/** More buttons than this would hide what they are for. */
+/** With more dismissible nodes than this, a single button dismisses them all. */
 const MAX_BUTTONS = 3
 
-/** What to do about a problem: the advice, the place to do it, and a button or a command. */
+/** The advice for a problem, with a link to the relevant panel and a button or command. */
 export function Remedy({ problem }: { readonly problem: Problem }) {
   const { advice, command, dismissible } = problem
   const buttons = useSection('overview')?.actions === true && dismissible.length > 0

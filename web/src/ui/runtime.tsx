@@ -14,7 +14,7 @@ const NAMES: Readonly<Record<Runtime, string>> = {
   unknown: 'unknown runtime',
 }
 
-/** `Elixir 1.17 · OTP 27`, `TypeScript · Node.js 20.20.2`. */
+/** Describes a runtime, such as `Elixir 1.17 · OTP 27` or `TypeScript · Node.js 20.20.2`. */
 export function runtimeText({ runtime, versions }: Pick<NodeView, 'runtime' | 'versions'>): string {
   const { node, otp, elixir, gleam } = versions
   const own = runtime === 'elixir' ? elixir : runtime === 'gleam' ? gleam : undefined
@@ -37,7 +37,7 @@ interface RuntimeMarkProps {
   readonly hidden: boolean
 }
 
-/** The symbol of a runtime. The text next to it must name the runtime, too. */
+/** The symbol for a runtime. The adjacent text must also name the runtime. */
 export function RuntimeMark({ runtime, hidden }: RuntimeMarkProps) {
   const family = familyOf(runtime)
   return (

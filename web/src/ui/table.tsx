@@ -4,15 +4,15 @@ import { useParam } from '../route/route.ts'
 import { plural } from './format.ts'
 
 export interface Column<Row> {
-  /** Used in the address, and as the heading of exports. */
+  /** Used in the URL and as the column heading in exports. */
   readonly id: string
   readonly label: string
   /** Explains a short heading. */
   readonly hint?: string
   readonly numeric?: boolean
-  /** Left out on a phone, so that the other columns have room. */
+  /** Hidden on phones to leave room for the other columns. */
   readonly minor?: boolean
-  /** Only for exports: another column shows it. */
+  /** Included only in exports, because another column already displays the value. */
   readonly hidden?: boolean
   readonly cell: (row: Row) => ComponentChildren
   /** The value for sorting and exports; rows without one come last. If absent, the column supports neither. */
@@ -27,7 +27,7 @@ interface TableProps<Row> {
   readonly keyOf: (row: Row) => string
   /** The id of a column, with a leading `-` for descending order. */
   readonly initialSort?: string
-  /** The parameter in the address that stores the order. */
+  /** The URL parameter that stores the sort order. */
   readonly param?: string
   /** Shown if there are no rows. */
   readonly empty?: ComponentChildren

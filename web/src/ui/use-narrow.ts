@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks'
 
-/** As in the style sheets. */
+/** The same breakpoint as in the style sheets. */
 const narrow = matchMedia('(max-width: 560px)')
 
 /** Whether the page is shown on a phone, or in a window of that width. */

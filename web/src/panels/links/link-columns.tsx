@@ -26,7 +26,7 @@ function flow(id: string, label: string, bytes: keyof Traffic, messages: keyof T
   }
 }
 
-/** @param actors nodes that accept actions */
+/** @param actors the nodes that accept actions */
 export function linkColumns(actions: boolean, actors: ReadonlySet<string>): readonly Column<LinkView>[] {
   const columns: Column<LinkView>[] = [
     { id: 'from', label: 'From', cell: ({ from }) => <NodeName name={from} short />, value: ({ from }) => from },

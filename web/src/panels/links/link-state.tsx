@@ -19,7 +19,7 @@ const LABELS: Readonly<Record<LinkView['state'], string>> = {
   idle: 'idle',
 }
 
-/** `connected`, `next dial in 3 s`. */
+/** The state of a connection, such as `connected` or `retrying in 3 s`. */
 export function LinkState({ link }: { readonly link: LinkView }) {
   const now = useNow()
   const text =

@@ -13,7 +13,10 @@ const SCOPES = [
   { value: 'all', label: 'All nodes' },
 ] as const
 
-/** One of the two reports of each connection: of an end that is not connected, of this node, or of one that counts traffic. */
+/**
+ * Keeps one of the two reports of each connection. Prefers an end that is not connected, then the local node, then an
+ * end that counts traffic.
+ */
 function onePerPair(links: readonly LinkView[], self: string): readonly LinkView[] {
   const chosen = new Map<string, LinkView>()
   const rank = ({ from, state, traffic }: LinkView): number => {
@@ -38,7 +41,7 @@ export function LinksPanel() {
   const actors = new Set(nodes?.nodes.filter(({ actions, self }) => actions || self).map(({ name }) => name))
   const rows = onePerPair(links.links, overview.self)
     .filter((link) => (scope === 'all' || link.from === overview.self) && matchesFilter(link, filter))
-    // What needs attention comes first. The rest stays in the order of the server.
+    // Unhealthy connections come first. The rest keep the server's order.
     .sort((a, b) => Number(isFine(a)) - Number(isFine(b)))
   return (
     <section class="card" aria-labelledby="links-title">

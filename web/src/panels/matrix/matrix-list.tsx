@@ -3,7 +3,7 @@ import { formatMs, orUnknown, plural, shortName } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
-/** The matrix on a phone, which has no room for a column for each node: what each node sees in a few words. */
+/** The phone layout of the matrix. There is no room for one column per node, so each row summarizes a node's peers. */
 export function MatrixList({ matrix }: { readonly matrix: MatrixView }) {
   const columns: readonly Column<MatrixRow>[] = [
     { id: 'node', label: 'Node', cell: ({ node }) => <NodeName name={node} short />, value: ({ node }) => node },

@@ -23,7 +23,7 @@ const ABOUT: Readonly<Record<Shown, string>> = {
 const ABOUT_LIST =
   'The nodes that each node sees, and its slowest round trip. A wider screen shows each pair. BEAM nodes measure no round trips.'
 
-/** Of more nodes than this, only those are shown that miss a link. */
+/** In clusters larger than this, the matrix shows only the nodes with a missing connection. */
 const MAX_COMPLETE = 16
 
 /** Which nodes are connected, as each node reports it. */
@@ -65,7 +65,7 @@ export function MatrixPanel() {
   )
 }
 
-/** The rows in which a link is missing. */
+/** Keeps only the rows with a missing connection. */
 function disagreeing(matrix: MatrixView): MatrixView {
   return { ...matrix, rows: matrix.rows.filter(({ cells }) => cells.some((cell) => cell?.sees === false || cell?.odd)) }
 }

@@ -9,7 +9,7 @@ interface MatrixTableProps {
   readonly shown: Shown
 }
 
-/** A row for each node that reports, a column for each node it can be connected to. */
+/** The connectivity matrix, with a row for each reporting node and a column for each possible peer. */
 export function MatrixTable({ matrix, shown }: MatrixTableProps) {
   if (matrix.rows.length === 0) return null
   const slowest = Math.max(0.001, ...matrix.rows.flatMap(({ cells }) => cells.map((cell) => cell?.rtt?.p50 ?? 0)))
@@ -65,7 +65,7 @@ function classOf(cell: MatrixCell | null): string {
   return cell.sees === null ? 'unknown' : cell.sees ? 'yes' : 'no'
 }
 
-/** From 1 (fast) to 4 (close to the slowest). */
+/** Returns a heat level from 1 (fast) to 4 (close to the slowest). */
 function heatOf(cell: MatrixCell | null, slowest: number): number | undefined {
   if (cell === null || cell.rtt === null) return undefined
   return Math.min(4, 1 + Math.floor((cell.rtt.p50 / slowest) * 4))

@@ -50,7 +50,7 @@ export function NodeCharts({ node }: { readonly node: NodeView }) {
   const charts = useCharts()
   const [parts, setParts] = useState<ChartParts>()
   useEffect(() => {
-    // After an update of the server, the file may no longer exist. The page then works without charts.
+    // The chunk may no longer exist after a server upgrade. The page then works without charts.
     import('../../charts/chart.tsx').then(
       ({ Chart }) => setParts({ Chart }),
       () => undefined,

@@ -5,7 +5,7 @@ import { Clock, Since } from '../../ui/times.tsx'
 
 type Fact = readonly [title: string, value: ComponentChildren]
 
-/** Facts in groups. Unknown ones are omitted. */
+/** A node's details, in groups. Unknown values are omitted. */
 export function NodeFacts({ node }: { readonly node: NodeView }) {
   return (
     <div class="cards">
@@ -91,7 +91,7 @@ const SUPPLIES: Readonly<Record<string, string>> = {
   machine: 'memory of the machine',
 }
 
-/** What the process and its host can run out of. */
+/** Memory and disk usage of the process and its host. */
 function supplyFacts({ supplies }: NodeView): Fact[] {
   return supplies.map(({ kind, limit, path, used }) => {
     const title = SUPPLIES[kind] ?? `disk ${path}`
@@ -99,7 +99,7 @@ function supplyFacts({ supplies }: NodeView): Fact[] {
   })
 }
 
-/** From this share on, it is drawn as a warning. */
+/** Usage at or above this fraction is drawn as a warning. */
 const SCARCE = 0.9
 
 function Supply({ limit, used }: { readonly limit: number; readonly used: number }) {

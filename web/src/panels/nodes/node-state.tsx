@@ -12,7 +12,7 @@ const TONES: Readonly<Record<NodeView['state'], Tone>> = {
   down: 'plain',
 }
 
-/** What is wrong with a node, or else its state. */
+/** Shows the node's problem if it has one, and otherwise its state. */
 export function NodeState({ node }: { readonly node: NodeView }) {
   const problems = useSection('overview')?.verdict.problems ?? []
   const sign = signsOf(problems).get(node.name)

@@ -10,7 +10,7 @@ interface Row {
   readonly href: string
 }
 
-/** What keeps the cluster busy at this moment. */
+/** The cluster's current hot spots. */
 export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
   const { mailboxes, queues, servers, topics } = busiest
   const lists: readonly (readonly [title: string, rows: readonly Row[]])[] = [

@@ -6,7 +6,7 @@ import { EventList } from '../timeline/event-list.tsx'
 const SHOWN = 7
 
 export function Latest() {
-  // Nodes that a topology finds connect, which is an event of its own.
+  // Hide discovery events, because each discovered node also produces a connect event.
   const events = useTimeline().filter(({ kind }) => kind !== 'topology')
   return (
     <section class="card" aria-labelledby="latest-title">

@@ -1,6 +1,6 @@
 import { RuntimeMark } from '../../ui/runtime.tsx'
 
-/** Explains the symbols of the map. */
+/** Explains the symbols on the map. */
 export function Legend() {
   return (
     <ul class="legend" aria-label="Legend">

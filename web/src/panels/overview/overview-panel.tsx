@@ -21,10 +21,13 @@ const VIEWS = [
   { value: 'list', label: 'List' },
 ] as const
 
-/** More nodes than this are shown as tiles. */
+/** Larger clusters are shown as tiles. */
 const MAX_ON_MAP = 30
 
-/** Problems first, then key metrics, a map of the cluster, what is busy, and the latest events. On a phone, a list replaces the map. */
+/**
+ * Shows problems first, then key metrics, a cluster map, hot spots and the latest events. On a phone, a list replaces
+ * the map.
+ */
 export function OverviewPanel() {
   const overview = useSection('overview')
   const nodes = useSection('nodes')

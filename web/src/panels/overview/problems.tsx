@@ -10,7 +10,7 @@ interface ProblemsProps {
   readonly problems: readonly Problem[]
 }
 
-/** What is wrong, since when, what to do, and what ends it. */
+/** Lists problems, each with its start time, advice and the condition that resolves it. */
 export function Problems({ title, problems }: ProblemsProps) {
   const now = useNow()
   if (problems.length === 0) return null

@@ -9,7 +9,7 @@ interface TilesProps {
   readonly signs: Signs
 }
 
-/** Many nodes as tiles, the worst first. A map of them would only show a tangle of links. */
+/** Shows a large cluster as tiles, least healthy first. A map would be an unreadable tangle of lines. */
 export function Tiles({ nodes, signs }: TilesProps) {
   return (
     <ul class="tiles" aria-label="Nodes, the worst first">

@@ -15,7 +15,7 @@ interface TopologyListProps {
   readonly signs: Signs
 }
 
-/** The map as a table, the worst first. */
+/** The map's content as a table, least healthy nodes first. */
 export function TopologyList({ nodes, edges, signs }: TopologyListProps) {
   const linked = (node: NodeView) => neighboursOf(node.name, edges).map(shortName)
   const columns: readonly Column<NodeView>[] = [

@@ -1,7 +1,7 @@
 import type { NodeView } from '../../../../src/observe/view.ts'
 import { isUp, type Signs } from '../../topology/condition.ts'
 
-/** Nodes with an alarm, then those with a warning, those that are not connected, and the others. */
+/** Sorts nodes by health: alarms, then warnings, then disconnected nodes, then healthy nodes. */
 export function worstFirst(nodes: readonly NodeView[], signs: Signs): readonly NodeView[] {
   const rank = (node: NodeView): number => {
     const level = signs.get(node.name)?.level

@@ -36,7 +36,7 @@ export function SupervisorTree({ node }: { readonly node: string }) {
 
 interface BranchProps {
   readonly supervisor: SupervisorView
-  /** How the supervisor above names it, if there is one. */
+  /** This supervisor's child entry in its parent, if it has a parent. */
   readonly child?: ChildView
   readonly byPid: ReadonlyMap<string | null, SupervisorView>
 }

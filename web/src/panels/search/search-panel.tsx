@@ -40,7 +40,7 @@ function hrefOfHit({ kind, name, node, of }: SearchHit): string {
   return hrefOf('store', undefined, { store: of ?? '', filter })
 }
 
-/** Everything on all nodes whose name contains the text in the address. */
+/** Searches all nodes for names that contain the text in the URL. */
 export function SearchPanel() {
   const [text] = useParam('filter')
   const nodes = useSection('nodes')?.nodes.filter(({ name }) => text !== '' && matches(text, name)) ?? []

@@ -24,7 +24,7 @@ const COLUMNS: readonly Column<RoleView>[] = [
   },
 ]
 
-/** Which node holds each lock, leads, or runs each singleton. */
+/** Shows which node holds each lock, leadership or singleton. */
 export function RoleTable({ store }: { readonly store: StoreView }) {
   if (store.roles.length === 0) return null
   const more = store.roleCount - store.roles.length

@@ -11,7 +11,7 @@ export const SEVERITIES = {
   info: { word: 'Information', Icon: InfoIcon },
 } as const
 
-/** Kinds of events that concern only the node that reports them, so the text needs its name. */
+/** Event kinds that concern only the reporting node, whose name must therefore be shown. */
 const LOCAL_KINDS: ReadonlySet<TimelineEvent['kind']> = new Set(['topology', 'discovery-failed', 'store', 'pubsub'])
 
 interface EventListProps {

@@ -16,7 +16,7 @@ const LEVELS = [
 
 const PAGE = 100
 
-/** All events. The server keeps them, so they are still there after a reload. */
+/** All events. The server stores them, so they survive a page reload. */
 export function TimelinePanel() {
   const events = useTimeline()
   const [filter] = useParam('filter')
