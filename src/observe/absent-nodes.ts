@@ -61,7 +61,7 @@ export function absentNodes(
 
 const LOSSES: Readonly<Record<string, string>> = {
   connection_closed: 'it was killed or crashed',
-  net_tick_timeout: 'it hung, and then ended',
+  net_tick_timeout: 'it hung and then exited',
   protocol_error: 'it violated the protocol',
 }
 
@@ -74,15 +74,15 @@ interface Obstacle {
 
 /** Advice for nodes that are running but cannot connect, by error code. */
 const CURES: Readonly<Record<string, string>> = {
-  ERR_CONNECT_COOKIE: 'It runs. Start it with the cookie of the other nodes.',
-  ERR_CONNECT_NOT_ALLOWED: 'It runs. Add it to the option allow of the other nodes.',
-  ERR_CONNECT_TLS_EXPIRED: 'It runs. Renew its certificate: it reads the new file by itself.',
+  ERR_CONNECT_COOKIE: 'It is running. Restart it with the same cookie as the other nodes.',
+  ERR_CONNECT_NOT_ALLOWED: 'It is running. Add it to the allow option on the other nodes.',
+  ERR_CONNECT_TLS_EXPIRED: 'It is running. Renew its certificate; it reloads the file automatically.',
 }
 
 /** Finds why the last connection to or from a node failed. Checks the local node first, then all other nodes. */
 function obstacleOf(name: string, model: ClusterModel): Obstacle | undefined {
   const command = isWord(name) ? `tsunagi doctor ${name}` : null
-  const unknown = { advice: 'It runs, but cannot connect. See which step fails.', command }
+  const unknown = { advice: 'It is running but cannot connect. Check which step fails.', command }
   for (const { links, refusals, sees } of [model.self, ...model.nodes]) {
     const refusal = refusals.find(({ node }) => node === name)
     if (refusal !== undefined) return { reason: withoutName(refusal.reason, name), runs: true, cure: unknown }
@@ -168,7 +168,7 @@ function unreachableNodes(all: readonly Unreachable[], model: ClusterModel, name
 
 /** Advice for a node whose connections have timed out. */
 const GIVEN_UP =
-  'Its process hangs, or its machine cannot be reached. Restart it. If it is gone for good, dismiss the loss.'
+  'Its process is hung or its host is unreachable. Restart it. If it was removed permanently, dismiss the loss.'
 
 /** Finds pairs of running nodes that are not connected to each other. */
 function cuts(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): Found[] {

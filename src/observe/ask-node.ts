@@ -43,7 +43,7 @@ export async function ask(
   question: object,
   options: AskOptions,
 ): Promise<unknown> {
-  if (!node.serviceHost.isConnected(atom(name))) throw new AskError('none', 'there is no link to it')
+  if (!node.serviceHost.isConnected(atom(name))) throw new AskError('none', 'it is not connected')
   const request = tuple(atom(kind), REPORT_VERSION, JSON.stringify(question))
   let reply: Term
   try {
@@ -51,15 +51,15 @@ export async function ask(
   } catch (error) {
     throw asAskError(error)
   }
-  if (!isTuple(reply) || reply.length !== 2) throw new AskError('invalid', 'its answer is malformed')
+  if (!isTuple(reply) || reply.length !== 2) throw new AskError('invalid', 'its response is malformed')
   const [verdict, answer] = reply
   if (verdict === atom('error')) throw refusalOf(answer)
-  if (verdict !== atom('ok') || typeof answer !== 'string') throw new AskError('invalid', 'its answer is malformed')
-  if (answer.length > MAX_ANSWER) throw new AskError('invalid', 'its answer is too long')
+  if (verdict !== atom('ok') || typeof answer !== 'string') throw new AskError('invalid', 'its response is malformed')
+  if (answer.length > MAX_ANSWER) throw new AskError('invalid', 'its response is too long')
   try {
     return JSON.parse(answer)
   } catch (error) {
-    throw new AskError('invalid', `its answer is not valid JSON: ${messageOf(error)}`)
+    throw new AskError('invalid', `its response is not valid JSON: ${messageOf(error)}`)
   }
 }
 
@@ -87,14 +87,14 @@ export function readAnswer<T>(answer: unknown, shape: Shape<T>, ahead?: number):
   try {
     return shape(answer, '', ahead)
   } catch (error) {
-    throw new AskError('invalid', `its answer is invalid: ${messageOf(error)}`)
+    throw new AskError('invalid', `its response is invalid: ${messageOf(error)}`)
   }
 }
 
 function refusalOf(why: Term): AskError {
   if (why === atom('refused')) return new AskError('refused', 'it does not allow actions from other nodes')
   if (why === atom('busy')) return new AskError('late', 'it received too many requests')
-  if (why === atom('version')) return new AskError('refused', 'it uses another version of the report format')
+  if (why === atom('version')) return new AskError('refused', 'it uses a different version of the report format')
   const [tag, text] = isTuple(why) && why.length === 2 ? (why as unknown as [Term, Term]) : []
   if (tag === atom('failed') && typeof text === 'string') return new AskError('refused', cut(text, 300))
   return new AskError('refused', `it answered ${cut(print(why), 100)}`)
@@ -104,8 +104,8 @@ function refusalOf(why: Term): AskError {
 export function asAskError(error: unknown): AskError {
   if (error instanceof CallError || error instanceof RpcError) {
     if (error.code === 'ERR_NOPROC') return new AskError('absent', 'it has no report service')
-    if (error.code === 'ERR_TIMEOUT') return new AskError('late', 'it did not answer in time')
-    if (error.code === 'ERR_NOCONNECTION') return new AskError('none', 'the link to it was lost')
+    if (error.code === 'ERR_TIMEOUT') return new AskError('late', 'it did not respond in time')
+    if (error.code === 'ERR_NOCONNECTION') return new AskError('none', 'the connection to it was lost')
   }
   return new AskError('refused', cut(messageOf(error), 300))
 }

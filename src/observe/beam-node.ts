@@ -201,7 +201,7 @@ async function askAll(
   const args = questions.map(([, , ...rest]) => rest)
   const answers = await call(node, name, 'lists', 'zipwith3', [apply, modules, functions, args], options)
   if (Array.isArray(answers) && answers.length === questions.length) return answers
-  throw new AskError('invalid', 'its answer is malformed')
+  throw new AskError('invalid', 'its response is malformed')
 }
 
 async function elixirVersion(node: LocalNode, name: string, options: AskOptions): Promise<string | undefined> {
@@ -227,7 +227,7 @@ async function call(
   args: readonly Term[],
   options: AskOptions,
 ): Promise<Term> {
-  if (!node.serviceHost.isConnected(atom(name))) throw new AskError('none', 'there is no link to it')
+  if (!node.serviceHost.isConnected(atom(name))) throw new AskError('none', 'it is not connected')
   try {
     return await node.rpc(name, module, fn, args, { ...options, terms: { binaries: 'auto', maps: 'map' } })
   } catch (error) {

@@ -90,7 +90,7 @@ export class ClusterModel {
       else if (link?.state === 'barred') node.become('barred', now)
       else if (wanted.has(node.name)) node.become('connecting', now)
       else node.become('down', now)
-      if (node.answer.state !== 'none') node.fail('none', 'there is no link to it')
+      if (node.answer.state !== 'none') node.fail('none', 'it is not connected')
       const isForgotten = node.state === 'down' && now - node.since > REMEMBERED && !lost.has(node.name)
       if (isForgotten) this.#nodes.delete(node.name)
     }

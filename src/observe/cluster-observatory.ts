@@ -171,14 +171,14 @@ class ClusterObservatory implements Observatory {
   }
 
   async act(action: Action, by = 'dashboard'): Promise<ActionResult> {
-    if (!this.actions) throw new TsunagiError('ERR_UNSUPPORTED', 'actions are disabled; see the option `actions`')
+    if (!this.actions) throw new TsunagiError('ERR_UNSUPPORTED', 'actions are disabled; see the `actions` option')
     const result = await this.#requests.act(action, by, this.#poller.options)
     this.#roundPromptly()
     return result
   }
 
   tail(pubsub: string, topic: string, listener: (message: TailMessage) => void): () => void {
-    if (!this.tails) throw new TsunagiError('ERR_UNSUPPORTED', 'tails are disabled; see the option `tail`')
+    if (!this.tails) throw new TsunagiError('ERR_UNSUPPORTED', 'tails are disabled; see the `tail` option')
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', 'the observatory is closed')
     return this.#requests.tail(pubsub, topic, listener)
   }

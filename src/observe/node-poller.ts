@@ -111,6 +111,6 @@ export class NodePoller {
   /** An unexpected answer must not crash this node. */
   #fail(known: KnownNode, error: unknown): void {
     this.#node.serviceHost.logger.error({ node: known.name, err: error }, `could not read the report of ${known.name}`)
-    known.fail('invalid', 'its answer could not be read')
+    known.fail('invalid', 'its response could not be read')
   }
 }

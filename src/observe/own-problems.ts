@@ -80,7 +80,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NameOf): It
       continue
     const isBusy = [facts, peer?.facts].some((facts) => (facts?.eventLoop?.p99 ?? 0) > BUSY_LOOP)
     if (rtt === null || rtt.last < DISTANT || isBusy) continue
-    const reason = `answers take ${(rtt.last / 1000).toPrecision(2)} s`
+    const reason = `round trips take ${(rtt.last / 1000).toPrecision(2)} s`
     const since = node.onset(`distant ${to}`)
     yield { ...pair, kind: 'distant', subject: `${nameOf(name)} and ${nameOf(to)}`, reason, since }
   }
@@ -170,11 +170,10 @@ function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf:
 
 /** Advice for dropped pub/sub messages, by cause. */
 const LOSSES: Readonly<Record<string, string>> = {
-  'slow-subscriber':
-    'A subscriber reads more slowly than messages arrive. Let it do less for each, or raise its buffer.',
-  'link-full': 'The receiver or the network is too slow for what is sent.',
-  'too-large': 'Send less in one message, or raise the limit of the server.',
-  disconnected: 'The server that carries the messages cannot be reached.',
+  'slow-subscriber': 'A subscriber is not keeping up. Do less work per message, or increase its buffer.',
+  'link-full': 'The receiver or the network cannot keep up with the sender.',
+  'too-large': 'Send smaller messages, or raise the size limit on the server.',
+  disconnected: 'The message broker is unreachable.',
 }
 
 function shortageOf(
@@ -186,13 +185,14 @@ function shortageOf(
   const end = fullAt === null ? '' : `, full at ${new Date(fullAt).toTimeString().slice(0, 5)}`
   const base = { since, noted: true, nodes: [name] }
   if (kind === 'disk') {
-    const reason = `${sizeText(limit - used)} of ${sizeText(limit)} are free${full ? '' : end}`
+    const reason = `${sizeText(limit - used)} of ${sizeText(limit)} free${full ? '' : end}`
     return { ...base, kind: full ? 'disk-full' : 'disk', subject: `${path} on ${at}`, reason, item: path }
   }
-  const reason = `${sizeText(used)} of ${sizeText(limit)} are used${end}`
+  const reason = `${sizeText(used)} of ${sizeText(limit)} used${end}`
   if (kind === 'heap') return { ...base, kind: 'memory', subject: at, reason, item: kind }
   const subject = kind === 'container' ? `the container of ${at}` : `the machine ${host}`
   return { ...base, kind: 'memory', subject, reason, item: kind === 'container' ? kind : host, advice: MORE_MEMORY }
 }
 
-const MORE_MEMORY = 'When none is left, the system kills a process. Give it more, or move some of its programs.'
+const MORE_MEMORY =
+  'When memory runs out, the operating system kills a process. Add memory, or move some applications elsewhere.'

@@ -44,7 +44,7 @@ function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable
       continue
     }
     const reason = `store ${name} cannot write`
-    const subject = `of ${path} on ${nameOf(node.name)}`
+    const subject = `for ${path} on ${nameOf(node.name)}`
     const since = beginOf([{ node, store }])
     yield { kind: 'disk-full', subject, reason, nodes: [node.name], item: path, since }
   }
@@ -63,7 +63,7 @@ function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable
     // Only an explicit reason is conclusive. Otherwise, a loader may have been elected since the report was made.
     shownAt: certain === undefined ? shownAt - LOADER_CHANGE : shownAt,
     ...(/cannot write to its disk/.test(store.missing ?? '')
-      ? { advice: 'Repair the disk, or the rights to write there. The store then goes on by itself.' }
+      ? { advice: 'Repair the disk or fix its write permissions. The store then recovers automatically.' }
       : {}),
   }
 }
@@ -95,7 +95,7 @@ function* divided(name: string, open: readonly Open[], nameOf: NameOf): Iterable
     const sides = Array.from(groups, ([value, side]) => {
       return `${value === '' ? 'none' : value} on ${side.map(({ node }) => nameOf(node.name)).join(' and ')}`
     })
-    yield { ...base, reason: `the option ${option} is ${sides.join(', but ')}`, shownAt }
+    yield { ...base, reason: `the ${option} option is ${sides.join(', but ')}`, shownAt }
     return
   }
   for (const { node, store } of open) {

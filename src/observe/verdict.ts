@@ -172,7 +172,7 @@ function commandOfMany(kind: ProblemKind): string | null {
 }
 
 function connectionText(up: readonly KnownNode[], model: ClusterModel): string {
-  if (up.length === 1) return '1 node, alone'
+  if (up.length === 1) return '1 node, no peers'
   const reporting = up.filter((node) => node.sees !== undefined)
   const isMesh = reporting.every((node) => up.every((other) => other === node || node.sees?.has(other.name) === true))
   const areAllSeen = up.every((node) => node.sees !== undefined || model.seenBy(node.name).length > 0)

@@ -233,7 +233,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       await viewer.goTo('links')
       const failing = viewer.row('Links', 'aki').filter({ hasText: 'haru' })
       await sees(failing.getByText(/ERR_CONNECT_/))
-      await sees(failing.getByText(/next dial|dialling/))
+      await sees(failing.getByText(/retrying|connecting/))
       // One event for the change, although two nodes saw it and dial haru again and again.
       await expect.poll(() => eventsAbout('haru@127.0.0.1', before), SOON).toEqual(['node-down', 'topology'])
 
@@ -264,7 +264,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     it('reports that its own server is gone, and reconnects when it is back', async () => {
       await viewer.goTo('nodes')
       await stage.kill('aki')
-      await sees(viewer.page.getByRole('alert').filter({ hasText: 'has not answered since' }))
+      await sees(viewer.page.getByRole('alert').filter({ hasText: 'has not responded since' }))
       await sees(viewer.verdict.filter({ hasText: /fully connected, as of \d\d:/ }))
       // The last data remains visible.
       expect(await viewer.row('Nodes', 'natsu').count()).toBe(1)

@@ -12,7 +12,7 @@ import { Viewer } from './viewer.ts'
 const fixture = fileURLToPath(new URL('fixtures/night.mjs', import.meta.url))
 
 /** The first line when all is well. */
-export const GOOD = /fully connected|1 node, alone/
+export const GOOD = /fully connected|1 node, no peers/
 /** In milliseconds. Nodes notice within seconds; the machine can be busy. */
 export const SOON = { timeout: 60_000, interval: 100 }
 

@@ -60,7 +60,7 @@ describeTools('at night, the first line of the dashboard and of tsunagi status i
     const frozen = await night.start(b, { connectTo: a })
     await night.shows(/3 nodes, fully connected/)
     frozen.kill('SIGSTOP')
-    await night.says(/b does not answer/, a)
+    await night.says(/b is not responding/, a)
     frozen.kill('SIGCONT')
     await night.says(GOOD, a)
   })
@@ -78,7 +78,7 @@ describeTools('at night, the first line of the dashboard and of tsunagi status i
     ['a process crashes again and again', 'crashes', /bank on b keeps crashing: "no database", \d+ crashes in \d+ s/],
     ['a mailbox grows', 'mailbox', /orders on b: 5,\d\d\d unread messages, growing/],
     ['an event loop is slow', 'slow', /the event loop of b is slow: \d+ ms late/],
-    ['a store has no majority', 'majority', /store rates accepts no writes: .*1 of 3 members are connected/],
+    ['a store has no majority', 'majority', /store rates is not accepting writes: .*1 of 3 members are connected/],
   ])('%s', async (_title, trouble, text) => {
     await night.start(b, { connectTo: a, trouble })
     await night.says(text, a)

@@ -56,9 +56,9 @@ describe('the list of problems', () => {
         cluster.report('a@h', ['b@h', { to: 'c@h', state: 'waiting', error }], { departures })
       }
       const { problems } = cluster.lasting(() => look('ERR_CONNECT_TIMEOUT'))
-      expect(connected).toMatchObject([{ text: 'c does not answer', since: 990_000, dismissible: [] }])
+      expect(connected).toMatchObject([{ text: 'c is not responding', since: 990_000, dismissible: [] }])
       expect(problems).toMatchObject([{ id: connected[0]?.id, since: 990_000, dismissible: ['c@h'] }])
-      expect(cluster.lasting(() => look('ERR_CONNECT_REFUSED')).text).toBe('c is lost: it hung, and then ended')
+      expect(cluster.lasting(() => look('ERR_CONNECT_REFUSED')).text).toBe('c is lost: it hung and then exited')
     })
 
     it('takes those on a machine that others answer from for processes that hang', () => {
@@ -68,7 +68,7 @@ describe('the list of problems', () => {
         cluster.report('a@h', ['b@h', 'e@two', silent('c@two', 1), silent('d@two', 1)])
         cluster.report('e@two', ['a@h', 'b@h'])
       })
-      expect(problems.map(({ text }) => text)).toEqual(['c does not answer', 'd does not answer'])
+      expect(problems.map(({ text }) => text)).toEqual(['c is not responding', 'd is not responding'])
     })
   })
 
@@ -97,7 +97,9 @@ describe('the list of problems', () => {
       blocked()
       cluster.verdict()
       cluster.now += 10_000
-      expect(cluster.lasting(blocked)).toMatchObject({ text: 'store rates accepts no writes: it has no loader on a' })
+      expect(cluster.lasting(blocked)).toMatchObject({
+        text: 'store rates is not accepting writes: it has no loader on a',
+      })
     })
 
     it('ignores one that its node is closing', () => {
@@ -116,7 +118,7 @@ describe('the list of problems', () => {
         })
         cluster.report('b@h', ['a@h'], { stores: [store({ loader: 'b@h' })] })
       })
-      const text = 'store rates is divided: the option members is a@h on a, but none on b'
+      const text = 'store rates is divided: the members option is a@h on a, but none on b'
       expect(problems).toMatchObject([{ level: 'alarm', text, since: 9, nodes: ['a@h', 'b@h'], item: 'rates' }])
     })
 
@@ -130,7 +132,7 @@ describe('the list of problems', () => {
       expect(problems).toMatchObject([
         {
           kind: 'disk-full',
-          text: 'the disk of /data/rates on a is full: store rates cannot write',
+          text: 'the disk for /data/rates on a is full: store rates cannot write',
           item: '/data/rates',
         },
       ])
@@ -177,10 +179,10 @@ describe('the list of problems', () => {
     const { problems } = cluster.lasting(() => cluster.report('a@h', ['b@h'], { vitals: noted }))
     expect(problems.map(({ level, since, text }) => [level, text, since])).toEqual([
       ['warning', 'jobs keeps crashing: 4 crashes in 9 s', 990_000],
-      ['warning', 'a runs out of memory: 1.9 GB of 2 GB are used', 7],
-      ['warning', 'the disk /data on a is almost full: 1 GB of 100 GB are free', 8],
-      ['warning', 'pub/sub chat on a loses messages: 40,000 in 9 s, slow-subscriber', 990_000],
-      ['warning', 'the link between a and b breaks again and again: 5 times in 9 s', 990_000],
+      ['warning', 'a is running out of memory: 1.9 GB of 2 GB used', 7],
+      ['warning', 'the disk /data on a is almost full: 1 GB of 100 GB free', 8],
+      ['warning', 'pub/sub chat on a is dropping messages: 40,000 in 9 s, slow-subscriber', 990_000],
+      ['warning', 'the link between a and b keeps dropping: 5 times in 9 s', 990_000],
     ])
     cluster.report('a@h', ['b@h'], { vitals: vitals({}) })
     expect(cluster.verdict().level).toBe('good')
@@ -216,7 +218,7 @@ describe('the list of problems', () => {
       })
       return problems.map(({ text }) => text)
     }
-    expect(look(0)).toEqual(['the network between a and b is slow: answers take 0.80 s'])
+    expect(look(0)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
     expect(look(700)).toEqual(['the event loop of b is slow: 700 ms late'])
   })
 

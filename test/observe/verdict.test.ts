@@ -26,7 +26,7 @@ describe('the verdict', () => {
   it('reports that a node is alone', () => {
     const stage = new MadeCluster()
     stage.report('a@h', [])
-    expect(stage.verdict().text).toBe('1 node, alone')
+    expect(stage.verdict().text).toBe('1 node, no peers')
   })
 
   it('names pairs of nodes that are not connected, after a delay', () => {
@@ -140,7 +140,7 @@ describe('the verdict', () => {
       stage.report('b@h', ['a@h', { to: 'd@h', full: true, silentSince: 1 }])
       stage.report('d@h', ['b@h'])
     })
-    expect(problems.map(({ text }) => text)).toEqual(['c does not answer', 'the link from b to d is full'])
+    expect(problems.map(({ text }) => text)).toEqual(['c is not responding', 'the link from b to d is full'])
   })
 
   it('shows many problems of one kind as one', () => {
@@ -181,7 +181,7 @@ describe('the verdict', () => {
       stage.report('a@h', ['b@h'], { stores })
       stage.report('b@h', ['a@h'], { stores })
     })
-    expect(problems).toMatchObject([{ text: 'store rates accepts no writes: 1 of 3 members are connected' }])
+    expect(problems).toMatchObject([{ text: 'store rates is not accepting writes: 1 of 3 members are connected' }])
   })
 
   it('includes nodes that only other nodes want', () => {

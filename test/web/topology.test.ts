@@ -29,7 +29,7 @@ describe('the map', () => {
     expect([fuyu, aki, haru, natsu, otp].map((name) => signs.get(name)?.text)).toEqual([
       'lost',
       'store is read-only',
-      'does not answer',
+      'not responding',
       'unread messages',
       undefined,
     ])

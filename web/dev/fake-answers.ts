@@ -10,7 +10,7 @@ export type FakeEvent = readonly [name: string, data: unknown]
 export function fakeAnswer(path: string, query: URLSearchParams): unknown {
   if (path === 'api/page') return fakePage(query)
   if (path === 'api/actions')
-    return { ok: true, text: 'Done. Nothing happened, because this cluster is made up.', code: null }
+    return { ok: true, text: 'Done. Nothing happened, because this is a demo cluster.', code: null }
   return path === 'alive' || path === 'api/overview' ? {} : undefined
 }
 

@@ -57,7 +57,7 @@ function node(name: string): NodeView {
       ? { otp: '27', erts: '15.1', ...(name === SAKURA ? { elixir: '1.17.3' } : {}) }
       : { tsunagi: '0.1.0', node: 'v20.20.2', v8: '11.3.244' },
     visibility: name === OTP || name === HARU ? 'visible' : beam ? 'visible' : 'hidden',
-    answer: { state: down ? 'none' : 'answers', at: Date.now(), reason: down ? 'there is no link to it' : null },
+    answer: { state: down ? 'none' : 'answers', at: Date.now(), reason: down ? 'it is not connected' : null },
     startedAt: down ? null : started,
     creation: 1_712_345_678,
     eventLoop: beam || down ? null : { p50: 0.2, p99: wave(name, 2), max: 14, utilisation: 0.08 },

@@ -38,7 +38,7 @@ function problem(kind: ProblemKind, what: string, more: Partial<Problem>): Probl
 
 const lost = problem('lost', 'fuyu is lost', {
   reason: 'it was killed or crashed',
-  advice: 'Start it again. If it is gone for good, dismiss the loss.',
+  advice: 'Restart it. If it was removed permanently, dismiss the loss.',
   command: `tsunagi status --dismiss ${FUYU}`,
   nodes: [FUYU],
   dismissible: [FUYU],
@@ -52,14 +52,14 @@ export const SCENES = {
     problems: [
       problem('cut', 'natsu does not see sakura', {
         reason: 'the port 9100 of 127.0.0.1 did not answer within 5 s',
-        advice: 'Check each step of the connection on the host of the first one.',
+        advice: 'Diagnose the connection from the host of the first node.',
         command: `tsunagi doctor ${SAKURA}`,
         nodes: [NATSU, SAKURA],
         links: [{ from: NATSU, to: SAKURA }],
       }),
       problem('full', 'the link from aki to haru is full', {
         level: 'warning',
-        advice: 'The receiver or the network is too slow for what is sent.',
+        advice: 'The receiver or the network cannot keep up with the sender.',
         nodes: [AKI, HARU],
         links: [{ from: AKI, to: HARU }],
       }),
@@ -70,7 +70,7 @@ export const SCENES = {
     problems: [
       problem('split', 'Split', {
         reason: 'here: aki haru natsu | unreachable: fuyu otp sakura',
-        advice: 'Check the network between the two sides. The nodes reconnect by themselves.',
+        advice: 'Check the network between the two sides. The nodes reconnect automatically.',
         nodes: [FUYU, OTP, SAKURA],
         dismissible: [FUYU, OTP, SAKURA],
       }),
@@ -80,20 +80,20 @@ export const SCENES = {
     absent: [FUYU],
     problems: [
       lost,
-      problem('store', 'store rates accepts no writes', {
+      problem('store', 'store rates is not accepting writes', {
         reason: '1 of 3 members are connected',
         advice: 'Start the missing nodes.',
         nodes: [AKI],
         item: 'rates',
       }),
-      problem('silent', 'haru does not answer', {
-        advice: 'Its process is suspended or blocked, or its host is overloaded. Restart it if that lasts.',
+      problem('silent', 'haru is not responding', {
+        advice: 'Its process is suspended or blocked, or its host is overloaded. Restart it if this persists.',
         nodes: [HARU],
       }),
       problem('mailbox', 'orders on natsu', {
         level: 'warning',
         reason: '5,212 unread messages, growing',
-        advice: 'It reads more slowly than messages arrive, or not at all.',
+        advice: 'The process is not keeping up with its messages, or is not reading them at all.',
         nodes: [NATSU],
         item: 'orders',
       }),

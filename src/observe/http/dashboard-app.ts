@@ -70,7 +70,7 @@ export class DashboardApp {
     } catch (error) {
       const { logger } = this.#parts
       logger.error({ err: error }, `dashboard: a request failed: ${(error as Error).message}`)
-      return secure(errorAnswer(500, 'internal', 'internal error; see the log of the node'))
+      return secure(errorAnswer(500, 'internal', 'internal error; see the node log'))
     }
   }
 
@@ -153,7 +153,7 @@ export class DashboardApp {
     if (sections.length === 0 || !/^\d{1,16}$/.test(known)) {
       return this.#refuse(
         'bad_request',
-        `expected sections out of ${SECTIONS.join(', ')}, and since as the id of an event`,
+        `expected sections to be any of ${SECTIONS.join(', ')}, and since to be an event ID`,
       )
     }
     return this.#stream(this.#parts.feed.open(env.connection, new Set<SectionName>(sections), Number(known)))
@@ -165,13 +165,13 @@ export class DashboardApp {
     const pubsub = env.visit.query.get('pubsub')
     const topic = env.visit.query.get('topic')
     if (pubsub === null || topic === null) return this.#refuse('bad_request', 'expected ?pubsub=…&topic=…')
-    if (!options.tail) return this.#refuse('forbidden', 'tails are disabled (option tail)')
+    if (!options.tail) return this.#refuse('forbidden', 'tails are disabled; see the tail option')
     return this.#stream(openTail(observatory, viewers, env.connection, { pubsub, topic }))
   }
 
   #stream(stream: { readonly body: ReadableStream<Uint8Array> } | undefined): Response {
     if (stream !== undefined) return new Response(stream.body, { headers: STREAM_HEADERS })
-    return this.#refuse('too_many_viewers', 'the limit of viewers is reached; try again later', { 'retry-after': '30' })
+    return this.#refuse('too_many_viewers', 'too many viewers; try again later', { 'retry-after': '30' })
   }
 
   async #page({ env }: Context<Env>): Promise<Response> {
@@ -183,7 +183,7 @@ export class DashboardApp {
 
   async #act({ env, req }: Context<Env>): Promise<Response> {
     const { logger, observatory, options } = this.#parts
-    if (!options.actions) return this.#refuse('forbidden', 'actions are disabled (option actions)')
+    if (!options.actions) return this.#refuse('forbidden', 'actions are disabled; see the actions option')
     if (!isOfType(req.header('content-type') ?? null, 'application/json')) {
       return errorAnswer(415, 'unsupported_type', 'expected application/json')
     }

@@ -270,7 +270,7 @@ export class Viewers {
     const now = this.#clock.now()
     if (this.#closed || now < this.#loggedAt + LOG_INTERVAL) return
     this.#loggedAt = now
-    const text = `dashboard: rejected a viewer at ${address}: the limit of ${this.#most} viewers is reached (option viewers)`
+    const text = `dashboard: rejected a viewer at ${address}: the limit of ${this.#most} viewers is reached; see the viewers option`
     this.#logger.warn({ address, viewers: this.#most, refused: this.refused }, text)
   }
 }

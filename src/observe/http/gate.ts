@@ -68,7 +68,7 @@ export class Gate {
     const { header, host, localAddress } = visit
     const name = hostOf(host)
     if (name === undefined || !isAllowedHost(name, localAddress, this.#access.allowedHosts)) {
-      const text = 'unknown host name; add it to the option allowedHosts if it belongs to this dashboard'
+      const text = 'unknown host name; add it to the allowedHosts option if it belongs to this dashboard'
       return this.#refuse('unknown_host', visit, `Host: ${host}`, text)
     }
     if (isForeign(visit)) {

@@ -311,7 +311,7 @@ const DISCOVERY: readonly MetricRow[] = [
   }),
   gauge(
     'tsunagi_discovery_last_success_timestamp_seconds',
-    'When the last successful lookup ended, in seconds since 1970.',
+    'When the last successful lookup finished, in seconds since 1970.',
     ['topology'],
     ({ topologies, now }) =>
       topologies.flatMap((topology): Sample[] => {
@@ -348,7 +348,7 @@ const STORE: readonly MetricRow[] = [
     ['tsunagi_store_computations_total', 'Values computed on this node.', (it) => it.computed],
     ['tsunagi_store_failed_computations_total', 'Computations on this node that failed.', (it) => it.failed],
     ['tsunagi_store_conflicts_total', 'Conflicting values discarded after a partition.', (it) => it.conflicts],
-    ['tsunagi_store_evicted_total', 'Values that had to make room for others.', (it) => it.evicted],
+    ['tsunagi_store_evicted_total', 'Values evicted to make room.', (it) => it.evicted],
     [
       'tsunagi_store_fallback_reads_total',
       'Consistent reads that fell back to a local read.',
@@ -362,7 +362,9 @@ const STORE: readonly MetricRow[] = [
 ]
 
 const DASHBOARD: readonly MetricRow[] = [
-  gauge('tsunagi_dashboard_viewers', 'Open streams, of pages and of tails.', [], ({ viewers }) => one(viewers.size)),
+  gauge('tsunagi_dashboard_viewers', 'Open event streams of dashboard pages and tails.', [], ({ viewers }) =>
+    one(viewers.size),
+  ),
   counter(
     'tsunagi_dashboard_stalled_viewers_total',
     'Viewers disconnected because they stopped reading.',

@@ -34,7 +34,7 @@ export async function answerOf(
   const reporter = reporterOf(node)
   reporter.actions = actions
   const answer = JSON.stringify(await answerTo(reporter, kind, json, peer))
-  if (answer.length > MAX_ANSWER) throw new TsunagiError('ERR_LIMIT', 'the answer is too long')
+  if (answer.length > MAX_ANSWER) throw new TsunagiError('ERR_LIMIT', 'the response is too long')
   return answer
 }
 
@@ -89,7 +89,7 @@ async function run(node: ObservedNode, { action, peer, topology: name }: ActionQ
     throw node.lastError(peer) ?? new TsunagiError('ERR_TIMEOUT', `${peer} did not answer`)
   }
   if (action !== 'connect') await node.disconnect(peer)
-  if (action === 'disconnect') return `${peer} is disconnected, and will not be dialled again`
+  if (action === 'disconnect') return `${peer} is disconnected and will not be reconnected automatically`
   await node.connect(peer)
   return `${peer} is connected`
 }

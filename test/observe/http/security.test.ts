@@ -298,7 +298,7 @@ describe('the limits of the server', () => {
     expect([third.status, third.headers.get('retry-after')]).toEqual([503, '30'])
     expect(JSON.parse(third.body).error.code).toBe('too_many_viewers')
     expect(node.log.messages('warn')).toEqual([
-      'dashboard: rejected a viewer at 127.0.0.1: the limit of 2 viewers is reached (option viewers)',
+      'dashboard: rejected a viewer at 127.0.0.1: the limit of 2 viewers is reached; see the viewers option',
     ])
   })
 })

@@ -32,7 +32,7 @@ it('memory runs out', async () => {
     trouble: 'memory',
     flags: ['--max-old-space-size=200', '--expose-gc'],
   })
-  await night.says(/b runs out of memory: \d+ MB of \d+ MB are used/, a)
+  await night.says(/b is running out of memory: \d+ MB of \d+ MB used/, a)
   full.kill('SIGUSR2')
   await night.says(GOOD, a)
 })
@@ -73,7 +73,7 @@ const fullDisk = (): void => {
     await night.start(b, { connectTo: a, store: { name: 'rates', directory: disk.path }, trouble: 'writes' })
     await night.shows(/2 nodes, fully connected/)
     disk.fill()
-    await night.says(new RegExp(`the disk (of )?${disk.path} on b is full`), a)
+    await night.says(new RegExp(`the disk (for )?${disk.path} on b is full`), a)
     disk.free()
     await night.says(GOOD, a)
   })

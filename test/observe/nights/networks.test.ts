@@ -14,7 +14,7 @@ it('a network is slow', async () => {
   let latency = 600
   await using network = await SlowPort.to(port, () => latency)
   await night.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
-  await night.says(/the network between a and b is slow: answers take 1\.\d s/, a)
+  await night.says(/the network between a and b is slow: round trips take 1\.\d s/, a)
   await night.end(b, 'SIGTERM')
   latency = 0
   await night.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
@@ -31,7 +31,7 @@ it('a link breaks again and again', async () => {
   await connectTo(network)
   const breaks = setInterval(() => network.cut(), 2500)
   try {
-    await night.shows(/the link between a and b breaks again and again: \d+ times in \d+ s/)
+    await night.shows(/the link between a and b keeps dropping: \d+ times in \d+ s/)
   } finally {
     clearInterval(breaks)
   }

@@ -15,7 +15,7 @@ export async function act(action: Action): Promise<ActionResult> {
     const body = (await answer.json()) as ActionResult | Refusal
     return 'error' in body ? { ok: false, text: body.error.message, code: body.error.code } : body
   } catch {
-    return { ok: false, text: 'The node that serves this page does not answer.', code: null }
+    return { ok: false, text: 'The node that serves this page is not responding.', code: null }
   }
 }
 

@@ -9,7 +9,7 @@ export function Banner() {
   if (state === 'lost') {
     return (
       <div class="banner" data-level="bad" role="alert">
-        <span>The node that serves this page has not answered since {since}. Reconnecting …</span>
+        <span>The node that serves this page has not responded since {since}. Reconnecting …</span>
         <button type="button" class="button small" onClick={() => feed.reconnect()}>
           Try now
         </button>

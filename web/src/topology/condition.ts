@@ -17,24 +17,24 @@ export const WORDS: Readonly<Record<ProblemKind, string>> = {
   store: 'store is read-only',
   'gave-up': 'a service gave up',
   cut: 'cut',
-  silent: 'does not answer',
+  silent: 'not responding',
   expired: 'certificate expired',
   missing: 'not connected',
   restarts: 'keeps crashing',
-  crashes: 'a process crashes',
-  memory: 'little memory left',
+  crashes: 'a process is crashing',
+  memory: 'low memory',
   disk: 'disk is almost full',
-  drops: 'loses messages',
+  drops: 'dropping messages',
   mailbox: 'unread messages',
   full: 'full',
   slow: 'slow event loop',
-  flaps: 'breaks often',
+  flaps: 'flapping',
   distant: 'slow network',
   clock: 'wrong clock',
   gone: 'gone',
   invalid: 'invalid reports',
-  discovery: 'lookup fails',
-  expiring: 'certificate expires',
+  discovery: 'lookup failing',
+  expiring: 'certificate expiring',
 }
 
 /**
@@ -60,13 +60,13 @@ export function isUp({ state }: NodeView): boolean {
 /** Returns the label for a node: its problem if it has one, and otherwise its state. */
 export function stateText({ answer, left, state }: NodeView, sign?: Sign): string {
   if (sign !== undefined) return sign.text
-  if (state === 'connected' && answer.state === 'late') return 'slow to answer'
+  if (state === 'connected' && answer.state === 'late') return 'slow to respond'
   if (left) return 'left'
   return {
     self: 'this node',
     connected: 'connected',
     remote: 'not connected to this node',
-    connecting: 'dialling',
+    connecting: 'connecting',
     barred: 'disconnected',
     down: 'down',
   }[state]

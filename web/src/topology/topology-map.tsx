@@ -162,7 +162,7 @@ function MapEdge({ edge, selected }: { readonly edge: Edge; readonly selected: s
 }
 
 function textOf({ state, trouble }: Edge): string {
-  return trouble ?? (state === 'up' ? 'connected' : 'dialling')
+  return trouble ?? (state === 'up' ? 'connected' : 'connecting')
 }
 
 const DIRECTIONS: Readonly<Record<string, readonly [number, number]>> = {

@@ -13,7 +13,7 @@ const TONES: Readonly<Record<LinkView['state'], Tone>> = {
 
 const LABELS: Readonly<Record<LinkView['state'], string>> = {
   connected: 'connected',
-  connecting: 'dialling',
+  connecting: 'connecting',
   waiting: 'waiting',
   barred: 'disconnected',
   idle: 'idle',
@@ -24,7 +24,7 @@ export function LinkState({ link }: { readonly link: LinkView }) {
   const now = useNow()
   const text =
     link.state === 'waiting' && link.retryAt !== null
-      ? `next dial ${formatRelative(link.retryAt, now)}`
+      ? `retrying ${formatRelative(link.retryAt, now)}`
       : LABELS[link.state]
   return (
     <span class="stack">

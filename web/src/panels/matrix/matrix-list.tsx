@@ -16,7 +16,7 @@ export function MatrixList({ matrix }: { readonly matrix: MatrixView }) {
     {
       id: 'rtt',
       label: 'Round trip',
-      hint: 'The median of the slowest',
+      hint: 'The median round-trip time to the slowest peer',
       numeric: true,
       cell: (row) => orUnknown(slowest(row), formatMs),
       value: slowest,

@@ -17,11 +17,11 @@ const SHOWN = [
 
 const ABOUT: Readonly<Record<Shown, string>> = {
   sees: 'Each row shows the links that a node reports. If only one of two nodes reports a link, the cluster may be about to split.',
-  rtt: 'The median round-trip time, measured by the node of the row. BEAM nodes measure none.',
+  rtt: 'The median round-trip time, measured by the node in each row. BEAM nodes do not measure it.',
 }
 
 const ABOUT_LIST =
-  'The nodes that each node sees, and its slowest round trip. A wider screen shows each pair. BEAM nodes measure no round trips.'
+  'The nodes that each node sees, and its slowest round trip. A wider screen shows each pair. BEAM nodes do not measure round trips.'
 
 /** In clusters larger than this, the matrix shows only the nodes with a missing connection. */
 const MAX_COMPLETE = 16
@@ -78,7 +78,7 @@ function Odd({ matrix }: { readonly matrix: MatrixView }) {
       <p class="notice" data-level="good">
         {matrix.rows.every(({ cells }) => cells.every((cell) => cell?.sees !== false))
           ? `All ${matrix.nodes.length} nodes see each other.`
-          : 'No node misses a link that it should have.'}
+          : 'No expected links are missing.'}
       </p>
     )
   }

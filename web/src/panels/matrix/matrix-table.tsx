@@ -55,8 +55,8 @@ export function MatrixTable({ matrix, shown }: MatrixTableProps) {
 }
 
 const CAPTIONS: Readonly<Record<Shown, string>> = {
-  sees: 'Links from the node of a row to the node of a column',
-  rtt: 'Round-trip times from the node of a row to the node of a column',
+  sees: 'Links from the node in each row to the node in each column',
+  rtt: 'Round-trip times from the node in each row to the node in each column',
 }
 
 function classOf(cell: MatrixCell | null): string {

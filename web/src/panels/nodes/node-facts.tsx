@@ -86,9 +86,9 @@ function memoryFacts({ memory }: NodeView): Fact[] {
 }
 
 const SUPPLIES: Readonly<Record<string, string>> = {
-  heap: 'heap of V8',
-  container: 'memory of the container',
-  machine: 'memory of the machine',
+  heap: 'V8 heap',
+  container: 'container memory',
+  machine: 'system memory',
 }
 
 /** Memory and disk usage of the process and its host. */
@@ -122,7 +122,7 @@ function networkFacts({ listening, servesEpmd, seenBy, certificates, since, answ
   }
   if (servesEpmd !== null) facts.push(['serves EPMD', servesEpmd ? 'yes' : 'no'])
   facts.push(['connected from', seenBy.length === 0 ? 'no node' : seenBy.map(shortName).join(', ')])
-  if (answer.at !== null) facts.push(['last answer', <Clock key="answer" at={answer.at} />])
+  if (answer.at !== null) facts.push(['last response', <Clock key="answer" at={answer.at} />])
   for (const { subject, expires, of } of certificates) {
     facts.push([
       `certificate, ${of === 'own' ? 'its own' : `of ${shortName(of)}`}`,

@@ -29,7 +29,7 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
       }),
     ],
     [
-      'Loudest topics',
+      'Busiest topics',
       topics.map(({ node, pubsub, rate, topic }) => {
         const href = hrefOf('pubsub', undefined, { pubsub, filter: topic })
         return { name: topic, where: shortName(node), value: `${formatCount(rate)}/s`, href }

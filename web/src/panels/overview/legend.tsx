@@ -24,7 +24,7 @@ export function Legend() {
         <svg viewBox="0 0 34 10" aria-hidden="true" class="legend-line">
           <path d="M1 5h32" stroke-width="2" stroke-dasharray="2 5" stroke-linecap="round" />
         </svg>{' '}
-        dialling
+        connecting
       </li>
     </ul>
   )

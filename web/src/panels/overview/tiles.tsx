@@ -12,7 +12,7 @@ interface TilesProps {
 /** Shows a large cluster as tiles, least healthy first. A map would be an unreadable tangle of lines. */
 export function Tiles({ nodes, signs }: TilesProps) {
   return (
-    <ul class="tiles" aria-label="Nodes, the worst first">
+    <ul class="tiles" aria-label="Nodes, least healthy first">
       {worstFirst(nodes, signs).map((node) => {
         const sign = signs.get(node.name)
         return (

@@ -74,7 +74,7 @@ function Hits({ text }: { readonly text: string }) {
         keyOf={({ kind, name, node, of }) => `${kind} ${name} ${node} ${of}`}
         empty={<Empty title="No process, topic or key has this name" />}
       />
-      {page.more && <p class="soft">There are more. Enter more of the name to find them.</p>}
+      {page.more && <p class="soft">There are more results. Refine your search to see them.</p>}
     </>
   )
 }

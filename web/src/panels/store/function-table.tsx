@@ -59,7 +59,7 @@ export function FunctionTable({ store }: { readonly store: StoreView }) {
         param="sortFunctions"
         empty={
           <Empty title="No functions">
-            Functions are disabled unless the option <code>functions</code> allows nodes to define them.
+            Functions are disabled unless the <code>functions</code> option allows nodes to define them.
           </Empty>
         }
       />

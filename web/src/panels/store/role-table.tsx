@@ -17,7 +17,7 @@ const COLUMNS: readonly Column<RoleView>[] = [
     id: 'waiting',
     minor: true,
     label: 'Waiting',
-    hint: 'Candidates that wait for it',
+    hint: 'Candidates waiting to take over',
     numeric: true,
     cell: ({ waiting }) => formatCount(waiting),
     value: ({ waiting }) => waiting,
