@@ -6,9 +6,9 @@ import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
 /** How long a BEAM node that closed its connections is reported. */
-const BEAM_GONE = 10 * 60_000
+const BEAM_DEPARTURE_TTL_MS = 10 * 60_000
 /** Nodes that become unresponsive within this time of each other are assumed to share a cause. */
-const AT_ONCE = 30_000
+const CORRELATION_WINDOW_MS = 30_000
 
 /**
  * Finds nodes that are lost, unresponsive, partitioned or rejected.
@@ -31,74 +31,75 @@ export function absentNodes(
     }),
   )
   const found: Found[] = []
-  const unreachable: Unreachable[] = silentNodes(model)
+  const unreachable: Unreachable[] = findUnresponsiveNodes(model)
   for (const departure of departed) {
     const { at, heardAt, hidden, left, node, ours, reason } = departure
     // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
     if (left || (hidden && !ours)) continue
-    const obstacle = obstacleOf(node, model)
+    const failure = findConnectFailure(node, model)
     const base = { subject: nameOf(node), nodes: [node], since: at, noted: true }
     if (!ours && reason === 'connection_closed') {
       // Do not downgrade an existing alarm to a warning just because the node has now exited.
       const kind = alarmed.has(node) ? 'lost' : 'gone'
-      if (now - at < BEAM_GONE) found.push({ ...base, kind, reason: null, clearsAt: at + BEAM_GONE })
-    } else if (obstacle?.runs === true) {
-      found.push({ ...base, ...obstacle.cure, kind: 'lost', reason: obstacle.reason })
-    } else if (reason === 'net_tick_timeout' && obstacle?.runs !== false) {
+      if (now - at < BEAM_DEPARTURE_TTL_MS)
+        found.push({ ...base, kind, reason: null, clearsAt: at + BEAM_DEPARTURE_TTL_MS })
+    } else if (failure?.runs === true) {
+      found.push({ ...base, ...failure.cure, kind: 'lost', reason: failure.reason })
+    } else if (reason === 'net_tick_timeout' && failure?.runs !== false) {
       // Other nodes may still be connected to it, so remove any duplicate entry.
       const silent = unreachable.findIndex((it) => it.node === node)
       if (silent !== -1) unreachable.splice(silent, 1)
       unreachable.push({ node, since: heardAt ?? at, isConnected: false })
     } else if (!restarting.has(node)) {
-      found.push({ ...base, kind: 'lost', reason: LOSSES[reason] ?? reason })
+      found.push({ ...base, kind: 'lost', reason: LOSS_DESCRIPTIONS[reason] ?? reason })
     }
   }
-  found.push(...unreachableNodes(unreachable, model, nameOf))
+  found.push(...classifyUnreachableNodes(unreachable, model, nameOf))
   const explained = new Set(unreachable.map(({ node }) => node))
   const others = pairs.filter(({ from, to }) => !explained.has(from) && !explained.has(to))
-  return [...found, ...cuts(others, model, nameOf), ...missingNodes(departed, model, nameOf)]
+  return [...found, ...findDisconnectedPairs(others, model, nameOf), ...findMissingNodes(departed, model, nameOf)]
 }
 
-const LOSSES: Readonly<Record<string, string>> = {
+const LOSS_DESCRIPTIONS: Readonly<Record<string, string>> = {
   connection_closed: 'it was killed or crashed',
   net_tick_timeout: 'it hung and then exited',
   protocol_error: 'it violated the protocol',
 }
 
 /** The reason a node cannot connect, and whether it is running (`undefined` if unknown). */
-interface Obstacle {
+interface ConnectFailure {
   readonly reason: string
   readonly runs: boolean | undefined
   readonly cure: Pick<Found, 'advice' | 'command'>
 }
 
 /** Advice for nodes that are running but cannot connect, by error code. */
-const CURES: Readonly<Record<string, string>> = {
+const ADVICE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
   ERR_CONNECT_COOKIE: 'It is running. Restart it with the same cookie as the other nodes.',
   ERR_CONNECT_NOT_ALLOWED: 'It is running. Add it to the allow option on the other nodes.',
   ERR_CONNECT_TLS_EXPIRED: 'It is running. Renew its certificate; it reloads the file automatically.',
 }
 
 /** Finds why the last connection to or from a node failed. Checks the local node first, then all other nodes. */
-function obstacleOf(name: string, model: ClusterModel): Obstacle | undefined {
+function findConnectFailure(name: string, model: ClusterModel): ConnectFailure | undefined {
   const command = isWord(name) ? `tsunagi doctor ${name}` : null
   const unknown = { advice: 'It is running but cannot connect. Check which step fails.', command }
   for (const { links, refusals, sees } of [model.self, ...model.nodes]) {
     const refusal = refusals.find(({ node }) => node === name)
-    if (refusal !== undefined) return { reason: withoutName(refusal.reason, name), runs: true, cure: unknown }
+    if (refusal !== undefined) return { reason: stripNodeName(refusal.reason, name), runs: true, cure: unknown }
     const link = sees === undefined ? undefined : links.find(({ to }) => to === name)
     // Until a reconnect fails, `error` holds the disconnect reason rather than a connect error.
     if (link?.state === 'connected' || link?.error?.code.startsWith('ERR_') !== true) continue
     const { code, reason } = link.error
-    const advice = CURES[code]
+    const advice = ADVICE_BY_ERROR_CODE[code]
     const cure = advice === undefined ? unknown : { advice, command: null }
-    return { reason: withoutName(reason, name), runs: runsAfter(code), cure }
+    return { reason: stripNodeName(reason, name), runs: runsAfter(code), cure }
   }
   return undefined
 }
 
 /** Strips the node name that many error messages start with, because the problem text already includes it. */
-function withoutName(reason: string, node: string): string {
+function stripNodeName(reason: string, node: string): string {
   if (reason.startsWith(`${node}: `)) return reason.slice(node.length + 2)
   return reason.startsWith(`${node} `) ? `it ${reason.slice(node.length + 1)}` : reason
 }
@@ -111,7 +112,7 @@ interface Unreachable {
 }
 
 /** Finds nodes that are connected but respond to neither report requests nor pings. */
-function silentNodes(model: ClusterModel): Unreachable[] {
+function findUnresponsiveNodes(model: ClusterModel): Unreachable[] {
   const silent = new Map<string, number | undefined>()
   // On a congested connection, requests and replies wait in the send queue, so a timeout says nothing about the peer.
   const full = new Set<string>()
@@ -140,21 +141,23 @@ function silentNodes(model: ClusterModel): Unreachable[] {
  * Classifies unreachable nodes. A single node is probably hung. If several nodes on other hosts become unreachable at
  * about the same time, a network partition is assumed, and they may well still be connected to each other.
  */
-function unreachableNodes(all: readonly Unreachable[], model: ClusterModel, nameOf: NameOf): Found[] {
+function classifyUnreachableNodes(all: readonly Unreachable[], model: ClusterModel, nameOf: NameOf): Found[] {
   const names = new Set(all.map(({ node }) => node))
   const hostOf = (node: string): string => splitNodeName(node)?.host ?? node
   const here = membersOf(model).filter((node) => !names.has(node.name) && (node.isSelf || node.sees !== undefined))
   const reachable = new Set([model.self, ...here].map(({ name }) => hostOf(name)))
-  const away = all.filter(({ node }) => !reachable.has(hostOf(node)))
-  const split = away.filter((one) => {
-    return away.some((other) => other !== one && Math.abs((one.since ?? 0) - (other.since ?? 0)) < AT_ONCE)
+  const onUnreachableHosts = all.filter(({ node }) => !reachable.has(hostOf(node)))
+  const split = onUnreachableHosts.filter((one) => {
+    return onUnreachableHosts.some(
+      (other) => other !== one && Math.abs((one.since ?? 0) - (other.since ?? 0)) < CORRELATION_WINDOW_MS,
+    )
   })
   const single = all.filter((one) => !split.includes(one))
   const found = single.map(({ isConnected, node, since }): Found => {
     const base = { subject: nameOf(node), nodes: [node], since }
     if (isConnected) return { ...base, kind: 'silent', reason: null }
     const command = isWord(node) ? `tsunagi status --dismiss ${node}` : null
-    return { ...base, kind: 'silent', reason: null, noted: true, advice: GIVEN_UP, command, dismissible: true }
+    return { ...base, kind: 'silent', reason: null, noted: true, advice: TIMED_OUT_ADVICE, command, dismissible: true }
   })
   if (split.length === 0) return found
   const nodes = split.map(({ node }) => node).sort(compareNames)
@@ -167,11 +170,11 @@ function unreachableNodes(all: readonly Unreachable[], model: ClusterModel, name
 }
 
 /** Advice for a node whose connections have timed out. */
-const GIVEN_UP =
+const TIMED_OUT_ADVICE =
   'Its process is hung or its host is unreachable. Restart it. If it was removed permanently, dismiss the loss.'
 
 /** Finds pairs of running nodes that are not connected to each other. */
-function cuts(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): Found[] {
+function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): Found[] {
   const found = new Map<string, OddPair[]>()
   for (const pair of pairs) {
     const { from, to } = pair
@@ -183,7 +186,7 @@ function cuts(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): F
     const [{ from, to }] = both as [OddPair]
     const errors = both.flatMap((pair) => {
       const error = model.find(pair.from)?.links.find((link) => link.to === pair.to)?.error
-      return error == null ? [] : [withoutName(error.reason, pair.to)]
+      return error == null ? [] : [stripNodeName(error.reason, pair.to)]
     })
     return {
       kind: 'cut',
@@ -194,7 +197,9 @@ function cuts(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): F
       reason: errors[0] ?? null,
       nodes: [from, to],
       links: both.map(({ from, to }) => ({ from, to })),
-      since: Math.min(...both.map((pair) => Math.min(pair.since, cutSince(pair.from, pair.to, model) ?? pair.since))),
+      since: Math.min(
+        ...both.map((pair) => Math.min(pair.since, disconnectedSince(pair.from, pair.to, model) ?? pair.since)),
+      ),
       noted: true,
     }
   })
@@ -211,7 +216,7 @@ function lostAt(from: string, to: string, model: ClusterModel): number | undefin
 }
 
 /** Returns the time since which two nodes have been reachable by others but not connected. Undefined if unknown. */
-function cutSince(from: string, to: string, model: ClusterModel): number | undefined {
+function disconnectedSince(from: string, to: string, model: ClusterModel): number | undefined {
   const lost = lostAt(from, to, model)
   if (lost === undefined) return undefined
   const links = [...model.nodes].flatMap((node) => (isCurrent(node) ? node.links : []))
@@ -224,17 +229,17 @@ function cutSince(from: string, to: string, model: ClusterModel): number | undef
 }
 
 /** Finds expected nodes that never connected, and nodes that return but are rejected, such as for a wrong cookie. */
-function missingNodes(departed: readonly DepartureReport[], model: ClusterModel, nameOf: NameOf): Found[] {
+function findMissingNodes(departed: readonly DepartureReport[], model: ClusterModel, nameOf: NameOf): Found[] {
   const gone = new Map(departed.map((departure) => [departure.node, departure]))
   const found = new Map<string, Found>()
   for (const node of model.nodes) {
     if (node.state !== 'connecting') continue
-    const obstacle = obstacleOf(node.name, model)
+    const failure = findConnectFailure(node.name, model)
     const departure = gone.get(node.name)
     // A node that shut down gracefully is reported only if it is running again.
-    if (departure !== undefined && (!departure.left || obstacle?.runs !== true)) continue
-    const cure = obstacle?.runs === true ? obstacle.cure : {}
-    const base = about(node, 'missing', nameOf, obstacle?.reason ?? null)
+    if (departure !== undefined && (!departure.left || failure?.runs !== true)) continue
+    const cure = failure?.runs === true ? failure.cure : {}
+    const base = about(node, 'missing', nameOf, failure?.reason ?? null)
     const times = [...model.nodes].flatMap(({ links, name }) => {
       return links.some(({ to, wantedBy }) => to === node.name && wantedBy.length > 0)
         ? (lostAt(name, node.name, model) ?? [])
@@ -245,7 +250,7 @@ function missingNodes(departed: readonly DepartureReport[], model: ClusterModel,
   for (const { refusals } of model.nodes) {
     for (const { at, node, reason } of refusals) {
       if (found.has(node) || model.isUp(node) || gone.get(node)?.left === false) continue
-      const base = { subject: nameOf(node), reason: withoutName(reason, node), nodes: [node], since: at }
+      const base = { subject: nameOf(node), reason: stripNodeName(reason, node), nodes: [node], since: at }
       found.set(node, { ...base, kind: 'missing', noted: true })
     }
   }

@@ -52,9 +52,9 @@ export async function ask(
     throw asAskError(error)
   }
   if (!isTuple(reply) || reply.length !== 2) throw new AskError('invalid', 'its response is malformed')
-  const [verdict, answer] = reply
-  if (verdict === atom('error')) throw refusalOf(answer)
-  if (verdict !== atom('ok') || typeof answer !== 'string') throw new AskError('invalid', 'its response is malformed')
+  const [status, answer] = reply
+  if (status === atom('error')) throw errorFromReply(answer)
+  if (status !== atom('ok') || typeof answer !== 'string') throw new AskError('invalid', 'its response is malformed')
   if (answer.length > MAX_ANSWER) throw new AskError('invalid', 'its response is too long')
   try {
     return JSON.parse(answer)
@@ -74,10 +74,10 @@ export async function askReport(
   name: string,
   question: ReportQuestion,
   options: AskOptions,
-  aheadOf = (_report: Shaped<typeof reportOrigin>): number => 0,
+  getClockOffset = (_report: Shaped<typeof reportOrigin>): number => 0,
 ): Promise<Report> {
   const answer = await ask(node, name, 'report', question, options)
-  const report = readAnswer(answer, reportShape, aheadOf(readAnswer(answer, reportOrigin)))
+  const report = readAnswer(answer, reportShape, getClockOffset(readAnswer(answer, reportOrigin)))
   if (report.node.name !== name) throw new AskError('invalid', 'its report is about another node')
   return report
 }
@@ -91,13 +91,13 @@ export function readAnswer<T>(answer: unknown, shape: Shape<T>, ahead?: number):
   }
 }
 
-function refusalOf(why: Term): AskError {
-  if (why === atom('refused')) return new AskError('refused', 'it does not allow actions from other nodes')
-  if (why === atom('busy')) return new AskError('late', 'it received too many requests')
-  if (why === atom('version')) return new AskError('refused', 'it uses a different version of the report format')
-  const [tag, text] = isTuple(why) && why.length === 2 ? (why as unknown as [Term, Term]) : []
+function errorFromReply(reason: Term): AskError {
+  if (reason === atom('refused')) return new AskError('refused', 'it does not allow actions from other nodes')
+  if (reason === atom('busy')) return new AskError('late', 'it received too many requests')
+  if (reason === atom('version')) return new AskError('refused', 'it uses a different version of the report format')
+  const [tag, text] = isTuple(reason) && reason.length === 2 ? (reason as unknown as [Term, Term]) : []
   if (tag === atom('failed') && typeof text === 'string') return new AskError('refused', cut(text, 300))
-  return new AskError('refused', `it answered ${cut(print(why), 100)}`)
+  return new AskError('refused', `it answered ${cut(print(reason), 100)}`)
 }
 
 /** Converts the error from a failed call or `rpc`. */

@@ -31,13 +31,13 @@ export interface BeamState {
 /** Limits on how much of a response is read. */
 const MAX_NODES = 1000
 const MAX_NAMES = 50
-const MAX_MEMORY = 20
+const MAX_MEMORY_ENTRIES = 20
 /** Sorting more names than this would block the event loop. */
-const MAX_SORTED = 20_000
+const MAX_SORTED_NAMES = 20_000
 
-type Question = readonly [module: string, fn: string, ...args: Term[]]
+type RemoteCall = readonly [module: string, fn: string, ...args: Term[]]
 
-const IDENTITY: readonly Question[] = [
+const IDENTITY_CALLS: readonly RemoteCall[] = [
   ['erlang', 'system_info', atom('otp_release')],
   ['erlang', 'system_info', atom('version')],
   ['erlang', 'system_info', atom('start_time')],
@@ -51,7 +51,7 @@ const IDENTITY: readonly Question[] = [
   ['inet', 'gethostname'],
 ]
 
-const STATE: readonly Question[] = [
+const STATE_CALLS: readonly RemoteCall[] = [
   ['erlang', 'nodes', atom('visible')],
   ['erlang', 'nodes', atom('hidden')],
   ['erlang', 'registered'],
@@ -61,52 +61,59 @@ const STATE: readonly Question[] = [
 ]
 
 /** Modules of Gleam's standard libraries, under their names on the BEAM. */
-const GLEAM = ['gleam@list', 'gleam@string', 'gleam@io', 'gleam@option', 'gleam@otp@actor', 'gleam@erlang@process']
+const GLEAM_MODULES = [
+  'gleam@list',
+  'gleam@string',
+  'gleam@io',
+  'gleam@option',
+  'gleam@otp@actor',
+  'gleam@erlang@process',
+]
 
 /** Detects the runtime, versions and operating system of a BEAM node in two or three calls. @throws ObserveRequestError */
 export async function identifyBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamIdentity> {
-  const answers = await askAll(node, name, IDENTITY, options)
-  const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = answers
+  const results = await callBatch(node, name, IDENTITY_CALLS, options)
+  const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = results
   const elixir = await elixirVersion(node, name, options)
   const gleam = elixir === undefined && (await runsGleam(node, name, options))
   return {
     runtime: elixir !== undefined ? 'elixir' : gleam ? 'gleam' : 'erlang',
-    versions: { otp: textOf(otp), erts: textOf(erts), ...(elixir === undefined ? {} : { elixir }) },
-    startedAt: startOf(start, offset, second),
+    versions: { otp: toText(otp), erts: toText(erts), ...(elixir === undefined ? {} : { elixir }) },
+    startedAt: toStartTime(start, offset, second),
     os: {
-      host: isTuple(host) ? textOf(host[1]) : '',
-      platform: isTuple(type) ? textOf(type[1]) : '',
-      release: isTuple(release) ? release.slice(0, 5).map(countOf).join('.') : textOf(release),
-      arch: textOf(architecture).split('-')[0] ?? '',
-      cpus: countOf(cpus),
-      pid: Number.parseInt(textOf(pid), 10) || 0,
+      host: isTuple(host) ? toText(host[1]) : '',
+      platform: isTuple(type) ? toText(type[1]) : '',
+      release: isTuple(release) ? release.slice(0, 5).map(toCount).join('.') : toText(release),
+      arch: toText(architecture).split('-')[0] ?? '',
+      cpus: toCount(cpus),
+      pid: Number.parseInt(toText(pid), 10) || 0,
     },
   }
 }
 
 /** Reads the current state of a BEAM node, in one call. @throws ObserveRequestError */
 export async function askBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamState> {
-  const [visible, hidden, registered, processes, runQueue, memory] = await askAll(node, name, STATE, options)
-  const names = namesOf(registered, MAX_SORTED)
+  const [visible, hidden, registered, processes, runQueue, memory] = await callBatch(node, name, STATE_CALLS, options)
+  const names = toNames(registered, MAX_SORTED_NAMES)
   return {
-    visible: namesOf(visible, MAX_NODES),
-    hidden: namesOf(hidden, MAX_NODES),
+    visible: toNames(visible, MAX_NODES),
+    hidden: toNames(hidden, MAX_NODES),
     names: names.sort().slice(0, MAX_NAMES),
     nameCount: Array.isArray(registered) ? registered.length : 0,
-    processes: countOf(processes),
-    runQueue: countOf(runQueue),
-    memory: Object.fromEntries(pairsOf(memory)),
+    processes: toCount(processes),
+    runQueue: toCount(runQueue),
+    memory: Object.fromEntries(toPairs(memory)),
   }
 }
 
 /** The registered names of a BEAM node, sorted; at most 20,000. @throws ObserveRequestError */
 export async function beamNames(node: LocalNode, name: string, options: AskOptions): Promise<string[]> {
-  const [registered] = await askAll(node, name, [['erlang', 'registered']], options)
-  return namesOf(registered, MAX_SORTED).sort()
+  const [registered] = await callBatch(node, name, [['erlang', 'registered']], options)
+  return toNames(registered, MAX_SORTED_NAMES).sort()
 }
 
 /** Limits on the depth of the supervision tree and the number of supervisors that are read. */
-const MAX_LEVELS = 8
+const MAX_TREE_DEPTH = 8
 const MAX_SUPERVISORS = 200
 
 /**
@@ -116,36 +123,40 @@ const MAX_SUPERVISORS = 200
  * @throws ObserveRequestError
  */
 export async function beamSupervisors(node: LocalNode, name: string, options: AskOptions): Promise<SupervisorView[]> {
-  const all = async (
+  const callForEach = async (
     module: string,
     fn: string,
     values: readonly Term[],
     ...more: Term[]
   ): Promise<readonly Term[]> => {
     if (values.length === 0) return []
-    return await askAll(
+    return await callBatch(
       node,
       name,
-      values.map((value): Question => [module, fn, value, ...more]),
+      values.map((value): RemoteCall => [module, fn, value, ...more]),
       options,
     )
   }
   const running = await call(node, name, 'application', 'which_applications', [], options)
   const applications = Array.isArray(running) ? running.flatMap((it) => (isTuple(it) ? [it[0]] : [])) : []
-  const masters = (await all('application_controller', 'get_master', applications)).filter(isPid)
-  const tops = (await all('application_master', 'get_child', masters)).map((it) => (isTuple(it) ? it[0] : undefined))
+  const masters = (await callForEach('application_controller', 'get_master', applications)).filter(isPid)
+  const tops = (await callForEach('application_master', 'get_child', masters)).map((it) =>
+    isTuple(it) ? it[0] : undefined,
+  )
   const found: SupervisorView[] = []
   let level = tops.filter(isPid)
-  for (let depth = 0; depth < MAX_LEVELS && level.length > 0 && found.length < MAX_SUPERVISORS; depth++) {
+  for (let depth = 0; depth < MAX_TREE_DEPTH && level.length > 0 && found.length < MAX_SUPERVISORS; depth++) {
     // Only supervisors understand the calls below. Any other process could crash on them.
-    const kinds = await all('proc_lib', 'translate_initial_call', level)
+    const kinds = await callForEach('proc_lib', 'translate_initial_call', level)
     const pids = level.filter((_pid, at) => isTuple(kinds[at]) && (kinds[at] as Tuple)[0] === atom('supervisor'))
-    const counts = (await all('supervisor', 'count_children', pids)).map(
-      (it) => Object.fromEntries(pairsOf(it)).specs ?? 0,
+    const counts = (await callForEach('supervisor', 'count_children', pids)).map(
+      (it) => Object.fromEntries(toPairs(it)).specs ?? 0,
     )
-    const names = await all('erlang', 'process_info', pids, atom('registered_name'))
+    const names = await callForEach('erlang', 'process_info', pids, atom('registered_name'))
     const short = pids.filter((_pid, at) => (counts[at] as number) <= REPORT_LIMITS.children)
-    const lists = new Map((await all('supervisor', 'which_children', short)).map((list, at) => [short[at], list]))
+    const lists = new Map(
+      (await callForEach('supervisor', 'which_children', short)).map((list, at) => [short[at], list]),
+    )
     level = []
     for (const [at, pid] of pids.entries()) {
       const list = lists.get(pid)
@@ -153,7 +164,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
       const registered = names[at]
       found.push({
         pid: pidText(pid),
-        name: isTuple(registered) ? textOf(registered[1]) : null,
+        name: isTuple(registered) ? toText(registered[1]) : null,
         strategy: null,
         restarts: null,
         maxRestarts: null,
@@ -172,7 +183,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
 /** `{Id, Child, Type, Modules}`, where `Child` is a pid, `restarting` or `undefined`. */
 function beamChild([id, child, type]: Tuple): SupervisorView['children'][number] {
   return {
-    id: isAtom(id) || typeof id === 'string' ? textOf(id) : cut(print(id), 60),
+    id: isAtom(id) || typeof id === 'string' ? toText(id) : cut(print(id), 60),
     pid: isPid(child) ? pidText(child) : null,
     type: type === atom('supervisor') ? 'supervisor' : 'worker',
     state: isPid(child) ? 'running' : child === atom('restarting') ? 'restarting' : 'stopped',
@@ -189,24 +200,24 @@ function isPid(term: Term): term is Pid {
  * Calls several functions with a single `rpc`: `lists:zipwith3(fun erlang:apply/3, Modules, Functions, Arguments)`. The
  * node needs no additional modules for this.
  */
-async function askAll(
+async function callBatch(
   node: LocalNode,
   name: string,
-  questions: readonly Question[],
+  calls: readonly RemoteCall[],
   options: AskOptions,
 ): Promise<readonly Term[]> {
   const apply = new ExternalFun(atom('erlang'), atom('apply'), 3)
-  const modules = questions.map(([module]) => atom(module))
-  const functions = questions.map(([, fn]) => atom(fn))
-  const args = questions.map(([, , ...rest]) => rest)
-  const answers = await call(node, name, 'lists', 'zipwith3', [apply, modules, functions, args], options)
-  if (Array.isArray(answers) && answers.length === questions.length) return answers
+  const modules = calls.map(([module]) => atom(module))
+  const functions = calls.map(([, fn]) => atom(fn))
+  const args = calls.map(([, , ...rest]) => rest)
+  const results = await call(node, name, 'lists', 'zipwith3', [apply, modules, functions, args], options)
+  if (Array.isArray(results) && results.length === calls.length) return results
   throw new AskError('invalid', 'its response is malformed')
 }
 
 async function elixirVersion(node: LocalNode, name: string, options: AskOptions): Promise<string | undefined> {
   try {
-    return textOf(await call(node, name, 'Elixir.System', 'version', [], options))
+    return toText(await call(node, name, 'Elixir.System', 'version', [], options))
   } catch (error) {
     if (error instanceof AskError && error.state === 'absent') return undefined
     throw error
@@ -215,8 +226,8 @@ async function elixirVersion(node: LocalNode, name: string, options: AskOptions)
 
 /** Modules are loaded on first use, so a Gleam node that has not used any of these yet is reported as Erlang. */
 async function runsGleam(node: LocalNode, name: string, options: AskOptions): Promise<boolean> {
-  const questions = GLEAM.map((module): Question => ['erlang', 'module_loaded', atom(module)])
-  return (await askAll(node, name, questions, options)).includes(true)
+  const calls = GLEAM_MODULES.map((module): RemoteCall => ['erlang', 'module_loaded', atom(module)])
+  return (await callBatch(node, name, calls, options)).includes(true)
 }
 
 async function call(
@@ -236,8 +247,8 @@ async function call(
   }
 }
 
-function startOf(start: Term, offset: Term, second: Term): number | null {
-  const perSecond = BigInt(Math.trunc(countOf(second)))
+function toStartTime(start: Term, offset: Term, second: Term): number | null {
+  const perSecond = BigInt(Math.trunc(toCount(second)))
   if (!isInteger(start) || !isInteger(offset) || perSecond <= 0n) return null
   const ms = Number(((BigInt(start) + BigInt(offset)) * 1000n) / perSecond)
   return ms > 0 && ms < 8.64e15 ? ms : null
@@ -247,13 +258,13 @@ function isInteger(term: Term): term is number | bigint {
   return typeof term === 'bigint' || Number.isSafeInteger(term)
 }
 
-function countOf(term: Term): number {
+function toCount(term: Term): number {
   const value = typeof term === 'bigint' ? Number(term) : term
   return typeof value === 'number' && Number.isFinite(value) && value > 0 ? value : 0
 }
 
 /** Converts a binary, a charlist or an atom to a string. */
-function textOf(term: Term): string {
+function toText(term: Term): string {
   if (typeof term === 'string') return cut(term, 60)
   if (isAtom(term)) return cut(term.name, 60)
   if (!Array.isArray(term)) return ''
@@ -263,7 +274,7 @@ function textOf(term: Term): string {
   return String.fromCodePoint(...(codes as number[]))
 }
 
-function namesOf(term: Term, max: number): string[] {
+function toNames(term: Term, max: number): string[] {
   if (!Array.isArray(term)) return []
   const names: string[] = []
   for (const item of term) {
@@ -273,11 +284,11 @@ function namesOf(term: Term, max: number): string[] {
   return names
 }
 
-function pairsOf(term: Term): [string, number][] {
+function toPairs(term: Term): [string, number][] {
   if (!Array.isArray(term)) return []
-  return term.slice(0, MAX_MEMORY).flatMap((pair): [string, number][] => {
+  return term.slice(0, MAX_MEMORY_ENTRIES).flatMap((pair): [string, number][] => {
     if (!isTuple(pair) || pair.length !== 2) return []
     const [name, value] = pair
-    return isAtom(name) ? [[name.name, countOf(value)]] : []
+    return isAtom(name) ? [[name.name, toCount(value)]] : []
   })
 }

@@ -4,7 +4,7 @@ import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
 /** How long a node stays in the model after it goes down. */
-const REMEMBERED = 10 * 60_000
+const DOWN_NODE_TTL_MS = 10 * 60_000
 const MAX_NODES = 500
 
 /**
@@ -91,7 +91,7 @@ export class ClusterModel {
       else if (wanted.has(node.name)) node.become('connecting', now)
       else node.become('down', now)
       if (node.answer.state !== 'none') node.fail('none', 'it is not connected')
-      const isForgotten = node.state === 'down' && now - node.since > REMEMBERED && !lost.has(node.name)
+      const isForgotten = node.state === 'down' && now - node.since > DOWN_NODE_TTL_MS && !lost.has(node.name)
       if (isForgotten) this.#nodes.delete(node.name)
     }
   }
@@ -115,7 +115,7 @@ export class ClusterModel {
 }
 
 /** Reports of a departure within this window, after clock correction, are treated as the same event. */
-const SAME = 5000
+const SAME_DEPARTURE_WINDOW_MS = 5000
 
 /** Returns each node's latest departure. It is graceful if any observer saw a graceful shutdown or a replacement. */
 function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, DepartureReport> {
@@ -126,7 +126,7 @@ function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, Depar
   const latest = new Map<string, DepartureReport>()
   for (const [node, seen] of all) {
     const last = seen.reduce((a, b) => (b.at > a.at ? b : a))
-    const same = seen.filter(({ at }) => last.at - at < SAME)
+    const same = seen.filter(({ at }) => last.at - at < SAME_DEPARTURE_WINDOW_MS)
     const at = Math.min(...same.map(({ at }) => at))
     latest.set(node, { ...last, at, left: same.some(({ left }) => left) })
   }
@@ -135,14 +135,14 @@ function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, Depar
 
 const MAX_PAIRS = 100
 /** Nodes report at slightly different times, so a disagreement is ignored until it has lasted this long. */
-const SETTLED = 2000
+const SETTLE_TIME_MS = 2000
 
 /**
  * Finds pairs of running nodes that should be connected, but where one node does not report the connection. A
  * connection is expected if the node is trying to connect, if the peer reports it, or if both are visible BEAM nodes.
  */
 export class OddPairs {
-  readonly #first = new Map<string, { readonly pair: OddPair; readonly at: number }>()
+  readonly #firstSeen = new Map<string, { readonly pair: OddPair; readonly at: number }>()
   #pairs: readonly OddPair[] = []
   #isPending = false
 
@@ -159,27 +159,29 @@ export class OddPairs {
     const found = new Map<string, OddPair>()
     for (const node of model.nodes) {
       if (node.sees === undefined) continue
-      for (const other of missedBy(node, node.sees, model)) {
+      for (const other of findMissingPeers(node, node.sees, model)) {
         if (found.size >= MAX_PAIRS) break
         const kind = model.find(other)?.sees?.has(node.name) === true ? 'asymmetric' : 'missing'
         found.set(`${node.name} ${other}`, { kind, from: node.name, to: other, since: now })
       }
     }
-    for (const key of this.#first.keys()) if (!found.has(key)) this.#first.delete(key)
+    for (const key of this.#firstSeen.keys()) if (!found.has(key)) this.#firstSeen.delete(key)
     for (const [key, pair] of found) {
-      const first = this.#first.get(key)
-      if (first === undefined) this.#first.set(key, { pair, at: now })
+      const first = this.#firstSeen.get(key)
+      if (first === undefined) this.#firstSeen.set(key, { pair, at: now })
       else if (first.pair.kind !== pair.kind) {
-        this.#first.set(key, { pair: { ...pair, since: first.pair.since }, at: first.at })
+        this.#firstSeen.set(key, { pair: { ...pair, since: first.pair.since }, at: first.at })
       }
     }
-    this.#isPending = [...this.#first.values()].some(({ at, pair }) => now - at < SETTLED && !isVisitor(pair.from))
-    this.#pairs = [...this.#first.values()].filter((it) => isSettled(it, model, now)).map(({ pair }) => pair)
+    this.#isPending = [...this.#firstSeen.values()].some(
+      ({ at, pair }) => now - at < SETTLE_TIME_MS && !isVisitor(pair.from),
+    )
+    this.#pairs = [...this.#firstSeen.values()].filter((it) => isSettled(it, model, now)).map(({ pair }) => pair)
   }
 }
 
 /** Returns the running nodes that a node should be connected to but is not. */
-function missedBy(node: KnownNode, sees: ReadonlySet<string>, model: ClusterModel): string[] {
+function findMissingPeers(node: KnownNode, sees: ReadonlySet<string>, model: ClusterModel): string[] {
   const wanted = new Set<string>()
   const barred = new Set<string>()
   for (const { state, to, wantedBy } of node.links) {
@@ -204,7 +206,7 @@ function isVisibleBeam(node: KnownNode, model: ClusterModel): boolean {
 
 /** Whether the pair was found long enough ago, and `to` is known to be up from a report made since. */
 function isSettled({ pair, at }: { pair: OddPair; at: number }, model: ClusterModel, now: number): boolean {
-  if (now - at < SETTLED) return false
+  if (now - at < SETTLE_TIME_MS) return false
   const to = model.find(pair.to)
   if (to?.isSelf === true || (to?.sees !== undefined && to.answeredAt > at)) return true
   return model.seenBy(pair.to).some((name) => {

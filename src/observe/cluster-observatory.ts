@@ -37,22 +37,22 @@ export interface ObservatoryOptions {
 }
 
 /** The polling interval, with and without listeners. */
-const INTERVAL = { watched: 1000, unwatched: 5000 }
+const POLL_INTERVAL_MS = { watched: 1000, unwatched: 5000 }
 /** Above this number of nodes the interval grows in proportion, because each node reports its links to all others. */
-const FULL_SPEED_NODES = 40
+const MAX_NODES_AT_FULL_RATE = 40
 /** The polling interval for BEAM nodes. */
-const BEAM_INTERVAL = { watched: 2000, unwatched: 10_000 }
+const BEAM_POLL_INTERVAL_MS = { watched: 2000, unwatched: 10_000 }
 /** The interval between polls that request every part of the report, including parts that no listener needs. */
-const ALL_PARTS_INTERVAL = { watched: 10_000, unwatched: 30_000 }
+const FULL_REPORT_INTERVAL_MS = { watched: 10_000, unwatched: 30_000 }
 /** Listeners get an update once all nodes have responded, or after this timeout. */
-const ROUND_TIMEOUT = 400
+const ROUND_TIMEOUT_MS = 400
 /** The delay before a local event is published, or before an out-of-schedule polling round starts. */
-const PROMPTLY = 100
+const DEBOUNCE_MS = 100
 
 const ALL_PARTS: readonly Part[] = ['topologies', 'processes', 'pubsubs', 'stores']
 
 /** The optional report part that each section needs, if any. */
-const PART_OF: Readonly<Partial<Record<SectionName, Part>>> = {
+const PART_BY_SECTION: Readonly<Partial<Record<SectionName, Part>>> = {
   discovery: 'topologies',
   processes: 'processes',
   pubsub: 'pubsubs',
@@ -105,7 +105,7 @@ class ClusterObservatory implements Observatory {
   #verdict: Verdict
   #nextRound: Timer | undefined
   #roundTimeout: Timer | undefined
-  #promptUpdate: Timer | undefined
+  #pendingUpdate: Timer | undefined
   #nextRoundAt = 0
   #allPartsAt = Number.NEGATIVE_INFINITY
   #columnAt: number
@@ -124,8 +124,8 @@ class ClusterObservatory implements Observatory {
     this.#columnAt = node.serviceHost.clock.now()
     this.#requests = new Requests(this.#model, this.#reporter)
     this.#poller = new NodePoller(node, () => this.#now, {
-      onReport: (known, report) => this.#takeHistory(known, report),
-      onPeerChange: (known, peer, isUp) => this.#notePeerChange(known, peer, isUp),
+      onReport: (known, report) => this.#recordHistory(known, report),
+      onPeerChange: (known, peer, isUp) => this.#recordPeerChange(known, peer, isUp),
     })
     this.#reportSelf(ALL_PARTS)
     this.#verdict = this.#verdicts.write(this.#model, this.#pairs.pairs, now)
@@ -145,10 +145,10 @@ class ClusterObservatory implements Observatory {
       }),
     })
     this.#stop = [
-      this.#reporter.journal.follow(() => this.#updatePromptly()),
+      this.#reporter.journal.follow(() => this.#updateSoon()),
       node.serviceHost.closeFirst(() => this.close()),
     ]
-    this.#round()
+    this.#runRound()
   }
 
   section<K extends SectionName>(name: K): View[K] {
@@ -158,7 +158,7 @@ class ClusterObservatory implements Observatory {
   follow(listener: (update: Update) => void, sections?: readonly SectionName[]): () => void {
     const isFirst = this.#followers.size === 0
     const stop = this.#followers.add(listener, sections)
-    if (isFirst || this.#followers.parts.length > 0) this.#roundPromptly()
+    if (isFirst || this.#followers.parts.length > 0) this.#pollSoon()
     return stop
   }
 
@@ -173,7 +173,7 @@ class ClusterObservatory implements Observatory {
   async act(action: Action, by = 'dashboard'): Promise<ActionResult> {
     if (!this.actions) throw new TsunagiError('ERR_UNSUPPORTED', 'actions are disabled; see the `actions` option')
     const result = await this.#requests.act(action, by, this.#poller.options)
-    this.#roundPromptly()
+    this.#pollSoon()
     return result
   }
 
@@ -186,7 +186,7 @@ class ClusterObservatory implements Observatory {
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
-    for (const timer of [this.#nextRound, this.#roundTimeout, this.#promptUpdate]) timer?.cancel()
+    for (const timer of [this.#nextRound, this.#roundTimeout, this.#pendingUpdate]) timer?.cancel()
     for (const stop of this.#stop) stop()
     this.#poller.close()
     this.#requests.close()
@@ -201,37 +201,37 @@ class ClusterObservatory implements Observatory {
     return this.#reporter.times.now
   }
 
-  get #pace(): 'watched' | 'unwatched' {
+  get #pollMode(): 'watched' | 'unwatched' {
     return this.#followers.size > 0 ? 'watched' : 'unwatched'
   }
 
   get #interval(): number {
-    return Math.round(INTERVAL[this.#pace] * Math.max(1, this.#model.size / FULL_SPEED_NODES))
+    return Math.round(POLL_INTERVAL_MS[this.#pollMode] * Math.max(1, this.#model.size / MAX_NODES_AT_FULL_RATE))
   }
 
   /** Asks all nodes for reports and schedules the next round. */
-  #round(): void {
+  #runRound(): void {
     if (this.#closed) return
     const { clock } = this.#node.serviceHost
     const now = clock.now()
-    const pace = this.#pace
+    const pollMode = this.#pollMode
     // Rounds can come slightly early.
-    const wantsAll = now - this.#allPartsAt >= ALL_PARTS_INTERVAL[pace] * 0.9
+    const wantsAll = now - this.#allPartsAt >= FULL_REPORT_INTERVAL_MS[pollMode] * 0.9
     if (wantsAll) this.#allPartsAt = now
-    const parts = wantsAll ? ALL_PARTS : [...new Set([...this.#followers.parts, ...this.#doubtfulParts()])]
+    const parts = wantsAll ? ALL_PARTS : [...new Set([...this.#followers.parts, ...this.#partsWithProblems()])]
     this.#reportSelf(parts)
-    const poll = { parts, watched: pace === 'watched', beamInterval: BEAM_INTERVAL[pace] }
+    const poll = { parts, watched: pollMode === 'watched', beamInterval: BEAM_POLL_INTERVAL_MS[pollMode] }
     const polls = Array.from(this.#model.nodes, (known) => this.#poller.poll(known, poll))
     void Promise.all(polls).then(() => this.#update())
     this.#roundTimeout?.cancel()
-    this.#roundTimeout = clock.after(ROUND_TIMEOUT, () => this.#update())
+    this.#roundTimeout = clock.after(ROUND_TIMEOUT_MS, () => this.#update())
     this.#schedule(this.#interval)
   }
 
   /**
    * Returns the report parts that show a problem. They are polled every round to confirm it and to clear it promptly.
    */
-  #doubtfulParts(): Part[] {
+  #partsWithProblems(): Part[] {
     const nodes = [...this.#model.nodes]
     const parts: Part[] = nodes.some(hasDoubtfulStore) ? ['stores'] : []
     if (nodes.some(({ topologies }) => topologies.some(({ errors }) => errors.length > 0))) parts.push('topologies')
@@ -242,20 +242,20 @@ class ClusterObservatory implements Observatory {
     const { clock } = this.#node.serviceHost
     this.#nextRound?.cancel()
     this.#nextRoundAt = clock.now() + ms
-    this.#nextRound = clock.after(ms, () => this.#round())
+    this.#nextRound = clock.after(ms, () => this.#runRound())
   }
 
   /** Moves the next polling round forward, because a viewer is waiting for data. */
-  #roundPromptly(): void {
-    if (this.#closed || this.#nextRoundAt - this.#node.serviceHost.clock.now() <= PROMPTLY) return
-    this.#schedule(PROMPTLY)
+  #pollSoon(): void {
+    if (this.#closed || this.#nextRoundAt - this.#node.serviceHost.clock.now() <= DEBOUNCE_MS) return
+    this.#schedule(DEBOUNCE_MS)
   }
 
   /** Publishes an event on this node without waiting for the next round. */
-  #updatePromptly(): void {
-    if (this.#closed || this.#promptUpdate !== undefined) return
-    this.#promptUpdate = this.#node.serviceHost.clock.after(PROMPTLY, () => {
-      this.#promptUpdate = undefined
+  #updateSoon(): void {
+    if (this.#closed || this.#pendingUpdate !== undefined) return
+    this.#pendingUpdate = this.#node.serviceHost.clock.after(DEBOUNCE_MS, () => {
+      this.#pendingUpdate = undefined
       this.#reportSelf([])
       this.#update()
     })
@@ -263,27 +263,31 @@ class ClusterObservatory implements Observatory {
 
   #reportSelf(parts: readonly Part[]): void {
     const { self } = this.#model
-    const report = this.#reporter.report({ parts: [...parts], ...self.lastEvent, watched: this.#pace === 'watched' })
+    const report = this.#reporter.report({
+      parts: [...parts],
+      ...self.lastEvent,
+      watched: this.#pollMode === 'watched',
+    })
     self.take(report, this.#now)
-    this.#takeHistory(self, report)
+    this.#recordHistory(self, report)
     this.#model.update(this.#now)
   }
 
   /** Adds the events and samples of a report to the timeline and the charts. */
-  #takeHistory(known: KnownNode, { events, run, samples }: Report): void {
+  #recordHistory(known: KnownNode, { events, run, samples }: Report): void {
     for (const event of events) this.#timeline.add(known.name, run, event)
     if (samples !== null) this.#charts.fill(known.name, samples)
   }
 
   /** BEAM nodes keep no journal, so their events are derived from changes in their connections. */
-  #notePeerChange(known: KnownNode, peer: string, isUp: boolean): void {
+  #recordPeerChange(known: KnownNode, peer: string, isUp: boolean): void {
     const text = isUp ? `${peer} is up` : `${peer} is down`
     const kind = isUp ? 'node-up' : 'node-down'
     this.#timeline.note(known.name, this.#now, { kind, severity: isUp ? 'good' : 'error', peer, text })
   }
 
   /** Adds new and resolved problems to the timeline, unless the nodes already report them as events. */
-  #noteProblems(): void {
+  #recordProblems(): void {
     for (const { at, isOver, problem } of this.#verdicts.takeChanges()) {
       const { kind, level, nodes, reason, what } = problem
       if (KINDS[kind].inJournal === true) continue
@@ -307,7 +311,7 @@ class ClusterObservatory implements Observatory {
     this.#pairs.update(this.#model, now)
     const verdict = this.#verdicts.write(this.#model, this.#pairs.pairs, now)
     this.#verdict = { ...verdict, settled: verdict.settled && !this.#pairs.isPending }
-    this.#noteProblems()
+    this.#recordProblems()
     this.#sections.invalidate()
     const column = this.#addColumn()
     const events = this.#timeline.takeChanges()
@@ -348,7 +352,7 @@ class UpdateFollowers {
 
   /** The parts of reports that these sections need. */
   get parts(): readonly Part[] {
-    return [...this.sections].flatMap((name) => PART_OF[name] ?? [])
+    return [...this.sections].flatMap((name) => PART_BY_SECTION[name] ?? [])
   }
 
   /** @returns a function that removes the follower. @throws OptionError */

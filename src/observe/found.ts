@@ -41,9 +41,9 @@ export type NameOf = (node: string) => string
 
 export function namesIn(model: ClusterModel): NameOf {
   const counts = new Map<string, number>()
-  const aliveOf = (node: string): string => splitNodeName(node)?.alive ?? node
-  for (const { name } of model.nodes) counts.set(aliveOf(name), (counts.get(aliveOf(name)) ?? 0) + 1)
-  return (node) => ((counts.get(aliveOf(node)) ?? 0) > 1 ? node : aliveOf(node))
+  const shortName = (node: string): string => splitNodeName(node)?.alive ?? node
+  for (const { name } of model.nodes) counts.set(shortName(name), (counts.get(shortName(name)) ?? 0) + 1)
+  return (node) => ((counts.get(shortName(node)) ?? 0) > 1 ? node : shortName(node))
 }
 
 export function about({ name }: KnownNode, kind: ProblemKind, nameOf: NameOf, reason: string | null): Found {
@@ -61,9 +61,9 @@ export function isCurrent({ answer, sees }: KnownNode): boolean {
 }
 
 /** Formats a list of at most `max` names, such as `a b c and 7 more`. */
-export function listOf(names: readonly string[], most: number, separator = ', '): string {
-  const more = names.length - most
-  return more <= 0 ? names.join(separator) : `${names.slice(0, most).join(separator)} and ${more} more`
+export function listOf(names: readonly string[], max: number, separator = ', '): string {
+  const more = names.length - max
+  return more <= 0 ? names.join(separator) : `${names.slice(0, max).join(separator)} and ${more} more`
 }
 
 /** Formats a size, such as `1.2 GB`. */

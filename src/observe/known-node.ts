@@ -34,7 +34,7 @@ import type {
  */
 export type NodeFacts = Omit<NodeView, 'name' | 'self' | 'state' | 'since' | 'left' | 'answer' | 'seenBy'>
 
-const UNKNOWN: NodeFacts = {
+const UNKNOWN_FACTS: NodeFacts = {
   runtime: 'unknown',
   version: null,
   versions: {},
@@ -63,7 +63,7 @@ export interface KnownPubSub {
 }
 
 /** Changes in a node's clock offset that are smaller than this are ignored. */
-const CLOCK_TOLERANCE = 1000
+const CLOCK_TOLERANCE_MS = 1000
 
 /**
  * One node of the cluster as observed from here. Reports of Tsunagi nodes and answers of BEAM nodes are converted to
@@ -79,7 +79,7 @@ export class KnownNode {
   answeredAt = 0
   /** Whether the node has responded since it last connected. Until then, its name may belong to a different node. */
   confirmed = false
-  facts: NodeFacts = UNKNOWN
+  facts: NodeFacts = UNKNOWN_FACTS
   /** Sorted by `to`. Outdated while {@link sees} is undefined. */
   links: readonly LinkView[] = []
   /** The nodes it reports being connected to; undefined if there is no current report. */
@@ -122,7 +122,7 @@ export class KnownNode {
   /** The last journal event received from it, and the run it belongs to. */
   lastEvent: { run: string | null; revision: number } = { run: null, revision: 0 }
   #report: Report | undefined
-  #pubsubsBefore: { readonly at: number; readonly pubsubs: readonly PubSubReport[] } | undefined
+  #previousPubSubs: { readonly at: number; readonly pubsubs: readonly PubSubReport[] } | undefined
   #traffic = new TrafficMeter()
   /** The node's latest counters, and the rates computed from them and the previous counters. */
   #reading: Reading | undefined
@@ -153,7 +153,7 @@ export class KnownNode {
 
   /** Marks the node as a Tsunagi node based on a peer's information, even if it sends no reports itself. */
   becomeTsunagi(): void {
-    if (!this.isTsunagi) this.facts = { ...UNKNOWN, runtime: 'typescript' }
+    if (!this.isTsunagi) this.facts = { ...UNKNOWN_FACTS, runtime: 'typescript' }
   }
 
   /**
@@ -166,7 +166,7 @@ export class KnownNode {
     this.ahead = { least, most }
     // Use the smallest plausible offset, so that network latency does not shift the timestamps in every report.
     const ahead = least > 0 ? least : Math.min(0, most)
-    if (run !== this.#report?.run || Math.abs(ahead - this.correction) > CLOCK_TOLERANCE) this.correction = ahead
+    if (run !== this.#report?.run || Math.abs(ahead - this.correction) > CLOCK_TOLERANCE_MS) this.correction = ahead
     return this.correction
   }
 
@@ -175,17 +175,17 @@ export class KnownNode {
    */
   take(report: Report, now: number): void {
     const isNewRun = this.#report?.run !== report.run
-    if (isNewRun) this.#forgetCounters()
+    if (isNewRun) this.#resetCounters()
     this.#report = report
     if (this.#reading === undefined || report.at > this.#reading.at) this.#measure(report)
     const revision = isNewRun ? 0 : this.lastEvent.revision
     this.lastEvent = { run: report.run, revision: Math.max(revision, ...report.events.map((event) => event.revision)) }
-    this.facts = this.#factsOf(report)
-    this.links = report.links.map((link) => this.#linkOf(link)).sort(byPeer)
+    this.facts = this.#toFacts(report)
+    this.links = report.links.map((link) => this.#toLinkView(link)).sort(byPeer)
     this.tsunagiPeers = new Set(report.links.filter((link) => link.ours).map((link) => link.to))
-    this.#takeParts(report, now)
-    this.#takeTroubles(report)
-    this.#answered(now)
+    this.#applyParts(report, now)
+    this.#applyHealth(report)
+    this.#markResponded(now)
   }
 
   /** Returns when a condition started according to the node, or undefined if unknown. See `ConditionStartTimes`. */
@@ -200,7 +200,7 @@ export class KnownNode {
     const memoryOf = (kind: string): number | null => memory[kind] ?? null
     this.identity = identity
     this.facts = {
-      ...UNKNOWN,
+      ...UNKNOWN_FACTS,
       runtime,
       version: (runtime === 'elixir' ? versions.elixir : versions.otp) ?? null,
       versions,
@@ -224,7 +224,7 @@ export class KnownNode {
       ...hidden.map((to) => beamLink(this.name, to, 'hidden')),
     ].sort(byPeer)
     this.processes = { node: this.name, count: processes, names, nameCount, top: [] }
-    this.#answered(now)
+    this.#markResponded(now)
   }
 
   /**
@@ -241,8 +241,8 @@ export class KnownNode {
     this.rtt = undefined
     this.confirmed = false
     this.facts = { ...this.facts, traffic: null, cpu: null }
-    this.#pubsubsBefore = undefined
-    this.#forgetCounters()
+    this.#previousPubSubs = undefined
+    this.#resetCounters()
   }
 
   /**
@@ -261,14 +261,14 @@ export class KnownNode {
     return { ...sampleOf(before, reading).values, ...rtt }
   }
 
-  #answered(now: number): void {
+  #markResponded(now: number): void {
     this.sees = new Set(this.links.filter((link) => link.state === 'connected').map((link) => link.to))
     this.confirmed = true
     this.answeredAt = now
     this.answer = { state: 'answers', at: now, reason: null }
   }
 
-  #factsOf({ links, node, vitals }: Report): NodeFacts {
+  #toFacts({ links, node, vitals }: Report): NodeFacts {
     const { actions, creation, listening, loopDelay, memory, os, processes, servesEpmd, versions, visible } = node
     const { rss: total, ...heap } = memory
     const own = node.certificates.map(({ subject, expires }): CertificateView => ({ subject, expires, of: 'own' }))
@@ -298,7 +298,7 @@ export class KnownNode {
     }
   }
 
-  #linkOf(link: LinkReport): LinkView {
+  #toLinkView(link: LinkReport): LinkView {
     const { dialled, hidden, ours: _, tls, ups, ...same } = link
     return {
       ...same,
@@ -311,7 +311,7 @@ export class KnownNode {
     }
   }
 
-  #takeParts({ at, node, processes, pubsubs, stores, topologies }: Report, now: number): void {
+  #applyParts({ at, node, processes, pubsubs, stores, topologies }: Report, now: number): void {
     if (topologies !== null) {
       const views = topologies.map((topology) => ({ ...topology, node: this.name, actions: node.actions }))
       this.topologies = views.sort((a, b) => (a.name < b.name ? -1 : 1))
@@ -321,13 +321,13 @@ export class KnownNode {
       this.stores = stores
       this.storesAt = now
     }
-    if (pubsubs !== null && at !== this.#pubsubsBefore?.at) {
-      this.pubsubs = pubsubs.map((pubsub) => this.#pubsubOf(pubsub, at))
-      this.#pubsubsBefore = { at, pubsubs }
+    if (pubsubs !== null && at !== this.#previousPubSubs?.at) {
+      this.pubsubs = pubsubs.map((pubsub) => this.#toKnownPubSub(pubsub, at))
+      this.#previousPubSubs = { at, pubsubs }
     }
   }
 
-  #takeTroubles({ departures, failures, mailboxes, refusals, servers, topicRates, vitals }: Report): void {
+  #applyHealth({ departures, failures, mailboxes, refusals, servers, topicRates, vitals }: Report): void {
     const before = new Map(this.mailboxes.map(({ messages, process }) => [process, messages]))
     this.mailboxes = mailboxes.map((it) => ({ ...it, grows: it.messages > (before.get(it.process) ?? 0) }))
     this.departures = departures
@@ -338,12 +338,12 @@ export class KnownNode {
     this.vitals = vitals ?? undefined
   }
 
-  #pubsubOf(pubsub: PubSubReport, at: number): KnownPubSub {
+  #toKnownPubSub(pubsub: PubSubReport, at: number): KnownPubSub {
     const { droppedBy, engine, name, retained, subscriptions, top, topics } = pubsub
-    const before = this.#pubsubsBefore?.pubsubs.find((it) => it.name === name)
-    const seconds = (at - (this.#pubsubsBefore?.at ?? at)) / 1000
+    const before = this.#previousPubSubs?.pubsubs.find((it) => it.name === name)
+    const seconds = (at - (this.#previousPubSubs?.at ?? at)) / 1000
     const rate = (count: 'published' | 'received' | 'delivered'): number => {
-      return before === undefined ? 0 : rateOf(pubsub[count] - before[count], seconds)
+      return before === undefined ? 0 : perSecond(pubsub[count] - before[count], seconds)
     }
     const counts: PubSubNode = {
       node: this.name,
@@ -359,7 +359,7 @@ export class KnownNode {
     return { name, engine, counts, top }
   }
 
-  #forgetCounters(): void {
+  #resetCounters(): void {
     this.#traffic = new TrafficMeter()
     this.#reading = undefined
     this.#column = undefined
@@ -367,7 +367,7 @@ export class KnownNode {
 
   /** Computes rates from this report and the one before. */
   #measure({ at, links, node }: Report): void {
-    const carried = this.#traffic.add(links)
+    const deltas = this.#traffic.add(links)
     const queued = links.reduce((sum, { queuedBytes }) => sum + (queuedBytes ?? 0), 0)
     const before = this.#reading
     const reading = { at, node, traffic: this.#traffic.total, queued }
@@ -376,13 +376,13 @@ export class KnownNode {
     this.#sample = before === undefined ? undefined : sampleOf(before, reading).values
     const seconds = before === undefined ? 0 : (at - before.at) / 1000
     this.#linkRates = new Map(
-      seconds === 0 ? [] : Array.from(carried, ([to, all]) => [to, mapTraffic((key) => rateOf(all[key], seconds))]),
+      seconds === 0 ? [] : Array.from(deltas, ([to, all]) => [to, mapTraffic((key) => perSecond(all[key], seconds))]),
     )
   }
 }
 
 /** Computes a rate per second to one decimal place. Returns 0 if the counter decreased. */
-function rateOf(count: number, seconds: number): number {
+function perSecond(count: number, seconds: number): number {
   return seconds <= 0 ? 0 : rounded(Math.max(0, count) / seconds)
 }
 

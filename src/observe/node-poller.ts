@@ -7,9 +7,9 @@ import type { ObservedNode } from './report/observed-node.ts'
 import type { Part } from './report/questions.ts'
 import type { Report } from './report/report.ts'
 
-const TIMEOUT = 5000
+const REQUEST_TIMEOUT_MS = 5000
 /** How long to wait before polling a node again after it rejected a request or sent an invalid response. */
-const REFUSED_INTERVAL = 30_000
+const RETRY_AFTER_REJECTION_MS = 30_000
 
 export interface PollerEvents {
   /** A report has arrived; `node` already reflects it. */
@@ -41,7 +41,7 @@ export class NodePoller {
   }
 
   get options(): AskOptions {
-    return { timeout: TIMEOUT, signal: this.#closing.signal }
+    return { timeout: REQUEST_TIMEOUT_MS, signal: this.#closing.signal }
   }
 
   /**
@@ -53,7 +53,8 @@ export class NodePoller {
     const now = this.#node.serviceHost.clock.now()
     const { state } = known.answer
     const isBeam = known.confirmed && known.isBeam
-    const interval = state === 'refused' || state === 'invalid' ? REFUSED_INTERVAL : isBeam ? options.beamInterval : 0
+    const interval =
+      state === 'refused' || state === 'invalid' ? RETRY_AFTER_REJECTION_MS : isBeam ? options.beamInterval : 0
     // Rounds can come slightly early.
     if (now - known.askedAt < interval * 0.9) return
     known.asking = true

@@ -48,7 +48,7 @@ class OpenTelemetryTracer implements CallTracer {
   readonly #api: Api
   readonly #tracer: Tracer
   readonly #propagator: Pick<TextMapPropagator, 'inject' | 'extract'>
-  readonly #isStable = isStable()
+  readonly #isStable = usesStableConventions()
 
   constructor(api: Api, { tracerProvider, propagator }: OpenTelemetryOptions) {
     this.#api = api
@@ -99,20 +99,20 @@ class OpenTelemetryTracer implements CallTracer {
       const message = messageOf(error)
       span.recordException(error instanceof Error ? error : message)
       span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message })
-      span.setAttribute('error.type', typeOf(error))
+      span.setAttribute('error.type', errorType(error))
     }
     span.end()
   }
 }
 
 /** Whether `OTEL_SEMCONV_STABILITY_OPT_IN` selects only the stable semantic conventions. */
-function isStable(): boolean {
+function usesStableConventions(): boolean {
   const wanted = (process.env.OTEL_SEMCONV_STABILITY_OPT_IN ?? '').split(',').map((it) => it.trim())
   return wanted.includes('rpc') && !wanted.includes('rpc/dup')
 }
 
 /** An error's code, or else the name of its class. */
-function typeOf(error: unknown): string {
+function errorType(error: unknown): string {
   if (!(error instanceof Error)) return '_OTHER'
   const { code, name } = error as NodeJS.ErrnoException
   return typeof code === 'string' && code !== '' ? code : name !== 'Error' ? name : error.constructor.name

@@ -7,9 +7,9 @@ import type { FailureReport, VitalsReport } from './report/report.ts'
 import type { CertificateView, ProblemKind } from './view.ts'
 
 /** How long before its expiry a certificate is reported. */
-const EXPIRING = 14 * 24 * 60 * 60_000
+const CERTIFICATE_WARNING_MS = 14 * 24 * 60 * 60_000
 /** Above this event loop delay, a high round-trip time is attributed to the node rather than the network. */
-const BUSY_LOOP = 100
+const BUSY_EVENT_LOOP_MS = 100
 
 /** Finds the problems that nodes report about themselves and their connections. */
 export function ownProblems(model: ClusterModel, now: number, nameOf: NameOf): Found[] {
@@ -32,9 +32,9 @@ function* processProblems(node: KnownNode, nameOf: NameOf): Iterable<Found> {
   }
   for (const failure of failures) {
     const { child, firstAt, gaveUp, lastAt, supervisor } = failure
-    if (gaveUp) yield { ...on('gave-up', supervisor, crashText(failure), lastAt), noted: true }
+    if (gaveUp) yield { ...on('gave-up', supervisor, formatCrashes(failure), lastAt), noted: true }
     else if (failure.crashes >= 3) {
-      yield { ...on('crashes', child || supervisor, crashText(failure), firstAt), noted: true }
+      yield { ...on('crashes', child || supervisor, formatCrashes(failure), firstAt), noted: true }
     }
   }
   for (const { grows, messages, process } of mailboxes) {
@@ -42,9 +42,9 @@ function* processProblems(node: KnownNode, nameOf: NameOf): Iterable<Found> {
     const reason = `${messages.toLocaleString('en')} unread messages${grows ? ', growing' : ''}`
     yield on('mailbox', process, reason, node.onset(`mailbox ${process}`))
   }
-  const late = facts.eventLoop?.p99 ?? 0
-  if (late > SLOW_LOOP) {
-    yield { ...about(node, 'slow', nameOf, `${Math.round(late)} ms late`), since: node.onset('slow') }
+  const loopDelayMs = facts.eventLoop?.p99 ?? 0
+  if (loopDelayMs > SLOW_LOOP) {
+    yield { ...about(node, 'slow', nameOf, `${Math.round(loopDelayMs)} ms late`), since: node.onset('slow') }
   }
   for (const topology of topologies) {
     const [reason] = topology.errors
@@ -56,11 +56,11 @@ function* processProblems(node: KnownNode, nameOf: NameOf): Iterable<Found> {
 }
 
 /** Formats a failure, such as `"no database", 4 crashes in 2 s`. */
-function crashText({ crashes, firstAt, lastAt, reason }: FailureReport): string {
-  return `"${reason.replace(/^Error: /, '')}", ${timesText(crashes, 'crash', firstAt, lastAt)}`
+function formatCrashes({ crashes, firstAt, lastAt, reason }: FailureReport): string {
+  return `"${reason.replace(/^Error: /, '')}", ${formatOccurrences(crashes, 'crash', firstAt, lastAt)}`
 }
 
-function timesText(times: number, what: string, firstAt: number, lastAt: number): string {
+function formatOccurrences(times: number, what: string, firstAt: number, lastAt: number): string {
   const seconds = Math.max(1, Math.round((lastAt - firstAt) / 1000))
   return times === 1 ? `1 ${what}` : `${times} ${what}es in ${seconds} s`
 }
@@ -78,7 +78,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NameOf): It
     // If both ends report on this connection, only the node whose name sorts first reports the latency.
     if (full || state !== 'connected' || (name > to && peer !== undefined && isCurrent(peer) && peer.isTsunagi))
       continue
-    const isBusy = [facts, peer?.facts].some((facts) => (facts?.eventLoop?.p99 ?? 0) > BUSY_LOOP)
+    const isBusy = [facts, peer?.facts].some((facts) => (facts?.eventLoop?.p99 ?? 0) > BUSY_EVENT_LOOP_MS)
     if (rtt === null || rtt.last < DISTANT || isBusy) continue
     const reason = `round trips take ${(rtt.last / 1000).toPrecision(2)} s`
     const since = node.onset(`distant ${to}`)
@@ -88,15 +88,15 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NameOf): It
 
 function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: NameOf): Iterable<Found> {
   for (const { expires, of, subject } of facts.certificates) {
-    if (of !== 'own' || expires - now >= EXPIRING) continue
+    if (of !== 'own' || expires - now >= CERTIFICATE_WARNING_MS) continue
     const certificate = {
       subject: `${subject} of ${nameOf(name)}`,
       nodes: [name],
       item: subject,
-      reason: onDay(expires),
+      reason: formatDay(expires),
     }
     if (expires < now) yield { ...certificate, kind: 'expired', since: expires, noted: true }
-    else yield { ...certificate, kind: 'expiring', since: expires - EXPIRING, noted: true }
+    else yield { ...certificate, kind: 'expiring', since: expires - CERTIFICATE_WARNING_MS, noted: true }
   }
 }
 
@@ -119,15 +119,15 @@ function* refusedCertificates(model: ClusterModel, now: number, nameOf: NameOf):
     const found = { kind: 'expired', nodes: [name], noted: true } as const
     yield old === undefined
       ? { ...found, subject: `of ${nameOf(name)}`, reason: null }
-      : { ...found, subject: `${old.subject} of ${nameOf(name)}`, item: old.subject, ...expiryOf(old) }
+      : { ...found, subject: `${old.subject} of ${nameOf(name)}`, item: old.subject, ...describeExpiry(old) }
   }
 }
 
-function expiryOf({ expires }: CertificateView): { readonly reason: string; readonly since: number } {
-  return { reason: onDay(expires), since: expires }
+function describeExpiry({ expires }: CertificateView): { readonly reason: string; readonly since: number } {
+  return { reason: formatDay(expires), since: expires }
 }
 
-function onDay(at: number): string {
+function formatDay(at: number): string {
   return `on ${new Date(at).toISOString().slice(0, 10)}`
 }
 
@@ -137,10 +137,10 @@ type Shortage = VitalsReport['shortages'][number]
 function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf: NameOf): Iterable<Found> {
   if (vitals === undefined) return
   const at = nameOf(name)
-  for (const shortage of vitals.shortages) yield shortageOf(shortage, name, at, facts.os?.host ?? name)
+  for (const shortage of vitals.shortages) yield shortageFinding(shortage, name, at, facts.os?.host ?? name)
   for (const { cause, firstAt, lastAt, messages, pubsub } of vitals.losses) {
     const reason = `${messages.toLocaleString('en')} in ${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s, ${cause}`
-    const advice = LOSSES[cause]
+    const advice = ADVICE_BY_DROP_CAUSE[cause]
     yield {
       kind: 'drops',
       subject: `pub/sub ${pubsub} on ${at}`,
@@ -157,7 +157,7 @@ function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf:
     const base = { since: firstAt, noted: true, clearsAt: until }
     if (kind === 'restarts') {
       const shown = subject === node ? nameOf(node) : subject
-      const reason = timesText(times, 'crash', firstAt, lastAt)
+      const reason = formatOccurrences(times, 'crash', firstAt, lastAt)
       yield { ...base, kind, subject: shown, reason, nodes: [node], item: subject }
     } else if (kind === 'flaps') {
       const [from, to] = [name, node].sort() as [string, string]
@@ -169,14 +169,14 @@ function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf:
 }
 
 /** Advice for dropped pub/sub messages, by cause. */
-const LOSSES: Readonly<Record<string, string>> = {
+const ADVICE_BY_DROP_CAUSE: Readonly<Record<string, string>> = {
   'slow-subscriber': 'A subscriber is not keeping up. Do less work per message, or increase its buffer.',
   'link-full': 'The receiver or the network cannot keep up with the sender.',
   'too-large': 'Send smaller messages, or raise the size limit on the server.',
   disconnected: 'The message broker is unreachable.',
 }
 
-function shortageOf(
+function shortageFinding(
   { full, fullAt, kind, limit, path, since, used }: Shortage,
   name: string,
   at: string,
@@ -191,8 +191,15 @@ function shortageOf(
   const reason = `${sizeText(used)} of ${sizeText(limit)} used${end}`
   if (kind === 'heap') return { ...base, kind: 'memory', subject: at, reason, item: kind }
   const subject = kind === 'container' ? `the container of ${at}` : `the machine ${host}`
-  return { ...base, kind: 'memory', subject, reason, item: kind === 'container' ? kind : host, advice: MORE_MEMORY }
+  return {
+    ...base,
+    kind: 'memory',
+    subject,
+    reason,
+    item: kind === 'container' ? kind : host,
+    advice: LOW_MEMORY_ADVICE,
+  }
 }
 
-const MORE_MEMORY =
+const LOW_MEMORY_ADVICE =
   'When memory runs out, the operating system kills a process. Add memory, or move some applications elsewhere.'

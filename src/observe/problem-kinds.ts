@@ -15,8 +15,8 @@ export interface Kind {
   readonly dismissible?: boolean
 }
 
-const doctor = (...nodes: readonly string[]): string => `tsunagi doctor ${nodes.at(-1)}`
-const dismiss = (node = ''): string => `tsunagi status --dismiss ${node}`
+const doctorCommand = (...nodes: readonly string[]): string => `tsunagi doctor ${nodes.at(-1)}`
+const dismissCommand = (node = ''): string => `tsunagi status --dismiss ${node}`
 
 /** All kinds of problems, most severe first. */
 const ALL = {
@@ -34,7 +34,7 @@ const ALL = {
     one: (node) => `${node} is lost`,
     many: (count) => `${count} nodes are lost`,
     advice: 'Restart it. If it was removed permanently, dismiss the loss.',
-    command: dismiss,
+    command: dismissCommand,
     clears: 'when it reconnects or the loss is dismissed',
     // A process manager usually restarts the node within seconds.
     steady: 5000,
@@ -79,7 +79,7 @@ const ALL = {
     one: (pair) => pair,
     many: (count) => `${count} pairs of nodes do not see each other`,
     advice: 'Diagnose the connection from the host of the first node.',
-    command: doctor,
+    command: doctorCommand,
     clears: 'when they are connected',
     // New nodes, and nodes recovering from a partition, establish their connections one at a time.
     steady: 8000,
@@ -105,7 +105,7 @@ const ALL = {
     one: (node) => `${node} is not connected`,
     many: (count) => `${count} nodes are not connected`,
     advice: 'Check which connection step fails.',
-    command: doctor,
+    command: doctorCommand,
     clears: 'when it connects or is no longer expected',
     steady: 3000,
     inJournal: true,
@@ -203,7 +203,7 @@ const ALL = {
     one: (node) => `${node} closed its connections`,
     many: (count) => `${count} BEAM nodes closed their connections`,
     advice: 'BEAM nodes do not announce a graceful shutdown. If it was stopped on purpose, dismiss the loss.',
-    command: dismiss,
+    command: dismissCommand,
     clears: 'when it reconnects, or after ten minutes',
     steady: 0,
     inJournal: true,

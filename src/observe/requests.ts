@@ -31,7 +31,7 @@ import type { Reporter } from './report/reporter.ts'
 import { count, cut, fields, flag, list, maybe } from './shape.ts'
 
 /** An action can take as long as a connection attempt or a discovery lookup. */
-const ACTION_TIMEOUT = 15_000
+const ACTION_TIMEOUT_MS = 15_000
 const MAX_TAILS = 50
 /** The maximum number of messages per second for one tail. */
 const MAX_TAIL_RATE = 50
@@ -53,11 +53,11 @@ export class Requests {
 
   /** See `Observatory.page`. */
   async page<Q extends PageQuery>(query: Q, options: AskOptions): Promise<PageOf<Q>> {
-    const question = checkQuery(query)
-    if (query.list === 'search') return (await this.#search(question, options)) as PageOf<Q>
-    const target = this.#targetOf(query)
+    const request = checkQuery(query)
+    if (query.list === 'search') return (await this.#search(request, options)) as PageOf<Q>
+    const target = this.#findTarget(query)
     try {
-      return (await this.#pageOn(target, question, options)) as PageOf<Q>
+      return (await this.#pageOn(target, request, options)) as PageOf<Q>
     } catch (error) {
       throw toPublicError(error, target.name)
     }
@@ -67,14 +67,14 @@ export class Requests {
   async act(action: Action, by: string, options: AskOptions): Promise<ActionResult> {
     const { journal, node } = this.#reporter
     if (action?.action === 'dismiss') return this.#dismiss(action, by)
-    const question = checkAction(action, by)
+    const request = checkAction(action, by)
     const name = action.node ?? node.name
-    if (name === node.name) return actOn(this.#reporter, question)
+    if (name === node.name) return actOn(this.#reporter, request)
     try {
-      const answer = await ask(node, name, 'act', question, { ...options, timeout: ACTION_TIMEOUT })
+      const answer = await ask(node, name, 'act', request, { ...options, timeout: ACTION_TIMEOUT_MS })
       const result = readAnswer(answer, fields(actionResultFields))
-      const text = `${by}: ${question.action} ${question.peer ?? question.topology ?? ''} on ${name}`
-      journal.add({ kind: 'action', severity: 'info', peer: question.peer, text, reason: result.text })
+      const text = `${by}: ${request.action} ${request.peer ?? request.topology ?? ''} on ${name}`
+      journal.add({ kind: 'action', severity: 'info', peer: request.peer, text, reason: result.text })
       return result
     } catch (cause) {
       const error = toPublicError(cause, name)
@@ -139,7 +139,7 @@ export class Requests {
   }
 
   /** Finds the node that holds the requested list. @throws TsunagiError `ERR_NOT_FOUND` */
-  #targetOf(query: PageQuery): KnownNode {
+  #findTarget(query: PageQuery): KnownNode {
     if (query.node !== undefined) {
       const node = this.#model.find(query.node)
       if (node !== undefined) return node
@@ -155,14 +155,14 @@ export class Requests {
   }
 
   /** Queries all nodes concurrently, skipping any that fail to respond. */
-  async #search(question: PageQuestion, options: AskOptions): Promise<Page<SearchHit>> {
-    const wanted = question.filter ?? ''
-    const limit = question.limit ?? 100
+  async #search(request: PageQuestion, options: AskOptions): Promise<Page<SearchHit>> {
+    const wanted = request.filter ?? ''
+    const limit = request.limit ?? 100
     const nodes = this.#model.reporting()
     const pages = await Promise.all(
       nodes.map(async (known): Promise<readonly SearchHit[]> => {
         try {
-          return await this.#searchOn(known, question, options)
+          return await this.#searchOn(known, request, options)
         } catch {
           return []
         }
@@ -179,36 +179,36 @@ export class Requests {
     return { items: hits.slice(0, limit), total: null, more: hits.length > limit }
   }
 
-  async #searchOn(known: KnownNode, question: PageQuestion, options: AskOptions): Promise<SearchHit[]> {
+  async #searchOn(known: KnownNode, request: PageQuestion, options: AskOptions): Promise<SearchHit[]> {
     const { isBeam, name: node } = known
-    const { items } = await this.#pageOn(known, isBeam ? { ...question, list: 'names' } : question, options)
+    const { items } = await this.#pageOn(known, isBeam ? { ...request, list: 'names' } : request, options)
     if (isBeam) return items.map((name) => ({ node, kind: 'process', name: name as string, of: null }))
     return items.map((hit) => ({ node, ...(hit as Omit<SearchHit, 'node'>) }))
   }
 
   /** @throws ObserveRequestError */
-  async #pageOn(known: KnownNode, question: PageQuestion, options: AskOptions): Promise<Page<unknown>> {
+  async #pageOn(known: KnownNode, request: PageQuestion, options: AskOptions): Promise<Page<unknown>> {
     const { node, times } = this.#reporter
-    if (known.isSelf) return pageOf(node, question, times)
-    if (known.isBeam) return this.#beamPage(known, question, options)
-    const answer = await ask(node, known.name, 'page', question, options)
-    const items = list<unknown>(500, LISTS[question.list])
+    if (known.isSelf) return pageOf(node, request, times)
+    if (known.isBeam) return this.#beamPage(known, request, options)
+    const answer = await ask(node, known.name, 'page', request, options)
+    const items = list<unknown>(500, LISTS[request.list])
     return readAnswer(answer, fields({ items, total: maybe(count), more: flag }), known.correction)
   }
 
   async #beamPage(
     { name }: KnownNode,
-    question: PageQuestion,
+    request: PageQuestion,
     options: AskOptions,
   ): Promise<Page<string | SupervisorView>> {
-    if (question.list === 'supervisors') {
+    if (request.list === 'supervisors') {
       const items = await beamSupervisors(this.#reporter.node, name, options)
       return { items, total: items.length, more: false }
     }
-    if (question.list !== 'names') {
+    if (request.list !== 'names') {
       throw new TsunagiError('ERR_OBSERVE_REFUSED', `${name} is a BEAM node, which lists only names and supervisors`)
     }
-    return namePage(await beamNames(this.#reporter.node, name, options), question)
+    return namePage(await beamNames(this.#reporter.node, name, options), request)
   }
 }
 
@@ -223,8 +223,8 @@ function checkQuery(query: PageQuery): PageQuestion {
   if (query.list === 'topics' && typeof query.pubsub !== 'string') {
     throw new OptionError('pubsub', query.pubsub, 'the name of a pub/sub')
   }
-  const isOfNode = query.list === 'processes' || query.list === 'names' || query.list === 'supervisors'
-  if (isOfNode && typeof (query as PageQuery).node !== 'string') {
+  const requiresNode = query.list === 'processes' || query.list === 'names' || query.list === 'supervisors'
+  if (requiresNode && typeof (query as PageQuery).node !== 'string') {
     throw new OptionError('node', query.node, 'the name of a node')
   }
   try {
@@ -241,11 +241,11 @@ function checkAction(action: Action, by: string): ActionQuestion {
   const actions = ['ping', 'connect', 'disconnect', 'reconnect', 'refresh', 'pause', 'resume', 'dismiss'] as const
   const kind = oneOf(...actions)(action.action, 'action') as Exclude<(typeof actions)[number], 'dismiss'>
   if (action.node !== undefined) string(action.node, 'node')
-  const isOnTopology = kind === 'refresh' || kind === 'pause' || kind === 'resume'
+  const isTopologyAction = kind === 'refresh' || kind === 'pause' || kind === 'resume'
   const peer = 'peer' in action ? string(action.peer, 'peer') : null
   const topology = 'topology' in action ? string(action.topology, 'topology') : null
-  if (isOnTopology && topology === null) throw new OptionError('topology', undefined, 'the name of a topology')
-  if (!isOnTopology && peer === null) throw new OptionError('peer', undefined, 'the name of a node')
+  if (isTopologyAction && topology === null) throw new OptionError('topology', undefined, 'the name of a topology')
+  if (!isTopologyAction && peer === null) throw new OptionError('peer', undefined, 'the name of a node')
   return { action: kind, peer, topology, by }
 }
 

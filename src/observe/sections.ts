@@ -38,20 +38,20 @@ export interface SectionSources {
 }
 
 /** How each section is computed, in the order they are sent. */
-const COMPUTE: { readonly [K in SectionName]: (sources: SectionSources) => View[K] } = {
-  overview: ({ model, overview }) => overviewOf(model, overview()),
-  nodes: ({ model }) => nodesOf(model),
-  links: ({ model }) => linksOf(model),
-  matrix: ({ model, pairs }) => matrixOf(model, pairs.pairs),
-  discovery: ({ model, overview }) => discoveryOf(model, overview().actions),
-  processes: ({ model }) => processesOf(model),
-  pubsub: ({ model }) => pubsubsOf(model),
-  store: ({ model }) => storesOf(model),
+const SECTION_BUILDERS: { readonly [K in SectionName]: (sources: SectionSources) => View[K] } = {
+  overview: ({ model, overview }) => buildOverview(model, overview()),
+  nodes: ({ model }) => buildNodes(model),
+  links: ({ model }) => buildLinks(model),
+  matrix: ({ model, pairs }) => buildMatrix(model, pairs.pairs),
+  discovery: ({ model, overview }) => buildDiscovery(model, overview().actions),
+  processes: ({ model }) => buildProcesses(model),
+  pubsub: ({ model }) => buildPubSubs(model),
+  store: ({ model }) => buildStores(model),
   charts: ({ charts }) => charts.view,
   timeline: ({ timeline }) => timeline.view,
 }
 
-export const SECTIONS = Object.keys(COMPUTE) as readonly SectionName[]
+export const SECTIONS = Object.keys(SECTION_BUILDERS) as readonly SectionName[]
 
 interface CachedSection {
   readonly value: View[SectionName]
@@ -73,7 +73,7 @@ export class Sections {
 
   get<K extends SectionName>(name: K): View[K] {
     // These two cache their views themselves.
-    if (name === 'charts' || name === 'timeline') return COMPUTE[name](this.#sources)
+    if (name === 'charts' || name === 'timeline') return SECTION_BUILDERS[name](this.#sources)
     return this.#current(name).value as View[K]
   }
 
@@ -97,7 +97,7 @@ export class Sections {
   #current(name: SectionName): CachedSection {
     const before = this.#cache.get(name)
     if (before?.isStale === false) return before
-    const value = COMPUTE[name](this.#sources)
+    const value = SECTION_BUILDERS[name](this.#sources)
     const text = JSON.stringify(name === 'overview' ? { ...value, at: 0 } : value)
     if (before?.text === text) {
       before.isStale = false
@@ -111,7 +111,7 @@ export class Sections {
   }
 }
 
-function overviewOf(model: ClusterModel, facts: OverviewFacts): Overview {
+function buildOverview(model: ClusterModel, facts: OverviewFacts): Overview {
   const nodes = [...model.nodes]
   const up = nodes.filter((node) => model.isUp(node.name))
   const links = new Set<string>()
@@ -129,17 +129,17 @@ function overviewOf(model: ClusterModel, facts: OverviewFacts): Overview {
       links: links.size,
     },
     traffic: model.self.facts.traffic ?? { bytesIn: 0, bytesOut: 0, messagesIn: 0, messagesOut: 0 },
-    busiest: busiestOf(model),
+    busiest: findBusiest(model),
   }
 }
 
 const MAX_BUSIEST = 5
 
-function busiestOf(model: ClusterModel): Busiest {
+function findBusiest(model: ClusterModel): Busiest {
   const nodes = model.reporting()
   /** Returns the top items. Values up to `threshold` are normal and are omitted. */
-  const top = <T>(itemsOf: (node: KnownNode) => readonly T[], value: (item: T) => number, least = 0): T[] => {
-    const items = nodes.flatMap(itemsOf).filter((item) => value(item) > least)
+  const top = <T>(getItems: (node: KnownNode) => readonly T[], value: (item: T) => number, threshold = 0): T[] => {
+    const items = nodes.flatMap(getItems).filter((item) => value(item) > threshold)
     return items.sort((a, b) => value(b) - value(a)).slice(0, MAX_BUSIEST)
   }
   return {
@@ -171,7 +171,7 @@ function rounded(value: number): number {
 
 const MAX_NODES = 500
 
-function nodesOf(model: ClusterModel): NodesView {
+function buildNodes(model: ClusterModel): NodesView {
   const nodes = model.sorted()
   const left = new Set([...model.departures].flatMap((departure) => (departure.left ? [departure.node] : [])))
   const views = nodes.slice(0, MAX_NODES).map((node): NodeView => {
@@ -185,7 +185,7 @@ function nodesOf(model: ClusterModel): NodesView {
       answer,
       seenBy: model.seenBy(name),
       ...facts,
-      visibility: facts.visibility ?? visibilityOf(name, model),
+      visibility: facts.visibility ?? inferVisibility(name, model),
       actions: isSelf || (sees !== undefined && facts.actions),
     }
   })
@@ -193,7 +193,7 @@ function nodesOf(model: ClusterModel): NodesView {
 }
 
 /** The visibility of a node that does not report it, as its peers see it. */
-function visibilityOf(name: string, model: ClusterModel): NodeView['visibility'] {
+function inferVisibility(name: string, model: ClusterModel): NodeView['visibility'] {
   for (const { links } of model.nodes) {
     const type = links.find((link) => link.to === name)?.nodeType
     if (type != null) return type
@@ -203,28 +203,28 @@ function visibilityOf(name: string, model: ClusterModel): NodeView['visibility']
 
 const MAX_LINKS = 2000
 
-function linksOf(model: ClusterModel): LinksView {
+function buildLinks(model: ClusterModel): LinksView {
   const links = model.reporting().flatMap((node) => node.links.filter(({ to }) => !isVisitor(to)))
   return { links: links.slice(0, MAX_LINKS), total: links.length }
 }
 
 const MAX_MATRIX_NODES = 100
 
-function matrixOf(model: ClusterModel, odd: readonly OddPair[]): MatrixView {
+function buildMatrix(model: ClusterModel, odd: readonly OddPair[]): MatrixView {
   const all = model.sorted().filter((node) => node.state !== 'down')
   const nodes = all.slice(0, MAX_MATRIX_NODES)
   const pairs = new Set(odd.map(({ from, to }) => `${from} ${to}`))
   return {
     nodes: nodes.map((node) => node.name),
     rows: nodes.map((node) => {
-      const tells = node.sees !== undefined
-      const rtts = new Map(tells ? node.links.map((link) => [link.to, link.rtt]) : [])
+      const isReporting = node.sees !== undefined
+      const rtts = new Map(isReporting ? node.links.map((link) => [link.to, link.rtt]) : [])
       const cells = nodes.map((to): MatrixCell | null => {
         if (to === node) return null
         const sees = node.sees?.has(to.name) ?? to.sees?.has(node.name) ?? null
         return { sees, odd: pairs.has(`${node.name} ${to.name}`), rtt: rtts.get(to.name) ?? null }
       })
-      return { node: node.name, tells, cells }
+      return { node: node.name, tells: isReporting, cells }
     }),
     odd,
     total: all.length,
@@ -233,7 +233,7 @@ function matrixOf(model: ClusterModel, odd: readonly OddPair[]): MatrixView {
 
 const MAX_TOPOLOGIES = 200
 
-function discoveryOf(model: ClusterModel, actions: boolean): DiscoveryView {
+function buildDiscovery(model: ClusterModel, actions: boolean): DiscoveryView {
   const all = model.reporting().flatMap(({ facts, isSelf, topologies }) => {
     return topologies.map((topology) => ({ ...topology, actions: actions && (isSelf || facts.actions) }))
   })
@@ -242,7 +242,7 @@ function discoveryOf(model: ClusterModel, actions: boolean): DiscoveryView {
 
 const MAX_PROCESS_NODES = 100
 
-function processesOf(model: ClusterModel): ProcessesView {
+function buildProcesses(model: ClusterModel): ProcessesView {
   const all = model.reporting().flatMap(({ processes }) => processes ?? [])
   return { nodes: all.slice(0, MAX_PROCESS_NODES), total: all.length }
 }
@@ -254,13 +254,13 @@ interface Part<T> {
 }
 
 /** Groups the components of all nodes by name, in sorted order. */
-function byName<T extends { readonly name: string }>(
+function groupByName<T extends { readonly name: string }>(
   model: ClusterModel,
-  partsOf: (node: KnownNode) => readonly T[],
+  getParts: (node: KnownNode) => readonly T[],
 ): [name: string, parts: Part<T>[]][] {
   const groups = new Map<string, Part<T>[]>()
   for (const node of model.reporting()) {
-    for (const part of partsOf(node)) {
+    for (const part of getParts(node)) {
       const group = groups.get(part.name)
       if (group === undefined) groups.set(part.name, [{ node, part }])
       else group.push({ node, part })
@@ -272,10 +272,10 @@ function byName<T extends { readonly name: string }>(
 const MAX_PUBSUBS = 50
 const MAX_TOPICS = 100
 
-function pubsubsOf(model: ClusterModel): PubSubsView {
-  const groups = byName(model, (node) => node.pubsubs)
+function buildPubSubs(model: ClusterModel): PubSubsView {
+  const groups = groupByName(model, (node) => node.pubsubs)
   const pubsubs = groups.slice(0, MAX_PUBSUBS).map(([name, parts]): PubSubView => {
-    const topics = topicsOf(parts)
+    const topics = mergeTopics(parts)
     return {
       name,
       engine: parts[0]?.part.engine ?? '',
@@ -288,7 +288,7 @@ function pubsubsOf(model: ClusterModel): PubSubsView {
   return { pubsubs, total: groups.length }
 }
 
-function topicsOf(parts: readonly Part<KnownPubSub>[]): TopicView[] {
+function mergeTopics(parts: readonly Part<KnownPubSub>[]): TopicView[] {
   const topics = new Map<string, { topic: string; pattern: boolean; nodes: { node: string; subscribers: number }[] }>()
   for (const { node, part } of parts) {
     for (const { pattern, subscribers, topic } of part.top) {
@@ -308,12 +308,12 @@ function topicsOf(parts: readonly Part<KnownPubSub>[]): TopicView[] {
 const MAX_STORES = 50
 const MAX_FUNCTIONS = 100
 
-function storesOf(model: ClusterModel): StoresView {
-  const groups = byName(model, (node) => node.stores)
-  return { stores: groups.slice(0, MAX_STORES).map(([name, parts]) => storeOf(name, parts)), total: groups.length }
+function buildStores(model: ClusterModel): StoresView {
+  const groups = groupByName(model, (node) => node.stores)
+  return { stores: groups.slice(0, MAX_STORES).map(([name, parts]) => buildStore(name, parts)), total: groups.length }
 }
 
-function storeOf(name: string, parts: readonly Part<StoreReport>[]): StoreView {
+function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreView {
   const loaders = new Map<string, number>()
   for (const { part } of parts) {
     if (part.loader !== null) loaders.set(part.loader, (loaders.get(part.loader) ?? 0) + 1)
@@ -321,7 +321,7 @@ function storeOf(name: string, parts: readonly Part<StoreReport>[]): StoreView {
   const [mostReported] = [...loaders].sort((a, b) => b[1] - a[1])
   // `reporting` sorts this node first.
   const first = parts[0]?.part
-  const functions = functionsOf(parts)
+  const functions = mergeFunctions(parts)
   return {
     name,
     engine: first?.engine ?? '',
@@ -342,7 +342,7 @@ function storeOf(name: string, parts: readonly Part<StoreReport>[]): StoreView {
 }
 
 /** Groups functions by name and source, since nodes may have different sources under the same name. */
-function functionsOf(parts: readonly Part<StoreReport>[]): FunctionView[] {
+function mergeFunctions(parts: readonly Part<StoreReport>[]): FunctionView[] {
   type Mutable = Omit<FunctionView, 'nodes' | 'errors'> & { nodes: string[]; errors: FunctionView['errors'][number][] }
   const found = new Map<string, Mutable>()
   for (const { node, part } of parts) {

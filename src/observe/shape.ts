@@ -11,7 +11,7 @@ export type Shaped<S> = S extends Shape<infer T> ? T : never
 /** A string, truncated to `max` characters. */
 export function text(max: number): Shape<string> {
   return (value, path) => {
-    if (typeof value !== 'string') throw wrong(path, 'a string')
+    if (typeof value !== 'string') throw invalidValue(path, 'a string')
     return cut(value, max)
   }
 }
@@ -20,7 +20,7 @@ export function text(max: number): Shape<string> {
 export function number(min = -Number.MAX_VALUE, max = Number.MAX_VALUE): Shape<number> {
   return (value, path) => {
     if (typeof value !== 'number' || !(value >= min && value <= max))
-      throw wrong(path, `a number from ${min} to ${max}`)
+      throw invalidValue(path, `a number from ${min} to ${max}`)
     return value
   }
 }
@@ -35,14 +35,14 @@ export const date: Shape<number> = number(0, 8.64e15)
 export const time: Shape<number> = (value, path, ahead = 0) => date(value, path) - ahead
 
 export const flag: Shape<boolean> = (value, path) => {
-  if (typeof value !== 'boolean') throw wrong(path, 'true or false')
+  if (typeof value !== 'boolean') throw invalidValue(path, 'true or false')
   return value
 }
 
 /** One of several strings. */
 export function choice<const T extends string>(...values: T[]): Shape<T> {
   return (value, path) => {
-    if (!values.includes(value as T)) throw wrong(path, `one of ${values.join(', ')}`)
+    if (!values.includes(value as T)) throw invalidValue(path, `one of ${values.join(', ')}`)
     return value as T
   }
 }
@@ -55,7 +55,7 @@ export function maybe<T>(shape: Shape<T>): Shape<T | null> {
 /** An array, truncated to `max` items. */
 export function list<T>(max: number, shape: Shape<T>): Shape<readonly T[]> {
   return (value, path, ahead) => {
-    if (!Array.isArray(value)) throw wrong(path, 'an array')
+    if (!Array.isArray(value)) throw invalidValue(path, 'an array')
     const items: T[] = []
     for (let i = 0; i < value.length && i < max; i++) items.push(shape(value[i], `${path}[${i}]`, ahead))
     return items
@@ -101,10 +101,10 @@ export function cut(value: string, max: number): string {
 }
 
 function object(value: unknown, path: string): Record<string, unknown> {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw wrong(path, 'an object')
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidValue(path, 'an object')
   return value as Record<string, unknown>
 }
 
-function wrong(path: string, expected: string): TypeError {
+function invalidValue(path: string, expected: string): TypeError {
   return new TypeError(`${path === '' ? 'value' : path}: expected ${expected}`)
 }

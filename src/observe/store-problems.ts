@@ -4,15 +4,15 @@ import type { KnownNode } from './known-node.ts'
 import type { StoreReport } from './report/report.ts'
 
 /** A store elects a new loader within one lease (5 s by default), and writes wait for the election. */
-const LOADER_CHANGE = 8000
+const LOADER_FAILOVER_MS = 8000
 
-interface Open {
+interface StoreOnNode {
   readonly node: KnownNode
   readonly store: StoreReport
 }
 
 /** Matches the error message for a full disk on every platform. */
-const NO_SPACE = /cannot write to its disk: (.+): ENOSPC/
+const DISK_FULL_PATTERN = /cannot write to its disk: (.+): ENOSPC/
 
 /** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
 export function hasDoubtfulStore({ stores }: KnownNode): boolean {
@@ -25,33 +25,36 @@ function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
 
 /** Finds stores that reject writes or are divided. Each store is reported once. */
 export function storeProblems(model: ClusterModel, nameOf: NameOf): Found[] {
-  const stores = new Map<string, Open[]>()
+  const stores = new Map<string, StoreOnNode[]>()
   for (const node of model.nodes) {
     if (!isCurrent(node)) continue
     for (const store of node.stores) {
       if (store.role !== 'closed') stores.set(store.name, [...(stores.get(store.name) ?? []), { node, store }])
     }
   }
-  return Array.from(stores, ([name, open]) => [...blocked(name, open, nameOf), ...divided(name, open, nameOf)]).flat()
+  return Array.from(stores, ([name, open]) => [
+    ...findBlocked(name, open, nameOf),
+    ...findDivided(name, open, nameOf),
+  ]).flat()
 }
 
-function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable<Found> {
-  const rest: Open[] = []
+function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NameOf): Iterable<Found> {
+  const rest: StoreOnNode[] = []
   for (const { node, store } of open) {
-    const path = NO_SPACE.exec(store.missing ?? '')?.[1]
+    const path = DISK_FULL_PATTERN.exec(store.missing ?? '')?.[1]
     if (path === undefined) {
       if (isBlocked(store)) rest.push({ node, store })
       continue
     }
     const reason = `store ${name} cannot write`
     const subject = `for ${path} on ${nameOf(node.name)}`
-    const since = beginOf([{ node, store }])
+    const since = problemStart([{ node, store }])
     yield { kind: 'disk-full', subject, reason, nodes: [node.name], item: path, since }
   }
-  const certain = rest.find(({ store }) => store.missing !== null)
+  const withReason = rest.find(({ store }) => store.missing !== null)
   const [first] = rest
   if (first === undefined) return
-  const { node, store } = certain ?? first
+  const { node, store } = withReason ?? first
   const shownAt = Math.max(...rest.map(({ node }) => node.storesAt))
   yield {
     kind: 'store',
@@ -59,9 +62,9 @@ function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable
     reason: store.missing ?? `it has no loader on ${nameOf(node.name)}`,
     nodes: rest.map(({ node }) => node.name),
     item: name,
-    since: beginOf(rest),
+    since: problemStart(rest),
     // Only an explicit reason is conclusive. Otherwise, a loader may have been elected since the report was made.
-    shownAt: certain === undefined ? shownAt - LOADER_CHANGE : shownAt,
+    shownAt: withReason === undefined ? shownAt - LOADER_FAILOVER_MS : shownAt,
     ...(/cannot write to its disk/.test(store.missing ?? '')
       ? { advice: 'Repair the disk or fix its write permissions. The store then recovers automatically.' }
       : {}),
@@ -69,26 +72,29 @@ function* blocked(name: string, open: readonly Open[], nameOf: NameOf): Iterable
 }
 
 /** Returns the earliest time at which any of the nodes recorded a problem with the store. */
-function beginOf(open: readonly Open[]): number | undefined {
+function problemStart(open: readonly StoreOnNode[]): number | undefined {
   const times = open.flatMap(({ node, store }) => node.onset(`store ${store.name}`) ?? [])
   return times.length === 0 ? undefined : Math.min(...times)
 }
 
 /** Groups the nodes by their value for one store option. */
-function differing(open: readonly Open[], value: (store: StoreReport) => string): ReadonlyMap<string, Open[]> {
-  const found = new Map<string, Open[]>()
+function groupByOption(
+  open: readonly StoreOnNode[],
+  value: (store: StoreReport) => string,
+): ReadonlyMap<string, StoreOnNode[]> {
+  const found = new Map<string, StoreOnNode[]>()
   for (const one of open) found.set(value(one.store), [...(found.get(value(one.store)) ?? []), one])
   return found
 }
 
 /** Finds connected nodes that have a store with the same name open but do not share its data. */
-function* divided(name: string, open: readonly Open[], nameOf: NameOf): Iterable<Found> {
+function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NameOf): Iterable<Found> {
   const options = [
-    ['members', differing(open, ({ members }) => members.toSorted().join(', '))],
-    ['engine', differing(open, ({ engine }) => engine)],
+    ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
+    ['engine', groupByOption(open, ({ engine }) => engine)],
   ] as const
   const nodes = open.map(({ node }) => node.name)
-  const base = { kind: 'divided', subject: name, nodes, item: name, since: beginOf(open) } as const
+  const base = { kind: 'divided', subject: name, nodes, item: name, since: problemStart(open) } as const
   const shownAt = Math.max(...open.map(({ node }) => node.storesAt))
   for (const [option, groups] of options) {
     if (groups.size < 2) continue

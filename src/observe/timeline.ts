@@ -4,15 +4,15 @@ import type { EventReport } from './report/report.ts'
 import type { TimelineEvent, TimelineView } from './view.ts'
 
 /** Reports from several nodes about the same change are merged if they fall within this window. */
-const MERGE_WINDOW = 10_000
+const MERGE_WINDOW_MS = 10_000
 /** A longer window, for changes that nodes notice only at their next lookup or heartbeat. */
-const LOCAL_MERGE_WINDOW = 30_000
+const SLOW_MERGE_WINDOW_MS = 30_000
 /** BEAM nodes keep no journal, so their changes are detected at the next poll, with up to this much delay. */
-const SEEN_LATE = 20_000
+const MAX_BEAM_DETECTION_DELAY_MS = 20_000
 /** The maximum number of nodes listed in an event. */
-const MAX_LISTED = 20
+const MAX_LISTED_NODES = 20
 /** The maximum number of journal entries merged into one event. */
-const MAX_MERGED = 2000
+const MAX_MERGED_ENTRIES = 2000
 
 /** Kinds of events that are about the connection of the reporting node to its peer. */
 const LINK_KINDS: ReadonlySet<string> = new Set(['node-up', 'node-down', 'dial-failed'])
@@ -28,26 +28,26 @@ interface MergedEvent {
   readonly links: Set<string>
 }
 
-function linkOf(reporter: string, peer: string | null): string {
+function linkKey(reporter: string, peer: string | null): string {
   return `${reporter} ${peer}`
 }
 
 /** Builds the text of an event that several nodes report, such as `a and b lost c`. */
-function sharedText({ event, peers, reporters }: MergedEvent, nameOf: (node: string) => string): string {
+function describeMergedEvent({ event, peers, reporters }: MergedEvent, nameOf: (node: string) => string): string {
   const { kind, reason, severity } = event
-  const listOf = (nodes: ReadonlySet<string>, most: number): string => {
-    if (nodes.size > most) return `${nodes.size} nodes`
+  const formatNodes = (nodes: ReadonlySet<string>, max: number): string => {
+    if (nodes.size > max) return `${nodes.size} nodes`
     const names = [...nodes].map(nameOf)
     const last = names.pop() ?? ''
     return names.length === 0 ? last : `${names.join(', ')} and ${last}`
   }
-  const them = listOf(reporters, 2)
-  const it = listOf(peers, 4)
-  if (kind === 'node-up') return `${them} connected to ${it}`
-  if (kind === 'dial-failed') return `${them} could not connect to ${it}`
-  if (reason === 'disconnect') return `${them} disconnected from ${it}`
-  if (reason === 'replaced') return `${it} replaced its link to ${them}`
-  return severity === 'info' ? `${it} left` : `${them} lost ${it}`
+  const reporterNames = formatNodes(reporters, 2)
+  const peerNames = formatNodes(peers, 4)
+  if (kind === 'node-up') return `${reporterNames} connected to ${peerNames}`
+  if (kind === 'dial-failed') return `${reporterNames} could not connect to ${peerNames}`
+  if (reason === 'disconnect') return `${reporterNames} disconnected from ${peerNames}`
+  if (reason === 'replaced') return `${peerNames} replaced its link to ${reporterNames}`
+  return severity === 'info' ? `${peerNames} left` : `${reporterNames} lost ${peerNames}`
 }
 
 /**
@@ -92,15 +92,15 @@ export class Timeline {
     // The other end of the same connection adds no information.
     if (peers.has(node)) return
     reporters.add(node)
-    links.add(linkOf(node, entry.peer))
+    links.add(linkKey(node, entry.peer))
     if (entry.peer !== null) peers.add(entry.peer)
     // BEAM nodes cannot detect a graceful shutdown, so a report of one takes precedence over theirs.
     const outcome = entry.severity === 'info' && entry.reason !== 'replaced' ? entry : event
     merged.event = {
       ...event,
       cursor: ++this.#cursor,
-      nodes: [...reporters].slice(0, MAX_LISTED),
-      peers: [...peers].slice(0, MAX_LISTED),
+      nodes: [...reporters].slice(0, MAX_LISTED_NODES),
+      peers: [...peers].slice(0, MAX_LISTED_NODES),
       at: Math.min(event.at, entry.at),
       lastAt: Math.max(event.lastAt, entry.lastAt),
       count: Math.max(event.count, entry.count),
@@ -114,15 +114,16 @@ export class Timeline {
 
   /** Adds an event observed from here, for a node that keeps no journal. */
   note(node: string, now: number, { kind, severity, text, reason = null, peer = null }: JournalEntry): void {
-    const at = peer !== null && LINK_KINDS.has(kind) ? this.#timeOf(kind, peer, now) : now
+    const at = peer !== null && LINK_KINDS.has(kind) ? this.#estimateTime(kind, peer, now) : now
     const entry = { id: ++this.#cursor, revision: 0, at, lastAt: at, count: 1, kind, severity, text, reason, peer }
     this.add(node, 'seen', entry)
   }
 
   /** Returns when other nodes saw the same change, which is more accurate than the polling time. */
-  #timeOf(kind: string, peer: string, now: number): number {
+  #estimateTime(kind: string, peer: string, now: number): number {
     for (const { event, peers } of [...this.#events.values()].reverse()) {
-      if (event.kind === kind && peers.has(peer) && now - event.lastAt <= SEEN_LATE) return Math.min(now, event.lastAt)
+      if (event.kind === kind && peers.has(peer) && now - event.lastAt <= MAX_BEAM_DETECTION_DELAY_MS)
+        return Math.min(now, event.lastAt)
     }
     return now
   }
@@ -147,7 +148,7 @@ export class Timeline {
       origins: new Set([origin]),
       reporters: new Set([node]),
       peers: new Set(peers),
-      links: new Set([linkOf(node, peer)]),
+      links: new Set([linkKey(node, peer)]),
     }
     this.#events.set(cursor, merged)
     this.#byOrigin.set(origin, merged)
@@ -163,14 +164,15 @@ export class Timeline {
   #findShared(node: string, entry: EventReport): MergedEvent | undefined {
     const isSame = LINK_KINDS.has(entry.kind) ? isSameConnection : isSameStatement
     for (const merged of [...this.#events.values()].reverse()) {
-      if (merged.event.kind !== entry.kind || merged.origins.size >= MAX_MERGED) continue
+      if (merged.event.kind !== entry.kind || merged.origins.size >= MAX_MERGED_ENTRIES) continue
       if (isSame(merged, node, entry)) return merged
     }
     return undefined
   }
 
   #changed(merged: MergedEvent): void {
-    if (LINK_KINDS.has(merged.event.kind)) merged.event = { ...merged.event, text: sharedText(merged, this.#nameOf) }
+    if (LINK_KINDS.has(merged.event.kind))
+      merged.event = { ...merged.event, text: describeMergedEvent(merged, this.#nameOf) }
     this.#view = undefined
     this.#changes.push(merged.event)
     if (this.#changes.length > this.#capacity) this.#changes.shift()
@@ -179,7 +181,7 @@ export class Timeline {
 
 /** Whether another node has reported the same fact about a shared resource, such as a store's new loader. */
 function isSameStatement({ event, reporters }: MergedEvent, node: string, { at, text }: EventReport): boolean {
-  return event.text === text && !reporters.has(node) && Math.abs(event.lastAt - at) <= LOCAL_MERGE_WINDOW
+  return event.text === text && !reporters.has(node) && Math.abs(event.lastAt - at) <= SLOW_MERGE_WINDOW_MS
 }
 
 /**
@@ -191,16 +193,18 @@ function isSameConnection(
   node: string,
   { at, kind, peer, reason, severity }: EventReport,
 ): boolean {
-  if (peer === null || Math.abs(event.lastAt - at) > MERGE_WINDOW || links.has(linkOf(node, peer))) return false
+  if (peer === null || Math.abs(event.lastAt - at) > MERGE_WINDOW_MS || links.has(linkKey(node, peer))) return false
   if (peers.has(peer)) return true
   // This is either the other end of a known connection, or a newly started node connecting to all its peers.
-  if (links.has(linkOf(peer, node)) || (kind === 'node-up' && peers.has(node))) return true
-  const isAtOnce = Math.abs(event.at - at) <= MERGE_WINDOW && event.severity === severity
-  return isAtOnce && reporters.has(node) && withoutPeer(event.reason, event.peer) === withoutPeer(reason, peer)
+  if (links.has(linkKey(peer, node)) || (kind === 'node-up' && peers.has(node))) return true
+  const isSimultaneous = Math.abs(event.at - at) <= MERGE_WINDOW_MS && event.severity === severity
+  return (
+    isSimultaneous && reporters.has(node) && stripPeerName(event.reason, event.peer) === stripPeerName(reason, peer)
+  )
 }
 
 /** Strips the peer's name from a reason, so that identical failures on different connections can be grouped. */
-function withoutPeer(reason: string | null, peer: string | null): string | null {
+function stripPeerName(reason: string | null, peer: string | null): string | null {
   const { alive, host } = splitNodeName(peer ?? '') ?? {}
   if (reason === null || alive === undefined || host === undefined) return reason
   return reason.replaceAll(`${alive}@${host}`, '').replaceAll(`"${alive}"`, '').replaceAll(host, '')

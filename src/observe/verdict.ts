@@ -7,17 +7,17 @@ import { findProblems } from './problems.ts'
 import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 
 const MAX_PROBLEMS = 20
-const DAY = 86_400_000
+const DAY_MS = 86_400_000
 /** If there are more problems of one kind than this, they are collapsed into a single entry. */
-const MAX_OF_A_KIND = 2
+const MAX_LISTED_PER_KIND = 2
 /** A sampled problem is resolved once it has not been seen for this long. */
-const OVER = 5000
+const RESOLVE_AFTER_MS = 5000
 
-const ORDER = Object.keys(KINDS)
+const SEVERITY_ORDER = Object.keys(KINDS)
 /** Problem kinds whose identity does not depend on the affected nodes, because that set can vary between reports. */
-const SHARED: ReadonlySet<ProblemKind> = new Set(['split', 'divided', 'store', 'restarts'])
+const CLUSTER_WIDE_KINDS: ReadonlySet<ProblemKind> = new Set(['split', 'divided', 'store', 'restarts'])
 
-interface Tracked {
+interface TrackedFinding {
   found: Found
   /** When the problem was first and last seen. */
   readonly firstAt: number
@@ -38,7 +38,7 @@ export interface VerdictChange {
  * sampled problem is reported only after it has persisted, and is resolved only after it has been absent for a while.
  */
 export class VerdictWriter {
-  readonly #tracked = new Map<string, Tracked>()
+  readonly #tracked = new Map<string, TrackedFinding>()
   /** The nodes that currently have an alarm-level problem. */
   #alarmed: ReadonlySet<string> = new Set()
   #changes: VerdictChange[] = []
@@ -49,11 +49,11 @@ export class VerdictWriter {
 
   write(model: ClusterModel, pairs: readonly OddPair[], now: number): Verdict {
     this.#track(findProblems(model, pairs, now, this.#alarmed), now)
-    const counting = [...this.#tracked.values()].filter(({ counts }) => counts)
+    const confirmed = [...this.#tracked.values()].filter(({ counts }) => counts)
     this.#alarmed = new Set(
-      counting.filter(({ found: { kind } }) => KINDS[kind].level === 'alarm').flatMap(({ found }) => found.nodes),
+      confirmed.filter(({ found: { kind } }) => KINDS[kind].level === 'alarm').flatMap(({ found }) => found.nodes),
     )
-    const problems = grouped(counting).slice(0, MAX_PROBLEMS)
+    const problems = groupProblems(confirmed).slice(0, MAX_PROBLEMS)
     const [worst] = problems
     const members = membersOf(model)
     const up = members.length === 0 ? [model.self] : members
@@ -69,8 +69,8 @@ export class VerdictWriter {
     this.#hadProblem = worst !== undefined
     const since = worst?.since ?? this.#stateSince
     const level = worst?.level ?? 'good'
-    const settled = counting.length === this.#tracked.size
-    return { level, text, since, sentence: sentenceOf(level, text, since, now), problems, settled }
+    const settled = confirmed.length === this.#tracked.size
+    return { level, text, since, sentence: formatSentence(level, text, since, now), problems, settled }
   }
 
   /** Returns the problems that started or were resolved since the last call. */
@@ -81,7 +81,7 @@ export class VerdictWriter {
   #track(problems: readonly Found[], now: number): void {
     const present = new Set<string>()
     for (const found of problems) {
-      const key = idOf(found)
+      const key = findingId(found)
       present.add(key)
       const tracked = this.#tracked.get(key) ?? { found, firstAt: now, lastAt: now, counts: false }
       this.#tracked.set(key, tracked)
@@ -91,19 +91,19 @@ export class VerdictWriter {
       const begin = (found.noted ? found.since : undefined) ?? tracked.firstAt
       if (tracked.counts || (found.shownAt ?? now) - begin < KINDS[found.kind].steady) continue
       tracked.counts = true
-      this.#changes.push({ problem: problemOf([tracked]), at: found.since ?? tracked.firstAt, isOver: false })
+      this.#changes.push({ problem: toProblem([tracked]), at: found.since ?? tracked.firstAt, isOver: false })
     }
     const pending = new Set<string>()
     for (const { counts, found } of this.#tracked.values())
       if (!counts) for (const node of found.nodes) pending.add(node)
     for (const [key, tracked] of this.#tracked) {
       const { counts, found, lastAt } = tracked
-      if (present.has(key) || (counts && found.noted !== true && now - lastAt < OVER)) continue
+      if (present.has(key) || (counts && found.noted !== true && now - lastAt < RESOLVE_AFTER_MS)) continue
       // Another problem on the same node is about to be confirmed. Keep this problem so that the cluster does not
       // briefly appear healthy.
       if (counts && found.nodes.some((node) => pending.has(node))) continue
       this.#tracked.delete(key)
-      if (counts) this.#changes.push({ problem: problemOf([tracked]), at: now, isOver: true })
+      if (counts) this.#changes.push({ problem: toProblem([tracked]), at: now, isOver: true })
     }
   }
 }
@@ -113,61 +113,65 @@ function earliest(a: number | undefined, b: number | undefined): number | undefi
 }
 
 /** Builds a stable ID for a finding, which stays the same even if its reason or the reporting nodes change. */
-function idOf({ item, kind, nodes }: Found): string {
-  const isShared = SHARED.has(kind)
+function findingId({ item, kind, nodes }: Found): string {
+  const isShared = CLUSTER_WIDE_KINDS.has(kind)
   return [kind, ...(isShared ? [] : nodes), ...(item === undefined ? [] : [item])].join(' ')
 }
 
 /** Sorts problems by severity, then newest first, and collapses many problems of one kind into a single entry. */
-function grouped(counting: readonly Tracked[]): Problem[] {
-  const kinds = new Map<ProblemKind, Tracked[]>()
-  for (const tracked of counting) {
+function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
+  const kinds = new Map<ProblemKind, TrackedFinding[]>()
+  for (const tracked of confirmed) {
     const { kind } = tracked.found
     kinds.set(kind, [...(kinds.get(kind) ?? []), tracked])
   }
   return [...kinds]
-    .sort(([a], [b]) => ORDER.indexOf(a) - ORDER.indexOf(b))
+    .sort(([a], [b]) => SEVERITY_ORDER.indexOf(a) - SEVERITY_ORDER.indexOf(b))
     .flatMap(([, group]) => {
-      if (group.length > MAX_OF_A_KIND) return [problemOf(group)]
-      return group.map((tracked) => problemOf([tracked])).sort((a, b) => b.since - a.since)
+      if (group.length > MAX_LISTED_PER_KIND) return [toProblem(group)]
+      return group.map((tracked) => toProblem([tracked])).sort((a, b) => b.since - a.since)
     })
 }
 
-function problemOf(group: readonly Tracked[]): Problem {
-  const [{ found }] = group as [Tracked]
+function toProblem(group: readonly TrackedFinding[]): Problem {
+  const [{ found }] = group as [TrackedFinding]
   const { clearsAt = null, item = null, kind, links = [], subject } = found
   const { advice, clears, dismissible = false, level, many, one } = KINDS[kind]
-  const isOne = group.length === 1
+  const isSingle = group.length === 1
   const subjects = group.map((it) => it.found.subject).sort(compareNames)
-  const reason = isOne ? found.reason : listOf(subjects, 3)
-  const what = isOne ? one(subject) : many(group.length)
+  const reason = isSingle ? found.reason : listOf(subjects, 3)
+  const what = isSingle ? one(subject) : many(group.length)
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
   return {
-    id: isOne ? idOf(found) : `${kind} *`,
+    id: isSingle ? findingId(found) : `${kind} *`,
     kind,
     level,
     text: reason === null ? what : `${what}: ${reason}`,
     what,
     reason,
     advice: found.advice ?? advice,
-    command: isOne ? (found.command === undefined ? commandOf(found) : found.command) : commandOfMany(kind),
+    command: isSingle
+      ? found.command === undefined
+        ? suggestCommand(found)
+        : found.command
+      : suggestGroupCommand(kind),
     since: Math.min(...group.map((it) => it.found.since ?? it.firstAt)),
     clears,
-    clearsAt: isOne ? clearsAt : null,
+    clearsAt: isSingle ? clearsAt : null,
     nodes,
-    links: isOne ? links : group.flatMap((it) => it.found.links ?? []),
-    item: isOne ? item : null,
+    links: isSingle ? links : group.flatMap((it) => it.found.links ?? []),
+    item: isSingle ? item : null,
     count: group.length,
     dismissible: [...new Set(group.flatMap(({ found }) => ((found.dismissible ?? dismissible) ? found.nodes : [])))],
   }
 }
 
-function commandOf({ kind, nodes }: Found): string | null {
+function suggestCommand({ kind, nodes }: Found): string | null {
   const { command } = KINDS[kind]
   return command !== undefined && nodes.every(isWord) ? command(...nodes) : null
 }
 
-function commandOfMany(kind: ProblemKind): string | null {
+function suggestGroupCommand(kind: ProblemKind): string | null {
   return kind === 'lost' || kind === 'gone' ? 'tsunagi status --dismiss all' : null
 }
 
@@ -186,10 +190,10 @@ function linkTimes(nodes: readonly KnownNode[]): number[] {
   )
 }
 
-function sentenceOf(level: Verdict['level'], text: string, since: number, now: number): string {
+function formatSentence(level: Verdict['level'], text: string, since: number, now: number): string {
   if (level === 'good') return `${text}, stable for ${lasting(now - since)}`
   const at = new Date(since)
-  const day = now - since > DAY ? `${at.toISOString().slice(0, 10)} ` : ''
+  const day = now - since > DAY_MS ? `${at.toISOString().slice(0, 10)} ` : ''
   return `${text} since ${day}${at.toTimeString().slice(0, 8)}`
 }
 

@@ -10,7 +10,7 @@ import type {
 } from '../../src/observe/view.ts'
 import { NAMES, SCENES, type Scene } from './scenes.ts'
 
-const started = Date.now() - 47 * 60_000
+const startedAt = Date.now() - 47 * 60_000
 const [SELF = '', HARU = '', NATSU = '', FUYU = '', SAKURA = '', OTP = ''] = NAMES
 /** The current scenario. */
 let scene: Scene = SCENES.lost
@@ -49,7 +49,7 @@ function node(name: string): NodeView {
     name,
     self: name === SELF,
     state: name === SELF ? 'self' : down ? 'connecting' : 'connected',
-    since: started,
+    since: startedAt,
     left: false,
     runtime: name === SAKURA ? 'elixir' : name === OTP ? 'erlang' : 'typescript',
     version: '0.1.0',
@@ -58,7 +58,7 @@ function node(name: string): NodeView {
       : { tsunagi: '0.1.0', node: 'v20.20.2', v8: '11.3.244' },
     visibility: name === OTP || name === HARU ? 'visible' : beam ? 'visible' : 'hidden',
     answer: { state: down ? 'none' : 'answers', at: Date.now(), reason: down ? 'it is not connected' : null },
-    startedAt: down ? null : started,
+    startedAt: down ? null : startedAt,
     creation: 1_712_345_678,
     eventLoop: beam || down ? null : { p50: 0.2, p99: wave(name, 2), max: 14, utilisation: 0.08 },
     memory: down
@@ -101,7 +101,7 @@ function link(from: string, to: string): LinkView {
     from,
     to,
     state: down ? 'waiting' : 'connected',
-    upSince: down ? null : started,
+    upSince: down ? null : startedAt,
     nodeType: isBeam(to) ? 'visible' : 'hidden',
     dialledBy: from,
     address: '127.0.0.1:38211',
@@ -116,7 +116,11 @@ function link(from: string, to: string): LinkView {
     reconnects: to === HARU ? 2 : 0,
     retryAt: down ? Date.now() + 2600 : null,
     error: down
-      ? { code: 'ERR_CONNECT_NOT_REGISTERED', reason: 'fuyu is not registered with the EPMD of 127.0.0.1', at: started }
+      ? {
+          code: 'ERR_CONNECT_NOT_REGISTERED',
+          reason: 'fuyu is not registered with the EPMD of 127.0.0.1',
+          at: startedAt,
+        }
       : null,
     tls: null,
   }
@@ -203,7 +207,7 @@ const CHANGES: readonly FakeChange[] = [
 ]
 
 const EVENTS = CHANGES.map(([kind, severity, text, about, reason = null], index): TimelineEvent => {
-  const at = started + index * 395_000
+  const at = startedAt + index * 395_000
   const id = index + 1
   return {
     id,
@@ -234,12 +238,12 @@ export function fakeView(shown: Scene): View {
         level: problems[0]?.level ?? 'good',
         sentence: '',
         text: problems[0]?.text ?? '6 nodes, fully connected',
-        since: problems[0]?.since ?? started,
+        since: problems[0]?.since ?? startedAt,
         problems,
         settled: true,
       },
       versions: { tsunagi: '0.1.0', node: 'v20.20.2' },
-      startedAt: started,
+      startedAt: startedAt,
       actions: true,
       tail: true,
       counts: {
@@ -393,7 +397,7 @@ function fakeProcesses() {
     links: 1,
     monitors: 0,
     monitoredBy: 2,
-    startedAt: started,
+    startedAt: startedAt,
     trapExit: index === 1,
   }))
 }

@@ -10,8 +10,8 @@ export interface Scene {
 
 export const NAMES = ['aki', 'haru', 'natsu', 'fuyu', 'sakura', 'otp'].map((name) => `${name}@127.0.0.1`)
 const [AKI = '', HARU = '', NATSU = '', FUYU = '', SAKURA = '', OTP = ''] = NAMES
-const MINUTE = 60_000
-const started = Date.now()
+const MINUTE_MS = 60_000
+const startedAt = Date.now()
 
 function problem(kind: ProblemKind, what: string, more: Partial<Problem>): Problem {
   const { reason = null } = more
@@ -24,7 +24,7 @@ function problem(kind: ProblemKind, what: string, more: Partial<Problem>): Probl
     reason,
     advice: '',
     command: null,
-    since: started - 3 * MINUTE,
+    since: startedAt - 3 * MINUTE_MS,
     clears: '',
     clearsAt: null,
     nodes: [],

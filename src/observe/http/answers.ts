@@ -13,7 +13,7 @@ export type Refusal =
   | 'unauthorized'
   | 'unknown_host'
 
-const STATUS: Readonly<Record<Refusal, number>> = {
+const STATUS_BY_REFUSAL: Readonly<Record<Refusal, number>> = {
   bad_request: 400,
   unauthorized: 401,
   forbidden: 403,
@@ -36,14 +36,14 @@ export function errorAnswer(status: number, code: string, message: string, heade
 }
 
 export function refusal(code: Refusal, message: string, headers: Readonly<Record<string, string>> = {}): Response {
-  return errorAnswer(STATUS[code], code, message, headers)
+  return errorAnswer(STATUS_BY_REFUSAL[code], code, message, headers)
 }
 
 /**
  * Allows only the page's own scripts and styles, and requests to this server. `require-trusted-types-for` keeps scripts
  * from turning text from the cluster into HTML.
  */
-const PAGE_POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",
   "script-src 'self'",
   "style-src 'self'",
@@ -58,7 +58,7 @@ const PAGE_POLICY = [
 ].join('; ')
 
 const SECURITY_HEADERS: Readonly<Record<string, string>> = {
-  'content-security-policy': PAGE_POLICY,
+  'content-security-policy': CONTENT_SECURITY_POLICY,
   'cross-origin-opener-policy': 'same-origin',
   'cross-origin-resource-policy': 'same-origin',
   'referrer-policy': 'no-referrer',
@@ -75,7 +75,7 @@ export function secure(response: Response): Response {
 }
 
 /** The minimum interval between log lines about the same kind of rejection. */
-const LOG_INTERVAL = 60_000
+const LOG_INTERVAL_MS = 60_000
 
 /** Counts rejected requests, and logs each kind at most once a minute. */
 export class Refusals {
@@ -100,7 +100,7 @@ export class Refusals {
   add(kind: Refusal, address: string, detail: string): void {
     const count = this.count(kind)
     const now = this.#clock.now()
-    if (now < (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) + LOG_INTERVAL) return
+    if (now < (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) + LOG_INTERVAL_MS) return
     this.#loggedAt.set(kind, now)
     const text = JSON.stringify(detail.slice(0, 200))
     this.#logger.warn(
@@ -110,11 +110,11 @@ export class Refusals {
   }
 }
 
-const MAX_BODY = 16 * 1024
+const MAX_BODY_BYTES = 16 * 1024
 
 /** Reads the request body as a string. Returns undefined if it is too long or not valid UTF-8. */
 export async function textOf(request: Request): Promise<string | undefined> {
-  if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY) return undefined
+  if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY_BYTES) return undefined
   const chunks: Uint8Array[] = []
   let size = 0
   const reader = request.body?.getReader()
@@ -122,7 +122,7 @@ export async function textOf(request: Request): Promise<string | undefined> {
     const part = await reader?.read()
     if (part === undefined || part.done) break
     size += part.value.byteLength
-    if (size > MAX_BODY) {
+    if (size > MAX_BODY_BYTES) {
       await reader?.cancel()
       return undefined
     }

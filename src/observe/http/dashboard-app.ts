@@ -48,7 +48,7 @@ interface Env {
   readonly Bindings: { readonly visit: Visit; readonly connection: Connection }
 }
 
-const METHODS = ['GET', 'HEAD', 'POST']
+const ALLOWED_METHODS = ['GET', 'HEAD', 'POST']
 
 /** Handles all requests of a dashboard, as a `fetch` handler that works in any server. */
 export class DashboardApp {
@@ -66,7 +66,7 @@ export class DashboardApp {
    */
   async fetch(request: Request, bindings: NodeBindings = {}): Promise<Response> {
     try {
-      return secure(await this.#answer(request, bindings))
+      return secure(await this.#handle(request, bindings))
     } catch (error) {
       const { logger } = this.#parts
       logger.error({ err: error }, `dashboard: a request failed: ${(error as Error).message}`)
@@ -74,18 +74,20 @@ export class DashboardApp {
     }
   }
 
-  async #answer(request: Request, bindings: NodeBindings): Promise<Response> {
+  async #handle(request: Request, bindings: NodeBindings): Promise<Response> {
     const { gate, options } = this.#parts
     const { incoming, outgoing } = bindings
     const url = new URL(request.url)
     const target = incoming?.originalUrl ?? incoming?.url ?? url.pathname + url.search
     const address = incoming?.socket.remoteAddress ?? 'unknown'
     const connection = { address, cut: outgoing === undefined ? undefined : () => void outgoing.destroy() }
-    if (!METHODS.includes(request.method)) {
-      return this.#refuse('method_not_allowed', 'allowed methods: GET, HEAD, POST', { allow: METHODS.join(', ') })
+    if (!ALLOWED_METHODS.includes(request.method)) {
+      return this.#reject('method_not_allowed', 'allowed methods: GET, HEAD, POST', {
+        allow: ALLOWED_METHODS.join(', '),
+      })
     }
     const path = pathOf(target, options.path)
-    if (path === undefined) return this.#refuse('bad_request', 'invalid path')
+    if (path === undefined) return this.#reject('bad_request', 'invalid path')
     const open = this.#openEndpoint(path, request.method, target)
     if (open !== undefined) return await open
     const visit: Visit = {
@@ -124,7 +126,7 @@ export class DashboardApp {
   #makeRoutes(): Hono<Env> {
     const { observatory } = this.#parts
     // Routes match the path that the gate has checked, not one that Hono parses again.
-    const routes = new Hono<Env>({ getPath: (_request, options) => bindingsOf(options?.env)?.visit.path ?? '' })
+    const routes = new Hono<Env>({ getPath: (_request, options) => asBindings(options?.env)?.visit.path ?? '' })
     routes.get('/alive', ({ req }) => this.#probe('alive', req.url))
     routes.get('/ready', ({ req }) => this.#probe('ready', req.url))
     routes.get('/metrics', ({ req }) => this.#probe('metrics', req.url))
@@ -135,9 +137,9 @@ export class DashboardApp {
     routes.post('/api/actions', (c) => this.#act(c))
     routes.post('/login', (c) => this.#login(c))
     routes.get('*', (c) => this.#asset(c))
-    routes.all('*', () => this.#refuse('not_found', 'nothing accepts POST requests at this path'))
+    routes.all('*', () => this.#reject('not_found', 'nothing accepts POST requests at this path'))
     routes.onError((error) => {
-      if (error instanceof TsunagiError) return failure(error)
+      if (error instanceof TsunagiError) return toErrorResponse(error)
       throw error
     })
     return routes
@@ -145,13 +147,13 @@ export class DashboardApp {
 
   #events({ env, req }: Context<Env>): Response {
     // For HEAD, Hono would call the GET handler and leave the stream open.
-    if (req.method === 'HEAD') return this.#refuse('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
+    if (req.method === 'HEAD') return this.#reject('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
     const { query } = env.visit
     const wanted = query.get('sections')?.split(',')
     const sections = wanted === undefined ? SECTIONS : SECTIONS.filter((section) => wanted.includes(section))
     const known = req.header('last-event-id') ?? query.get('since') ?? '0'
     if (sections.length === 0 || !/^\d{1,16}$/.test(known)) {
-      return this.#refuse(
+      return this.#reject(
         'bad_request',
         `expected sections to be any of ${SECTIONS.join(', ')}, and since to be an event ID`,
       )
@@ -160,18 +162,18 @@ export class DashboardApp {
   }
 
   #tail({ env, req }: Context<Env>): Response {
-    if (req.method === 'HEAD') return this.#refuse('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
+    if (req.method === 'HEAD') return this.#reject('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
     const { observatory, options, viewers } = this.#parts
     const pubsub = env.visit.query.get('pubsub')
     const topic = env.visit.query.get('topic')
-    if (pubsub === null || topic === null) return this.#refuse('bad_request', 'expected ?pubsub=…&topic=…')
-    if (!options.tail) return this.#refuse('forbidden', 'tails are disabled; see the tail option')
+    if (pubsub === null || topic === null) return this.#reject('bad_request', 'expected ?pubsub=…&topic=…')
+    if (!options.tail) return this.#reject('forbidden', 'tails are disabled; see the tail option')
     return this.#stream(openTail(observatory, viewers, env.connection, { pubsub, topic }))
   }
 
   #stream(stream: { readonly body: ReadableStream<Uint8Array> } | undefined): Response {
     if (stream !== undefined) return new Response(stream.body, { headers: STREAM_HEADERS })
-    return this.#refuse('too_many_viewers', 'too many viewers; try again later', { 'retry-after': '30' })
+    return this.#reject('too_many_viewers', 'too many viewers; try again later', { 'retry-after': '30' })
   }
 
   async #page({ env }: Context<Env>): Promise<Response> {
@@ -183,14 +185,14 @@ export class DashboardApp {
 
   async #act({ env, req }: Context<Env>): Promise<Response> {
     const { logger, observatory, options } = this.#parts
-    if (!options.actions) return this.#refuse('forbidden', 'actions are disabled; see the actions option')
+    if (!options.actions) return this.#reject('forbidden', 'actions are disabled; see the actions option')
     if (!isOfType(req.header('content-type') ?? null, 'application/json')) {
       return errorAnswer(415, 'unsupported_type', 'expected application/json')
     }
     const text = await textOf(req.raw)
     if (text === undefined) return errorAnswer(413, 'too_long', 'expected less than 16 KiB of UTF-8')
-    const action = objectOf(text)
-    if (action === undefined) return this.#refuse('bad_request', 'expected an action as a JSON object')
+    const action = parseJsonObject(text)
+    if (action === undefined) return this.#reject('bad_request', 'expected an action as a JSON object')
     const { address } = env.connection
     logger.info(
       { address, action },
@@ -202,7 +204,7 @@ export class DashboardApp {
   /** Handles the login form. */
   async #login({ env, req }: Context<Env>): Promise<Response> {
     const { gate } = this.#parts
-    if (!gate.hasToken) return this.#refuse('not_found', 'this dashboard has no token')
+    if (!gate.hasToken) return this.#reject('not_found', 'this dashboard has no token')
     if (!isOfType(req.header('content-type') ?? null, 'application/x-www-form-urlencoded')) {
       return errorAnswer(415, 'unsupported_type', 'expected application/x-www-form-urlencoded')
     }
@@ -219,17 +221,17 @@ export class DashboardApp {
     }
     const { path } = env.visit
     const asset = page.get(path === '/' ? '/index.html' : path)
-    if (asset === undefined) return this.#refuse('not_found', 'not found')
+    if (asset === undefined) return this.#reject('not_found', 'not found')
     return answerWith(asset, (name) => req.header(name))
   }
 
-  #refuse(kind: Refusal, message: string, headers = {}): Response {
+  #reject(kind: Refusal, message: string, headers = {}): Response {
     this.#parts.refusals.count(kind)
     return refusal(kind, message, headers)
   }
 }
 
-function bindingsOf(env: unknown): Env['Bindings'] | undefined {
+function asBindings(env: unknown): Env['Bindings'] | undefined {
   return env as Env['Bindings'] | undefined
 }
 
@@ -237,7 +239,7 @@ function redirect(location: string): Response {
   return new Response(null, { status: 303, headers: { location, 'cache-control': 'no-store' } })
 }
 
-function objectOf(text: string): object | undefined {
+function parseJsonObject(text: string): object | undefined {
   try {
     const value: unknown = JSON.parse(text)
     return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : undefined
@@ -247,7 +249,7 @@ function objectOf(text: string): object | undefined {
 }
 
 /** Converts an observatory error to an HTTP response. */
-function failure(error: TsunagiError): Response {
+function toErrorResponse(error: TsunagiError): Response {
   const statuses: Readonly<Record<string, number>> = {
     ERR_CLOSED: 503,
     ERR_LIMIT: 503,

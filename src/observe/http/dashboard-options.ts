@@ -71,11 +71,11 @@ const setOf = <T>(check: Check<T>): Check<ReadonlySet<T>> => {
   return (value, option) => new Set(list(value, option))
 }
 
-const ACCESS = {
+const ACCESS_OPTIONS = {
   token: [checkToken],
   actions: [boolean, false],
   tail: [boolean, true],
-  allowedHosts: [setOf(hostName), new Set<string>()],
+  allowedHosts: [setOf(checkHostName), new Set<string>()],
   open: [setOf(oneOf('alive', 'ready', 'metrics')), new Set<OpenEndpoint>(['alive', 'ready'])],
   readyNodes: [integer(0, 1_000_000), 0],
   viewers: [integer(1, 10_000), 100],
@@ -83,21 +83,21 @@ const ACCESS = {
 } as const
 
 /** {@link DashboardAccess} with defaults applied. Without a token, loopback or the application limits access. */
-export type ResolvedAccess = Resolved<typeof ACCESS>
+export type ResolvedAccess = Resolved<typeof ACCESS_OPTIONS>
 
-const OWN_SERVER = { ...ACCESS, port: [port, 0], host: [string, '127.0.0.1'] } as const
+const STANDALONE_OPTIONS = { ...ACCESS_OPTIONS, port: [port, 0], host: [string, '127.0.0.1'] } as const
 /** {@link DashboardOptions} with defaults applied. */
-export type ResolvedDashboardOptions = Resolved<typeof OWN_SERVER>
+export type ResolvedDashboardOptions = Resolved<typeof STANDALONE_OPTIONS>
 
-const MOUNTED = { ...ACCESS, path: [prefixOf, ''] } as const
+const MOUNT_OPTIONS = { ...ACCESS_OPTIONS, path: [checkPathPrefix, ''] } as const
 /** {@link MountOptions} with defaults applied. `path` has no trailing slash, and is empty for the root. */
-export type ResolvedMountOptions = Resolved<typeof MOUNTED>
+export type ResolvedMountOptions = Resolved<typeof MOUNT_OPTIONS>
 
 const EXPECTED = 'an object of dashboard options'
 
 /** @throws OptionError that names the option and, unless it is secret, the invalid value */
 export function resolveDashboardOptions(options: DashboardOptions, path = 'dashboard.'): ResolvedDashboardOptions {
-  const resolved = resolveOptions(options, EXPECTED, OWN_SERVER, path)
+  const resolved = resolveOptions(options, EXPECTED, STANDALONE_OPTIONS, path)
   const { host, token } = resolved
   if (token === undefined && !isLoopbackHost(host)) {
     const text = `${path}token: expected a token, because other machines can reach ${host}; or listen on 127.0.0.1, the default`
@@ -109,7 +109,7 @@ export function resolveDashboardOptions(options: DashboardOptions, path = 'dashb
 /** @throws OptionError that names the option and, unless it is secret, the invalid value */
 export function resolveMountOptions(given: MountOptions, path = ''): ResolvedMountOptions {
   const { token, ...options } = plainObject<MountOptions>(given, path.slice(0, -1) || 'options', EXPECTED)
-  const resolved = resolveOptions(token === false ? options : { ...options, token }, EXPECTED, MOUNTED, path)
+  const resolved = resolveOptions(token === false ? options : { ...options, token }, EXPECTED, MOUNT_OPTIONS, path)
   if (token !== undefined) return resolved
   const text = `${path}token: expected a token, or false if the application authenticates users itself`
   throw new OptionError(`${path}token`, undefined, 'a token, or false', text)
@@ -123,7 +123,7 @@ function checkToken(value: unknown, option: string): string {
   throw new OptionError(option, undefined, expected, `${option}: expected ${expected}, got ${got} (not shown)`)
 }
 
-function hostName(value: unknown, option: string): string {
+function checkHostName(value: unknown, option: string): string {
   const name = string(value, option).toLowerCase()
   if (!/^[a-z0-9]([a-z0-9._-]*[a-z0-9])?$/.test(name)) {
     throw new OptionError(option, value, 'a host name without a port, such as "nodes.example.com"')
@@ -131,7 +131,7 @@ function hostName(value: unknown, option: string): string {
   return name
 }
 
-function prefixOf(value: unknown, option: string): string {
+function checkPathPrefix(value: unknown, option: string): string {
   const prefix = string(value, option).replace(/\/$/, '')
   if (!/^(\/[\w~-][\w.~-]*)*$/.test(prefix)) {
     throw new OptionError(option, value, 'a path such as "/cluster" (letters, digits, `-`, `.`, `_`, `~`)')

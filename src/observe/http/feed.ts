@@ -5,7 +5,7 @@ import { SECTIONS } from '../sections.ts'
 import type { SectionName, TimelineEvent } from '../view.ts'
 
 /** The delay before a browser reconnects. */
-const RETRY = 2000
+const RECONNECT_DELAY_MS = 2000
 
 interface Viewer {
   readonly stream: ViewerStream
@@ -59,7 +59,7 @@ export class Feed {
     this.#follow()
     // The cached overview has a stale `at`, because a new timestamp alone is not treated as a change.
     this.#encoded.delete('overview')
-    stream.write(encodeRetry(RETRY))
+    stream.write(encodeRetry(RECONNECT_DELAY_MS))
     this.#catchUp(viewer)
     return stream
   }
@@ -171,7 +171,7 @@ export function openTail(
   )
   if (stream === undefined) return undefined
   let skipped = 0
-  stream.write(encodeRetry(RETRY))
+  stream.write(encodeRetry(RECONNECT_DELAY_MS))
   try {
     stop = observatory.tail(pubsub, topic, (message) => {
       if (!stream.room) {
@@ -189,9 +189,9 @@ export function openTail(
 }
 
 /** Viewers that read nothing between two heartbeats are disconnected. */
-const HEARTBEAT_INTERVAL = 15_000
+const HEARTBEAT_INTERVAL_MS = 15_000
 /** The minimum interval between log lines about rejected viewers. */
-const LOG_INTERVAL = 60_000
+const LOG_INTERVAL_MS = 60_000
 
 export interface Connection {
   /** The client's address, for the log. */
@@ -202,7 +202,7 @@ export interface Connection {
 
 /** The open streams of all viewers, both of sections and of tails. Limits their number and disconnects stalled ones. */
 export class Viewers {
-  readonly #most: number
+  readonly #limit: number
   readonly #clock: Clock
   readonly #logger: Logger
   readonly #open = new Map<ViewerStream, Connection>()
@@ -214,8 +214,8 @@ export class Viewers {
   /** Viewers disconnected because they stopped reading. */
   stalled = 0
 
-  constructor(most: number, clock: Clock, logger: Logger) {
-    this.#most = most
+  constructor(limit: number, clock: Clock, logger: Logger) {
+    this.#limit = limit
     this.#clock = clock
     this.#logger = logger
   }
@@ -226,7 +226,7 @@ export class Viewers {
 
   /** Returns undefined if the limit is reached. */
   open(connection: Connection, onRoom: () => void, onEnd: () => void): ViewerStream | undefined {
-    if (this.#closed || this.#open.size >= this.#most) {
+    if (this.#closed || this.#open.size >= this.#limit) {
       this.#refuse(connection)
       return undefined
     }
@@ -239,7 +239,7 @@ export class Viewers {
       },
     })
     this.#open.set(stream, connection)
-    this.#heartbeat ??= this.#clock.after(HEARTBEAT_INTERVAL, () => this.#beat())
+    this.#heartbeat ??= this.#clock.after(HEARTBEAT_INTERVAL_MS, () => this.#sendHeartbeats())
     return stream
   }
 
@@ -251,7 +251,7 @@ export class Viewers {
     for (const stream of [...this.#open.keys()]) stream.close()
   }
 
-  #beat(): void {
+  #sendHeartbeats(): void {
     this.#heartbeat = undefined
     for (const [stream, { address }] of [...this.#open]) {
       if (stream.stalled()) {
@@ -262,21 +262,21 @@ export class Viewers {
         stream.write(HEARTBEAT)
       }
     }
-    if (this.#open.size > 0) this.#heartbeat = this.#clock.after(HEARTBEAT_INTERVAL, () => this.#beat())
+    if (this.#open.size > 0) this.#heartbeat = this.#clock.after(HEARTBEAT_INTERVAL_MS, () => this.#sendHeartbeats())
   }
 
   #refuse({ address }: Connection): void {
     this.refused++
     const now = this.#clock.now()
-    if (this.#closed || now < this.#loggedAt + LOG_INTERVAL) return
+    if (this.#closed || now < this.#loggedAt + LOG_INTERVAL_MS) return
     this.#loggedAt = now
-    const text = `dashboard: rejected a viewer at ${address}: the limit of ${this.#most} viewers is reached; see the viewers option`
-    this.#logger.warn({ address, viewers: this.#most, refused: this.refused }, text)
+    const text = `dashboard: rejected a viewer at ${address}: the limit of ${this.#limit} viewers is reached; see the viewers option`
+    this.#logger.warn({ address, viewers: this.#limit, refused: this.refused }, text)
   }
 }
 
 /** The number of buffered bytes above which a viewer gets no further data until it has read some. */
-const HIGH_WATER = 256 * 1024
+const HIGH_WATER_BYTES = 256 * 1024
 
 export interface ViewerStreamOptions {
   /** Called when the buffer has room again. */
@@ -294,8 +294,8 @@ export class ViewerStream {
   #controller: ReadableStreamDefaultController<Uint8Array> | undefined
   #ended = false
   /** `desiredSize` at the last call of {@link stalled}, and whether the buffer has had room since. */
-  #lastRoom = HIGH_WATER
-  #hadRoom = true
+  #lastDesiredSize = HIGH_WATER_BYTES
+  #wasDrained = true
 
   constructor(options: ViewerStreamOptions) {
     this.#options = options
@@ -305,12 +305,12 @@ export class ViewerStream {
           this.#controller = controller
         },
         pull: () => {
-          this.#hadRoom = true
+          this.#wasDrained = true
           if (!this.#ended && this.room) options.onRoom()
         },
         cancel: () => this.#end(),
       },
-      { highWaterMark: HIGH_WATER, size: (chunk) => chunk.byteLength },
+      { highWaterMark: HIGH_WATER_BYTES, size: (chunk) => chunk.byteLength },
     )
   }
 
@@ -331,9 +331,9 @@ export class ViewerStream {
   /** Whether the buffer was full at the last call, still is, and nothing was read in between. */
   stalled(): boolean {
     const room = this.#controller?.desiredSize ?? 0
-    const stalled = room <= 0 && this.#lastRoom <= 0 && room <= this.#lastRoom && !this.#hadRoom
-    this.#lastRoom = room
-    this.#hadRoom = false
+    const stalled = room <= 0 && this.#lastDesiredSize <= 0 && room <= this.#lastDesiredSize && !this.#wasDrained
+    this.#lastDesiredSize = room
+    this.#wasDrained = false
     return stalled
   }
 

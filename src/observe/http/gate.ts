@@ -46,8 +46,8 @@ export class Gate {
   check(visit: Visit): Response | undefined {
     const { header, path } = visit
     // Another site's page cannot add this header, so the origin needs no check.
-    const bearer = bearerOf(header('authorization'))
-    if (this.#credentials !== undefined && bearer !== undefined) return this.#byToken(visit, bearer)
+    const bearer = parseBearerToken(header('authorization'))
+    if (this.#credentials !== undefined && bearer !== undefined) return this.#checkBearerToken(visit, bearer)
 
     const refused = this.checkOrigin(visit)
     if (refused !== undefined) return refused
@@ -59,19 +59,19 @@ export class Gate {
       return unauthorized()
     }
     // After a click on another site's link, the browser omits the strict cookie even if it has one.
-    if (header('sec-fetch-site') === 'cross-site') return askAgain()
+    if (header('sec-fetch-site') === 'cross-site') return reloadPage()
     return loginPage('none')
   }
 
   /** Protects against DNS rebinding and cross-site requests. Returns the response to a request that is not allowed. */
   checkOrigin(visit: Visit): Response | undefined {
     const { header, host, localAddress } = visit
-    const name = hostOf(host)
+    const name = parseHostHeader(host)
     if (name === undefined || !isAllowedHost(name, localAddress, this.#access.allowedHosts)) {
       const text = 'unknown host name; add it to the allowedHosts option if it belongs to this dashboard'
       return this.#refuse('unknown_host', visit, `Host: ${host}`, text)
     }
-    if (isForeign(visit)) {
+    if (isCrossOrigin(visit)) {
       const detail = `Origin: ${header('origin')}, Sec-Fetch-Site: ${header('sec-fetch-site')}`
       return this.#refuse('foreign_origin', visit, detail, 'requests from other sites are not allowed')
     }
@@ -100,7 +100,7 @@ export class Gate {
     })
   }
 
-  #byToken(visit: Visit, bearer: string): Response | undefined {
+  #checkBearerToken(visit: Visit, bearer: string): Response | undefined {
     const wait = this.#attempts.wait(visit.address)
     if (wait > 0) {
       this.#refusals.count('too_many_attempts')
@@ -172,13 +172,13 @@ function digest(text: string): Buffer {
 }
 
 /** The token of an `Authorization: Bearer` header. */
-function bearerOf(header: string | null): string | undefined {
+function parseBearerToken(header: string | null): string | undefined {
   return /^Bearer +(\S+)$/i.exec(header ?? '')?.[1]
 }
 
 /** The number of wrong tokens that an address may send per minute. */
 const MAX_WRONG_TOKENS = 10
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 
 /** Limits wrong tokens per address, to prevent guessing. */
 export class Attempts {
@@ -186,7 +186,7 @@ export class Attempts {
   readonly #logger: Logger
 
   constructor(clock: Clock, logger: Logger) {
-    this.#budget = new FailureBudget({ clock, most: MAX_WRONG_TOKENS, per: MINUTE })
+    this.#budget = new FailureBudget({ clock, most: MAX_WRONG_TOKENS, per: MINUTE_MS })
     this.#logger = logger
   }
 
@@ -207,7 +207,7 @@ export class Attempts {
 }
 
 /** The name or address in a `Host` header, in lower case, without port and brackets; undefined if it is invalid. */
-function hostOf(header: string | null): string | undefined {
+function parseHostHeader(header: string | null): string | undefined {
   const match = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::\d{1,5})?$/i.exec(header ?? '')
   if (match === null) return undefined
   const [, ipv6, name] = match
@@ -220,7 +220,7 @@ function hostOf(header: string | null): string | undefined {
  * name resolve to the dashboard's address, and the requests of its scripts carry that name. Therefore only known names
  * are allowed. IP addresses cannot be rebound, but a connection over loopback must name a loopback address.
  *
- * @param host from {@link hostOf}
+ * @param host from {@link parseHostHeader}
  * @param localAddress the server address that the client connected to; undefined if unknown
  */
 function isAllowedHost(host: string, localAddress: string | undefined, allowed: ReadonlySet<string>): boolean {
@@ -233,12 +233,12 @@ function isAllowedHost(host: string, localAddress: string | undefined, allowed: 
  * Whether a page of another origin caused a request, other than by a link to the dashboard. Browsers report it in
  * `Sec-Fetch-Site` (Fetch Metadata) and `Origin`, which pages cannot change. Other clients send neither header.
  */
-function isForeign({ method, host, header }: Visit): boolean {
+function isCrossOrigin({ method, host, header }: Visit): boolean {
   const site = header('sec-fetch-site')
   const own = site === null || site === 'same-origin' || site === 'none'
   if (!own && !isNavigation(method, header)) return true
   const origin = header('origin')
-  return origin !== null && !isOriginOf(origin, host)
+  return origin !== null && !originMatchesHost(origin, host)
 }
 
 /** Whether the user followed a link or entered an address. */
@@ -247,14 +247,14 @@ function isNavigation(method: string, header: Visit['header']): boolean {
 }
 
 /** Ignores the scheme, because a proxy may terminate TLS. */
-function isOriginOf(origin: string, host: string): boolean {
+function originMatchesHost(origin: string, host: string): boolean {
   const url = URL.canParse(origin) ? new URL(origin) : undefined
   if (url === undefined || (url.protocol !== 'http:' && url.protocol !== 'https:')) return false
   const own = `${url.protocol}//${host}`
   return URL.canParse(own) && new URL(own).host === url.host
 }
 
-const STYLE =
+const LOGIN_PAGE_STYLE =
   ':root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}body{max-width:26rem;margin:15vh auto;padding:0 1rem}' +
   'label{display:block}input,button{font:inherit;padding:.4rem .6rem;margin:.4rem .4rem .4rem 0}input{width:16rem;max-width:100%}'
 
@@ -267,7 +267,7 @@ function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<str
   }
   const html = `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>Tsunagi</title><style>${STYLE}</style></head>
+<title>Tsunagi</title><style>${LOGIN_PAGE_STYLE}</style></head>
 <body><main><h1>Tsunagi</h1>${hints[hint]}
 <form method="post" action="login"><label for="token">Dashboard token</label>
 <input id="token" name="token" type="password" autocomplete="current-password" required autofocus><button>Log in</button>
@@ -280,7 +280,7 @@ function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<str
  * Makes the browser reload the page. After a click on another site's link it omits strict cookies; the second request
  * comes from the dashboard's own page and includes them.
  */
-function askAgain(): Response {
+function reloadPage(): Response {
   const html = `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta http-equiv="refresh" content="0"><title>Tsunagi</title></head>
 <body><p><a href=".//">Continue to the dashboard</a></p></body></html>
@@ -289,7 +289,7 @@ function askAgain(): Response {
 }
 
 function page(status: number, html: string, headers: Readonly<Record<string, string>>): Response {
-  const hash = createHash('sha256').update(STYLE).digest('base64')
+  const hash = createHash('sha256').update(LOGIN_PAGE_STYLE).digest('base64')
   const policy = `default-src 'none'; style-src 'sha256-${hash}'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'`
   return new Response(html, {
     status,

@@ -51,7 +51,7 @@ export class Metrics {
   readonly #registry = new Registry()
   #measurement: Measurement | undefined
   /** Created by the first scrape, because measuring calls slows them down. */
-  #calls: CallTimes | undefined
+  #calls: CallDurations | undefined
   #closed = false
 
   constructor(options: MetricsOptions) {
@@ -63,7 +63,7 @@ export class Metrics {
   /** Responds in the text format of Prometheus, version 0.0.4. */
   async answer(): Promise<Response> {
     if (this.#closed) return errorAnswer(503, 'ERR_CLOSED', 'the dashboard is closed')
-    this.#calls ??= new CallTimes(this.#options.node.name, this.#registry)
+    this.#calls ??= new CallDurations(this.#options.node.name, this.#registry)
     this.#measurement = this.#measure()
     const texts = [await this.#registry.metrics()]
     if (this.#options.processMetrics) texts.push(await getProcessRegistry().metrics())
@@ -130,12 +130,12 @@ export class Metrics {
 }
 
 /** In seconds. */
-const BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10]
+const DURATION_BUCKETS_SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10]
 
-type Times = Histogram<'kind' | 'result'>
+type DurationHistogram = Histogram<'kind' | 'result'>
 
 /** Measures the duration of a node's outgoing and incoming calls. */
-class CallTimes {
+class CallDurations {
   readonly #self: string
   /** Stops measuring. */
   readonly close: () => void
@@ -143,7 +143,7 @@ class CallTimes {
   /** @param self the node's name, since the diagnostics channels carry the calls of all nodes in this process */
   constructor(self: string, registry: Registry) {
     this.#self = self
-    const shape = { labelNames: ['kind', 'result'] as const, buckets: BUCKETS, registers: [registry] }
+    const shape = { labelNames: ['kind', 'result'] as const, buckets: DURATION_BUCKETS_SECONDS, registers: [registry] }
     const outgoing = new Histogram({
       ...shape,
       name: 'tsunagi_call_duration_seconds',
@@ -163,14 +163,14 @@ class CallTimes {
     }
   }
 
-  #count(times: Times, { self, kind, duration = 0, ...rest }: CallMessage): void {
+  #count(times: DurationHistogram, { self, kind, duration = 0, ...rest }: CallMessage): void {
     if (self !== this.#self) return
-    times.observe({ kind, result: 'error' in rest ? resultOf(rest.error) : 'ok' }, duration / 1000)
+    times.observe({ kind, result: 'error' in rest ? resultLabel(rest.error) : 'ok' }, duration / 1000)
   }
 }
 
 /** Only Tsunagi's error codes become label values, which keeps the cardinality bounded. */
-function resultOf(error: unknown): string {
+function resultLabel(error: unknown): string {
   return error instanceof TsunagiError ? error.code : 'error'
 }
 
@@ -226,19 +226,19 @@ function* byKey(label: string, counts: Iterable<readonly [string, number]>, more
  * Defines metrics with one value per link, topology, pub/sub or store, labeled with its name. A metric whose name has
  * the suffix `_total` is a counter.
  */
-function forEach<T extends { readonly name: string }>(
+function metricsPerItem<T extends { readonly name: string }>(
   label: string,
-  itemsOf: (from: Measurement) => readonly T[],
+  getItems: (from: Measurement) => readonly T[],
   rows: readonly (readonly [name: string, help: string, value: (item: T) => number])[],
 ): MetricRow[] {
   return rows.map(([name, help, value]) => {
-    const samples = (from: Measurement) => itemsOf(from).map((item): Sample => [{ [label]: item.name }, value(item)])
+    const samples = (from: Measurement) => getItems(from).map((item): Sample => [{ [label]: item.name }, value(item)])
     return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', help, labels: [label], samples }
   })
 }
 
 /** The node and its links. */
-const NODE: readonly MetricRow[] = [
+const NODE_METRICS: readonly MetricRow[] = [
   gauge('tsunagi_node_info', 'Name and version of the node; always 1.', ['node', 'version'], ({ overview }) => [
     [{ node: overview.self, version: overview.versions.tsunagi }, 1],
   ]),
@@ -272,7 +272,7 @@ const NODE: readonly MetricRow[] = [
   counter('tsunagi_unsent_messages_total', 'Messages dropped because their node could not be reached.', [], (from) =>
     one(from.events.unsent),
   ),
-  ...forEach('peer', ({ links }) => links, [
+  ...metricsPerItem('peer', ({ links }) => links, [
     ['tsunagi_link_received_bytes_total', 'Bytes received over a link.', (it) => it.bytesIn],
     ['tsunagi_link_sent_bytes_total', 'Bytes sent over a link.', (it) => it.bytesOut],
     ['tsunagi_link_received_messages_total', 'Messages received over a link.', (it) => it.messagesIn],
@@ -290,7 +290,7 @@ const NODE: readonly MetricRow[] = [
   ),
 ]
 
-const PROCESSES: readonly MetricRow[] = [
+const PROCESS_METRICS: readonly MetricRow[] = [
   gauge('tsunagi_processes', 'Running processes.', [], ({ counts }) => one(counts.processes)),
   gauge('tsunagi_registered_names', 'Registered names.', [], ({ counts }) => one(counts.names)),
   gauge('tsunagi_mailbox_messages', 'Messages waiting in the mailboxes of the first 20,000 processes.', [], (from) =>
@@ -298,8 +298,8 @@ const PROCESSES: readonly MetricRow[] = [
   ),
 ]
 
-const DISCOVERY: readonly MetricRow[] = [
-  ...forEach('topology', ({ topologies }) => topologies, [
+const DISCOVERY_METRICS: readonly MetricRow[] = [
+  ...metricsPerItem('topology', ({ topologies }) => topologies, [
     ['tsunagi_discovery_found_nodes', 'Nodes found by a topology.', (it) => it.nodes().length],
     ['tsunagi_discovery_failing', '1 if the last lookup failed, otherwise 0.', (it) => (it.lastError ? 1 : 0)],
   ]),
@@ -321,8 +321,8 @@ const DISCOVERY: readonly MetricRow[] = [
   ),
 ]
 
-const PUBSUB: readonly MetricRow[] = [
-  ...forEach('pubsub', ({ pubsubs }) => pubsubs, [
+const PUBSUB_METRICS: readonly MetricRow[] = [
+  ...metricsPerItem('pubsub', ({ pubsubs }) => pubsubs, [
     ['tsunagi_pubsub_subscriptions', 'Subscriptions on this node.', (it) => it.subscriptions],
     ['tsunagi_pubsub_topics', 'Topics with subscriptions on this node.', (it) => it.topics],
     ['tsunagi_pubsub_published_total', 'Messages broadcast by this node.', (it) => it.published],
@@ -336,8 +336,8 @@ const PUBSUB: readonly MetricRow[] = [
   }),
 ]
 
-const STORE: readonly MetricRow[] = [
-  ...forEach('store', ({ stores }) => stores, [
+const STORE_METRICS: readonly MetricRow[] = [
+  ...metricsPerItem('store', ({ stores }) => stores, [
     ['tsunagi_store_keys', 'Keys with a value.', (it) => it.size],
     ['tsunagi_store_nodes', 'Nodes that have the store open, including this one.', (it) => it.nodes.length],
     ['tsunagi_store_has_loader', '1 if a loader is known, otherwise 0.', (it) => (it.loader ? 1 : 0)],
@@ -361,7 +361,7 @@ const STORE: readonly MetricRow[] = [
   ),
 ]
 
-const DASHBOARD: readonly MetricRow[] = [
+const DASHBOARD_METRICS: readonly MetricRow[] = [
   gauge('tsunagi_dashboard_viewers', 'Open event streams of dashboard pages and tails.', [], ({ viewers }) =>
     one(viewers.size),
   ),
@@ -378,20 +378,20 @@ const DASHBOARD: readonly MetricRow[] = [
 
 /** All metrics of a node except the histograms. `docs/metrics.md` lists them. */
 export const METRIC_ROWS: readonly MetricRow[] = [
-  ...NODE,
-  ...PROCESSES,
-  ...DISCOVERY,
-  ...PUBSUB,
-  ...STORE,
-  ...DASHBOARD,
+  ...NODE_METRICS,
+  ...PROCESS_METRICS,
+  ...DISCOVERY_METRICS,
+  ...PUBSUB_METRICS,
+  ...STORE_METRICS,
+  ...DASHBOARD_METRICS,
 ]
 
 /** The number of peers with their own label. */
 const MAX_PEERS = 200
 /** The label that all other peers share. */
-const OTHERS = 'other'
+const OTHER_PEERS_LABEL = 'other'
 
-/** The counters of one link, or of all links to {@link OTHERS}. */
+/** The counters of one link, or of all links to {@link OTHER_PEERS_LABEL}. */
 export interface MeasuredLink extends Traffic {
   /** The peer. */
   readonly name: string
@@ -422,7 +422,7 @@ export class MeasuredLinks {
       more = true
       for (const count of Object.keys(others) as (keyof typeof others)[]) others[count] += link[count]
     }
-    return more ? [...measured, { ...others, name: OTHERS, rtt: undefined }] : measured
+    return more ? [...measured, { ...others, name: OTHER_PEERS_LABEL, rtt: undefined }] : measured
   }
 }
 

@@ -18,7 +18,7 @@ export interface Asset {
   readonly gzip: Uint8Array<ArrayBuffer> | undefined
 }
 
-const TYPES: Readonly<Record<string, string>> = {
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.css': 'text/css; charset=utf-8',
   '.html': 'text/html; charset=utf-8',
   '.ico': 'image/x-icon',
@@ -43,11 +43,11 @@ export async function loadPage(from = pageFiles): Promise<ReadonlyMap<string, As
   const files = typeof from === 'string' ? await readFolder(from) : new Map(Object.entries(from).map(decode))
   if (!files.has('index.html')) return undefined
   const assets = Array.from(files)
-    .filter(([name]) => TYPES[extname(name)] !== undefined)
+    .filter(([name]) => CONTENT_TYPES[extname(name)] !== undefined)
     .map(async ([name, plain]): Promise<[string, Asset]> => {
-      const type = TYPES[extname(name)] as string
+      const type = CONTENT_TYPES[extname(name)] as string
       const etag = `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"`
-      const gzip = files.get(`${name}.gz`) ?? (await zipped(type, plain))
+      const gzip = files.get(`${name}.gz`) ?? (await gzipIfSmaller(type, plain))
       return [`/${name}`, { type, etag, hashed: name.startsWith('assets/'), plain, br: files.get(`${name}.br`), gzip }]
     })
   return new Map(await Promise.all(assets))
@@ -64,7 +64,7 @@ async function readFolder(folder: string): Promise<Map<string, Uint8Array<ArrayB
   return new Map(await Promise.all(paths.map(async (it) => [nameOf(it), new Uint8Array(await readFile(it))] as const)))
 }
 
-async function zipped(type: string, plain: Uint8Array): Promise<Uint8Array<ArrayBuffer> | undefined> {
+async function gzipIfSmaller(type: string, plain: Uint8Array): Promise<Uint8Array<ArrayBuffer> | undefined> {
   if (!COMPRESSIBLE.test(type) || plain.length < 256) return undefined
   const small = new Uint8Array(await compress(plain, { level: 9 }))
   return small.length < plain.length ? small : undefined
@@ -80,9 +80,9 @@ export function answerWith(asset: Asset, header: (name: string) => string | unde
   }
   if (matches(header('if-none-match'), asset.etag)) return new Response(null, { status: 304, headers })
   const accepted = header('accept-encoding') ?? ''
-  const form = (['br', 'gzip'] as const).find((it) => asset[it] !== undefined && accepts(accepted, it))
-  if (form !== undefined) headers['content-encoding'] = form
-  return new Response(form === undefined ? asset.plain : asset[form], { headers })
+  const encoding = (['br', 'gzip'] as const).find((it) => asset[it] !== undefined && accepts(accepted, it))
+  if (encoding !== undefined) headers['content-encoding'] = encoding
+  return new Response(encoding === undefined ? asset.plain : asset[encoding], { headers })
 }
 
 /** RFC 9110, section 13.1.2. Accepts weak tags, because proxies that compress a response weaken its tag. */

@@ -32,12 +32,12 @@ export interface Refusal {
 const MAX_DEPARTURES = 500
 const MAX_REFUSALS = 20
 /** A crashed auto-named node that was not replaced stops being reported as lost after this time. */
-const FORGOTTEN = 10 * 60_000
+const AUTO_NAMED_LOSS_TTL_MS = 10 * 60_000
 /** A rejected node is forgotten once it has stopped trying to connect for this long. */
-const GIVEN_UP = 60_000
+const REFUSAL_TTL_MS = 60_000
 
 /** Maps connect error codes to whether the peer is running. Any code not listed implies a running peer. */
-const RUNS: Readonly<Record<string, false | undefined>> = {
+const IS_RUNNING_BY_ERROR_CODE: Readonly<Record<string, false | undefined>> = {
   ERR_CONNECT_REFUSED: false,
   ERR_CONNECT_NOT_REGISTERED: false,
   ERR_CONNECT_CLOSED: undefined,
@@ -49,17 +49,17 @@ const RUNS: Readonly<Record<string, false | undefined>> = {
 
 /** Infers from a connect error code whether the peer is running. Returns `undefined` if the code is inconclusive. */
 export function runsAfter(code: string): boolean | undefined {
-  return code in RUNS ? RUNS[code] : true
+  return code in IS_RUNNING_BY_ERROR_CODE ? IS_RUNNING_BY_ERROR_CODE[code] : true
 }
 
-const known = new WeakMap<LocalNode, Absences>()
+const trackers = new WeakMap<LocalNode, Absences>()
 
 /** Returns the node's tracker, creating it on first use. The first call happens at node startup. */
 export function absencesOf(node: LocalNode): Absences {
-  let absences = known.get(node)
+  let absences = trackers.get(node)
   if (absences === undefined) {
     absences = new Absences(node)
-    known.set(node, absences)
+    trackers.set(node, absences)
   }
   return absences
 }
@@ -74,21 +74,21 @@ export class Absences {
 
   constructor(node: LocalNode) {
     this.#node = node
-    this.#started(node.serviceHost.self)
+    this.#recordStart(node.serviceHost.self)
     node.serviceHost.follow({
       up: ({ name }) => {
         this.#departures.delete(name)
         this.#refusals.delete(name)
       },
-      greeted: (peer) => this.#started(peer),
+      greeted: (peer) => this.#recordStart(peer),
       down: ({ name }, { announced, hidden, nameless, ours, reason }) => {
         if (reason === 'replaced') return
-        this.#departed({ node: name, left: announced, reason, ours, hidden })
+        this.#recordDeparture({ node: name, left: announced, reason, ours, hidden })
         if (announced || nameless === undefined || isVisitor(name)) this.#replacements.left(name)
         else this.#replacements.crashed(name, nameless, this.#now)
       },
     })
-    node.on('accept-failed', (_address, error) => this.#refused(error))
+    node.on('accept-failed', (_address, error) => this.#recordRefusal(error))
   }
 
   get #now(): number {
@@ -101,7 +101,7 @@ export class Absences {
   }
 
   get refusals(): readonly Refusal[] {
-    const since = this.#now - GIVEN_UP
+    const since = this.#now - REFUSAL_TTL_MS
     for (const { lastAt, node } of this.#refusals.values()) if (lastAt < since) this.#refusals.delete(node)
     return [...this.#refusals.values()]
   }
@@ -125,15 +125,15 @@ export class Absences {
     if (splitNodeName(node) === undefined) return
     if (node === this.#node.name) return this.#node.serviceHost.processes.failures.clear()
     this.#refusals.delete(node)
-    this.#departed({ node, left: true, reason: 'dismissed', ours: true, hidden: true })
+    this.#recordDeparture({ node, left: true, reason: 'dismissed', ours: true, hidden: true })
   }
 
   #hasLeft({ at, left, node }: Departure): boolean {
     const isReplaced = this.#replacements.isReplaced(node)
-    return left || isReplaced === true || (isReplaced === false && this.#now - at >= FORGOTTEN)
+    return left || isReplaced === true || (isReplaced === false && this.#now - at >= AUTO_NAMED_LOSS_TTL_MS)
   }
 
-  #started(node: Atom): void {
+  #recordStart(node: Atom): void {
     const process = this.#node.serviceHost.namelessOf(node)
     if (process !== undefined) this.#replacements.started(node.name, process)
   }
@@ -143,7 +143,7 @@ export class Absences {
     this.#replacements.forget(node)
   }
 
-  #departed(departure: Omit<Departure, 'at'>): void {
+  #recordDeparture(departure: Omit<Departure, 'at'>): void {
     const { node } = departure
     if (isVisitor(node)) return
     this.#forget(node)
@@ -154,7 +154,7 @@ export class Absences {
   }
 
   /** The node name is unverified: it is whatever the peer sent in the handshake. */
-  #refused({ node, reason }: ConnectError): void {
+  #recordRefusal({ node, reason }: ConnectError): void {
     if (node === undefined || isVisitor(node)) return
     const now = this.#now
     const before = this.#refusals.get(node)

@@ -33,26 +33,26 @@ export async function answerOf(
   if (json.length > MAX_QUESTION * 2) throw new TypeError('the request is too long')
   const reporter = reporterOf(node)
   reporter.actions = actions
-  const answer = JSON.stringify(await answerTo(reporter, kind, json, peer))
+  const answer = JSON.stringify(await dispatchRequest(reporter, kind, json, peer))
   if (answer.length > MAX_ANSWER) throw new TsunagiError('ERR_LIMIT', 'the response is too long')
   return answer
 }
 
-function answerTo(reporter: Reporter, kind: string, json: string, peer: string): unknown {
+function dispatchRequest(reporter: Reporter, kind: string, json: string, peer: string): unknown {
   const read = <T>(shape: Shape<T>): T => shape(JSON.parse(json), '')
   if (kind === 'report') return reporter.report(read(reportQuestion))
   if (kind === 'page') return pageOf(reporter.node, read(pageQuestion), reporter.times)
-  const question = read(actionQuestion)
-  return actOn(reporter, { ...question, by: `${question.by} at ${peer}` })
+  const request = read(actionQuestion)
+  return actOn(reporter, { ...request, by: `${request.by} at ${peer}` })
 }
 
 /** Runs an action on this node, and records it in the journal and the log. */
-export async function actOn(reporter: Reporter, question: ActionQuestion): Promise<ActionResult> {
-  const { action, by, peer } = question
+export async function actOn(reporter: Reporter, request: ActionQuestion): Promise<ActionResult> {
+  const { action, by, peer } = request
   const { journal, node } = reporter
   let result: ActionResult
   try {
-    result = { ok: true, text: await run(node, question), code: null }
+    result = { ok: true, text: await executeAction(node, request), code: null }
   } catch (error) {
     const code = error instanceof TsunagiError ? error.code : null
     result = { ok: false, text: shortReason(messageOf(error)), code }
@@ -61,14 +61,14 @@ export async function actOn(reporter: Reporter, question: ActionQuestion): Promi
     kind: 'action',
     severity: result.ok ? 'info' : 'warning',
     peer,
-    text: `${by}: ${action} ${peer ?? question.topology ?? ''}`,
+    text: `${by}: ${action} ${peer ?? request.topology ?? ''}`,
     reason: result.text,
   })
-  node.serviceHost.logger.info({ ...question, ok: result.ok }, `${by}: ${action}: ${result.text}`)
+  node.serviceHost.logger.info({ ...request, ok: result.ok }, `${by}: ${action}: ${result.text}`)
   return result
 }
 
-async function run(node: ObservedNode, { action, peer, topology: name }: ActionQuestion): Promise<string> {
+async function executeAction(node: ObservedNode, { action, peer, topology: name }: ActionQuestion): Promise<string> {
   if (action === 'refresh' || action === 'pause' || action === 'resume') {
     const topology = node.topologies().find((it) => it.name === name)
     if (topology === undefined) {
@@ -95,22 +95,22 @@ async function run(node: ObservedNode, { action, peer, topology: name }: ActionQ
 }
 
 /** Returns one page of a list on this node. @throws OptionError if the store or pub/sub is not open on this node */
-export async function pageOf(node: ObservedNode, question: PageQuestion, times: WallTime): Promise<Page<unknown>> {
-  const limit = question.limit ?? 100
-  const filter = question.filter?.toLowerCase()
-  switch (question.list) {
+export async function pageOf(node: ObservedNode, request: PageQuestion, times: WallTime): Promise<Page<unknown>> {
+  const limit = request.limit ?? 100
+  const filter = request.filter?.toLowerCase()
+  switch (request.list) {
     case 'processes':
-      return processPage(node, times, limit, filter, question.sort ?? 'mailbox')
+      return processPage(node, times, limit, filter, request.sort ?? 'mailbox')
     case 'names':
-      return namePage(node.registered().sort(), question)
+      return namePage(node.registered().sort(), request)
     case 'keys':
-      return keyPage(node, question, limit)
+      return keyPage(node, request, limit)
     case 'topics':
-      return topicPage(node, question, limit, filter)
+      return topicPage(node, request, limit, filter)
     case 'supervisors':
       return supervisorPage(node, limit)
     case 'search':
-      return searchPage(node, question.filter ?? '', limit)
+      return searchPage(node, request.filter ?? '', limit)
   }
 }
 
@@ -145,7 +145,7 @@ function childView({ crashes, lastReason, pid, process, restarting, spec: { id, 
 }
 
 /** The maximum number of keys that one search scans in each store. */
-const SEARCHED = 20_000
+const MAX_SCANNED_KEYS = 20_000
 
 async function searchPage(node: ObservedNode, wanted: string, limit: number): Promise<Page<Omit<SearchHit, 'node'>>> {
   const text = wanted.toLowerCase()
@@ -156,7 +156,7 @@ async function searchPage(node: ObservedNode, wanted: string, limit: number): Pr
     for (const { topic } of topTopics(pubsub, limit, text)) hits.push({ kind: 'topic', name: topic, of: pubsub.name })
   }
   for (const store of node.stores()) {
-    const { keys } = await store.findKeys({ filter: wanted, limit, scan: SEARCHED })
+    const { keys } = await store.findKeys({ filter: wanted, limit, scan: MAX_SCANNED_KEYS })
     for (const { key } of keys) hits.push({ kind: 'key', name: key, of: store.name })
   }
   // Move exact matches to the front. The sort is stable, so the remaining order is preserved.
@@ -207,7 +207,7 @@ async function keyPage(
   const store = node.stores().find((it) => it.name === name)
   if (store === undefined) throw new OptionError('store', name, `the name of a store open on ${node.name}`)
   // An unfiltered first page is only a preview, so a bounded scan is enough.
-  const scan = filter === null && after === null ? SEARCHED : undefined
+  const scan = filter === null && after === null ? MAX_SCANNED_KEYS : undefined
   const page = await store.findKeys({ limit, after: after ?? undefined, filter: filter ?? undefined, scan })
   const items = page.keys.map(({ key, bytes, version, staleAt, expiresAt }) => ({
     key,

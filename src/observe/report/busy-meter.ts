@@ -5,12 +5,12 @@ import type { ObservedNode } from './observed-node.ts'
 import type { ServerReport, TopicRateReport } from './report.ts'
 
 /** The number of recent calls per server from which the percentile is computed. */
-const CALLS = 200
+const CALL_SAMPLE_SIZE = 200
 const MAX_SERVERS = 200
 /** A server that has handled no call for this long is dropped from the report. */
-const QUIET = 60_000
+const SERVER_IDLE_TIMEOUT_MS = 60_000
 /** Servers in Erlang's kernel application. They are hidden because our own round-trip pings call `net_kernel`. */
-const INTERNAL: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
+const INTERNAL_SERVERS: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
 
 interface Server {
   /** In milliseconds, oldest first. */
@@ -53,7 +53,7 @@ export class BusyMeter {
     const now = this.#node.serviceHost.clock.now()
     const reports: ServerReport[] = []
     for (const [name, { durations, lastAt }] of this.#servers) {
-      if (now - lastAt > QUIET) this.#servers.delete(name)
+      if (now - lastAt > SERVER_IDLE_TIMEOUT_MS) this.#servers.delete(name)
       else if (!this.#isInternal(name)) {
         const sorted = durations.toSorted((a, b) => a - b)
         reports.push({ server: name, p99: percentile(sorted, 0.99), calls: sorted.length })
@@ -64,7 +64,7 @@ export class BusyMeter {
 
   #isInternal(name: string): boolean {
     const pid = this.#node.whereis(name)
-    return INTERNAL.has(name) || (pid !== undefined && this.#node.processInfo(pid)?.kind === 'service')
+    return INTERNAL_SERVERS.has(name) || (pid !== undefined && this.#node.processInfo(pid)?.kind === 'service')
   }
 
   /** Returns the topics that this node broadcasts to most often, in messages per second since the previous call. */
@@ -91,6 +91,6 @@ export class BusyMeter {
     }
     server.durations.push(duration)
     server.lastAt = this.#node.serviceHost.clock.now()
-    if (server.durations.length > CALLS) server.durations.shift()
+    if (server.durations.length > CALL_SAMPLE_SIZE) server.durations.shift()
   }
 }

@@ -1,11 +1,11 @@
 /** Only the lowest reading in each window is kept, which filters out the sawtooth caused by garbage collection. */
-const WINDOW = 15_000
+const WINDOW_MS = 15_000
 /** The number of windows to keep, including the current, incomplete window. */
-const WINDOWS = 5
+const WINDOW_COUNT = 5
 /** Exhaustion is reported only if it is predicted to happen within this time. */
-const SOON = 5 * 60_000
+const FORECAST_HORIZON_MS = 5 * 60_000
 /** Growth is ignored below this fraction of the limit, because it is probably just warm-up. */
-const MUCH = 0.6
+const MIN_USAGE_RATIO = 0.6
 
 interface Window {
   readonly at: number
@@ -23,26 +23,32 @@ export class Filling {
   /** When the resource will run out at the current growth rate, or undefined if that is beyond the forecast horizon. */
   fullAt: number | undefined
 
-  /** @param isNear whether usage is so close to the limit that it must be reported regardless of the growth rate */
-  add(now: number, used: number, limit: number, isNear: boolean): void {
+  /** @param isNearLimit whether usage is so close to the limit that it must be reported regardless of the growth rate */
+  add(now: number, used: number, limit: number, isNearLimit: boolean): void {
     const last = this.#windows.at(-1)
-    if (last === undefined || now - last.at >= WINDOW) this.#windows.push({ at: now, used })
+    if (last === undefined || now - last.at >= WINDOW_MS) this.#windows.push({ at: now, used })
     else last.used = Math.min(last.used, used)
-    if (this.#windows.length > WINDOWS) this.#windows.shift()
+    if (this.#windows.length > WINDOW_COUNT) this.#windows.shift()
     this.fullAt = this.#forecast(limit)
-    if (isNear || this.fullAt !== undefined) this.since ??= now
+    if (isNearLimit || this.fullAt !== undefined) this.since ??= now
     else this.since = undefined
   }
 
   /** Extrapolates linearly. The current window is excluded because it may not contain a garbage collection yet. */
   #forecast(limit: number): number | undefined {
-    const whole = this.#windows.slice(0, -1)
-    const [first] = whole
-    const last = whole.at(-1)
-    if (first === undefined || last === undefined || whole.length < WINDOWS - 1 || last.used < MUCH * limit) return
-    const grows = whole.every(({ used }, i) => i === 0 || used > (whole[i - 1] as Window).used)
-    if (!grows) return undefined
-    const left = ((limit - last.used) * (last.at - first.at)) / (last.used - first.used)
-    return left < SOON ? Math.round(last.at + left) : undefined
+    const completed = this.#windows.slice(0, -1)
+    const [first] = completed
+    const last = completed.at(-1)
+    if (
+      first === undefined ||
+      last === undefined ||
+      completed.length < WINDOW_COUNT - 1 ||
+      last.used < MIN_USAGE_RATIO * limit
+    )
+      return
+    const isGrowing = completed.every(({ used }, i) => i === 0 || used > (completed[i - 1] as Window).used)
+    if (!isGrowing) return undefined
+    const remainingMs = ((limit - last.used) * (last.at - first.at)) / (last.used - first.used)
+    return remainingMs < FORECAST_HORIZON_MS ? Math.round(last.at + remainingMs) : undefined
   }
 }

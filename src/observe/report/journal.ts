@@ -25,11 +25,11 @@ export interface JournalEntry {
 }
 
 /** Identical entries within this window are merged into one event with a count. */
-const MERGE_WINDOW = 10 * 60_000
+const MERGE_WINDOW_MS = 10 * 60_000
 /** Node up and down events use a shorter window, so that each one is listed unless the connection is flapping. */
-const MERGE_WINDOW_OF_LINKS = 10_000
+const CONNECTION_MERGE_WINDOW_MS = 10_000
 
-interface KeptEvent {
+interface StoredEvent {
   readonly key: string
   event: EventReport
 }
@@ -39,9 +39,9 @@ export class Journal {
   readonly #capacity: number
   readonly #wallClock: () => number
   /** Keyed by ID, with the most recently changed event last. */
-  readonly #events = new Map<number, KeptEvent>()
+  readonly #events = new Map<number, StoredEvent>()
   /** The most recent event for each deduplication key. */
-  readonly #last = new Map<string, KeptEvent>()
+  readonly #last = new Map<string, StoredEvent>()
   #id = 0
   #revision = 0
   readonly #listeners = new Callbacks<[]>()
@@ -61,10 +61,10 @@ export class Journal {
   add({ kind, severity, text, reason = null, peer = null }: JournalEntry): void {
     if (peer !== null && isVisitor(peer)) return
     const at = this.#wallClock()
-    const what = { kind, severity, peer, text: cut(text, 300), reason: reason === null ? null : shortReason(reason) }
-    const key = JSON.stringify([kind, peer, what.text, what.reason])
+    const details = { kind, severity, peer, text: cut(text, 300), reason: reason === null ? null : shortReason(reason) }
+    const key = JSON.stringify([kind, peer, details.text, details.reason])
     const before = this.#last.get(key)
-    const window = kind === 'node-up' || kind === 'node-down' ? MERGE_WINDOW_OF_LINKS : MERGE_WINDOW
+    const window = kind === 'node-up' || kind === 'node-down' ? CONNECTION_MERGE_WINDOW_MS : MERGE_WINDOW_MS
     const revision = ++this.#revision
     if (before !== undefined && at - before.event.lastAt < window) {
       before.event = { ...before.event, revision, lastAt: at, count: before.event.count + 1 }
@@ -72,9 +72,9 @@ export class Journal {
       this.#events.set(before.event.id, before)
     } else {
       const id = ++this.#id
-      const kept = { key, event: { id, revision, at, lastAt: at, count: 1, ...what } }
-      this.#events.set(id, kept)
-      this.#last.set(key, kept)
+      const stored = { key, event: { id, revision, at, lastAt: at, count: 1, ...details } }
+      this.#events.set(id, stored)
+      this.#last.set(key, stored)
       this.#dropOldest()
     }
     this.#listeners.call()
@@ -93,16 +93,16 @@ export class Journal {
   }
 
   #dropOldest(): void {
-    for (const [id, kept] of this.#events) {
+    for (const [id, stored] of this.#events) {
       if (this.#events.size <= this.#capacity) return
       this.#events.delete(id)
-      if (this.#last.get(kept.key) === kept) this.#last.delete(kept.key)
+      if (this.#last.get(stored.key) === stored) this.#last.delete(stored.key)
     }
   }
 }
 
 /** The minimum interval between two entries about messages dropped for the same cause. */
-const DROPS_INTERVAL = 5000
+const DROP_ENTRY_INTERVAL_MS = 5000
 
 /** Writes the events of a node to its journal, including those of the topologies, pub/subs and stores open on it. */
 export class JournalWriter {
@@ -122,8 +122,8 @@ export class JournalWriter {
         journal.add({ kind: 'node-up', severity: 'good', peer, text })
       },
       nodedown: (peer, { reason }) => {
-        const isOrderly = reason === 'replaced' || absences.hasLeft(peer)
-        const severity = isOrderly ? 'info' : 'error'
+        const isGraceful = reason === 'replaced' || absences.hasLeft(peer)
+        const severity = isGraceful ? 'info' : 'error'
         journal.add({ kind: 'node-down', severity, peer, text: `${peer} is down`, reason })
       },
       'connect-failed': (peer, error) => {
@@ -207,7 +207,7 @@ export class JournalWriter {
       },
       dropped: ({ cause }) => {
         const now = clock.now()
-        if (now - (droppedAt.get(cause) ?? Number.NEGATIVE_INFINITY) < DROPS_INTERVAL) return
+        if (now - (droppedAt.get(cause) ?? Number.NEGATIVE_INFINITY) < DROP_ENTRY_INTERVAL_MS) return
         droppedAt.set(cause, now)
         add('warning', 'dropped messages', cause)
       },

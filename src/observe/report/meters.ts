@@ -20,7 +20,7 @@ export interface Reading {
   readonly queued: number
 }
 
-const NO_TRAFFIC: Traffic = { bytesIn: 0, bytesOut: 0, messagesIn: 0, messagesOut: 0 }
+const ZERO_TRAFFIC: Traffic = { bytesIn: 0, bytesOut: 0, messagesIn: 0, messagesOut: 0 }
 
 /** Builds a {@link Traffic} object by computing each of its four counters. */
 export function mapTraffic(value: (key: keyof Traffic) => number): Traffic {
@@ -42,22 +42,22 @@ type CountedLink = Pick<LinkReport, 'to' | 'ups' | 'totals'>
 export class TrafficMeter {
   #links: ReadonlyMap<string, CountedLink> = new Map()
   /** Includes links that have closed, so it never decreases. */
-  total = NO_TRAFFIC
+  total = ZERO_TRAFFIC
 
   /** Returns the traffic on each connection since the previous call. */
   add(links: readonly CountedLink[]): ReadonlyMap<string, Traffic> {
-    const carried = new Map<string, Traffic>()
+    const deltas = new Map<string, Traffic>()
     for (const { to, totals, ups } of links) {
       if (totals === null) continue
       const before = this.#links.get(to)
-      const since = (before?.ups === ups ? before.totals : null) ?? NO_TRAFFIC
+      const since = (before?.ups === ups ? before.totals : null) ?? ZERO_TRAFFIC
       const { total } = this
       const traffic = mapTraffic((key) => Math.max(0, totals[key] - since[key]))
       this.total = mapTraffic((key) => total[key] + traffic[key])
-      carried.set(to, traffic)
+      deltas.set(to, traffic)
     }
     this.#links = new Map(links.map((link) => [link.to, link]))
-    return carried
+    return deltas
   }
 }
 
@@ -92,8 +92,8 @@ function rounded(value: number): number {
 }
 
 /** Returns the nearest-rank percentile for a fraction between 0 and 1, or 0 if there are no values. */
-export function percentile(sorted: readonly number[], share: number): number {
-  return sorted[Math.ceil(sorted.length * share) - 1] ?? 0
+export function percentile(sorted: readonly number[], fraction: number): number {
+  return sorted[Math.ceil(sorted.length * fraction) - 1] ?? 0
 }
 
 /** Keeps the samples of the last ten minutes. */
@@ -113,7 +113,7 @@ export class Recorder {
 }
 
 /** If the offset between the wall clock and the monotonic clock changes by more than this, the wall clock was reset. */
-const CLOCK_SET = 1000
+const CLOCK_JUMP_THRESHOLD_MS = 1000
 
 /**
  * Converts monotonic times to wall-clock timestamps. Small drift between the two clocks is ignored, so the same event
@@ -133,7 +133,7 @@ export class WallTime {
   /** Milliseconds since 1970. */
   get now(): number {
     const offset = this.#wallClock() - this.#clock.now()
-    if (Math.abs(offset - this.#offset) > CLOCK_SET) this.#offset = offset
+    if (Math.abs(offset - this.#offset) > CLOCK_JUMP_THRESHOLD_MS) this.#offset = offset
     return Math.round(this.#clock.now() + this.#offset)
   }
 
@@ -161,13 +161,13 @@ export interface LoopDelay {
 }
 
 /** The histogram's sampling interval. Recorded values include this interval, so it is subtracted from them. */
-const RESOLUTION = 50
+const HISTOGRAM_RESOLUTION_MS = 50
 /** The minimum period that one event loop delay measurement covers. */
-const LOOP_WINDOW = 1000
+const LOOP_DELAY_WINDOW_MS = 1000
 
 // All nodes of a process share its event loop, and therefore one histogram.
 let histogram: IntervalHistogram | undefined
-let users = 0
+let openMeterCount = 0
 let lastDelay: LoopDelay | undefined
 let lastDelayAt = 0
 
@@ -176,8 +176,8 @@ export class EventLoopMeter {
   #open = true
 
   constructor() {
-    if (users++ > 0) return
-    histogram = monitorEventLoopDelay({ resolution: RESOLUTION })
+    if (openMeterCount++ > 0) return
+    histogram = monitorEventLoopDelay({ resolution: HISTOGRAM_RESOLUTION_MS })
     histogram.enable()
     lastDelayAt = monotonicNow()
   }
@@ -185,8 +185,8 @@ export class EventLoopMeter {
   /** The delay over the last second or more; undefined during the first second. */
   get delay(): LoopDelay | undefined {
     const now = monotonicNow()
-    if (histogram === undefined || now - lastDelayAt < LOOP_WINDOW || histogram.count === 0) return lastDelay
-    const ms = (ns: number): number => Math.round(Math.max(0, ns / 1e6 - RESOLUTION) * 100) / 100
+    if (histogram === undefined || now - lastDelayAt < LOOP_DELAY_WINDOW_MS || histogram.count === 0) return lastDelay
+    const ms = (ns: number): number => Math.round(Math.max(0, ns / 1e6 - HISTOGRAM_RESOLUTION_MS) * 100) / 100
     lastDelay = { p50: ms(histogram.percentile(50)), p99: ms(histogram.percentile(99)), max: ms(histogram.max) }
     histogram.reset()
     lastDelayAt = now
@@ -203,7 +203,7 @@ export class EventLoopMeter {
   close(): void {
     if (!this.#open) return
     this.#open = false
-    if (--users > 0) return
+    if (--openMeterCount > 0) return
     histogram?.disable()
     histogram = undefined
     lastDelay = undefined
@@ -211,11 +211,11 @@ export class EventLoopMeter {
 }
 
 /** The number of recent round trips from which percentiles are computed. */
-const ROUND_TRIPS = 50
-const PING_TIMEOUT = 5000
+const RTT_SAMPLE_SIZE = 50
+const PING_TIMEOUT_MS = 5000
 
 /** A node is reported as unresponsive once a ping has gone unanswered for this long. */
-const SILENT = 3000
+const UNRESPONSIVE_AFTER_MS = 3000
 
 interface PingedPeer {
   /** Oldest first, in milliseconds. */
@@ -267,7 +267,7 @@ export class RoundTrips {
   silence(name: string): number | undefined {
     const since = this.#peers.get(name)?.silentSince
     const silence = since === undefined ? 0 : this.#node.serviceHost.clock.now() - since
-    return silence < SILENT ? undefined : silence
+    return silence < UNRESPONSIVE_AFTER_MS ? undefined : silence
   }
 
   async #ping(name: string, peer: PingedPeer): Promise<void> {
@@ -277,10 +277,10 @@ export class RoundTrips {
     peer.silentSince ??= peer.pingedAt
     try {
       const request = tuple(atom('is_auth'), atom(this.#node.name))
-      await this.#node.call({ name: 'net_kernel', node: name }, request, { timeout: PING_TIMEOUT })
+      await this.#node.call({ name: 'net_kernel', node: name }, request, { timeout: PING_TIMEOUT_MS })
       peer.times.push(clock.now() - peer.pingedAt)
       peer.silentSince = undefined
-      if (peer.times.length > ROUND_TRIPS) peer.times.shift()
+      if (peer.times.length > RTT_SAMPLE_SIZE) peer.times.shift()
     } catch {
       // The link is down or the ping timed out: there is nothing to record.
     } finally {

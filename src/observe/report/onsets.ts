@@ -6,24 +6,25 @@ export const MANY_MESSAGES = 1000
 export const DISTANT = 400
 
 /** A condition is considered resolved once it has not been observed for this long. */
-const OVER = 12_000
-const MAX_ONSETS = 50
+const CONDITION_TTL_MS = 12_000
+const MAX_CONDITIONS = 50
 
 /** Tracks when each ongoing condition started, so that every observer sees the same start time. */
 export class Onsets {
-  readonly #all = new Map<string, { readonly since: number; lastAt: number }>()
+  readonly #conditions = new Map<string, { readonly since: number; lastAt: number }>()
 
   /** Records that the given conditions currently hold. */
   note(conditions: Iterable<string>, now: number): void {
-    for (const [condition, { lastAt }] of this.#all) if (now - lastAt >= OVER) this.#all.delete(condition)
+    for (const [condition, { lastAt }] of this.#conditions)
+      if (now - lastAt >= CONDITION_TTL_MS) this.#conditions.delete(condition)
     for (const condition of conditions) {
-      const known = this.#all.get(condition)
+      const known = this.#conditions.get(condition)
       if (known !== undefined) known.lastAt = now
-      else if (this.#all.size < MAX_ONSETS) this.#all.set(condition, { since: now, lastAt: now })
+      else if (this.#conditions.size < MAX_CONDITIONS) this.#conditions.set(condition, { since: now, lastAt: now })
     }
   }
 
   get all(): Iterable<readonly [condition: string, since: number]> {
-    return Array.from(this.#all, ([condition, { since }]) => [condition, since] as const)
+    return Array.from(this.#conditions, ([condition, { since }]) => [condition, since] as const)
   }
 }

@@ -1,11 +1,11 @@
 import type { Nameless } from '../../node/nameless.ts'
 
 /** Disconnects that are less than this far apart belong to the same series. */
-const SERIES = 10 * 60_000
+const MAX_SERIES_GAP_MS = 10 * 60_000
 /** A series is resolved after this long without a disconnect, or after twice its longest gap if that is longer. */
-const CALM = 10_000
+const MIN_QUIET_PERIOD_MS = 10_000
 /** The minimum number of disconnects needed to report a crash loop or a flapping connection. */
-const MANY = 3
+const MIN_DISCONNECTS = 3
 const MAX_SERIES = 200
 
 /** A crash loop or a flapping connection. Times are on the local monotonic clock. */
@@ -28,7 +28,7 @@ interface Run {
   readonly since: number
 }
 
-interface End extends Run {
+interface EndedRun extends Run {
   readonly endedAt: number
   /** For an auto-named node, the application's series in which this disconnect was counted as a crash. */
   readonly counted: Series | undefined
@@ -46,7 +46,7 @@ interface Series {
 /** Detects crash loops and flapping connections, and distinguishes both from a one-off failure. */
 export class Relapses {
   readonly #running = new Map<string, Run>()
-  readonly #ended = new Map<string, End>()
+  readonly #ended = new Map<string, EndedRun>()
   readonly #series = { restarts: new Map<string, Series>(), flaps: new Map<string, Series>() }
 
   /** @param creation distinguishes two processes with the same name */
@@ -64,10 +64,10 @@ export class Relapses {
   }
 
   /** @param process identifies the node's process if the node gets a new name on every start */
-  down(node: string, isOrderly: boolean, process: Nameless | undefined, now: number): void {
+  down(node: string, isGraceful: boolean, process: Nameless | undefined, now: number): void {
     const run = this.#running.get(node)
     this.#running.delete(node)
-    if (run === undefined || isOrderly) return
+    if (run === undefined || isGraceful) return
     const counted = process && this.#count('restarts', process.program, node, process.startedAt, now)
     this.#ended.set(node, { ...run, endedAt: now, counted, isNameless: process !== undefined })
     const [oldest] = this.#ended.keys()
@@ -78,9 +78,10 @@ export class Relapses {
     const found: Relapse[] = []
     for (const kind of ['restarts', 'flaps'] as const) {
       for (const [subject, { firstAt, lastAt, longest, node, times }] of this.#series[kind]) {
-        const until = lastAt + Math.max(CALM, 2 * longest)
-        if (now >= until && now - lastAt >= SERIES) this.#series[kind].delete(subject)
-        else if (times >= MANY && now < until) found.push({ kind, subject, node, times, firstAt, lastAt, until })
+        const until = lastAt + Math.max(MIN_QUIET_PERIOD_MS, 2 * longest)
+        if (now >= until && now - lastAt >= MAX_SERIES_GAP_MS) this.#series[kind].delete(subject)
+        else if (times >= MIN_DISCONNECTS && now < until)
+          found.push({ kind, subject, node, times, firstAt, lastAt, until })
       }
     }
     return found
@@ -93,16 +94,16 @@ export class Relapses {
   #count(kind: Relapse['kind'], subject: string, node: string, startedAt: number, endedAt: number): Series | undefined {
     const series = this.#series[kind]
     const before = series.get(subject)
-    if (before !== undefined && endedAt - before.lastAt < SERIES) {
+    if (before !== undefined && endedAt - before.lastAt < MAX_SERIES_GAP_MS) {
       if (startedAt < before.lastAt) return undefined
       before.longest = Math.max(before.longest, endedAt - before.lastAt)
       return Object.assign(before, { times: before.times + 1, lastAt: endedAt, node })
     }
-    const begun = { times: 1, firstAt: endedAt, lastAt: endedAt, longest: 0, node }
+    const created = { times: 1, firstAt: endedAt, lastAt: endedAt, longest: 0, node }
     series.delete(subject)
-    series.set(subject, begun)
+    series.set(subject, created)
     const [oldest] = series.keys()
     if (series.size > MAX_SERIES) series.delete(oldest as string)
-    return begun
+    return created
   }
 }

@@ -1,7 +1,7 @@
 import type { Nameless } from '../../node/nameless.ts'
 
 /** The maximum time for which a replacement process may run alongside the process it replaces. */
-const MOST_OVERLAP = 120_000
+const MAX_OVERLAP_MS = 120_000
 
 interface Running extends Nameless {
   isReplacement: boolean
@@ -60,6 +60,6 @@ export class Replacements {
 function replaces(it: Nameless, { program, startedAt, endedAt }: Crashed): boolean {
   if (it.program !== program) return false
   // Processes that started at about the same time are siblings, not replacements for each other.
-  const longest = Math.min(MOST_OVERLAP, (it.startedAt - startedAt) / 4)
-  return endedAt - it.startedAt <= longest
+  const maxOverlapMs = Math.min(MAX_OVERLAP_MS, (it.startedAt - startedAt) / 4)
+  return endedAt - it.startedAt <= maxOverlapMs
 }

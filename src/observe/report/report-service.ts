@@ -11,7 +11,7 @@ import { vitalsOf } from './vitals.ts'
 /** The registered name of the report service. */
 export const REPORTER = 'tsunagi_observe'
 /** The rate limit per peer, in cost units per second. Every request costs 1, except page requests. */
-const BUDGET = 20
+const MAX_COST_PER_SECOND = 20
 /** Page requests cost more because they may scan a very large list. */
 const PAGE_COST = 5
 /** The maximum number of peers whose request costs are tracked. */
@@ -79,13 +79,13 @@ export class ReportService {
   }
 
   #answer(request: Term, from: From, peer: Atom | undefined): Term | typeof noReply {
-    if (!isTuple(request) || request.length !== 3) return refusal('badarg')
+    if (!isTuple(request) || request.length !== 3) return errorReply('badarg')
     const [kind, version, json] = request
-    if (kind !== atom('report') && kind !== atom('page') && kind !== atom('act')) return refusal('badarg')
-    if (version !== 1) return refusal('version')
-    if (typeof json !== 'string') return refusal('badarg')
-    if (!this.#admits(peer, kind === atom('page') ? PAGE_COST : 1)) return refusal('busy')
-    if (kind === atom('act') && !this.#actions) return refusal('refused')
+    if (kind !== atom('report') && kind !== atom('page') && kind !== atom('act')) return errorReply('badarg')
+    if (version !== 1) return errorReply('version')
+    if (typeof json !== 'string') return errorReply('badarg')
+    if (!this.#admits(peer, kind === atom('page') ? PAGE_COST : 1)) return errorReply('busy')
+    if (kind === atom('act') && !this.#actions) return errorReply('refused')
     void this.#answerAsync(kind.name, json, peer?.name ?? this.#node.name).then((reply) => from.reply(reply))
     return noReply
   }
@@ -95,7 +95,7 @@ export class ReportService {
       const { answerOf } = await import('./answer.ts')
       return tuple(OK, await answerOf(this.#node, this.#actions, kind, json, peer))
     } catch (error) {
-      if (error instanceof TypeError || error instanceof SyntaxError) return refusal('badarg')
+      if (error instanceof TypeError || error instanceof SyntaxError) return errorReply('badarg')
       const text = error instanceof TsunagiError ? error.message : 'the request failed'
       return tuple(ERROR, tuple(atom('failed'), text))
     }
@@ -108,7 +108,7 @@ export class ReportService {
     this.#second = second
     const spent = (this.#spent.get(peer) ?? 0) + cost
     this.#spent.set(peer, spent)
-    return spent <= BUDGET
+    return spent <= MAX_COST_PER_SECOND
   }
 }
 
@@ -118,6 +118,6 @@ export function dismiss(node: ObservedNode, lost: string): void {
   node.abcast(node.nodes(), REPORTER, tuple(DISMISS, 1, lost))
 }
 
-function refusal(why: string): Term {
-  return tuple(ERROR, atom(why))
+function errorReply(reason: string): Term {
+  return tuple(ERROR, atom(reason))
 }

@@ -52,15 +52,15 @@ export const REPORT_LIMITS = {
 } as const
 
 /** The maximum length of a reason, in characters. */
-const LONGEST_REASON = 300
+const MAX_REASON_LENGTH = 300
 
 /** Truncates a reason to the maximum length allowed in a report. */
 export function shortReason(given: string): string {
-  return cut(given, LONGEST_REASON)
+  return cut(given, MAX_REASON_LENGTH)
 }
 
 const nodeName = text(255)
-export const reason = text(LONGEST_REASON)
+export const reason = text(MAX_REASON_LENGTH)
 
 // The exported field tables also define the public types in `view.ts`.
 

@@ -39,13 +39,13 @@ import type { Supply } from './supplies.ts'
 import { vitalsOf } from './vitals.ts'
 
 /** The node stops recording samples when no report has been requested for this long. */
-const IDLE = 15 * 60_000
+const SAMPLING_IDLE_TIMEOUT_MS = 15 * 60_000
 /** The node stops measuring calls and topics when it has not been watched for this long. */
-const UNWATCHED = 20_000
+const BUSY_METER_IDLE_TIMEOUT_MS = 20_000
 /** A timer that fires at least this late is recorded as a process stall. */
-const STANDSTILL = 1000
+const STALL_THRESHOLD_MS = 1000
 /** The interval between round-trip measurements. */
-const ROUND_TRIP_INTERVAL = { watched: 2000, unwatched: 3 * SAMPLE_STEP }
+const ROUND_TRIP_INTERVAL_MS = { watched: 2000, unwatched: 3 * SAMPLE_STEP }
 
 /** One reporter per node, shared by all observatories and peers that request reports. */
 const reporters = new WeakMap<ObservedNode, Reporter>()
@@ -79,7 +79,7 @@ export class Reporter {
   readonly #traffic = new TrafficMeter()
   #timer: Timer | undefined
   #timerDue = 0
-  #askedAt: number
+  #requestedAt: number
   #watchedAt = Number.NEGATIVE_INFINITY
   #closed = false
 
@@ -92,26 +92,26 @@ export class Reporter {
     this.#roundTrips = new RoundTrips(node)
     this.#busy = new BusyMeter(node)
     this.#startedAt = this.times.ago(node.age) ?? 0
-    this.#askedAt = clock.now()
+    this.#requestedAt = clock.now()
     node.serviceHost.closeFirst(() => this.close())
     this.#record()
   }
 
   report({ parts, run, revision, watched }: ReportQuestion): Report {
-    this.#askedAt = this.node.serviceHost.clock.now()
+    this.#requestedAt = this.node.serviceHost.clock.now()
     if (this.#timer === undefined && !this.#closed) this.#record()
     this.#journalWriter.followOpenParts()
     if (watched) {
-      this.#watchedAt = this.#askedAt
+      this.#watchedAt = this.#requestedAt
       this.#busy.start()
     }
-    this.#roundTrips.measure(ROUND_TRIP_INTERVAL[watched ? 'watched' : 'unwatched'])
+    this.#roundTrips.measure(ROUND_TRIP_INTERVAL_MS[watched ? 'watched' : 'unwatched'])
     const { node, times } = this
     const wants = (part: ReportQuestion['parts'][number]): boolean => parts.includes(part)
     const top = wants('processes') ? REPORT_LIMITS.processes : REPORT_LIMITS.mailboxes
     const survey = node.survey({ top, scan: REPORT_LIMITS.scan })
     const links = this.#linkReports()
-    this.#noteOnsets(survey.top)
+    this.#recordConditions(survey.top)
     const topologies = wants('topologies') ? node.topologies().slice(0, REPORT_LIMITS.topologies) : null
     return {
       version: REPORT_VERSION,
@@ -165,7 +165,7 @@ export class Reporter {
       loopDelay: this.#eventLoop.delay ?? null,
       memory: { rss, heapUsed, heapTotal, external },
       processes: { count: processes, names, mailbox },
-      os: OS,
+      os: OS_INFO,
       listening: node.listening === undefined ? null : { ...node.listening, tls: certificates.length > 0 },
       servesEpmd: node.servesEpmd,
       certificates: certificates
@@ -216,7 +216,7 @@ export class Reporter {
   #record(): void {
     const { clock } = this.node.serviceHost
     const { messages, top, whole } = this.node.survey({ top: REPORT_LIMITS.mailboxes, scan: REPORT_LIMITS.scan })
-    this.#noteOnsets(top)
+    this.#recordConditions(top)
     const ups = new Map(this.node.peers().map((peer) => [peer.node, peer.ups]))
     const links = this.node.links()
     this.#traffic.add(links.map((link) => ({ to: link.node, ups: ups.get(link.node) ?? 0, totals: link })))
@@ -228,16 +228,16 @@ export class Reporter {
     })
     this.#journalWriter.followOpenParts()
     this.#timer = undefined
-    if (clock.now() - this.#watchedAt > UNWATCHED) this.#busy.stop()
-    if (clock.now() - this.#askedAt > IDLE) return
+    if (clock.now() - this.#watchedAt > BUSY_METER_IDLE_TIMEOUT_MS) this.#busy.stop()
+    if (clock.now() - this.#requestedAt > SAMPLING_IDLE_TIMEOUT_MS) return
     this.#timerDue = clock.now() + SAMPLE_STEP
     this.#timer = clock.after(SAMPLE_STEP, () => {
-      this.#checkStandstill(clock.now() - this.#timerDue)
+      this.#checkForStall(clock.now() - this.#timerDue)
       this.#record()
     })
   }
 
-  #noteOnsets(top: readonly ProcessInfo[]): void {
+  #recordConditions(top: readonly ProcessInfo[]): void {
     const { clock, limits } = this.node.serviceHost
     const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_LOOP ? ['slow'] : []
     for (const { messages, process } of mailboxReports(top)) {
@@ -250,15 +250,15 @@ export class Reporter {
     vitalsOf(this.node).onsets.note(conditions, clock.now())
   }
 
-  #checkStandstill(late: number): void {
-    if (late < STANDSTILL) return
+  #checkForStall(delayMs: number): void {
+    if (delayMs < STALL_THRESHOLD_MS) return
     const { name } = this.node
-    const reason = `a timer fired ${(late / 1000).toFixed(1)} s late`
+    const reason = `a timer fired ${(delayMs / 1000).toFixed(1)} s late`
     this.journal.add({ kind: 'standstill', severity: 'warning', peer: name, text: `${name} was unresponsive`, reason })
   }
 }
 
-const OS = {
+const OS_INFO = {
   host: hostname(),
   platform: platform(),
   release: release(),

@@ -26,11 +26,11 @@ export async function readMemory(): Promise<Supply[]> {
   return found
 }
 
-type ReadGroup = () => Promise<{ readonly used: number; readonly limit: number } | undefined>
-let group: Promise<ReadGroup | undefined> | undefined
+type CgroupReader = () => Promise<{ readonly used: number; readonly limit: number } | undefined>
+let group: Promise<CgroupReader | undefined> | undefined
 
 /** The file names in cgroup v2 and v1. Source: docs.kernel.org/admin-guide/cgroup-v2, cgroup-v1/memory */
-const VERSIONS = [
+const CGROUP_VERSIONS = [
   { line: /^0::(.*)$/m, root: '', limit: 'memory.max', used: 'memory.current', file: 'file', shared: 'shmem' },
   {
     line: /^\d+:(?:[^:]*,)?memory(?:,[^:]*)?:(.*)$/m,
@@ -43,23 +43,26 @@ const VERSIONS = [
 ] as const
 
 /** Finds the cgroup that limits this process's memory: its own cgroup or the nearest ancestor that has a limit. */
-export async function findControlGroup(root: string, self: string): Promise<ReadGroup | undefined> {
-  const groups = await text(self)
-  for (const { file, limit, line, root: below, shared, used } of VERSIONS) {
+export async function findControlGroup(root: string, self: string): Promise<CgroupReader | undefined> {
+  const groups = await readTextOrEmpty(self)
+  for (const { file, limit, line, root: subdirectory, shared, used } of CGROUP_VERSIONS) {
     const path = line.exec(groups)?.[1]
     if (path === undefined) continue
-    const top = join(root, below)
+    const top = join(root, subdirectory)
     // A container sees its own cgroup at the root, although the path often still refers to the host's hierarchy.
     for (let group = join(top, path); ; group = dirname(group)) {
-      const most = Number.parseInt(await text(join(group, limit)), 10)
+      const limitBytes = Number.parseInt(await readTextOrEmpty(join(group, limit)), 10)
       // cgroup v1 represents "no limit" as a huge number.
-      if (most > 0 && most < 2 ** 60) {
+      if (limitBytes > 0 && limitBytes < 2 ** 60) {
         return async () => {
-          const [all, details] = await Promise.all([text(join(group, used)), text(join(group, 'memory.stat'))])
+          const [all, details] = await Promise.all([
+            readTextOrEmpty(join(group, used)),
+            readTextOrEmpty(join(group, 'memory.stat')),
+          ])
           const count = (name: string): number => Number(new RegExp(`^${name} (\\d+)$`, 'm').exec(details)?.[1] ?? 0)
           // Exclude the page cache, which the kernel can reclaim.
           const bytes = Number.parseInt(all, 10) - count(file) + count(shared)
-          return Number.isNaN(bytes) ? undefined : { used: Math.max(0, bytes), limit: most }
+          return Number.isNaN(bytes) ? undefined : { used: Math.max(0, bytes), limit: limitBytes }
         }
       }
       if (group === top || group === dirname(group)) break
@@ -68,7 +71,7 @@ export async function findControlGroup(root: string, self: string): Promise<Read
   return undefined
 }
 
-async function text(path: string): Promise<string> {
+async function readTextOrEmpty(path: string): Promise<string> {
   return await readFile(path, 'utf8').catch(() => '')
 }
 

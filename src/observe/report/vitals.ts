@@ -11,21 +11,21 @@ import type { VitalsReport } from './report.ts'
 import { readDisks, readMemory, type Supply } from './supplies.ts'
 
 /** The interval between health checks. */
-const INTERVAL = 5000
+const CHECK_INTERVAL_MS = 5000
 /** If the offset between the wall clock and the monotonic clock changes by more than this, the wall clock was reset. */
-const CLOCK_SET = 1000
-const MAX_HEARD = 1000
+const CLOCK_JUMP_THRESHOLD_MS = 1000
+const MAX_TRACKED_PEERS = 1000
 /** Message loss is considered resolved after this long without a dropped message. */
-const CALM = 10_000
+const LOSS_QUIET_PERIOD_MS = 10_000
 /** Message loss is reported only after this many messages have been dropped. */
-const MANY = 10
+const MIN_REPORTED_DROPS = 10
 
 /** Warn when memory usage exceeds this fraction of the limit. */
-const MEMORY_USED = 0.9
+const MEMORY_WARNING_RATIO = 0.9
 /** A disk is reported as almost full when its free space is below both this fraction and this number of bytes. */
-const DISK_LEFT = { share: 0.05, bytes: 2 * 1024 ** 3 }
+const DISK_LOW_THRESHOLD = { share: 0.05, bytes: 2 * 1024 ** 3 }
 /** A disk is treated as full below this much free space, because store files grow in larger increments. */
-const DISK_FULL = { share: 0.01, bytes: 4 * 1024 ** 2 }
+const DISK_FULL_THRESHOLD = { share: 0.01, bytes: 4 * 1024 ** 2 }
 
 /** A run of messages that a pub/sub dropped for the same cause, at most {@link LOSS_QUIET_PERIOD_MS} apart. */
 type Loss = VitalsReport['losses'][number]
@@ -39,16 +39,16 @@ export interface Shortage extends Supply {
 }
 
 /** These drops are caused by the message or its recipient rather than the transport, so they are not reported. */
-const HARMLESS: ReadonlySet<DropCause> = new Set<DropCause>(['invalid', 'no-process'])
+const IGNORED_DROP_CAUSES: ReadonlySet<DropCause> = new Set<DropCause>(['invalid', 'no-process'])
 
-const all = new WeakMap<ObservedNode, Vitals>()
+const vitalsByNode = new WeakMap<ObservedNode, Vitals>()
 
 /** Returns the node's vitals, creating them on first use. The first call happens at node startup. */
 export function vitalsOf(node: ObservedNode): Vitals {
-  let vitals = all.get(node)
+  let vitals = vitalsByNode.get(node)
   if (vitals === undefined) {
     vitals = new Vitals(node)
-    all.set(node, vitals)
+    vitalsByNode.set(node, vitals)
   }
   return vitals
 }
@@ -59,12 +59,12 @@ export function vitalsOf(node: ObservedNode): Vitals {
  */
 export class Vitals {
   readonly #node: ObservedNode
-  readonly #relapses = new Relapses()
+  readonly #flapDetector = new Relapses()
   /** The bytes received from each peer, including disconnected peers, and when that count last changed. */
-  readonly #heard = new Map<string, { bytes: number; at: number }>()
+  readonly #lastReceived = new Map<string, { bytes: number; at: number }>()
   readonly #losses = new Map<string, { total: number; loss: Loss | undefined }>()
-  readonly #fillings = new Map<string, { readonly filling: Filling; supply: Supply }>()
-  #supplies: readonly Supply[] = []
+  readonly #forecasts = new Map<string, { readonly filling: Filling; supply: Supply }>()
+  #resources: readonly Supply[] = []
   #isReading = false
   #offset: number
   /**
@@ -82,74 +82,74 @@ export class Vitals {
     this.clockSetAt = clock.now()
     serviceHost.follow({
       up: (peer) => {
-        this.#heard.delete(peer.name)
-        this.#heard.set(peer.name, { bytes: 0, at: clock.now() })
-        const [oldest] = this.#heard.keys()
-        if (this.#heard.size > MAX_HEARD) this.#heard.delete(oldest as string)
-        this.#relapses.up(peer.name, serviceHost.linkTo(peer)?.peerCreation ?? 0, clock.now())
+        this.#lastReceived.delete(peer.name)
+        this.#lastReceived.set(peer.name, { bytes: 0, at: clock.now() })
+        const [oldest] = this.#lastReceived.keys()
+        if (this.#lastReceived.size > MAX_TRACKED_PEERS) this.#lastReceived.delete(oldest as string)
+        this.#flapDetector.up(peer.name, serviceHost.linkTo(peer)?.peerCreation ?? 0, clock.now())
       },
       down: ({ name }, { announced, hidden, nameless, ours, reason }) => {
         // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
-        const isOrderly = announced || reason === 'replaced' || (hidden && !ours)
-        this.#relapses.down(name, isOrderly, nameless, clock.now())
+        const isGraceful = announced || reason === 'replaced' || (hidden && !ours)
+        this.#flapDetector.down(name, isGraceful, nameless, clock.now())
       },
     })
-    let timer = clock.after(INTERVAL, () => look())
-    const look = (): void => {
-      this.#look(clock.now())
-      timer = clock.after(INTERVAL, look)
+    let timer = clock.after(CHECK_INTERVAL_MS, () => check())
+    const check = (): void => {
+      this.#check(clock.now())
+      timer = clock.after(CHECK_INTERVAL_MS, check)
     }
     serviceHost.closeFirst(() => timer.cancel())
   }
 
   get relapses(): readonly Relapse[] {
-    return this.#relapses.current(this.#node.serviceHost.clock.now())
+    return this.#flapDetector.current(this.#node.serviceHost.clock.now())
   }
 
   get losses(): readonly Loss[] {
     const now = this.#node.serviceHost.clock.now()
     return Array.from(this.#losses.values(), ({ loss }) => loss).filter((loss): loss is Loss => {
-      return loss !== undefined && loss.messages >= MANY && now - loss.lastAt < CALM
+      return loss !== undefined && loss.messages >= MIN_REPORTED_DROPS && now - loss.lastAt < LOSS_QUIET_PERIOD_MS
     })
   }
 
   /** Memory and disk usage. Empty for the first few seconds after startup. */
   get supplies(): readonly Supply[] {
-    return this.#supplies
+    return this.#resources
   }
 
   get shortages(): readonly Shortage[] {
-    return Array.from(this.#fillings.values(), ({ filling: { fullAt, since }, supply }) => {
-      const full = supply.kind === 'disk' && isBelow(supply, DISK_FULL)
+    return Array.from(this.#forecasts.values(), ({ filling: { fullAt, since }, supply }) => {
+      const full = supply.kind === 'disk' && isBelow(supply, DISK_FULL_THRESHOLD)
       return since === undefined ? undefined : { ...supply, since, fullAt, full }
     }).filter((it) => it !== undefined)
   }
 
   /** Returns when data was last received from a node, accurate to five seconds. */
   heardAt(node: string): number | undefined {
-    this.#listen(this.#node.serviceHost.clock.now())
-    return this.#heard.get(node)?.at
+    this.#updateLastReceived(this.#node.serviceHost.clock.now())
+    return this.#lastReceived.get(node)?.at
   }
 
-  #look(now: number): void {
+  #check(now: number): void {
     const offset = wallClock() - now
-    if (Math.abs(offset - this.#offset) > CLOCK_SET) this.clockSetAt = now
+    if (Math.abs(offset - this.#offset) > CLOCK_JUMP_THRESHOLD_MS) this.clockSetAt = now
     this.#offset = offset
-    this.#listen(now)
+    this.#updateLastReceived(now)
     this.#countLosses(now)
-    const isTroubled = ({ status: { excluded, missing } }: Store): boolean => {
+    const isUnhealthy = ({ status: { excluded, missing } }: Store): boolean => {
       return missing !== undefined || (excluded ?? []).length > 0
     }
-    const troubled = this.#node.stores().filter(isTroubled)
+    const unhealthy = this.#node.stores().filter(isUnhealthy)
     this.onsets.note(
-      troubled.map(({ name }) => `store ${name}`),
+      unhealthy.map(({ name }) => `store ${name}`),
       now,
     )
-    if (!this.#isReading) void this.#readSupplies(now)
+    if (!this.#isReading) void this.#readResources(now)
   }
 
-  #listen(now: number): void {
-    for (const [name, heard] of this.#heard) {
+  #updateLastReceived(now: number): void {
+    for (const [name, heard] of this.#lastReceived) {
       const link = this.#node.serviceHost.linkTo(atom(name))
       if (link === undefined || link.stats.bytesIn === heard.bytes) continue
       Object.assign(heard, { bytes: link.stats.bytesIn, at: now })
@@ -159,25 +159,25 @@ export class Vitals {
   #countLosses(now: number): void {
     for (const { name, stats } of this.#node.pubsubs()) {
       for (const [cause, total] of Object.entries(stats.dropped)) {
-        if (HARMLESS.has(cause as DropCause)) continue
+        if (IGNORED_DROP_CAUSES.has(cause as DropCause)) continue
         const key = `${cause} ${name}`
         const { loss, total: before } = this.#losses.get(key) ?? { total: 0, loss: undefined }
         // The counters restart from zero when a pub/sub is reopened.
         const messages = total >= before ? total - before : total
         if (messages === 0) continue
-        const goesOn = loss !== undefined && now - loss.lastAt < CALM
-        const first = goesOn ? loss : { messages: 0, firstAt: now }
+        const isOngoing = loss !== undefined && now - loss.lastAt < LOSS_QUIET_PERIOD_MS
+        const first = isOngoing ? loss : { messages: 0, firstAt: now }
         const sum = { pubsub: name, cause, messages: first.messages + messages, firstAt: first.firstAt, lastAt: now }
         this.#losses.set(key, { total, loss: sum })
       }
     }
   }
 
-  async #readSupplies(now: number): Promise<void> {
+  async #readResources(now: number): Promise<void> {
     this.#isReading = true
     const directories = this.#node.stores().flatMap(({ directory }) => (directory === undefined ? [] : [directory]))
     try {
-      this.#supplies = [...(await readMemory()), ...(await readDisks([...directories, cwd()]))]
+      this.#resources = [...(await readMemory()), ...(await readDisks([...directories, cwd()]))]
     } catch {
       // This fails if, for example, the working directory was deleted. The next check will retry.
       return
@@ -185,19 +185,24 @@ export class Vitals {
       this.#isReading = false
     }
     const present = new Set<string>()
-    for (const supply of this.#supplies) {
+    for (const supply of this.#resources) {
       const { kind, limit, path, used } = supply
       const key = `${kind} ${path}`
       present.add(key)
-      const known = this.#fillings.get(key) ?? { filling: new Filling(), supply }
-      this.#fillings.set(key, known)
+      const known = this.#forecasts.get(key) ?? { filling: new Filling(), supply }
+      this.#forecasts.set(key, known)
       known.supply = supply
-      known.filling.add(now, used, limit, kind === 'disk' ? isBelow(supply, DISK_LEFT) : used > MEMORY_USED * limit)
+      known.filling.add(
+        now,
+        used,
+        limit,
+        kind === 'disk' ? isBelow(supply, DISK_LOW_THRESHOLD) : used > MEMORY_WARNING_RATIO * limit,
+      )
     }
-    for (const key of this.#fillings.keys()) if (!present.has(key)) this.#fillings.delete(key)
+    for (const key of this.#forecasts.keys()) if (!present.has(key)) this.#forecasts.delete(key)
   }
 }
 
-function isBelow({ limit, used }: Supply, least: { readonly share: number; readonly bytes: number }): boolean {
-  return limit - used < Math.min(least.bytes, least.share * limit)
+function isBelow({ limit, used }: Supply, threshold: { readonly share: number; readonly bytes: number }): boolean {
+  return limit - used < Math.min(threshold.bytes, threshold.share * limit)
 }

@@ -17,8 +17,8 @@ interface ChartProps {
   readonly format: (value: number) => string
 }
 
-const HEIGHT = 150
-const minute = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
+const HEIGHT_PX = 150
+const minuteFormat = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
 
 /** A line chart. The caption shows each line's latest value and, for screen readers, its maximum. */
 export function Chart({ title, times, lines, format }: ChartProps) {
@@ -34,10 +34,10 @@ export function Chart({ title, times, lines, format }: ChartProps) {
     if (element === null) return undefined
     const draw = () => {
       plot.current?.destroy()
-      plot.current = new UPlot(optionsOf(element, labels.split('\n'), format), latest.current, element)
+      plot.current = new UPlot(createChartOptions(element, labels.split('\n'), format), latest.current, element)
     }
     draw()
-    const resized = new ResizeObserver(() => plot.current?.setSize({ width: element.clientWidth, height: HEIGHT }))
+    const resized = new ResizeObserver(() => plot.current?.setSize({ width: element.clientWidth, height: HEIGHT_PX }))
     resized.observe(element)
     const stop = followTheme(draw)
     return () => {
@@ -59,8 +59,8 @@ export function Chart({ title, times, lines, format }: ChartProps) {
         <ul>
           {lines.map(({ label, values }, index) => (
             <li key={label} data-line={index}>
-              <span class="soft">{label}</span> <strong class="number">{textOf(newest(values), format)}</strong>
-              <span class="unseen">, at most {textOf(largest(values), format)} in the last ten minutes</span>
+              <span class="soft">{label}</span> <strong class="number">{formatValue(newest(values), format)}</strong>
+              <span class="unseen">, at most {formatValue(largest(values), format)} in the last ten minutes</span>
             </li>
           ))}
         </ul>
@@ -79,11 +79,15 @@ function largest(values: readonly (number | null)[]): number | null {
   return known.length === 0 ? null : Math.max(...known)
 }
 
-function textOf(value: number | null, format: (value: number) => string): string {
+function formatValue(value: number | null, format: (value: number) => string): string {
   return value === null ? 'unknown' : format(value)
 }
 
-function optionsOf(element: HTMLElement, labels: readonly string[], format: (value: number) => string): UPlot.Options {
+function createChartOptions(
+  element: HTMLElement,
+  labels: readonly string[],
+  format: (value: number) => string,
+): UPlot.Options {
   const style = getComputedStyle(element)
   const color = (name: string) => style.getPropertyValue(name).trim()
   const [soft, line] = [color('--ink-faint'), color('--line')]
@@ -96,13 +100,13 @@ function optionsOf(element: HTMLElement, labels: readonly string[], format: (val
   }
   return {
     width: element.clientWidth,
-    height: HEIGHT,
+    height: HEIGHT_PX,
     legend: { show: false },
     padding: [8, 4, 0, 0],
     cursor: { y: false, points: { size: 6 }, drag: { x: false, y: false } },
     scales: { y: { range: (_plot, _min, max) => [0, max === null || max <= 0 ? 1 : max * 1.15] } },
     axes: [
-      { ...axis, space: 70, size: 26, values: (_plot, splits) => splits.map((at) => minute.format(at * 1000)) },
+      { ...axis, space: 70, size: 26, values: (_plot, splits) => splits.map((at) => minuteFormat.format(at * 1000)) },
       {
         ...axis,
         size: 68,

@@ -1,7 +1,7 @@
 import type { TimelineEvent } from '../../../src/observe/view.ts'
 
 /** The same limit as on the server. */
-const LIMIT = 1000
+const MAX_EVENTS = 1000
 
 /** Events of the timeline. An event replaces an earlier one with the same `id`. */
 export class EventLog {
@@ -17,7 +17,7 @@ export class EventLog {
     // Keeps the map in the order of the last change, so that its first entry is the oldest.
     this.#events.delete(event.id)
     this.#events.set(event.id, event)
-    if (this.#events.size > LIMIT) {
+    if (this.#events.size > MAX_EVENTS) {
       const oldest = this.#events.keys().next()
       if (oldest.done !== true) this.#events.delete(oldest.value)
     }

@@ -5,7 +5,7 @@ import { EventLog } from './event-log.ts'
 /** Sections that the server always sends in full. */
 export type WholeSection = Exclude<SectionName, 'charts' | 'timeline'>
 
-const WHOLE: readonly WholeSection[] = [
+const WHOLE_SECTIONS: readonly WholeSection[] = [
   'overview',
   'nodes',
   'links',
@@ -26,17 +26,17 @@ export type FeedState = 'connecting' | 'live' | 'lost' | 'paused' | 'asleep'
 export type Topic = SectionName | 'state'
 
 // The bounds of the reconnect backoff.
-const RETRY_FIRST = 500
-const RETRY_LAST = 5_000
+const MIN_RETRY_DELAY_MS = 500
+const MAX_RETRY_DELAY_MS = 5_000
 /** A hidden tab disconnects after this delay. */
-const SLEEP_AFTER = 15_000
+const SLEEP_AFTER_MS = 15_000
 /** Changes are batched for this long before they are rendered. */
-const GATHER = 50
+const RENDER_BATCH_MS = 50
 /** After this long without data, the page checks whether the server is alive. */
-const SILENCE = 20_000
-const ALIVE_TIMEOUT = 5_000
+const IDLE_TIMEOUT_MS = 20_000
+const ALIVE_TIMEOUT_MS = 5_000
 /** Unused sections are still received for this long, because users often switch back. */
-const LINGER = 20_000
+const LINGER_MS = 20_000
 
 /** Receives server-sent events from the dashboard server, and reconnects when the stream closes. */
 export class Feed {
@@ -56,7 +56,7 @@ export class Feed {
   #retry: ReturnType<typeof setTimeout> | undefined
   #settle: ReturnType<typeof setTimeout> | undefined
   #sleep: ReturnType<typeof setTimeout> | undefined
-  #watch: ReturnType<typeof setTimeout> | undefined
+  #idleTimer: ReturnType<typeof setTimeout> | undefined
   /** How far the server's clock is ahead of the browser's. */
   #ahead = 0
 
@@ -111,7 +111,7 @@ export class Feed {
     clearTimeout(this.#settle)
     const missing = [...this.#wanted.keys()].some((name) => !this.#streamed.has(name))
     // Deferred, because other components request their sections in the same render.
-    this.#settle = setTimeout(() => this.#updateSections(), missing ? 0 : LINGER)
+    this.#settle = setTimeout(() => this.#updateSections(), missing ? 0 : LINGER_MS)
   }
 
   /** Reopens the stream if its sections differ from the requested sections. */
@@ -133,7 +133,7 @@ export class Feed {
       this.#alive()
     }
     source.onerror = () => this.#failed()
-    for (const name of WHOLE) {
+    for (const name of WHOLE_SECTIONS) {
       this.#on(source, name, (section: View[typeof name]) => {
         if (name === 'overview') this.#checkInstance(section as View['overview'])
         Object.assign(this.#sections, { [name]: section })
@@ -173,7 +173,7 @@ export class Feed {
   #failed(): void {
     this.#close()
     this.#become(this.state === 'connecting' ? 'connecting' : 'lost')
-    const pause = Math.min(RETRY_LAST, RETRY_FIRST * 2 ** this.#failures++)
+    const pause = Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** this.#failures++)
     this.#retry = setTimeout(() => this.#open(), pause * (0.75 + Math.random() / 2))
     void this.#checkSession()
   }
@@ -186,13 +186,13 @@ export class Feed {
 
   /** Restarts the idle timer after data has arrived. */
   #alive(): void {
-    clearTimeout(this.#watch)
-    this.#watch = setTimeout(() => void this.#checkAlive(), SILENCE)
+    clearTimeout(this.#idleTimer)
+    this.#idleTimer = setTimeout(() => void this.#checkAlive(), IDLE_TIMEOUT_MS)
   }
 
   async #checkAlive(): Promise<void> {
     const source = this.#source
-    const answer = await fetch('alive', { signal: AbortSignal.timeout(ALIVE_TIMEOUT) }).catch(() => undefined)
+    const answer = await fetch('alive', { signal: AbortSignal.timeout(ALIVE_TIMEOUT_MS) }).catch(() => undefined)
     if (source !== this.#source) return
     if (answer === undefined) this.#failed()
     else this.#alive()
@@ -205,7 +205,7 @@ export class Feed {
         if (this.state === 'paused') return
         this.#close()
         this.#become('asleep')
-      }, SLEEP_AFTER)
+      }, SLEEP_AFTER_MS)
     } else if (this.state === 'asleep') {
       this.resume()
     }
@@ -213,7 +213,7 @@ export class Feed {
 
   #close(): void {
     clearTimeout(this.#retry)
-    clearTimeout(this.#watch)
+    clearTimeout(this.#idleTimer)
     this.#source?.close()
     this.#source = undefined
     this.#streamed = new Set()
@@ -234,7 +234,7 @@ export class Feed {
       const changed = [...this.#changed]
       this.#changed.clear()
       for (const listener of new Set(changed.flatMap((it) => [...(this.#listeners.get(it) ?? [])]))) listener()
-    }, GATHER)
+    }, RENDER_BATCH_MS)
   }
 }
 

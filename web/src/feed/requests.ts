@@ -1,6 +1,6 @@
 import type { Action, ActionResult, PageOf, PageQuery } from '../../../src/observe/observatory.ts'
 
-interface Refusal {
+interface ErrorBody {
   readonly error: { readonly code: string; readonly message: string }
 }
 
@@ -12,7 +12,7 @@ export async function act(action: Action): Promise<ActionResult> {
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify(action),
     })
-    const body = (await answer.json()) as ActionResult | Refusal
+    const body = (await answer.json()) as ActionResult | ErrorBody
     return 'error' in body ? { ok: false, text: body.error.message, code: body.error.code } : body
   } catch {
     return { ok: false, text: 'The node that serves this page is not responding.', code: null }
@@ -26,7 +26,7 @@ export async function page<Q extends PageQuery>(query: Q, signal: AbortSignal): 
     if (value !== undefined && value !== '') words.set(key, String(value))
   }
   const answer = await fetch(`api/page?${words}`, { signal })
-  const body = (await answer.json()) as PageOf<Q> | Refusal
+  const body = (await answer.json()) as PageOf<Q> | ErrorBody
   if ('error' in body) throw new Error(body.error.message)
   return body
 }

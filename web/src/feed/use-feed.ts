@@ -35,9 +35,9 @@ export function useFeedState(): FeedState {
   return feed.state
 }
 
-const SECOND = 1000
+const SECOND_MS = 1000
 const tickers = new Set<(now: number) => void>()
-let ticking: ReturnType<typeof setInterval> | undefined
+let tickTimer: ReturnType<typeof setInterval> | undefined
 
 function tick(): void {
   // Relative times need no updates while the page is hidden or paused.
@@ -50,12 +50,12 @@ export function useNow(): number {
   const [now, setNow] = useState(() => feed.now())
   useEffect(() => {
     tickers.add(setNow)
-    ticking ??= setInterval(tick, SECOND)
+    tickTimer ??= setInterval(tick, SECOND_MS)
     return () => {
       tickers.delete(setNow)
       if (tickers.size > 0) return
-      clearInterval(ticking)
-      ticking = undefined
+      clearInterval(tickTimer)
+      tickTimer = undefined
     }
   }, [])
   return now

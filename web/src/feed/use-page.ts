@@ -3,9 +3,9 @@ import type { PageOf, PageQuery } from '../../../src/observe/observatory.ts'
 import { feed } from './feed.ts'
 import { page } from './requests.ts'
 
-const INTERVAL = 3_000
+const POLL_INTERVAL_MS = 3_000
 /** The delay before the first request, which lets the user finish typing. */
-const DEBOUNCE = 200
+const DEBOUNCE_MS = 200
 
 export interface PageState<Q extends PageQuery> {
   readonly page: PageOf<Q> | undefined
@@ -18,7 +18,7 @@ export function usePage<Q extends PageQuery>(query: Q): PageState<Q> {
   const words = JSON.stringify(query)
   useEffect(() => {
     const stop = new AbortController()
-    const ask = async () => {
+    const poll = async () => {
       if (feed.state === 'live') {
         try {
           setState({ page: await page(JSON.parse(words) as Q, stop.signal), error: undefined })
@@ -27,9 +27,9 @@ export function usePage<Q extends PageQuery>(query: Q): PageState<Q> {
           if (!stop.signal.aborted) setState((old) => ({ ...old, error: (error as Error).message }))
         }
       }
-      if (!stop.signal.aborted) timer = setTimeout(() => void ask(), INTERVAL)
+      if (!stop.signal.aborted) timer = setTimeout(() => void poll(), POLL_INTERVAL_MS)
     }
-    let timer = setTimeout(() => void ask(), DEBOUNCE)
+    let timer = setTimeout(() => void poll(), DEBOUNCE_MS)
     return () => {
       stop.abort()
       clearTimeout(timer)

@@ -8,7 +8,7 @@ export interface Line extends TailMessage {
 
 const MAX_LINES = 200
 /** The interval between list updates. Users could not read faster updates anyway. */
-const RENDER_INTERVAL = 400
+const RENDER_INTERVAL_MS = 400
 
 export interface Tail {
   /** Newest last. */
@@ -48,7 +48,7 @@ export function useTail(pubsub: string, topic: string, paused: boolean): Tail {
       rendering ??= setTimeout(() => {
         rendering = undefined
         render(undefined)
-      }, RENDER_INTERVAL)
+      }, RENDER_INTERVAL_MS)
     }
     return () => {
       clearTimeout(rendering)

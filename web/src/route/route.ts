@@ -9,7 +9,7 @@ export interface Route {
   readonly params: URLSearchParams
 }
 
-function read(): Route {
+function parseRoute(): Route {
   const [path = '', query = ''] = location.hash.replace(/^#\/?/, '').split('?', 2)
   const [panel = '', item] = path.split('/').map(decode)
   return { panel, item: item === '' ? undefined : item, params: new URLSearchParams(query) }
@@ -32,15 +32,15 @@ export function hrefOf(panel: string, item?: string, params: Readonly<Record<str
 
 const listeners = new Set<(route: Route) => void>()
 
-function changed(): void {
-  const route = read()
+function notifyListeners(): void {
+  const route = parseRoute()
   for (const listener of listeners) listener(route)
 }
 
-addEventListener('hashchange', changed)
+addEventListener('hashchange', notifyListeners)
 
 export function useRoute(): Route {
-  const [route, setRoute] = useState(read)
+  const [route, setRoute] = useState(parseRoute)
   useEffect(() => {
     listeners.add(setRoute)
     return () => {
@@ -57,11 +57,11 @@ export function useRoute(): Route {
 export function useParam(name: string, initial = ''): [string, (value: string) => void] {
   const { params } = useRoute()
   const set = (value: string) => {
-    const { panel, item, params } = read()
+    const { panel, item, params } = parseRoute()
     params.delete(name)
     if (value !== initial) params.set(name, value)
     history.replaceState(null, '', hrefOf(panel, item, Object.fromEntries(params)))
-    changed()
+    notifyListeners()
   }
   return [params.get(name) ?? initial, set]
 }

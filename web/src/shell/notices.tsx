@@ -7,26 +7,26 @@ interface Notice {
 }
 
 /** Success notices disappear after this delay. Errors stay until they are closed. */
-const VISIBLE = 6_000
+const NOTICE_DURATION_MS = 6_000
 
 let notices: readonly Notice[] = []
 let lastId = 0
 const listeners = new Set<(notices: readonly Notice[]) => void>()
 
-function change(next: readonly Notice[]): void {
+function setNotices(next: readonly Notice[]): void {
   notices = next.slice(-4)
   for (const listener of listeners) listener(notices)
 }
 
 function dismiss(id: number): void {
-  change(notices.filter((notice) => notice.id !== id))
+  setNotices(notices.filter((notice) => notice.id !== id))
 }
 
 /** Shows the result of an action. */
 export function notify(level: Notice['level'], text: string): void {
   const id = ++lastId
-  change([...notices, { id, level, text }])
-  if (level === 'good') setTimeout(() => dismiss(id), VISIBLE)
+  setNotices([...notices, { id, level, text }])
+  if (level === 'good') setTimeout(() => dismiss(id), NOTICE_DURATION_MS)
 }
 
 export function Notices() {

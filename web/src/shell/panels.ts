@@ -44,10 +44,10 @@ export const PANELS: readonly Panel[] = [
 ]
 
 /** Opened from the search field rather than the navigation. */
-const SEARCH: Panel = { id: 'search', title: 'Search', Icon: SearchIcon, View: SearchPanel }
+const SEARCH_PANEL: Panel = { id: 'search', title: 'Search', Icon: SearchIcon, View: SearchPanel }
 
 /** Returns the panel with the given ID, or the first panel if the ID is unknown. */
 export function panelOf(id: string): Panel {
-  if (id === SEARCH.id) return SEARCH
+  if (id === SEARCH_PANEL.id) return SEARCH_PANEL
   return PANELS.find((panel) => panel.id === id) ?? (PANELS[0] as Panel)
 }

@@ -4,11 +4,11 @@ import { PANELS } from './panels.ts'
 import { toggleTheme } from './theme.ts'
 import { togglePause } from './tools.tsx'
 
-const KEY = 'tsunagi.shortcuts'
+const STORAGE_KEY = 'tsunagi.shortcuts'
 
-function storedOn(): boolean {
+function loadEnabled(): boolean {
   try {
-    return localStorage.getItem(KEY) !== 'off'
+    return localStorage.getItem(STORAGE_KEY) !== 'off'
   } catch {
     return true
   }
@@ -26,7 +26,7 @@ interface ShortcutsProps {
 
 /** Keyboard shortcuts and the dialog that lists them. They can be turned off, because speech input can trigger single keys. */
 export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
-  const [on, setOn] = useState(storedOn)
+  const [on, setOn] = useState(loadEnabled)
   const dialog = useRef<HTMLDialogElement>(null)
 
   useEffect(() => {
@@ -39,7 +39,7 @@ export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
     const onKeyDown = (event: KeyboardEvent) => {
       if (event.ctrlKey || event.metaKey || event.altKey || isTyping(event.target)) return
       if (dialog.current?.open === true) return
-      if (press(event.key, onOpen)) event.preventDefault()
+      if (handleKey(event.key, onOpen)) event.preventDefault()
     }
     addEventListener('keydown', onKeyDown)
     return () => removeEventListener('keydown', onKeyDown)
@@ -48,7 +48,7 @@ export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
   const change = (next: boolean) => {
     setOn(next)
     try {
-      localStorage.setItem(KEY, next ? 'on' : 'off')
+      localStorage.setItem(STORAGE_KEY, next ? 'on' : 'off')
     } catch {
       // Without storage, the setting lasts until the page is closed.
     }
@@ -98,7 +98,7 @@ function Keys({ keys, meaning }: { readonly keys: readonly string[]; readonly me
 }
 
 /** Handles a key. Returns whether it is a shortcut. */
-function press(key: string, onHelp: () => void): boolean {
+function handleKey(key: string, onHelp: () => void): boolean {
   const panel = /^[1-9]$/.test(key) ? PANELS[Number(key) - 1] : undefined
   if (panel !== undefined) location.hash = hrefOf(panel.id)
   else if (key === '/') document.querySelector<HTMLElement>('main input[type="search"]')?.focus()

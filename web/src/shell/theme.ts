@@ -1,13 +1,13 @@
 /** `system` follows the setting of the operating system. */
 export type Theme = 'system' | 'light' | 'dark'
 
-const KEY = 'tsunagi.theme'
+const STORAGE_KEY = 'tsunagi.theme'
 const dark = matchMedia('(prefers-color-scheme: dark)')
 
 /** Browsers can deny access to storage. */
-function stored(): Theme {
+function loadTheme(): Theme {
   try {
-    const value = localStorage.getItem(KEY)
+    const value = localStorage.getItem(STORAGE_KEY)
     return value === 'light' || value === 'dark' ? value : 'system'
   } catch {
     return 'system'
@@ -15,13 +15,13 @@ function stored(): Theme {
 }
 
 export function currentTheme(): 'light' | 'dark' {
-  const theme = stored()
+  const theme = loadTheme()
   return theme === 'system' ? (dark.matches ? 'dark' : 'light') : theme
 }
 
 /** Must be called before the first render, to avoid a flash of the wrong theme. */
 export function applyTheme(): void {
-  const theme = stored()
+  const theme = loadTheme()
   if (theme === 'system') delete document.documentElement.dataset.theme
   else document.documentElement.dataset.theme = theme
 }
@@ -30,24 +30,24 @@ export function applyTheme(): void {
 export function toggleTheme(): void {
   const next = currentTheme() === 'dark' ? 'light' : 'dark'
   try {
-    if ((next === 'dark') === dark.matches) localStorage.removeItem(KEY)
-    else localStorage.setItem(KEY, next)
+    if ((next === 'dark') === dark.matches) localStorage.removeItem(STORAGE_KEY)
+    else localStorage.setItem(STORAGE_KEY, next)
   } catch {
     document.documentElement.dataset.theme = next
-    changed()
+    notifyListeners()
     return
   }
   applyTheme()
-  changed()
+  notifyListeners()
 }
 
 const listeners = new Set<() => void>()
 
-function changed(): void {
+function notifyListeners(): void {
   for (const listener of listeners) listener()
 }
 
-dark.addEventListener('change', changed)
+dark.addEventListener('change', notifyListeners)
 
 /**
  * Calls the listener when the user or the system changes the theme. Charts need this because they don't use CSS colors.

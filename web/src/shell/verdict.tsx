@@ -10,7 +10,7 @@ import { Remedy } from '../ui/remedy.tsx'
 const TONES: Readonly<Record<Level, 'good' | 'warn' | 'bad'>> = { good: 'good', warning: 'warn', alarm: 'bad' }
 
 /** The minimum interval between announcements, so that a flapping node does not keep a screen reader busy. */
-const ANNOUNCE_INTERVAL = 5_000
+const ANNOUNCE_INTERVAL_MS = 5_000
 
 /** The state of the cluster in one sentence. */
 export function Verdict() {
@@ -27,7 +27,7 @@ export function Verdict() {
   const { verdict } = overview
   const tone = TONES[verdict.level]
   const [worst] = verdict.problems
-  const what = headingOf(verdict)
+  const what = pickHeading(verdict)
   const lost = state === 'lost'
   return (
     <div class="verdict" data-level={lost ? 'plain' : tone}>
@@ -46,10 +46,10 @@ export function Verdict() {
 }
 
 /** If the text is longer than this, the reason moves from the heading to its own line. */
-const MAX_HEADING = 110
+const MAX_HEADING_LENGTH = 110
 
-function headingOf({ problems: [worst], text }: VerdictView): string {
-  return worst === undefined || text.length <= MAX_HEADING ? text : worst.what
+function pickHeading({ problems: [worst], text }: VerdictView): string {
+  return worst === undefined || text.length <= MAX_HEADING_LENGTH ? text : worst.what
 }
 
 /** The last state before the connection to the server was lost. */
@@ -63,7 +63,7 @@ function LastKnown({ what }: { readonly what: string }) {
 
 function Sentence({ verdict }: { readonly verdict: VerdictView }) {
   const now = useNow()
-  const what = headingOf(verdict)
+  const what = pickHeading(verdict)
   if (verdict.level === 'good') {
     return (
       <>
@@ -100,7 +100,7 @@ function Announcer({ text }: { readonly text: string }) {
   const [announced, setAnnounced] = useState('')
   const last = useRef(0)
   useEffect(() => {
-    const wait = Math.max(0, last.current + ANNOUNCE_INTERVAL - Date.now())
+    const wait = Math.max(0, last.current + ANNOUNCE_INTERVAL_MS - Date.now())
     const timer = setTimeout(() => {
       last.current = Date.now()
       setAnnounced(text)

@@ -28,14 +28,14 @@ export function edgesOf(
   problems: readonly Problem[],
 ): readonly Edge[] {
   const drawn = new Set(nodes.map(({ name }) => name))
-  const troubles = troublesOf(problems)
+  const troubles = problemsByPair(problems)
   const beyond = beyondOf(problems)
   const pairs = new Map<string, LinkView[]>()
   // A broken connection may be reported by neither end.
   for (const id of troubles.keys()) if (id.split('\n').every((name) => drawn.has(name))) pairs.set(id, [])
   for (const link of links) {
     if (!drawn.has(link.from) || !drawn.has(link.to) || link.state === 'idle' || link.state === 'barred') continue
-    const id = pairOf(link.from, link.to)
+    const id = pairKey(link.from, link.to)
     const ends = pairs.get(id)
     if (ends === undefined) pairs.set(id, [link])
     else ends.push(link)
@@ -67,15 +67,15 @@ export function beyondOf(problems: readonly Problem[]): ReadonlySet<string> {
 }
 
 /** Returns the most severe problem of each connection. */
-function troublesOf(problems: readonly Problem[]): ReadonlyMap<string, Problem['kind']> {
+function problemsByPair(problems: readonly Problem[]): ReadonlyMap<string, Problem['kind']> {
   const troubles = new Map<string, Problem['kind']>()
   for (const { kind, links } of problems) {
-    for (const { from, to } of links) if (!troubles.has(pairOf(from, to))) troubles.set(pairOf(from, to), kind)
+    for (const { from, to } of links) if (!troubles.has(pairKey(from, to))) troubles.set(pairKey(from, to), kind)
   }
   return troubles
 }
 
-function pairOf(a: string, b: string): string {
+function pairKey(a: string, b: string): string {
   return a < b ? `${a}\n${b}` : `${b}\n${a}`
 }
 

@@ -23,13 +23,13 @@ export interface Body extends SimulationNodeDatum {
 type Spring = SimulationLinkDatum<Body>
 
 /** The number of simulation steps after which the layout is stable. */
-const SETTLED = 260
-const STILL = 0.015
+const SETTLE_STEPS = 260
+const MIN_ALPHA = 0.015
 
 /** A graph with at least this fraction of all possible links is laid out as a mesh. */
-const DENSE = 0.6
+const MESH_DENSITY_THRESHOLD = 0.6
 
-const motion = matchMedia('(prefers-reduced-motion: reduce)')
+const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
 
 /** Computes the positions of nodes by simulating forces. Uses no CPU time once the layout is stable. */
 export class Layout {
@@ -48,7 +48,7 @@ export class Layout {
       .force('apart', forceManyBody<Body>().strength(-2600).distanceMax(900))
       .force('room', forceCollide<Body>(58))
       .force('ring', this.#ellipse)
-      .alphaMin(STILL)
+      .alphaMin(MIN_ALPHA)
       .on('tick', place)
       .stop()
   }
@@ -74,7 +74,7 @@ export class Layout {
     this.#divide(beyond)
     this.#simulation.nodes([...this.bodies.values()])
     this.#shapeForces(names.length, edges, upright)
-    if (first || motion.matches) this.#rest()
+    if (first || reducedMotion.matches) this.#rest()
     else this.#simulation.alpha(0.35).restart()
   }
 
@@ -89,7 +89,7 @@ export class Layout {
   }
 
   #shapeForces(count: number, edges: readonly Edge[], upright: boolean): void {
-    const dense = count > 2 && edges.length / ((count * (count - 1)) / 2) >= DENSE
+    const dense = count > 2 && edges.length / ((count * (count - 1)) / 2) >= MESH_DENSITY_THRESHOLD
     const radius = 95 + 15 * count
     const [wide, high] = upright ? [0.8, 1.15] : [1.55, 0.85]
     this.#ellipse.shape(radius * wide, radius * high, dense ? 0.9 : 0, upright)
@@ -109,7 +109,7 @@ export class Layout {
   }
 
   #rest(): void {
-    this.#simulation.stop().alpha(1).tick(SETTLED).alpha(0)
+    this.#simulation.stop().alpha(1).tick(SETTLE_STEPS).alpha(0)
     this.#place()
   }
 
@@ -119,7 +119,7 @@ export class Layout {
     if (body === undefined) return
     body.fx = x
     body.fy = y
-    if (motion.matches) {
+    if (reducedMotion.matches) {
       body.x = x
       body.y = y
       this.#place()

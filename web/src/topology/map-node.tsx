@@ -4,21 +4,21 @@ import { familyOf, runtimeBadge, runtimeText } from '../ui/runtime.tsx'
 import { isUp, type Sign, stateText } from './condition.ts'
 
 /** The letters inside the symbol. */
-function glyphOf(node: NodeView): string {
+function nodeGlyph(node: NodeView): string {
   return isUp(node) ? GLYPHS[node.runtime] : ''
 }
 
 /** The small text below the name. */
-function kindOf(node: NodeView, sign: Sign | undefined): string {
+function nodeSubtitle(node: NodeView, sign: Sign | undefined): string {
   if (sign !== undefined || !isUp(node)) return stateText(node, sign)
   return node.visibility === 'hidden' ? `${runtimeBadge(node)} · hidden` : runtimeBadge(node)
 }
 
 /** A description for screen readers. Starts with the visible text, so that users of speech input can refer to it. */
-export function nodeLabel(node: NodeView, neighbours: readonly string[], sign: Sign | undefined): string {
+export function nodeLabel(node: NodeView, neighbors: readonly string[], sign: Sign | undefined): string {
   const visibility = node.visibility === null ? '' : `, ${node.visibility}`
-  const linked = `${plural(neighbours.length, 'link')}${neighbours.length === 0 ? '' : `: ${neighbours.map(shortName).join(', ')}`}`
-  const seen = `${glyphOf(node)} ${shortName(node.name)} ${kindOf(node, sign)}`.trim()
+  const linked = `${plural(neighbors.length, 'link')}${neighbors.length === 0 ? '' : `: ${neighbors.map(shortName).join(', ')}`}`
+  const seen = `${nodeGlyph(node)} ${shortName(node.name)} ${nodeSubtitle(node, sign)}`.trim()
   return `${seen}: ${node.name}, ${runtimeText(node)}${visibility}, ${stateText(node, sign)}, ${linked}`
 }
 
@@ -50,7 +50,7 @@ export function MapNode({ node, sign }: MapNodeProps) {
       )}
       {up ? (
         <text class="glyph" text-anchor="middle" dy="0.36em">
-          {glyphOf(node)}
+          {nodeGlyph(node)}
         </text>
       ) : (
         <path class="cross" d="m-7-7 14 14m0-14L-7 7" />
@@ -66,7 +66,7 @@ export function MapNode({ node, sign }: MapNodeProps) {
           {shortName(node.name)}
         </text>{' '}
         <text class="kind" text-anchor="middle" y="63">
-          {kindOf(node, sign)}
+          {nodeSubtitle(node, sign)}
         </text>
       </g>
     </g>

@@ -17,12 +17,12 @@ interface TopologyMapProps {
 }
 
 /** The minimum size of the visible area, so that two nodes don't fill the screen. */
-const WIDTH = 440
-const HEIGHT = 340
+const MIN_WIDTH = 440
+const MIN_HEIGHT = 340
 /** With more edges than this, only the selected node's edges are drawn at full opacity. */
-const CROWD = 60
+const MAX_OPAQUE_EDGES = 60
 /** The distance that an arrow key moves a node. */
-const STEP = 24
+const KEYBOARD_STEP = 24
 
 /** A map of nodes and links. Nodes can be moved with the pointer, or with Shift and an arrow key. */
 export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }: TopologyMapProps) {
@@ -30,7 +30,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
   const layout = useRef<Layout>(undefined as unknown as Layout)
   const [focused, setFocused] = useState<string>()
   layout.current ??= new Layout(() => {
-    if (svg.current !== null) place(svg.current, layout.current)
+    if (svg.current !== null) applyLayout(svg.current, layout.current)
   })
   useEffect(() => () => layout.current.close(), [])
   useLayoutEffect(() => {
@@ -40,7 +40,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
       svg.current !== null && svg.current.clientWidth < svg.current.clientHeight * 1.15,
       beyond,
     )
-    if (svg.current !== null) place(svg.current, layout.current)
+    if (svg.current !== null) applyLayout(svg.current, layout.current)
   }, [nodes, edges, beyond])
 
   const focus = (name: string | undefined) => {
@@ -56,7 +56,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
     else if (event.key === 'Escape') onSelect(undefined)
     else if (direction === undefined || body === undefined) return
     else if (event.shiftKey) {
-      layout.current.hold(name, body.x + direction[0] * STEP, body.y + direction[1] * STEP)
+      layout.current.hold(name, body.x + direction[0] * KEYBOARD_STEP, body.y + direction[1] * KEYBOARD_STEP)
       layout.current.drop()
     } else focus(nearest(layout.current, name, direction))
     event.preventDefault()
@@ -93,7 +93,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
       <svg
         ref={svg}
         class="topology"
-        data-crowded={edges.length > CROWD}
+        data-crowded={edges.length > MAX_OPAQUE_EDGES}
         data-split={beyond.size > 0}
         role="group"
         aria-label="Map of nodes and links"
@@ -146,7 +146,7 @@ function MapEdge({ edge, selected }: { readonly edge: Edge; readonly selected: s
   return (
     <g class="map-edge" data-edge={edge.id} data-state={edge.state} data-dim={dim} data-mine={mine}>
       <title>
-        {`${shortName(edge.source)} – ${shortName(edge.target)}: ${textOf(edge)}, round trip ${orUnknown(edge.rtt, formatMs)}, ${orUnknown(edge.bytes, formatByteRate)}`}
+        {`${shortName(edge.source)} – ${shortName(edge.target)}: ${edgeLabel(edge)}, round trip ${orUnknown(edge.rtt, formatMs)}, ${orUnknown(edge.bytes, formatByteRate)}`}
       </title>
       <line class="touch" />
       <line class="line" pathLength={edge.state === 'cut' ? 100 : undefined} stroke-width={widthOf(edge.bytes)} />
@@ -155,13 +155,13 @@ function MapEdge({ edge, selected }: { readonly edge: Edge; readonly selected: s
           ? [edge.rtt === null ? '' : formatMs(edge.rtt), edge.bytes === null ? '' : formatByteRate(edge.bytes)]
               .filter((text) => text !== '')
               .join(' · ')
-          : textOf(edge)}
+          : edgeLabel(edge)}
       </text>
     </g>
   )
 }
 
-function textOf({ state, trouble }: Edge): string {
+function edgeLabel({ state, trouble }: Edge): string {
   return trouble ?? (state === 'up' ? 'connected' : 'connecting')
 }
 
@@ -191,8 +191,8 @@ function nearest(layout: Layout, from: string, [dx, dy]: readonly [number, numbe
 }
 
 /** Applies the layout to the SVG elements directly, because rendering in each frame would be too slow. */
-function place(svg: SVGSVGElement, layout: Layout): void {
-  const { x, y, width, height } = layout.box(WIDTH, HEIGHT)
+function applyLayout(svg: SVGSVGElement, layout: Layout): void {
+  const { x, y, width, height } = layout.box(MIN_WIDTH, MIN_HEIGHT)
   svg.setAttribute('viewBox', [x, y, width, height].map(Math.round).join(' '))
   for (const element of svg.querySelectorAll<SVGGElement>('[data-node]')) {
     const body = layout.bodies.get(element.dataset.node ?? '')

@@ -2,15 +2,16 @@ import { type ComponentChildren, options, type VNode } from 'preact'
 
 /** Control characters, and characters that change the order in which text is shown: they could make a name look like another. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: matching them is the purpose
-const HIDDEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g
+const UNSAFE_CHARACTERS =
+  /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g
 
 /** Shows these characters as escapes, such as `\\u202e`. */
-function escaped(text: string): string {
-  return text.replace(HIDDEN, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
+function escapeText(text: string): string {
+  return text.replace(UNSAFE_CHARACTERS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
 function escapeChildren(children: ComponentChildren): ComponentChildren {
-  if (typeof children === 'string') return escaped(children)
+  if (typeof children === 'string') return escapeText(children)
   return Array.isArray(children) ? children.map(escapeChildren) : children
 }
 
@@ -20,7 +21,7 @@ export function escapeAllText(): void {
   options.vnode = (vnode: VNode) => {
     const props = vnode.props as { children?: ComponentChildren; title?: unknown }
     if (props.children !== undefined) props.children = escapeChildren(props.children)
-    if (typeof props.title === 'string') props.title = escaped(props.title)
+    if (typeof props.title === 'string') props.title = escapeText(props.title)
     before?.(vnode)
   }
 }

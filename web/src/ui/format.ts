@@ -13,30 +13,37 @@ const dayTime = new Intl.DateTimeFormat(undefined, {
   hourCycle: 'h23',
 })
 
-const SECOND = 1000
-const MINUTE = 60 * SECOND
-const HOUR = 60 * MINUTE
-const DAY = 24 * HOUR
+const SECOND_MS = 1000
+const MINUTE_MS = 60 * SECOND_MS
+const HOUR_MS = 60 * MINUTE_MS
+const DAY_MS = 24 * HOUR_MS
 
 /** Shown instead of unknown values. */
 export const UNKNOWN = '–'
 
 /** Formats a time as `12:03:10`, adding the date if it is more than twelve hours away. */
 export function formatTime(at: number, now: number): string {
-  return Math.abs(now - at) < 12 * HOUR ? clockTime.format(at) : dayTime.format(at)
+  return Math.abs(now - at) < 12 * HOUR_MS ? clockTime.format(at) : dayTime.format(at)
 }
 
 /** Formats a duration with at most two units, such as `3 h 20 min`. */
 export function formatDuration(milliseconds: number): string {
   const ms = Math.max(0, milliseconds)
-  if (ms < MINUTE) return `${Math.floor(ms / SECOND)} s`
-  if (ms < HOUR) return join(ms, MINUTE, 'min', SECOND, 's', 10)
-  if (ms < DAY) return join(ms, HOUR, 'h', MINUTE, 'min', 10)
-  return join(ms, DAY, 'd', HOUR, 'h', 10)
+  if (ms < MINUTE_MS) return `${Math.floor(ms / SECOND_MS)} s`
+  if (ms < HOUR_MS) return formatTwoUnits(ms, MINUTE_MS, 'min', SECOND_MS, 's', 10)
+  if (ms < DAY_MS) return formatTwoUnits(ms, HOUR_MS, 'h', MINUTE_MS, 'min', 10)
+  return formatTwoUnits(ms, DAY_MS, 'd', HOUR_MS, 'h', 10)
 }
 
 /** Omits the smaller unit if the larger one is at least `coarse`. */
-function join(ms: number, large: number, largeName: string, small: number, smallName: string, coarse: number): string {
+function formatTwoUnits(
+  ms: number,
+  large: number,
+  largeName: string,
+  small: number,
+  smallName: string,
+  coarse: number,
+): string {
   const count = Math.floor(ms / large)
   const rest = Math.floor((ms % large) / small)
   return count >= coarse || rest === 0 ? `${count} ${largeName}` : `${count} ${largeName} ${rest} ${smallName}`
@@ -45,21 +52,21 @@ function join(ms: number, large: number, largeName: string, small: number, small
 /** Formats a relative time, such as `3 min ago` or `in 2 s`. */
 export function formatRelative(at: number, now: number): string {
   const difference = at - now
-  if (Math.abs(difference) < SECOND) return 'now'
-  return difference > 0 ? `in ${formatDuration(difference + SECOND - 1)}` : `${formatDuration(-difference)} ago`
+  if (Math.abs(difference) < SECOND_MS) return 'now'
+  return difference > 0 ? `in ${formatDuration(difference + SECOND_MS - 1)}` : `${formatDuration(-difference)} ago`
 }
 
-const BYTES = ['B', 'kB', 'MB', 'GB', 'TB']
+const BYTE_UNITS = ['B', 'kB', 'MB', 'GB', 'TB']
 
 /** Formats a size in decimal units, such as `1.4 MB`. */
 export function formatBytes(bytes: number): string {
   let value = bytes
   let unit = 0
-  while (value >= 999.5 && unit < BYTES.length - 1) {
+  while (value >= 999.5 && unit < BYTE_UNITS.length - 1) {
     value /= 1000
     unit++
   }
-  return `${unit === 0 ? Math.round(value) : three(value)} ${BYTES[unit]}`
+  return `${unit === 0 ? Math.round(value) : toThreeDigits(value)} ${BYTE_UNITS[unit]}`
 }
 
 /** Formats a data rate, such as `1.4 kB/s`. */
@@ -74,16 +81,16 @@ export function formatCount(count: number): string {
 
 /** Formats a latency, such as `0.42 ms` or `1.3 s`. */
 export function formatMs(ms: number): string {
-  return ms >= 1000 ? `${three(ms / 1000)} s` : `${three(ms)} ms`
+  return ms >= 1000 ? `${toThreeDigits(ms / 1000)} s` : `${toThreeDigits(ms)} ms`
 }
 
 /** Formats a fraction as a percentage, such as `12 %`. */
-export function formatShare(share: number): string {
-  return `${three(share * 100)} %`
+export function formatShare(fraction: number): string {
+  return `${toThreeDigits(fraction * 100)} %`
 }
 
 /** Rounds to three significant digits. */
-function three(value: number): string {
+function toThreeDigits(value: number): string {
   if (value >= 100) return String(Math.round(value))
   return value >= 10 ? value.toFixed(1) : value.toFixed(2)
 }

@@ -76,7 +76,7 @@ export function Table<Row>({
                       {column.cell(row)}
                     </th>
                   ) : (
-                    <td key={column.id} class={classOf(column)}>
+                    <td key={column.id} class={columnClass(column)}>
                       {column.cell(row)}
                     </td>
                   ),
@@ -99,7 +99,7 @@ export function Table<Row>({
   )
 }
 
-function classOf<Row>({ minor, numeric }: Column<Row>): string {
+function columnClass<Row>({ minor, numeric }: Column<Row>): string {
   return `${numeric === true ? 'number' : ''} ${minor === true ? 'minor' : ''}`
 }
 
@@ -112,7 +112,7 @@ interface HeadingProps<Row> {
 function Heading<Row>({ column, sort, onSort }: HeadingProps<Row>) {
   const { id, label, hint, numeric } = column
   const state = sort === id ? 'ascending' : sort === `-${id}` ? 'descending' : 'none'
-  const className = classOf(column)
+  const className = columnClass(column)
   if (column.value === undefined) {
     return (
       <th scope="col" class={className} title={hint}>

@@ -6,7 +6,7 @@ import type { Column } from '../../ui/table.tsx'
 import { LinkState } from './link-state.tsx'
 
 /** A column with bytes and messages per second, sorted by bytes. */
-function flow(id: string, label: string, bytes: keyof Traffic, messages: keyof Traffic): Column<LinkView> {
+function trafficColumn(id: string, label: string, bytes: keyof Traffic, messages: keyof Traffic): Column<LinkView> {
   return {
     id,
     label,
@@ -49,8 +49,8 @@ export function linkColumns(actions: boolean, actors: ReadonlySet<string>): read
         ),
       value: ({ rtt }) => rtt?.last ?? null,
     },
-    flow('in', 'In', 'bytesIn', 'messagesIn'),
-    flow('out', 'Out', 'bytesOut', 'messagesOut'),
+    trafficColumn('in', 'In', 'bytesIn', 'messagesIn'),
+    trafficColumn('out', 'Out', 'bytesOut', 'messagesOut'),
     {
       id: 'queue',
       minor: true,

@@ -42,7 +42,7 @@ export function LinksPanel() {
   const rows = onePerPair(links.links, overview.self)
     .filter((link) => (scope === 'all' || link.from === overview.self) && matchesFilter(link, filter))
     // Unhealthy connections come first. The rest keep the server's order.
-    .sort((a, b) => Number(isFine(a)) - Number(isFine(b)))
+    .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)))
   return (
     <section class="card" aria-labelledby="links-title">
       <div class="panel-head">
@@ -74,7 +74,7 @@ export function LinksPanel() {
   )
 }
 
-function isFine({ full, silentSince, state }: LinkView): boolean {
+function isHealthy({ full, silentSince, state }: LinkView): boolean {
   return state === 'connected' && !full && silentSince === null
 }
 

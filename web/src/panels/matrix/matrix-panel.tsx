@@ -10,21 +10,21 @@ import { useNarrow } from '../../ui/use-narrow.ts'
 import { MatrixList } from './matrix-list.tsx'
 import { MatrixTable, type Shown } from './matrix-table.tsx'
 
-const SHOWN = [
+const VIEW_OPTIONS = [
   { value: 'sees', label: 'Links' },
   { value: 'rtt', label: 'Round trip' },
 ] as const
 
-const ABOUT: Readonly<Record<Shown, string>> = {
+const DESCRIPTIONS: Readonly<Record<Shown, string>> = {
   sees: 'Each row shows the links that a node reports. If only one of two nodes reports a link, the cluster may be about to split.',
   rtt: 'The median round-trip time, measured by the node in each row. BEAM nodes do not measure it.',
 }
 
-const ABOUT_LIST =
+const LIST_DESCRIPTION =
   'The nodes that each node sees, and its slowest round trip. A wider screen shows each pair. BEAM nodes do not measure round trips.'
 
 /** In clusters larger than this, the matrix shows only the nodes with a missing connection. */
-const MAX_COMPLETE = 16
+const MAX_FULL_MATRIX_NODES = 16
 
 /** Which nodes are connected, as each node reports it. */
 export function MatrixPanel() {
@@ -33,28 +33,28 @@ export function MatrixPanel() {
   const shown: Shown = show === 'rtt' ? 'rtt' : 'sees'
   const narrow = useNarrow()
   if (matrix === undefined) return <Waiting />
-  const isComplete = shown === 'rtt' || matrix.nodes.length <= MAX_COMPLETE
+  const isComplete = shown === 'rtt' || matrix.nodes.length <= MAX_FULL_MATRIX_NODES
   return (
     <section class="card" aria-labelledby="matrix-title">
       <div class="panel-head">
         <h2 id="matrix-title">Connectivity</h2>
         {!narrow && (
           <span class="spread">
-            <Segments label="Show" value={shown} options={SHOWN} onChange={setShown} />
+            <Segments label="Show" value={shown} options={VIEW_OPTIONS} onChange={setShown} />
           </span>
         )}
         <p class="about">
-          {narrow ? ABOUT_LIST : ABOUT[shown]}
+          {narrow ? LIST_DESCRIPTION : DESCRIPTIONS[shown]}
           {!narrow && !isComplete && ' Nodes that see all others are left out.'}
         </p>
       </div>
-      <Odd matrix={matrix} />
+      <InconsistentPairs matrix={matrix} />
       {matrix.nodes.length < 2 ? (
         <Empty title="This node is not connected">Its peers will appear here.</Empty>
       ) : narrow ? (
         <MatrixList matrix={matrix} />
       ) : (
-        <MatrixTable matrix={isComplete ? matrix : disagreeing(matrix)} shown={shown} />
+        <MatrixTable matrix={isComplete ? matrix : onlyInconsistentRows(matrix)} shown={shown} />
       )}
       {matrix.total > matrix.nodes.length && (
         <p class="soft">
@@ -66,12 +66,12 @@ export function MatrixPanel() {
 }
 
 /** Keeps only the rows with a missing connection. */
-function disagreeing(matrix: MatrixView): MatrixView {
+function onlyInconsistentRows(matrix: MatrixView): MatrixView {
   return { ...matrix, rows: matrix.rows.filter(({ cells }) => cells.some((cell) => cell?.sees === false || cell?.odd)) }
 }
 
 /** Pairs of nodes with an inconsistent or missing connection. */
-function Odd({ matrix }: { readonly matrix: MatrixView }) {
+function InconsistentPairs({ matrix }: { readonly matrix: MatrixView }) {
   if (matrix.nodes.length < 2) return null
   if (matrix.odd.length === 0) {
     return (

@@ -39,8 +39,8 @@ export function MatrixTable({ matrix, shown }: MatrixTableProps) {
               {row.cells.map((cell, column) => (
                 <td
                   key={matrix.nodes[column]}
-                  class={classOf(cell)}
-                  data-heat={shown === 'rtt' ? heatOf(cell, slowest) : undefined}
+                  class={cellClass(cell)}
+                  data-heat={shown === 'rtt' ? heatLevel(cell, slowest) : undefined}
                   title={describe(row, matrix.nodes[column] ?? '', cell)}
                 >
                   <Cell cell={cell} shown={shown} />
@@ -59,14 +59,14 @@ const CAPTIONS: Readonly<Record<Shown, string>> = {
   rtt: 'Round-trip times from the node in each row to the node in each column',
 }
 
-function classOf(cell: MatrixCell | null): string {
+function cellClass(cell: MatrixCell | null): string {
   if (cell === null) return 'self'
   if (cell.odd) return 'odd'
   return cell.sees === null ? 'unknown' : cell.sees ? 'yes' : 'no'
 }
 
 /** Returns a heat level from 1 (fast) to 4 (close to the slowest). */
-function heatOf(cell: MatrixCell | null, slowest: number): number | undefined {
+function heatLevel(cell: MatrixCell | null, slowest: number): number | undefined {
   if (cell === null || cell.rtt === null) return undefined
   return Math.min(4, 1 + Math.floor((cell.rtt.p50 / slowest) * 4))
 }

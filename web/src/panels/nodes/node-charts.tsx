@@ -13,7 +13,7 @@ interface ChartSpec {
   readonly format: (value: number) => string
 }
 
-const SPECS: readonly ChartSpec[] = [
+const CHART_SPECS: readonly ChartSpec[] = [
   {
     title: 'Traffic',
     lines: [
@@ -59,8 +59,8 @@ export function NodeCharts({ node }: { readonly node: NodeView }) {
   if (charts === undefined || parts === undefined) return null
   return (
     <ul class="charts" aria-label="The last ten minutes">
-      {SPECS.map((spec) => {
-        const lines = linesOf(spec, node.name, charts)
+      {CHART_SPECS.map((spec) => {
+        const lines = buildLines(spec, node.name, charts)
         return (
           lines.length > 0 && (
             <li key={spec.title} class="card">
@@ -73,7 +73,7 @@ export function NodeCharts({ node }: { readonly node: NodeView }) {
   )
 }
 
-function linesOf({ lines }: ChartSpec, node: string, charts: ChartRings): Line[] {
+function buildLines({ lines }: ChartSpec, node: string, charts: ChartRings): Line[] {
   return lines.flatMap(({ metric, label }) => {
     const values = charts.series(node, metric)
     return values?.some((value) => value !== null) === true ? [{ label, values }] : []

@@ -12,7 +12,7 @@ export function NodeFacts({ node }: { readonly node: NodeView }) {
       <Facts title="Runtime" facts={runtimeFacts(node)} />
       <Facts title="Load" facts={loadFacts(node)} />
       <Facts title="Memory" facts={memoryFacts(node)} />
-      <Facts title="Machine" facts={supplyFacts(node)} />
+      <Facts title="Machine" facts={resourceFacts(node)} />
       <Facts title="Network" facts={networkFacts(node)} />
     </div>
   )
@@ -65,7 +65,7 @@ function loadFacts({ eventLoop, cpu, processes }: NodeView): Fact[] {
   return facts
 }
 
-const MEMORY = [
+const MEMORY_FIELDS = [
   ['total', 'total'],
   ['heap used', 'heapUsed'],
   ['heap', 'heapTotal'],
@@ -79,35 +79,41 @@ const MEMORY = [
 
 function memoryFacts({ memory }: NodeView): Fact[] {
   if (memory === null) return []
-  return MEMORY.flatMap(([title, key]): Fact[] => {
+  return MEMORY_FIELDS.flatMap(([title, key]): Fact[] => {
     const bytes = memory[key]
     return bytes === null ? [] : [[title, formatBytes(bytes)]]
   })
 }
 
-const SUPPLIES: Readonly<Record<string, string>> = {
+const RESOURCE_LABELS: Readonly<Record<string, string>> = {
   heap: 'V8 heap',
   container: 'container memory',
   machine: 'system memory',
 }
 
 /** Memory and disk usage of the process and its host. */
-function supplyFacts({ supplies }: NodeView): Fact[] {
+function resourceFacts({ supplies }: NodeView): Fact[] {
   return supplies.map(({ kind, limit, path, used }) => {
-    const title = SUPPLIES[kind] ?? `disk ${path}`
-    return [title, <Supply key={title} used={used} limit={limit} />]
+    const title = RESOURCE_LABELS[kind] ?? `disk ${path}`
+    return [title, <UsageMeter key={title} used={used} limit={limit} />]
   })
 }
 
 /** Usage at or above this fraction is drawn as a warning. */
-const SCARCE = 0.9
+const USAGE_WARNING_RATIO = 0.9
 
-function Supply({ limit, used }: { readonly limit: number; readonly used: number }) {
+function UsageMeter({ limit, used }: { readonly limit: number; readonly used: number }) {
   const share = Math.min(1, used / Math.max(1, limit))
   return (
     <>
       {formatShare(share)} <span class="soft">of {formatBytes(limit)}</span>
-      <svg class="supply" data-scarce={share >= SCARCE} viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">
+      <svg
+        class="supply"
+        data-scarce={share >= USAGE_WARNING_RATIO}
+        viewBox="0 0 1 1"
+        preserveAspectRatio="none"
+        aria-hidden="true"
+      >
         <rect width={share} height="1" />
       </svg>
     </>
@@ -117,8 +123,8 @@ function Supply({ limit, used }: { readonly limit: number; readonly used: number
 function networkFacts({ listening, servesEpmd, seenBy, certificates, since, answer }: NodeView): Fact[] {
   const facts: Fact[] = [['in this state for', <Since key="since" at={since} />]]
   if (listening !== null) {
-    const places = listening.map(({ host, port, tls }) => `${host}:${port}${tls ? ' (TLS)' : ''}`)
-    facts.push(['listens on', places.join(', ') || 'nothing'])
+    const addresses = listening.map(({ host, port, tls }) => `${host}:${port}${tls ? ' (TLS)' : ''}`)
+    facts.push(['listens on', addresses.join(', ') || 'nothing'])
   }
   if (servesEpmd !== null) facts.push(['serves EPMD', servesEpmd ? 'yes' : 'no'])
   facts.push(['connected from', seenBy.length === 0 ? 'no node' : seenBy.map(shortName).join(', ')])

@@ -11,7 +11,7 @@ import { NodeCharts } from './node-charts.tsx'
 import { NodeFacts } from './node-facts.tsx'
 import { NodeState } from './node-state.tsx'
 
-const EVENTS = 10
+const MAX_EVENTS = 10
 
 /** One node with its metrics, facts and events. */
 export function NodePage({ name }: { readonly name: string }) {
@@ -20,7 +20,7 @@ export function NodePage({ name }: { readonly name: string }) {
   const events = useTimeline()
   if (nodes === undefined) return <Waiting />
   const node = nodes.nodes.find((candidate) => candidate.name === name)
-  const about = events.filter(({ peers, nodes }) => peers.includes(name) || nodes.includes(name)).slice(0, EVENTS)
+  const about = events.filter(({ peers, nodes }) => peers.includes(name) || nodes.includes(name)).slice(0, MAX_EVENTS)
   return (
     <>
       <p class="crumbs">

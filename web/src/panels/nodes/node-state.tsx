@@ -17,13 +17,13 @@ export function NodeState({ node }: { readonly node: NodeView }) {
   const problems = useSection('overview')?.verdict.problems ?? []
   const sign = signsOf(problems).get(node.name)
   return (
-    <Badge tone={toneOf(node, sign)} title={node.answer.reason ?? undefined}>
+    <Badge tone={pickTone(node, sign)} title={node.answer.reason ?? undefined}>
       {stateText(node, sign)}
     </Badge>
   )
 }
 
-function toneOf({ answer, left, state }: NodeView, sign: Sign | undefined): Tone {
+function pickTone({ answer, left, state }: NodeView, sign: Sign | undefined): Tone {
   if (sign !== undefined) return sign.level === 'alarm' ? 'bad' : 'warn'
   if (left) return 'plain'
   return answer.state === 'late' ? 'warn' : TONES[state]

@@ -3,7 +3,7 @@ import { hrefOf } from '../../route/route.ts'
 import { Empty } from '../../ui/empty.tsx'
 import { EventList } from '../timeline/event-list.tsx'
 
-const SHOWN = 7
+const MAX_EVENTS = 7
 
 export function Latest() {
   // Hide discovery events, because each discovered node also produces a connect event.
@@ -16,7 +16,11 @@ export function Latest() {
           All events
         </a>
       </div>
-      {events.length === 0 ? <Empty title="No events yet" /> : <EventList events={events.slice(0, SHOWN)} compact />}
+      {events.length === 0 ? (
+        <Empty title="No events yet" />
+      ) : (
+        <EventList events={events.slice(0, MAX_EVENTS)} compact />
+      )}
     </section>
   )
 }

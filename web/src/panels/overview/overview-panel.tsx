@@ -22,7 +22,7 @@ const VIEWS = [
 ] as const
 
 /** Larger clusters are shown as tiles. */
-const MAX_ON_MAP = 30
+const MAX_MAP_NODES = 30
 
 /**
  * Shows problems first, then key metrics, a cluster map, hot spots and the latest events. On a phone, a list replaces
@@ -57,7 +57,7 @@ export function OverviewPanel() {
           </div>
           {view === 'list' ? (
             <TopologyList nodes={members} edges={edges} signs={signsOf(problems)} />
-          ) : members.length > MAX_ON_MAP ? (
+          ) : members.length > MAX_MAP_NODES ? (
             <Tiles nodes={members} signs={signsOf(problems)} />
           ) : (
             <>

@@ -14,7 +14,7 @@ const COLUMNS: readonly Column<SearchHit>[] = [
     id: 'name',
     label: 'Name',
     cell: (hit) => (
-      <a href={hrefOfHit(hit)} class="wrap-anywhere mono">
+      <a href={searchHitHref(hit)} class="wrap-anywhere mono">
         {hit.name}
       </a>
     ),
@@ -33,7 +33,7 @@ const COLUMNS: readonly Column<SearchHit>[] = [
   { id: 'node', label: 'Node', cell: ({ node }) => <NodeName name={node} short />, value: ({ node }) => node },
 ]
 
-function hrefOfHit({ kind, name, node, of }: SearchHit): string {
+function searchHitHref({ kind, name, node, of }: SearchHit): string {
   const filter = name
   if (kind === 'process') return hrefOf('processes', undefined, { node, filter })
   if (kind === 'topic') return hrefOf('pubsub', undefined, { pubsub: of ?? '', filter })

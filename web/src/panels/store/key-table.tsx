@@ -37,12 +37,12 @@ const COLUMNS: readonly Column<KeyView>[] = [
   },
 ]
 
-const PAGE = 100
+const PAGE_SIZE = 100
 
 /** The keys of a store. Values are never shown. */
 export function KeyTable({ store }: { readonly store: string }) {
   const [filter] = useParam('filter')
-  const [limit, setLimit] = useState(PAGE)
+  const [limit, setLimit] = useState(PAGE_SIZE)
   const { page, error } = usePage({ list: 'keys', store, filter, limit })
   return (
     <section class="block" aria-labelledby="keys-title">

@@ -28,7 +28,7 @@ const number = (
 })
 
 /** The fraction of reads that found a value; null before the first read. */
-function hitShare({ hits, misses }: StoreNode): number | null {
+function hitRatio({ hits, misses }: StoreNode): number | null {
   return hits + misses === 0 ? null : hits / (hits + misses)
 }
 
@@ -48,10 +48,10 @@ const COLUMNS: readonly Column<StoreNode>[] = [
     hint: 'Percentage of reads that found a value',
     numeric: true,
     cell: (row) => {
-      const share = hitShare(row)
+      const share = hitRatio(row)
       return share === null ? '–' : formatShare(share)
     },
-    value: hitShare,
+    value: hitRatio,
   },
   number('computed', 'Computed', 'Values computed on this node'),
   number('stale', 'Stale', 'Reads that returned a stale value'),

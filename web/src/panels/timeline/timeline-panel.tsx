@@ -14,14 +14,14 @@ const LEVELS = [
   { value: 'errors', label: 'Errors' },
 ] as const
 
-const PAGE = 100
+const PAGE_SIZE = 100
 
 /** All events. The server stores them, so they survive a page reload. */
 export function TimelinePanel() {
   const events = useTimeline()
   const [filter] = useParam('filter')
   const [level, setLevel] = useParam('level', 'all')
-  const [shown, setShown] = useState(PAGE)
+  const [shown, setShown] = useState(PAGE_SIZE)
   const found = events.filter((event) => hasLevel(event, level) && matchesFilter(event, filter))
   return (
     <section class="card" aria-labelledby="timeline-title">
@@ -47,7 +47,7 @@ export function TimelinePanel() {
           <p class="table-foot">
             <span>{plural(found.length, 'event')}</span>
             {found.length > shown && (
-              <button type="button" class="button small" onClick={() => setShown(shown + PAGE)}>
+              <button type="button" class="button small" onClick={() => setShown(shown + PAGE_SIZE)}>
                 Show more
               </button>
             )}
