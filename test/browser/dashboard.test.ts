@@ -9,7 +9,7 @@ import { launchBrowser, PANELS, PHONE, THEMES, Viewer, WIDE } from './viewer.ts'
 
 const HOSTILE = '<img src=x onerror=alert(1)>'
 
-/** In milliseconds. On a busy machine, changes of the cluster take seconds to appear. */
+/** On a busy machine, cluster changes take seconds to appear. */
 const SOON = { timeout: 45_000 }
 
 describeTools('the dashboard in a browser', ['chromium'], () => {
@@ -34,7 +34,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     await stage?.[Symbol.asyncDispose]()
   })
 
-  /** The kinds of the events about a node since a time. */
+  /** Returns the kinds of the events about a node since a given time. */
   async function eventsAbout(node: string, since: number): Promise<string[]> {
     const { events } = (await (await fetch(`${stage.url('aki')}api/timeline`)).json()) as TimelineView
     return events.flatMap(({ at, kind, peers }) => (at >= since && peers.includes(node) ? [kind] : [])).sort()
@@ -198,7 +198,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     expect(other.errors).toEqual([])
   })
 
-  it('can be used with the keyboard alone', async () => {
+  it('can be used with only a keyboard', async () => {
     await viewer.goTo('')
     await viewer.page.keyboard.press('5')
     await sees(viewer.main.getByRole('heading', { name: 'Timeline' }))
@@ -234,7 +234,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       const failing = viewer.row('Links', 'aki').filter({ hasText: 'haru' })
       await sees(failing.getByText(/ERR_CONNECT_/))
       await sees(failing.getByText(/retrying|connecting/))
-      // One event for the change, although two nodes saw it and dial haru again and again.
+      // The change yields one event, although two nodes saw it and keep trying to reconnect to haru.
       await expect.poll(() => eventsAbout('haru@127.0.0.1', before), SOON).toEqual(['node-down', 'topology'])
 
       await stage.start('haru')
@@ -246,7 +246,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       await sees(viewer.main.getByText(/ connected to haru/).first())
     })
 
-    it('leaves no trace on the map of a node that said goodbye', async () => {
+    it('removes a node from the map after a graceful shutdown', async () => {
       await viewer.goTo('')
       const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and links' }).getByRole('button')
       await expect.poll(() => nodes.count(), SOON).toBe(3)
@@ -296,7 +296,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     it.each(places)('is accessible and no wider than the screen: #/%s', async (place) => {
       const screens = [
         { viewport: WIDE, themes: THEMES },
-        // The colours are the same as on wide screens, so one check is enough.
+        // The colors are the same as on wide screens, so one check is enough.
         { viewport: PHONE, themes: ['dark'] },
       ] as const
       for (const { viewport, themes } of screens) {
@@ -311,7 +311,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     })
   })
 
-  it('shows a list first on a phone, with whole columns, and links for a thumb', async () => {
+  it('shows a list first on a phone, with untruncated columns and large touch targets', async () => {
     await using phone = await Viewer.open(browser, stage.url('aki'), PHONE)
     await phone.goTo('')
     await sees(phone.row('Nodes and their links', 'haru').getByText('connected'))

@@ -11,22 +11,22 @@ import { Viewer } from './viewer.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/night.mjs', import.meta.url))
 
-/** The first line when all is well. */
+/** Matches the headline of a healthy cluster. */
 export const GOOD = /fully connected|1 node, no peers/
-/** In milliseconds. Nodes notice within seconds; the machine can be busy. */
+/** Nodes detect problems within seconds, but the machine may be busy. */
 export const SOON = { timeout: 60_000, interval: 100 }
 
 export interface NightOptions extends StartOptions {
-  /** What goes wrong there, as a name in `fixtures/night.mjs`. */
+  /** The fault to simulate, by its name in `fixtures/faulty-node.mjs`. */
   readonly trouble?: string
-  /** Options of Node.js. */
+  /** Node.js command-line flags. */
   readonly flags?: readonly string[]
 }
 
-/** Nodes that something can happen to, seen from the dashboard and the command. */
+/** A cluster in which faults are injected, observed through both the dashboard and `tsunagi status`. */
 export class Night implements AsyncDisposable {
   readonly epmd: number
-  /** All verdicts that the dashboard has sent, the latest last. */
+  /** All verdicts that the dashboard has sent, oldest first. */
   readonly verdicts: Verdict[] = []
   readonly #page: number
   readonly #processes = new Map<string, OsProcess>()
@@ -41,12 +41,12 @@ export class Night implements AsyncDisposable {
     this.#within = within
   }
 
-  /** @param within what the command of a node has to begin with */
+  /** @param within returns the command prefix for a node, such as one that enters a network namespace */
   static async begin(within: (name: string) => readonly string[] = () => []): Promise<Night> {
     return new Night(await freePort(), await freePort(), within)
   }
 
-  /** Starts or restarts a node. The first one shows the dashboard. */
+  /** Starts or restarts a node. The first node serves the dashboard. */
   async start(name: string, { trouble = '', flags = [], ...options }: NightOptions = {}): Promise<OsProcess> {
     await this.end(name, 'SIGKILL')
     const isFirst = this.#processes.size === 0
@@ -61,7 +61,7 @@ export class Night implements AsyncDisposable {
   async end(name: string, signal: NodeJS.Signals): Promise<void> {
     const node = this.#processes.get(name)
     node?.kill(signal)
-    // A suspended process would not end.
+    // A suspended process cannot exit.
     node?.kill('SIGCONT')
     await node?.exited
   }
@@ -72,7 +72,7 @@ export class Night implements AsyncDisposable {
     return this.#viewer
   }
 
-  /** Receives what the page would show, without a browser. */
+  /** Subscribes to the dashboard's event stream without a browser. */
   async watch(): Promise<void> {
     const url = `http://127.0.0.1:${this.#page}/api/events?sections=overview,nodes,processes,store`
     const { body } = await fetch(url, { signal: this.#closing.signal })
@@ -92,13 +92,13 @@ export class Night implements AsyncDisposable {
     }
   }
 
-  /** Waits until the page, or what it would show, has this as its first line. */
+  /** Waits until the dashboard's headline, in the browser or the event stream, matches `text`. */
   async shows(text: RegExp): Promise<void> {
     const line = () => (this.#viewer === undefined ? this.verdicts.at(-1)?.text : this.#viewer.verdict.textContent())
     await expect.poll(line, SOON).toMatch(text)
   }
 
-  /** Whether the page and `tsunagi status` have this as their first line. */
+  /** Asserts that both the dashboard's headline and the first line of `tsunagi status` match `text`. */
   async says(text: RegExp, asked: string, env: Readonly<Record<string, string>> = {}): Promise<void> {
     await this.shows(text)
     const { code, output } = await this.status([asked], env)
@@ -113,7 +113,7 @@ export class Night implements AsyncDisposable {
     return await outcome(command)
   }
 
-  /** Prints each verdict as a line of JSON until it is disposed of. */
+  /** Starts a process that prints each verdict as a line of JSON until it is disposed of. */
   follow(asked: string): OsProcess {
     const args = ['status', asked, '--cookie', 'secret', '--watch', '--json']
     return launch(args, { home: this.#home, epmdPort: this.epmd, within: this.#within(asked) })

@@ -12,7 +12,7 @@ import { describeSkipped, describeTools } from '../support/tools.ts'
 import { GOOD, Night } from './night.ts'
 import { launchBrowser } from './viewer.ts'
 
-/** Passes a connection on at 200 kB/s in one direction. */
+/** A proxy that throttles a connection to 200 kB/s in one direction. */
 async function slowNetwork(port: number): Promise<Server> {
   const server = createServer((from) => {
     const to = tcpConnect(port, '127.0.0.1')
@@ -29,7 +29,7 @@ async function slowNetwork(port: number): Promise<Server> {
   return server
 }
 
-describeTools('at night, the first line of the dashboard and of tsunagi status is the cause', ['chromium'], () => {
+describeTools('the first line of the dashboard and of tsunagi status names the root cause', ['chromium'], () => {
   const [a, b, c, d] = ['a', 'b', 'c', 'd'].map((name) => `${name}@127.0.0.1`) as [string, string, string, string]
   let browser: Browser
   let night: Night
@@ -65,7 +65,7 @@ describeTools('at night, the first line of the dashboard and of tsunagi status i
     await night.says(GOOD, a)
   })
 
-  it('a network is half cut: two of three nodes do not reach each other', async () => {
+  it('a partial partition: two of three nodes cannot reach each other', async () => {
     await night.end(b, 'SIGTERM')
     await night.start(b, { connectTo: a, allow: [a] })
     await night.says(/(b and c do not see each other|[bc] does not see [bc])/, a)
@@ -75,7 +75,7 @@ describeTools('at night, the first line of the dashboard and of tsunagi status i
 
   it.each([
     ['a supervisor gave up', 'gave-up', /payments on b gave up: "no database", 4 crashes in \d+ s/],
-    ['a process crashes again and again', 'crashes', /bank on b keeps crashing: "no database", \d+ crashes in \d+ s/],
+    ['a process keeps crashing', 'crashes', /bank on b keeps crashing: "no database", \d+ crashes in \d+ s/],
     ['a mailbox grows', 'mailbox', /orders on b: 5,\d\d\d unread messages, growing/],
     ['an event loop is slow', 'slow', /the event loop of b is slow: \d+ ms late/],
     ['a store has no majority', 'majority', /store rates is not accepting writes: .*1 of 3 members are connected/],
@@ -132,7 +132,7 @@ describeTools('at night, the first line of the dashboard and of tsunagi status i
 
 const missing = missingForNetworks()
 const split = (): void => {
-  it('names both sides, and is over when the network is back', async () => {
+  it('names both sides, and clears when the partition heals', async () => {
     using networks = Networks.open(2)
     const sides = ['left', 'right'] as const
     const names = sides.flatMap((side) => [0, 1].map((i) => `${side}${i}@${networks.address(side, i)}`))
@@ -151,7 +151,7 @@ const split = (): void => {
       await watch.waitForOutput(/"level":"good"/)
       networks.cut()
       await night.says(/Split: here: left0 left1 \| unreachable: right0 right1/, names[0] as string)
-      // At once, and not after somebody was sent to restart what runs.
+      // The alarm must clear promptly, before an operator restarts nodes that are healthy.
       await watch.waitForOutput(/"level":"alarm"/)
       expect(watch.output.find((line) => !line.includes('"level":"good"'))).toContain('"text":"Split: ')
       networks.heal()

@@ -1,8 +1,8 @@
 /**
- * Takes pictures of a running cluster, after `npm run build`: those of the documentation with `npm run screenshots`,
- * and each panel in the light and the dark theme and on a phone with `npm run screenshots -- FOLDER`, to look at them
- * after a change. Needs Chromium, Erlang and Elixir. Looks best with the fonts Inter and JetBrains Mono. With pngquant,
- * the files are smaller.
+ * Takes screenshots of a running cluster. Run `npm run build` first. `npm run screenshots` updates the images in the
+ * documentation. `npm run screenshots -- FOLDER` captures every panel in both themes and on a phone, for reviewing a
+ * change. Requires Chromium, Erlang and Elixir, and looks best with the Inter and JetBrains Mono fonts. If pngquant is
+ * installed, it is used to shrink the files.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, statSync } from 'node:fs'
@@ -14,9 +14,9 @@ import { Stage } from './stage.ts'
 import { launchBrowser, PANELS, PHONE, WIDE } from './viewer.ts'
 
 const [, , folder] = process.argv
-/** In milliseconds. Gives the charts time to fill. */
+/** Gives the charts time to fill. */
 const LIVES = folder === undefined ? 420_000 : 20_000
-/** In milliseconds. Gives animations time to finish. */
+/** Gives animations time to finish. */
 const SETTLES = 2_500
 
 const SCREENS = {
@@ -35,7 +35,7 @@ async function take(file: string, screen: keyof typeof SCREENS, hash = ''): Prom
   await pause(SETTLES)
   await page.screenshot({ path: file })
   await page.close()
-  // 256 colours are enough for this page, and reduce the size to a third.
+  // 256 colors are enough for this page, and reduce the size to a third.
   if (hasTool('pngquant'))
     execFileSync('pngquant', ['--force', '--ext', '.png', '--quality', '80-100', '--strip', file])
   process.stdout.write(`${file} ${Math.round(statSync(file).size / 1000)} kB\n`)
@@ -64,7 +64,7 @@ const browser = await launchBrowser()
 if (folder === undefined) {
   const images = fileURLToPath(new URL('../../docs/images/', import.meta.url))
   await take(`${images}dashboard.png`, 'light')
-  // What someone sees who is woken at night.
+  // The view that an on-call engineer sees during an incident.
   await stage.kill('haru')
   await pause(10_000)
   await take(`${images}problems.png`, 'light')

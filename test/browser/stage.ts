@@ -7,7 +7,7 @@ import type { Release } from '../support/releases.ts'
 
 const member = fileURLToPath(new URL('fixtures/member.mjs', import.meta.url))
 
-/** In milliseconds. Long enough for a busy machine. */
+/** Long enough for a busy machine. */
 const PATIENCE = 60_000
 
 export interface StageOptions {
@@ -84,7 +84,7 @@ export class Stage implements AsyncDisposable {
     await process?.exited
   }
 
-  /** Ends a node with SIGTERM, so that it says goodbye. */
+  /** Shuts a node down gracefully with SIGTERM. */
   async stop(name: string): Promise<void> {
     const process = this.#processes.get(name)
     process?.kill('SIGTERM')

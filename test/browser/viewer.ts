@@ -6,7 +6,7 @@ import { type Browser, type BrowserContext, chromium, type Locator, type Page } 
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
-/** In milliseconds. Long enough for a busy machine. */
+/** Long enough for a busy machine. */
 const PATIENCE = 45_000
 
 export const PANELS = ['', 'nodes', 'links', 'matrix', 'timeline', 'discovery', 'processes', 'pubsub', 'store'] as const
@@ -21,9 +21,9 @@ function pathOf(program: string): string {
 }
 
 /**
- * The browser of Debian.
+ * Launches Debian's Chromium.
  *
- * @param program starts it in another way, for example in another network
+ * @param program an alternative launcher, for example one that enters another network namespace
  */
 export async function launchBrowser(program = pathOf('chromium')): Promise<Browser> {
   // Chromium cannot use its sandbox as root, and /dev/shm is small in containers.
@@ -104,14 +104,14 @@ export class Viewer implements AsyncDisposable {
     )
   }
 
-  /** The number of pixels that the page is wider than the screen. */
+  /** The number of pixels by which the page overflows the screen. */
   async overflow(): Promise<number> {
     return await this.page.evaluate<number>(
       'document.documentElement.scrollWidth - document.documentElement.clientWidth',
     )
   }
 
-  /** Links, buttons and fields that are lower than this, in pixels, and tables that are wider than their place. */
+  /** Finds links, buttons and fields below a minimum height in pixels, and tables that overflow their container. */
   async unhandy(height: number): Promise<string[]> {
     return await this.page.evaluate<string[]>(`(() => {
       const controls = [...document.querySelectorAll('a, button:not(.skip), input:not([type=radio], [type=checkbox]), .segments label')]

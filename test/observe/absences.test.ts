@@ -9,7 +9,7 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const MINUTE = 60_000
 
-describe('a node that ended without a goodbye', () => {
+describe('a node that disconnected without a graceful shutdown', () => {
   let clock: FakeClock
   let observer: LinkObserver
   let absences: Absences
@@ -34,7 +34,7 @@ describe('a node that ended without a goodbye', () => {
   }
   const lost = (): string[] => absences.departures.filter(({ left }) => !left).map(({ node }) => node)
 
-  it('is lost until it is back', () => {
+  it('is lost until it reconnects', () => {
     start('shop@h')
     crash('shop@h')
     start('other@h')
@@ -44,8 +44,8 @@ describe('a node that ended without a goodbye', () => {
     expect(lost()).toEqual([])
   })
 
-  describe('and has no name of its own', () => {
-    it('is lost until another process of its program starts', () => {
+  describe('and is auto-named', () => {
+    it('is lost until another instance of its application starts', () => {
       for (const pid of [1, 2, 3]) start(`api-${pid}@h`, 'api')
       clock.advance(1000)
       crash('api-1@h')
@@ -69,7 +69,7 @@ describe('a node that ended without a goodbye', () => {
       expect([lost(), absences.hasLeft('api-2@h')]).toEqual([['api-2@h'], false])
     })
 
-    it('is not replaced by one that was lost as well, and is back', () => {
+    it('is not replaced by a node that was also lost and has reconnected', () => {
       for (const pid of [1, 2]) start(`api-${pid}@h`, 'api')
       clock.advance(1000)
       crash('api-1@h')
@@ -79,7 +79,7 @@ describe('a node that ended without a goodbye', () => {
       expect(lost()).toEqual(['api-1@h'])
     })
 
-    it('is not missed after ten minutes', () => {
+    it('is no longer reported after ten minutes', () => {
       start('api-1@h', 'api')
       crash('api-1@h')
       clock.advance(10 * MINUTE - 1)

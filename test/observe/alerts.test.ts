@@ -7,7 +7,7 @@ const at = (path: string): string => fileURLToPath(new URL(path, import.meta.url
 const rules = at('../../docs/grafana/alerts.yml')
 
 describeTools('the alert rules', ['promtool'], () => {
-  it('fire when somebody must act, and not during a deploy', () => {
+  it('fire when an operator must act, but not during a deploy', () => {
     const run = (...args: readonly string[]) => execFileSync('promtool', args, { encoding: 'utf8', stdio: 'pipe' })
     expect(run('check', 'rules', rules)).toContain('SUCCESS')
     expect(run('test', 'rules', at('alerts.test.yml'))).toContain('SUCCESS')

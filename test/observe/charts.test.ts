@@ -18,7 +18,7 @@ it('charts always cover ten minutes, and the history of each node fills them', (
   expect(node?.series.cpu).toHaveLength(120)
 })
 
-it('a new column shifts the others, and a node without data for ten minutes is removed', () => {
+it('a new column shifts the existing columns, and a node without data for ten minutes is removed', () => {
   const charts = new Charts(NOW)
   const column = charts.add(NOW + CHART_STEP, new Map([['a@h', { cpu: 0.5, memory: 7 }]]))
   expect(column).toEqual({ at: NOW + CHART_STEP, nodes: { 'a@h': { cpu: 0.5, memory: 7 } } })

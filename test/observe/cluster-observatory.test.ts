@@ -120,7 +120,7 @@ describe('an observatory', () => {
     expect(up).toMatchObject({ peer: b.name, severity: 'good' })
   })
 
-  it('names a node that is not connected to another one', async () => {
+  it('reports a node that is not connected to one of its peers', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const b = await cluster.start('b', { connectTo: a.name, allow: [a.name] })
@@ -147,13 +147,13 @@ describe('an observatory', () => {
     expect(healed.text).toBe('3 nodes, fully connected')
   })
 
-  it('reports a node that ended without a goodbye, also when it opens later, until the loss is dismissed', async () => {
+  it('reports a crashed node until the loss is dismissed, even if the observatory opens after the crash', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a', { mesh: false })
     const b = await cluster.start('b', { mesh: false })
     const c = await cluster.start('c', { mesh: false, connectTo: a.name })
     for (const node of [b, c]) expect(await node.ping(a.name)).toBe('pong')
-    // As if its process had been killed. Nothing asks for another link.
+    // Simulate a killed process. Nothing tries to reconnect to it.
     b.serviceHost.linkTo(atom(a.name))?.close('disconnect')
     const verdictOf = (observatory: Observatory) => observatory.section('overview').verdict
     await using first = openObservatory(a, { actions: true })
@@ -175,7 +175,7 @@ describe('an observatory', () => {
     await shows(first, () => verdictOf(first).level === 'good')
   })
 
-  it('lists supervisors, searches all nodes, and names what is busiest', async () => {
+  it('lists supervisors, searches all nodes, and reports hot spots', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const b = await cluster.start('b', { connectTo: a.name })
@@ -208,7 +208,7 @@ describe('an observatory', () => {
       return busiest.mailboxes.length > 0 && busiest
     })
     expect(mailboxes).toEqual([{ node: b.name, process: 'orders', messages: 50 }])
-    // The pings of the observatory itself do not count.
+    // The observatory's own pings are excluded.
     expect(servers.map(({ server }) => server)).not.toContain('net_kernel')
   })
 

@@ -5,7 +5,7 @@ import { atom, type Term, tuple } from '../../src/term/index.ts'
 
 const options = { timeout: 1000, signal: new AbortController().signal }
 
-/** A node whose calls return these answers. */
+/** Creates a fake node whose calls return the given results. */
 function asker(...answers: readonly Term[]): LocalNode {
   let next = 0
   const rpc = async (): Promise<Term> => answers[next++] as Term

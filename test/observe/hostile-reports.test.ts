@@ -8,7 +8,7 @@ import { Cluster } from '../node/cluster.ts'
 import { type LinkOf, makeReport } from './made-report.ts'
 import { shows } from './watching.ts'
 
-/** A node with answers from the test. */
+/** Starts a node whose report service returns whatever the test specifies. */
 async function liar(cluster: Cluster, answer: () => Term, connectTo: string): Promise<TsunagiNode> {
   const node = await cluster.start('liar', { observable: false })
   await node.start({ handleCall: answer }, { name: REPORTER })
@@ -28,9 +28,9 @@ describe('a node that sends false reports', () => {
     ['an empty object', ok({}), /invalid: version/],
     ['another version', ok({ ...made(), version: 2 }), /version/],
     ['another node', ok({ ...made(), node: { ...made().node, name: 'b@127.0.0.1' } }), /another node/],
-    ['times that are none', ok({ ...made(), at: 1e300 }), /at: expected/],
-    ['texts that are none', ok({ ...made(), links: [{ to: { toString: 1 } }] }), /links\[0\].to: expected a string/],
-    ['too long an answer', ok(`"${'x'.repeat(3 * 1024 * 1024)}"`), /too long/],
+    ['an invalid timestamp', ok({ ...made(), at: 1e300 }), /at: expected/],
+    ['a non-string node name', ok({ ...made(), links: [{ to: { toString: 1 } }] }), /links\[0\].to: expected a string/],
+    ['an oversized response', ok(`"${'x'.repeat(3 * 1024 * 1024)}"`), /too long/],
   ])('is rejected: %s', async (_what, answer, reason) => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
@@ -42,7 +42,7 @@ describe('a node that sends false reports', () => {
     expect(observatory.section('overview').verdict).toMatchObject({ level: 'warning' })
   })
 
-  it('gets no more space in the view than others', async () => {
+  it('gets no more space in the view than any other node', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const long = 'x'.repeat(310)
@@ -68,7 +68,7 @@ describe('a node that sends false reports', () => {
     expect(JSON.stringify(observatory.section('links'))).not.toContain('<script>')
   })
 
-  it('cannot make other nodes dial the nodes it invents', async () => {
+  it('cannot make other nodes connect to the nodes it invents', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const node = await liar(cluster, () => ok(made([{ to: 'ghost@127.0.0.1' }])), a.name)
@@ -83,11 +83,11 @@ describe('a node that sends false reports', () => {
   })
 })
 
-describe('a node that receives questions', () => {
+describe('the report service', () => {
   const ask = (from: TsunagiNode, to: TsunagiNode, ...request: Term[]): Promise<Term> =>
     from.call({ name: REPORTER, node: to.name }, tuple(...(request as [Term])))
 
-  it('rejects malformed questions and those of another version', async () => {
+  it('rejects malformed requests and requests for an unsupported version', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     await a.connect(b.name)
@@ -108,7 +108,7 @@ describe('a node that receives questions', () => {
     expect(await ask(a, b, atom('act'), 1, '{}')).toEqual(tuple(atom('error'), atom('refused')))
   })
 
-  it('answers a peer twenty times a second, then replies that it is busy', async () => {
+  it('serves twenty requests per second from a peer, then replies that it is busy', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     await a.connect(b.name)
@@ -121,7 +121,7 @@ describe('a node that receives questions', () => {
     expect(answer).not.toContain(b.cookie.length > 1 ? b.cookie : '"cookie"')
   })
 
-  it('does not answer if it was started with observable: false', async () => {
+  it('does not respond if the node was started with observable: false', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const b = await cluster.start('b', { observable: false, connectTo: a.name })

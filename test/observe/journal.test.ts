@@ -46,7 +46,7 @@ it('returns the latest events since a revision, and drops the oldest', () => {
   expect(it.since(4, 10).map(({ peer }) => peer)).toEqual(['e'])
 })
 
-it('truncates long texts', () => {
+it('truncates long strings', () => {
   const { journal: it } = journal()
   it.add({ ...failed, text: 'x'.repeat(1e6), reason: 'y'.repeat(1e6) })
   const [event] = it.since(0, 1)

@@ -3,7 +3,7 @@ import { reportShape } from '../../src/observe/report/report.ts'
 import { VerdictWriter } from '../../src/observe/verdict.ts'
 import { type LinkOf, makeReport } from './made-report.ts'
 
-/** Builds a cluster from the reports of its nodes: the connected peers of each, and other peers with their states. */
+/** A fake cluster built from node reports, which list each node's connected peers and the states of its other peers. */
 export class MadeCluster {
   now = 1_000_000
   readonly model = new ClusterModel('a@h', this.now)
@@ -28,7 +28,7 @@ export class MadeCluster {
       )
   }
 
-  /** Reports the same for six seconds. */
+  /** Repeats the same reports for six seconds. */
   lasting(report: () => void) {
     for (let i = 0; i < 6; i++) {
       this.now += 1000

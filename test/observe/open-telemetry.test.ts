@@ -35,7 +35,7 @@ class Shop extends GenServer {
   override async handleCall(request: Term) {
     if (request === 'crash') throw new TypeError('out of stock')
     if (request === 'later') return noReply
-    // The context holds over an await, and over the next hop.
+    // The context survives an await and propagates to the next hop.
     await Promise.resolve()
     return request === 'next' ? this.self.call('stock', 'apples') : traceIdHere()
   }
@@ -70,7 +70,7 @@ afterEach(async () => {
   await cluster[Symbol.asyncDispose]()
 })
 
-/** Runs a function in a span. Returns its result and all ended spans, in the order of their start. */
+/** Runs a function in a span. Returns its result and all finished spans, in start order. */
 async function traced(
   run: () => Promise<unknown>,
 ): Promise<{ result: unknown; traceId: string; spans: ReadableSpan[] }> {
@@ -94,7 +94,7 @@ const find = (spans: readonly ReadableSpan[], name: string, kind: SpanKind, node
     (it) => it.name === name && it.kind === kind && (node === undefined || it.attributes['tsunagi.node'] === node),
   )
 
-describe('traces by OpenTelemetry', () => {
+describe('OpenTelemetry traces', () => {
   it('follow a call to another node, and from there to the next server', async () => {
     const { result, traceId, spans } = await traced(() => a.call({ name: 'shop', node: b.name }, 'next'))
     expect(result).toBe(traceId)
@@ -134,7 +134,7 @@ describe('traces by OpenTelemetry', () => {
     expect(find(spans, 'shop/call', SpanKind.CLIENT)?.attributes).toEqual({ ...expected, ...addresses })
   })
 
-  it('take a long baggage along', async () => {
+  it('propagate long baggage', async () => {
     const baggage = 'x'.repeat(8192)
     const heard: unknown[] = []
     const long = {
@@ -179,7 +179,7 @@ describe('traces by OpenTelemetry', () => {
     expect(own.result).toEqual([2, own.traceId])
   })
 
-  it('say what a call failed with, on both sides', async () => {
+  it('record the error of a failed call on both sides', async () => {
     const { spans, result } = await traced(() => a.call({ name: 'shop', node: b.name }, 'crash'))
     expect(result).toMatchObject({ code: 'ERR_CALL_EXIT' })
     const client = find(spans, 'shop/call', SpanKind.CLIENT)
@@ -191,13 +191,13 @@ describe('traces by OpenTelemetry', () => {
     expect(server?.events[0]?.attributes).toMatchObject({ 'exception.message': 'out of stock' })
   })
 
-  it('end a call that nobody answers with its timeout', async () => {
+  it('record the timeout of an unanswered call', async () => {
     const { spans, result } = await traced(() => a.call({ name: 'shop', node: b.name }, 'later', { timeout: 1 }))
     expect(result).toMatchObject({ code: 'ERR_TIMEOUT' })
     expect(find(spans, 'shop/call', SpanKind.CLIENT)?.attributes['error.type']).toBe('ERR_TIMEOUT')
   })
 
-  it('begin anew on a node whose caller traces nothing', async () => {
+  it('start a new trace if the caller does not trace', async () => {
     const plain = await cluster.start('plain', { connectTo: b.name })
     await event(plain, 'nodeup', b.name)
     const { result, traceId } = await traced(() => plain.call({ name: 'shop', node: b.name }, 'here'))
@@ -205,7 +205,7 @@ describe('traces by OpenTelemetry', () => {
     expect(result).toMatch(/^[0-9a-f]{32}$/)
   })
 
-  it('refuse an unknown option', () => {
+  it('reject an unknown option', () => {
     expect(() => openTelemetry({ tracer } as never)).toThrow(/tracer/)
   })
 })

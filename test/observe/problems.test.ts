@@ -3,16 +3,16 @@ import type { DepartureReport, StoreReport, VitalsReport } from '../../src/obser
 import { MadeCluster } from './made-cluster.ts'
 import type { LinkOf } from './made-report.ts'
 
-/** What a node has noted, if all is well but this. */
+/** Creates healthy vitals with the given overrides. */
 const vitals = (more: Partial<VitalsReport>): VitalsReport => {
   return { clockSetAt: 0, onsets: {}, supplies: [], shortages: [], losses: [], relapses: [], ...more }
 }
 
 describe('the list of problems', () => {
-  describe('when nodes fall silent', () => {
+  describe('when nodes stop responding', () => {
     const silent = (to: string, since: number): LinkOf => ({ to, silentSince: since })
 
-    it('takes several on other machines for a split, since the last sign of life', () => {
+    it('treats several nodes on other hosts as a partition that started at the last contact', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h', 'c@two', 'd@three')
       const { problems } = cluster.lasting(() => {
@@ -23,7 +23,7 @@ describe('the list of problems', () => {
       expect(problems).toMatchObject([{ text, since: 995_000, nodes: ['c@two', 'd@three'] }])
     })
 
-    it('stays the same problem when their links time out, one after the other', () => {
+    it('keeps the same problem while their connections time out one by one', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'c@two', 'd@three')
       const first = cluster.lasting(() => {
@@ -44,7 +44,7 @@ describe('the list of problems', () => {
       expect(cluster.verdict().level).toBe('good')
     })
 
-    it('says the same of one that hangs when its links have timed out, until its process has ended', () => {
+    it('keeps reporting a hung node after its connections time out, until its process exits', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h', 'c@h')
       const connected = cluster.lasting(() => cluster.report('a@h', ['b@h', silent('c@h', 990_000)])).problems
@@ -61,7 +61,7 @@ describe('the list of problems', () => {
       expect(cluster.lasting(() => look('ERR_CONNECT_REFUSED')).text).toBe('c is lost: it hung and then exited')
     })
 
-    it('takes those on a machine that others answer from for processes that hang', () => {
+    it('treats them as hung processes if other nodes on the same host still respond', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h', 'c@two', 'd@two', 'e@two')
       const { problems } = cluster.lasting(() => {
@@ -84,10 +84,10 @@ describe('the list of problems', () => {
         ...more,
       }) as StoreReport
 
-    it('believes no report that was made before the store could recover', () => {
+    it('ignores a report that was made before the store had time to recover', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h')
-      // During a deploy: the loader has left, and the next report about stores comes half a minute later.
+      // During a deploy, the loader has left and the next store report arrives half a minute later.
       cluster.report('a@h', ['b@h'], { stores: [store({ loader: null, role: 'joining' })] })
       const { level } = cluster.lasting(() => cluster.report('a@h', ['b@h']))
       cluster.now += 20_000
@@ -102,13 +102,13 @@ describe('the list of problems', () => {
       })
     })
 
-    it('ignores one that its node is closing', () => {
+    it('ignores a store that its node is closing', () => {
       const cluster = new MadeCluster()
       const closing = [store({ role: 'closed', loader: null })]
       expect(cluster.lasting(() => cluster.report('a@h', [], { stores: closing })).level).toBe('good')
     })
 
-    it('names the option by which two nodes divide it', () => {
+    it('names the option that differs when a store is divided', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h')
       const { problems } = cluster.lasting(() => {
@@ -122,7 +122,7 @@ describe('the list of problems', () => {
       expect(problems).toMatchObject([{ level: 'alarm', text, since: 9, nodes: ['a@h', 'b@h'], item: 'rates' }])
     })
 
-    it('names the disk that is full once, by the store that needs it', () => {
+    it('reports a full disk once, through the store that needs it', () => {
       const cluster = new MadeCluster()
       const missing = 'a@h cannot write to its disk: /data/rates: ENOSPC: no space left on device, write'
       const disk = { kind: 'disk', path: '/data', used: 100, limit: 100, full: true, since: 5, fullAt: null }
@@ -142,7 +142,7 @@ describe('the list of problems', () => {
   describe('about clocks', () => {
     const AHEAD = 600_000
 
-    it('names the one that differs from most', () => {
+    it('names the clock that differs from the majority', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h', 'c@h')
       const { problems } = cluster.lasting(() => {
@@ -153,7 +153,7 @@ describe('the list of problems', () => {
       expect(problems).toMatchObject([{ level: 'warning', text, since: 900_000, nodes: ['c@h'] }])
     })
 
-    it('does not decide between two', () => {
+    it('names both clocks if there are only two nodes', () => {
       const cluster = new MadeCluster()
       cluster.full('a@h', 'b@h')
       const look = () => cluster.report('b@h', ['a@h'], { at: cluster.now + AHEAD })
@@ -161,7 +161,7 @@ describe('the list of problems', () => {
     })
   })
 
-  it('says what a node has noted, and until when', () => {
+  it('reports the problems in the vitals of a node, and when they clear', () => {
     const cluster = new MadeCluster()
     cluster.full('a@h', 'b@h')
     const at = { firstAt: 990_000, lastAt: 999_000 }
@@ -188,7 +188,7 @@ describe('the list of problems', () => {
     expect(cluster.verdict().level).toBe('good')
   })
 
-  it('does not count a node as lost that something starts again each time', () => {
+  it('does not report a node in a crash loop as lost', () => {
     const cluster = new MadeCluster()
     cluster.full('a@h', 'b@h')
     const lost: DepartureReport = {
@@ -207,7 +207,7 @@ describe('the list of problems', () => {
     expect(cluster.lasting(look).text).toBe('b is lost: it was killed or crashed')
   })
 
-  it('tells a slow network from a slow node', () => {
+  it('distinguishes a slow network from a slow node', () => {
     const rtt = { last: 800, p50: 800, p99: 900 }
     const look = (loopDelay: number) => {
       const cluster = new MadeCluster()
@@ -222,7 +222,7 @@ describe('the list of problems', () => {
     expect(look(700)).toEqual(['the event loop of b is slow: 700 ms late'])
   })
 
-  it('names a certificate that others refuse, although its node cannot report it', () => {
+  it('reports a certificate that peers reject, although its node cannot report it', () => {
     const cluster = new MadeCluster()
     const expires = cluster.now - 5000
     const tls = { protocol: 'TLSv1.3', cipher: null, subject: 'CN=b', names: [], expires }

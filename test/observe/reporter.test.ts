@@ -25,7 +25,7 @@ async function alone(): Promise<{ clock: FakeClock; node: TsunagiNode }> {
 const question = { parts: [], run: null, revision: 0, watched: false }
 
 describe('the history of a node', () => {
-  it('covers ten minutes, and stops after a quarter of an hour without questions', async () => {
+  it('covers ten minutes, and stops after fifteen minutes without requests', async () => {
     const { clock, node } = await alone()
     const before = clock.pending
     const reporter = new Reporter(node, () => 5_000_000)
@@ -41,12 +41,12 @@ describe('the history of a node', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('measures calls only while somebody looks', async () => {
+  it('measures calls only while the node is watched', async () => {
     const { clock, node } = await alone()
     const reporter = new Reporter(node, () => 5_000_000)
     reporter.report({ ...question, watched: true })
     expect(hasSubscribers('tsunagi:serve:ok')).toBe(true)
-    // An observatory without followers asks every five seconds.
+    // An observatory without listeners polls every five seconds.
     for (let i = 0; i < 12; i++) {
       clock.advance(5000)
       reporter.report(question)
@@ -55,7 +55,7 @@ describe('the history of a node', () => {
     await node.close()
   })
 
-  it('includes pauses of the process', async () => {
+  it('includes process stalls', async () => {
     const { clock, node } = await alone()
     const reporter = new Reporter(node, () => 5_000_000)
     const late = clock.now.bind(clock)

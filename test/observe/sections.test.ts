@@ -4,7 +4,7 @@ import { Sections } from '../../src/observe/sections.ts'
 import { Timeline } from '../../src/observe/timeline.ts'
 import { MadeCluster } from './made-cluster.ts'
 
-it('the overview of a quiet node has the current time, by which pages set their clocks', () => {
+it('the overview of an idle node has the current time, which the dashboard uses to synchronize its clock', () => {
   const cluster = new MadeCluster()
   const { model, now, pairs } = cluster
   cluster.full('a@h')

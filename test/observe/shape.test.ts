@@ -4,7 +4,7 @@ import { byName, choice, count, cut, fields, flag, list, maybe, number, text, ti
 const person = fields({ name: text(5), age: maybe(count), kind: choice('a', 'b'), tags: list(2, text(3)) })
 
 describe('a shape', () => {
-  it('returns the known fields and drops the others', () => {
+  it('returns the known fields and drops unknown fields', () => {
     const given = { name: 'Ann', age: 3, kind: 'a', tags: ['x'], cookie: 'secret', __proto__: { age: 4 } }
     expect(person(given, '')).toEqual({ name: 'Ann', age: 3, kind: 'a', tags: ['x'] })
   })

@@ -60,14 +60,14 @@ describe('a timeline', () => {
       const timeline = new Timeline(5)
       for (const [id, node] of nodes.slice(0, 3).entries()) {
         timeline.add(node, 'run', eventReport(id, { ...more, peer: 'd@h' }))
-        // The node itself has lost, left or found everybody.
+        // The node's own journal has an entry for each of its peers.
         timeline.add('d@h', 'run', eventReport(id, { ...more, peer: node }))
       }
       expect(timeline.view.events, change).toMatchObject([{ text, nodes: nodes.slice(0, 3), peers: ['d@h'] }])
     }
   })
 
-  it('has one event for a node that finds its cluster, and for a split', () => {
+  it('has one event for a node that finds its cluster, and one for a partition', () => {
     const timeline = new Timeline(5)
     const up = { kind: 'node-up', severity: 'good', reason: null } as const
     for (const [id, peer] of ['b@h', 'c@h', 'd@h'].entries()) {
@@ -85,7 +85,7 @@ describe('a timeline', () => {
     ])
   })
 
-  it('has one event for a node that starts before the others', () => {
+  it('has one event for a node that starts before its peers', () => {
     const timeline = new Timeline(5)
     for (const [id, name] of ['b', 'c', 'd'].entries()) {
       const reason = `${name}@10.0.0.${id}: no node named "${name}" runs on 10.0.0.${id} (EPMD port 4369)`
@@ -98,7 +98,7 @@ describe('a timeline', () => {
     ])
   })
 
-  it('has one event for a statement of several nodes', () => {
+  it('has one event for a fact that several nodes report', () => {
     const timeline = new Timeline(5)
     const entry = { kind: 'store', peer: null, reason: null, text: 'store s now has a@h as its loader' } as const
     for (const [id, node] of ['a@h', 'b@h', 'c@h'].entries()) {
@@ -108,7 +108,7 @@ describe('a timeline', () => {
     expect(timeline.view.events.map(({ nodes }) => nodes)).toEqual([['a@h', 'b@h', 'c@h'], ['a@h']])
   })
 
-  it('merges what is seen later on nodes that keep no journal, and keeps the time', () => {
+  it('merges changes that are detected later on nodes without a journal, and keeps the earlier time', () => {
     const timeline = new Timeline(5)
     timeline.add('a@h', 'run', eventReport(1, { at: 1000 }))
     timeline.note('beam@h', 14_000, { kind: 'node-down', severity: 'error', peer: 'x@h', text: 'x@h is down' })
@@ -119,14 +119,14 @@ describe('a timeline', () => {
     ])
   })
 
-  it('believes the goodbye of a node, not those who have not heard it', () => {
+  it('prefers a report of a graceful shutdown over reports of a loss', () => {
     const timeline = new Timeline(5)
     timeline.note('beam@h', 1000, { kind: 'node-down', severity: 'error', peer: 'x@h', text: 'x@h is down' })
     timeline.add('a@h', 'run', eventReport(1, { severity: 'info', reason: 'connection_closed' }))
     expect(timeline.view.events).toMatchObject([{ severity: 'info', text: 'x@h left' }])
   })
 
-  it('does not grow without limit if a node reports ever new peers', () => {
+  it('stays bounded if a node keeps reporting new peers', () => {
     const timeline = new Timeline(5)
     for (let i = 0; i < 5000; i++) timeline.add('a@h', 'run', eventReport(i, { peer: `n${i}@h` }))
     expect(timeline.view.events).toHaveLength(3)

@@ -7,7 +7,7 @@ import type { LinkOf } from './made-report.ts'
 const HOUR = 3_600_000
 
 describe('the verdict', () => {
-  it('reports that all is well, and since when', () => {
+  it('reports a healthy cluster, and how long it has been stable', () => {
     const stage = new MadeCluster()
     stage.full('a@h', 'b@h', 'c@h')
     expect(stage.verdict()).toMatchObject({ level: 'good', text: '3 nodes, fully connected', problems: [] })
@@ -23,7 +23,7 @@ describe('the verdict', () => {
     })
   })
 
-  it('reports that a node is alone', () => {
+  it('reports a node without peers', () => {
     const stage = new MadeCluster()
     stage.report('a@h', [])
     expect(stage.verdict().text).toBe('1 node, no peers')
@@ -67,7 +67,7 @@ describe('the verdict', () => {
     expect(stage.verdict()).toMatchObject({ level: 'good', since: stage.now })
   })
 
-  it('distinguishes a link known to one end only from a missing one', () => {
+  it('distinguishes a link that only one end reports from a missing link', () => {
     const stage = new MadeCluster()
     const half = (): void => {
       stage.report('a@h', ['b@h', 'c@h'])
@@ -95,7 +95,7 @@ describe('the verdict', () => {
     expect(stage.verdict()).toMatchObject({ level: 'good', text: '3 nodes, partially connected' })
   })
 
-  it('names wanted nodes that are down, with the reason, and other problems, the worst first', () => {
+  it('reports expected nodes that are down with the reason, and other problems, most severe first', () => {
     const stage = new MadeCluster()
     const error = { code: 'ERR_CONNECT_REFUSED', reason: 'nobody listens', at: null }
     const down: LinkOf = { to: 'b@h', state: 'waiting', wantedBy: ['connectTo'], error }
@@ -115,7 +115,7 @@ describe('the verdict', () => {
     expect(stage.verdict().text).toBe('the certificate CN=c@h of c has expired: on 1970-01-01')
   })
 
-  it('does not change because of one late sample, and not again when the next one is fine', () => {
+  it('does not flap because of a single slow sample', () => {
     const stage = new MadeCluster()
     const look = (loopDelay: number) => {
       stage.now += 1000
@@ -133,7 +133,7 @@ describe('the verdict', () => {
     expect(stage.verdicts.takeChanges().map(({ isOver }) => isOver)).toEqual([false, true])
   })
 
-  it('explains the silence of a node by the full link to it', () => {
+  it('attributes an unresponsive node to the congested connection to it', () => {
     const stage = new MadeCluster()
     const { problems } = stage.lasting(() => {
       stage.report('a@h', ['b@h', { to: 'c@h', silentSince: 1 }])
@@ -154,7 +154,7 @@ describe('the verdict', () => {
     expect(problems[0]?.nodes).toHaveLength(20)
   })
 
-  it('names failed services, with their reason and since when', () => {
+  it('reports failed services with their reason and start time', () => {
     const stage = new MadeCluster()
     const bank = { supervisor: 'payments', child: 'bank', reason: 'Error: no database', crashes: 4 }
     const failures = [
@@ -173,7 +173,7 @@ describe('the verdict', () => {
     ])
   })
 
-  it('names a store that accepts no writes once, with the reason', () => {
+  it('reports a store that rejects writes once, with the reason', () => {
     const stage = new MadeCluster()
     const store = { name: 'rates', engine: 'mesh', members: [], loader: null, missing: '1 of 3 members are connected' }
     const stores = [store as unknown as StoreReport]
@@ -184,7 +184,7 @@ describe('the verdict', () => {
     expect(problems).toMatchObject([{ text: 'store rates is not accepting writes: 1 of 3 members are connected' }])
   })
 
-  it('includes nodes that only other nodes want', () => {
+  it('includes nodes that only other nodes expect', () => {
     const stage = new MadeCluster()
     const error = { code: 'ERR_CONNECT_COOKIE', reason: 'another cookie', at: null }
     const look = () =>
@@ -200,7 +200,7 @@ describe('the verdict', () => {
       return { node, at, left: false, reason: 'connection_closed', ours: true, hidden: true, heardAt: null, ...more }
     }
 
-    it('reports a loss until the node is back, and no goodbye', () => {
+    it('reports a loss until the node reconnects, but not a graceful shutdown', () => {
       const stage = new MadeCluster()
       stage.full('a@h', 'b@h', 'c@h')
       stage.verdict()
@@ -222,7 +222,7 @@ describe('the verdict', () => {
       expect(stage.verdict()).toMatchObject({ level: 'good', text: '3 nodes, fully connected' })
     })
 
-    it('believes the latest report: a goodbye to one node, or a dismissal, ends the loss for all', () => {
+    it('uses the latest report: a graceful shutdown seen by one node, or a dismissal, clears the loss everywhere', () => {
       const stage = new MadeCluster()
       stage.full('a@h', 'b@h', 'c@h')
       stage.report('a@h', ['b@h'], { departures: [departure('c@h', stage.now)] })
@@ -231,26 +231,26 @@ describe('the verdict', () => {
       expect(stage.verdict().level).toBe('good')
     })
 
-    it('says why a lost node cannot return', () => {
+    it('reports why a lost node cannot reconnect', () => {
       const stage = new MadeCluster()
       const error = { code: 'ERR_CONNECT_COOKIE', reason: 'the cookies differ', at: null }
       const back: LinkOf = { to: 'c@h', state: 'waiting', wantedBy: ['connectTo'], error }
       stage.report('a@h', [back], { departures: [departure('c@h', stage.now)] })
       stage.now += 5000
       expect(stage.verdict()).toMatchObject({ level: 'alarm', text: 'c is lost: the cookies differ' })
-      // After a goodbye, that is not a loss, but still a problem.
+      // After a graceful shutdown, this is not a loss, but it is still a problem.
       stage.report('a@h', [back], { departures: [departure('c@h', stage.now, { left: true })] })
       stage.now += 5000
       expect(stage.verdict()).toMatchObject({ level: 'warning', text: 'c is not connected: the cookies differ' })
     })
 
-    it('has no command with a name that a shell would take for more than a word', () => {
+    it('suggests no command if a node name is not shell-safe', () => {
       const stage = new MadeCluster()
       const [problem] = stage.lasting(() => stage.report('a@h', [], { departures: [departure('$(id)@h', 1)] })).problems
       expect(problem).toMatchObject({ kind: 'lost', command: null })
     })
 
-    it('names both sides of a split', () => {
+    it('names both sides of a partition', () => {
       const stage = new MadeCluster()
       const lost = [
         departure('c@there', stage.now, { reason: 'net_tick_timeout' }),
@@ -281,7 +281,7 @@ describe('the verdict', () => {
     })
   })
 
-  it('ignores visits of the command', () => {
+  it('ignores CLI nodes', () => {
     const stage = new MadeCluster()
     const visit = 'tsunagi-0123456789ab@h'
     stage.full('a@h', 'b@h')

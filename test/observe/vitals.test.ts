@@ -7,10 +7,10 @@ import { Onsets } from '../../src/observe/report/onsets.ts'
 import { Relapses } from '../../src/observe/report/relapses.ts'
 import { findControlGroup, readDisks, readMemory } from '../../src/observe/report/supplies.ts'
 
-describe('a node that ends again and again', () => {
+describe('a node that keeps disconnecting', () => {
   const node = 'shop@h'
 
-  it('is a program that crashes, if another process has its name each time', () => {
+  it('is in a crash loop if a new process has its name each time', () => {
     const relapses = new Relapses()
     for (const start of [0, 1, 2, 3]) {
       relapses.up(node, start, start * 4000)
@@ -22,7 +22,7 @@ describe('a node that ends again and again', () => {
     expect(relapses.current(25_000)).toEqual([])
   })
 
-  it('is a link that breaks, if it is the same process', () => {
+  it('has a flapping connection if it is the same process', () => {
     const relapses = new Relapses()
     for (const time of [0, 1, 2, 3]) {
       relapses.up(node, 1, time * 4000)
@@ -31,7 +31,7 @@ describe('a node that ends again and again', () => {
     expect(relapses.current(16_000)).toMatchObject([{ kind: 'flaps', subject: node, times: 3 }])
   })
 
-  it('is found by its program, if each process has a new name', () => {
+  it('is identified by its application if each process has a new name', () => {
     const relapses = new Relapses()
     for (const start of [0, 1, 2]) {
       relapses.up(`shop-${start}@h`, start, start * 4000)
@@ -41,7 +41,7 @@ describe('a node that ends again and again', () => {
     expect(relapses.current(12_000)).toMatchObject([{ kind: 'restarts', subject: 'shop', node: 'shop-2@h', times: 3 }])
   })
 
-  it('is no problem if it says goodbye, as in a deploy', () => {
+  it('is not a problem if it shuts down gracefully, as in a deploy', () => {
     const relapses = new Relapses()
     for (const start of [0, 1, 2, 3]) {
       relapses.up(node, start, start * 4000)
@@ -50,7 +50,7 @@ describe('a node that ends again and again', () => {
     expect(relapses.current(16_000)).toEqual([])
   })
 
-  it('is not taken for eight processes that are killed at once', () => {
+  it('is not reported when eight processes are killed at the same time', () => {
     const relapses = new Relapses()
     const names = Array.from({ length: 8 }, (_, i) => `shop-${i}@h`)
     for (const [i, name] of names.entries()) relapses.up(name, i, i)
@@ -62,7 +62,7 @@ describe('a node that ends again and again', () => {
 })
 
 describe('memory that fills up', () => {
-  /** Reads it every five seconds. */
+  /** Samples the usage every five seconds. */
   const fill = (used: (second: number) => number, seconds: number): Filling => {
     const filling = new Filling()
     for (let second = 0; second <= seconds; second += 5)
@@ -77,17 +77,17 @@ describe('memory that fills up', () => {
     expect(filling.fullAt).toBe(180_000)
   })
 
-  it('is no problem if it rises and falls with the garbage in it', () => {
+  it('is not a problem if it rises and falls with garbage collection', () => {
     expect(fill((second) => 40 + (second % 40), 600).since).toBeUndefined()
   })
 
-  it('is no problem if a program fills its cache when it starts', () => {
+  it('is not a problem if an application fills its cache at startup', () => {
     expect(fill((second) => Math.min(80, second * 4), 600).since).toBeUndefined()
   })
 })
 
-describe('the supplies of a process', () => {
-  it('are the heap, the memory of the machine, and the disk of a path with the directory where it is mounted', async () => {
+describe('the resources of a process', () => {
+  it('are the heap, system memory, and the disk of a path with its mount point', async () => {
     const kinds = (await readMemory()).map(({ kind }) => kind)
     expect(kinds).toContain('heap')
     const [disk, ...more] = await readDisks([tmpdir(), tmpdir(), join(tmpdir(), 'not-there')])
@@ -96,7 +96,7 @@ describe('the supplies of a process', () => {
     expect(disk?.limit).toBeGreaterThan(disk?.used ?? 0)
   })
 
-  describe('include the memory of its control group', () => {
+  describe('include the memory of its cgroup', () => {
     const read = async (files: Readonly<Record<string, string>>) => {
       const root = mkdtempSync(join(tmpdir(), 'cgroup-'))
       try {
@@ -110,7 +110,7 @@ describe('the supplies of a process', () => {
       }
     }
 
-    it('of version 2, also if a group above it has the limit', async () => {
+    it('in cgroup v2, even if an ancestor has the limit', async () => {
       const files = {
         self: '0::/app.slice/shop.service\n',
         'app.slice/shop.service/memory.max': 'max\n',
@@ -121,12 +121,12 @@ describe('the supplies of a process', () => {
       expect(await read(files)).toEqual({ used: 450, limit: 1000 })
     })
 
-    it('of a container, which sees its own group as the root', async () => {
+    it('in a container, which sees its own cgroup as the root', async () => {
       const files = { self: '0::/docker/abc\n', 'memory.max': '1000\n', 'memory.current': '400\n', 'memory.stat': '' }
       expect(await read(files)).toEqual({ used: 400, limit: 1000 })
     })
 
-    it('of version 1', async () => {
+    it('in cgroup v1', async () => {
       const files = {
         self: '5:cpu,memory:/shop\n0::/\n',
         'memory/shop/memory.limit_in_bytes': '1000\n',
@@ -143,7 +143,7 @@ describe('the supplies of a process', () => {
   })
 })
 
-it('a condition keeps its beginning while it is noted at least every twelve seconds', () => {
+it('a condition keeps its start time while it is observed at least every twelve seconds', () => {
   const onsets = new Onsets()
   onsets.note(['slow'], 1000)
   onsets.note(['slow', 'full b@h'], 11_000)

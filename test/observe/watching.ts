@@ -1,7 +1,7 @@
 import type { Observatory, Update } from '../../src/observe/observatory.ts'
 import type { SectionName } from '../../src/observe/view.ts'
 
-/** Resolves with the result of `look` as soon as there is one. */
+/** Resolves with the result of `look` as soon as it returns one. */
 export async function shows<T>(
   observatory: Observatory,
   look: () => T | undefined | false,

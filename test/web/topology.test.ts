@@ -6,7 +6,7 @@ import { beyondOf, edgesOf, neighboursOf } from '../../web/src/topology/graph.ts
 
 const [aki, haru, natsu, fuyu, sakura, otp] = NAMES as [string, string, string, string, string, string]
 
-/** The map of a staged problem. */
+/** Builds the map for a fake scenario. */
 function mapOf(scene: keyof typeof SCENES) {
   const { links, nodes, overview } = fakeView(SCENES[scene])
   const { problems } = overview.verdict
@@ -17,7 +17,7 @@ function mapOf(scene: keyof typeof SCENES) {
 }
 
 describe('the map', () => {
-  it('shows nothing wrong if nothing is', () => {
+  it('shows no problems in a healthy cluster', () => {
     const { edges, signs } = mapOf('quiet')
     expect(signs.size).toBe(0)
     expect(edges).toHaveLength(15)
@@ -36,22 +36,22 @@ describe('the map', () => {
     expect(neighboursOf(fuyu, edges)).toEqual([])
   })
 
-  it('draws a cut link cut, and not the nodes at its ends', () => {
+  it('marks a broken connection, but not the nodes at its ends', () => {
     const { edgeOf, problems, signs } = mapOf('cut')
     expect(signs.size).toBe(0)
     expect(edgeOf(natsu, sakura)).toMatchObject({ state: 'cut', trouble: 'cut' })
     expect(edgeOf(aki, haru)).toMatchObject({ state: 'weak', trouble: 'full' })
-    // Without lines, the nodes must say it.
+    // Without edges, the nodes must show the problem.
     expect(signsOf(problems).get(sakura)).toEqual({ level: 'alarm', text: 'a link is cut' })
   })
 
-  it('cuts each link between the two sides of a split', () => {
+  it('marks every connection across a partition as broken', () => {
     const { edges, problems } = mapOf('split')
     expect([...beyondOf(problems)].sort()).toEqual([fuyu, otp, sakura].sort())
     expect(edges.filter(({ state }) => state === 'cut')).toHaveLength(9)
   })
 
-  it('leaves out nodes that left in good order, unless something is wrong with them', () => {
+  it('omits nodes that shut down gracefully, unless they have a problem', () => {
     const { nodes, signs } = mapOf('lost')
     const left = nodes.map((node) => (node.name === fuyu ? { ...node, left: true } : node))
     const names = (of: ReadonlyMap<string, never> | typeof signs) => membersOf(left, of).map(({ name }) => name)

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { resolveDashboardOptions, resolveMountOptions } from '../../../src/observe/http/dashboard-options.ts'
 
-describe('options of a dashboard', () => {
+describe('dashboard options', () => {
   it('by default allow only access from this machine, and no actions', () => {
     const { allowedHosts, open, ...rest } = resolveDashboardOptions({})
     expect(rest).toEqual({
@@ -43,7 +43,7 @@ describe('options of a dashboard', () => {
     )
   })
 
-  it('of an attached dashboard are a path, and a token or false', () => {
+  it('for a mounted dashboard are a path, and a token or false', () => {
     expect(resolveMountOptions({ path: '/ops/cluster/', token: false })).toMatchObject({
       path: '/ops/cluster',
       token: undefined,

@@ -35,7 +35,7 @@ describe('docs/metrics.md', () => {
   })
 })
 
-describe('the dashboard for Grafana', () => {
+describe('the Grafana dashboard', () => {
   interface Panel {
     readonly id: number
     readonly type: string

@@ -30,7 +30,7 @@ describe('/ready', () => {
   })
 })
 
-describe('the option open', () => {
+describe('the open option', () => {
   it('lets the health checks work without a token by default', async () => {
     const node = new StandIn()
     const token = 'correct-horse-battery'

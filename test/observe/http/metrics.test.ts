@@ -23,7 +23,7 @@ async function scrape(node: TsunagiNode, options = {}) {
 }
 
 describe('/metrics', () => {
-  it('has metrics of links, calls, processes, discovery, pub/sub and store in the format of Prometheus', async () => {
+  it('has link, call, process, discovery, pub/sub and store metrics in the Prometheus format', async () => {
     await using cluster = await Cluster.create()
     const b = await cluster.start('b')
     const a = await cluster.start('a', { topologies: { app: { strategy: staticNodes([b.name]) } } })
@@ -93,14 +93,14 @@ describe('/metrics', () => {
   })
 })
 
-describe('the peers with separate metrics', () => {
-  it('are at most two hundred, and the rest are added up', () => {
+describe('per-peer metrics', () => {
+  it('cover at most two hundred peers, and the rest are aggregated', () => {
     const links = new MeasuredLinks()
     const peers = Array.from({ length: 300 }, (_, i) => linkOf(`n${i}@h`))
     const measured = links.measure(peers, [])
     expect(measured).toHaveLength(201)
     expect(measured.at(-1)).toMatchObject({ name: 'other', bytesIn: 100 })
-    // Peers keep their own metrics. Only closed links make room for others.
+    // Peers keep their labels. A label is freed only when its connection closes.
     const later = links.measure(peers.slice(150), [])
     expect(later.map(({ name }) => name)).toEqual(peers.slice(150).map(({ node }) => node))
   })

@@ -19,9 +19,9 @@ const SUFFIXES: Readonly<Record<string, readonly string[]>> = {
 }
 
 /**
- * Parses the text format of Prometheus, version 0.0.4. Throws for everything that its parser or
- * `promtool check metrics` rejects: samples without a family, repeated families, counters without `_total`, units other
- * than base units.
+ * Parses the Prometheus text format, version 0.0.4. Throws on anything that the Prometheus parser or `promtool check
+ * metrics` rejects: samples without a family, repeated families, counters without `_total`, and units other than base
+ * units.
  */
 export function parseMetrics(text: string): Map<string, Family> {
   if (!text.endsWith('\n')) throw new Error('the last line does not end')
@@ -56,7 +56,7 @@ export function parseMetrics(text: string): Map<string, Family> {
 function lint({ name, type, help }: Family): void {
   if (!NAME.test(name)) throw new Error(`no name of a metric: ${name}`)
   if (help === '') throw new Error(`${name} has no help`)
-  // The metrics of Node.js and of the process have established names.
+  // The standard Node.js and process metrics have established names.
   if (!name.startsWith('tsunagi_')) return
   if ((type === 'counter') !== name.endsWith('_total')) throw new Error(`${name} is a ${type}`)
   if (/(?:milliseconds|_ms|kilobytes|_count|_sum|_bucket)/.test(name)) throw new Error(`${name} is no base unit`)

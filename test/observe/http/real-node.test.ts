@@ -89,7 +89,7 @@ describe('the dashboard of a node', () => {
     await expect(cluster.start('c', { dashboard: { host: '0.0.0.0' } })).rejects.toMatchObject({
       option: 'dashboard.token',
     })
-    // The failed nodes have not kept their names.
+    // The nodes that failed to start have released their names.
     await cluster.start('b')
     await cluster.start('c')
   })

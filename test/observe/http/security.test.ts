@@ -152,7 +152,7 @@ describe('the dashboard server', () => {
 })
 
 describe('the token', () => {
-  it('gives full access as a bearer token, also with an unknown host name', async () => {
+  it('gives full access as a bearer token, even with an unknown host name', async () => {
     const node = new StandIn()
     await using dashboard = await node.open({ token: TOKEN })
     const { port } = dashboard.address
@@ -233,7 +233,7 @@ describe('the token', () => {
   })
 })
 
-describe('the limits of the server', () => {
+describe('the server limits', () => {
   it('close connections without a complete request', async () => {
     const node = new StandIn()
     const server = { headersTimeout: 40, requestTimeout: 60, checkInterval: 20 }
@@ -286,7 +286,7 @@ describe('the limits of the server', () => {
     for (const it of idle) it.destroy()
   })
 
-  it('accept a maximum of viewers, and ask the others to retry later', async () => {
+  it('cap the number of viewers, and ask additional viewers to retry later', async () => {
     const node = new StandIn()
     await using dashboard = await node.open({ viewers: 2 })
     const url = `${dashboard.url}api/events`
@@ -304,7 +304,7 @@ describe('the limits of the server', () => {
 })
 
 describe('binding', () => {
-  it('to an address that others can reach requires a token, and logs a warning', async () => {
+  it('to a non-loopback address requires a token, and logs a warning', async () => {
     const node = new StandIn()
     for (const host of ['0.0.0.0', '::', '192.0.2.1', 'node.example.com']) {
       const opening = node.open({ host })
@@ -328,7 +328,7 @@ describe('binding', () => {
     expect(node.closers.size).toBe(1)
   })
 
-  it('ends with the node, including all streams', async () => {
+  it('is released when the node closes, along with all streams', async () => {
     const node = new StandIn()
     const dashboard = await node.open()
     await using reader = await EventReader.open(`${dashboard.url}api/events`)

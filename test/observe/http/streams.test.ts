@@ -104,7 +104,7 @@ describe('api/events', () => {
     expect(reader.ended).toBe(false)
   })
 
-  it('sends no questions to the cluster without viewers', async () => {
+  it('sends no requests to the cluster without viewers', async () => {
     const node = new StandIn()
     await using dashboard = await node.open()
     expect(node.observatory.followers).toBe(0)
@@ -119,7 +119,7 @@ describe('api/events', () => {
 })
 
 describe('a viewer that stops reading', () => {
-  it('has a bounded buffer and gets only the end of what it missed, while others get everything', async () => {
+  it('has a bounded buffer and gets only the latest of what it missed, while other viewers get everything', async () => {
     const node = new StandIn()
     const { observatory } = node
     await using dashboard = await node.open()
@@ -165,7 +165,7 @@ describe('a viewer that stops reading', () => {
     const stalls = () => node.log.messages('info').filter((line) => line.includes('stopped reading'))
     for (let total = 0; stalls().length === 0 && total < 1000; total++) {
       observatory.set('nodes', { filler, total })
-      // Gives the kernel time to take some megabytes.
+      // Gives the kernel time to buffer a few megabytes.
       await new Promise((resolve) => setImmediate(resolve))
       node.clock.advance(15_000)
     }
@@ -283,7 +283,7 @@ describe('api/tail', () => {
     })
     lazy.resume()
     let skipped = 0
-    // The next message that fits includes the number of skipped ones.
+    // The next message that fits includes the number of skipped messages.
     await expect
       .poll(() => {
         observatory.pass('again')

@@ -5,7 +5,7 @@ import { startElixir } from '../../support/otp.ts'
 import { describeTools } from '../../support/tools.ts'
 
 describeTools('an Elixir node', ['elixir', 'erl'], () => {
-  it('is gone: a warning for ten minutes, which can be dismissed if that was on purpose', async () => {
+  it('that exits causes a warning for ten minutes, which can be dismissed', async () => {
     await using night = await Night.begin()
     const a = 'a@127.0.0.1'
     await night.start(a)

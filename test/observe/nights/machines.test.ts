@@ -65,7 +65,7 @@ describeTools('with TLS', ['openssl'], () => {
 
 const missing = missingForSmallDisk()
 const fullDisk = (): void => {
-  it('names the disk, and the store goes on by itself when there is room', async () => {
+  it('names the disk, and the store recovers automatically once space is freed', async () => {
     using disk = new SmallDisk(8000)
     await using night = await Night.begin()
     await night.start(a)

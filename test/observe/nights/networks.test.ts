@@ -21,7 +21,7 @@ it('a network is slow', async () => {
   await night.says(GOOD, a)
 })
 
-it('a link breaks again and again', async () => {
+it('a connection keeps dropping', async () => {
   await using night = await Night.begin()
   const port = await freePort()
   await night.start(a, { listen: { host: '127.0.0.1', port } })

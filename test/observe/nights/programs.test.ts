@@ -4,7 +4,7 @@ import { GOOD, Night } from '../../browser/night.ts'
 
 const [a, b, c] = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`) as [string, string, string]
 
-it('a program crashes soon after each start', async () => {
+it('an application crashes soon after each start', async () => {
   await using night = await Night.begin()
   await night.start(a)
   await night.watch()
@@ -18,7 +18,7 @@ it('a program crashes soon after each start', async () => {
   await night.says(GOOD, a)
 })
 
-it('messages are lost', async () => {
+it('messages are dropped', async () => {
   await using night = await Night.begin()
   await night.start(a)
   await night.watch()
@@ -28,7 +28,7 @@ it('messages are lost', async () => {
   await night.says(GOOD, a)
 })
 
-it('two programs open a store with different options', async () => {
+it('two applications open a store with different options', async () => {
   await using night = await Night.begin()
   await night.start(a, { store: { name: 'ledger', members: [a] }, trouble: 'writes' })
   await night.watch()
@@ -39,7 +39,7 @@ it('two programs open a store with different options', async () => {
   await night.says(GOOD, a)
 })
 
-it('the process that serves the EPMD is frozen', async () => {
+it('the process that serves EPMD is frozen', async () => {
   await using night = await Night.begin()
   const frozen = await night.start(a)
   await night.start(b, { connectTo: a })

@@ -2,11 +2,11 @@
 import { expect, it } from 'vitest'
 import { GOOD, Night } from '../../browser/night.ts'
 
-/** How long the work goes on after the deploys. `.ci/long` sets it to 10. */
+/** How long the workload keeps running after the deploys. `.ci/long` sets it to 10. */
 const MINUTES = Number(process.env.TSUNAGI_QUIET_MINUTES ?? 0.5)
 
 it(
-  'in a quiet night, nothing turns red: deploys, more processes and fewer, and work',
+  'normal operation raises no alarm: deploys, scaling up and down, and steady load',
   async () => {
     await using night = await Night.begin()
     const names = Array.from({ length: 5 }, (_, i) => `shop-${i}@127.0.0.1`)
@@ -22,7 +22,7 @@ it(
     }
     await start(first)
     await night.watch()
-    // What it wants to connect to has never been there yet, which is a warning.
+    // Its configured peers have not started yet, which causes a warning.
     for (const name of others) await start(name)
     await night.shows(/5 nodes, fully connected/)
 
