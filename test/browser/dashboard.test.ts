@@ -10,7 +10,7 @@ import { launchBrowser, PANELS, PHONE, THEMES, Viewer, WIDE } from './viewer.ts'
 const HOSTILE = '<img src=x onerror=alert(1)>'
 
 /** On a busy machine, cluster changes take seconds to appear. */
-const SOON = { timeout: 45_000 }
+const POLL_OPTIONS = { timeout: 45_000 }
 
 describeTools('the dashboard in a browser', ['chromium'], () => {
   let stage: Stage
@@ -42,18 +42,18 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
 
   /** Waits until the element is visible. */
   async function sees(place: Locator): Promise<void> {
-    await expect.poll(() => place.first().isVisible(), { ...SOON, message: String(place) }).toBe(true)
+    await expect.poll(() => place.first().isVisible(), { ...POLL_OPTIONS, message: String(place) }).toBe(true)
   }
 
   it('summarizes the state of the cluster in a sentence', async () => {
     await sees(viewer.verdict.filter({ hasText: '3 nodes, fully connected' }))
-    await expect.poll(() => viewer.page.title(), SOON).toBe('Overview · aki · Tsunagi')
+    await expect.poll(() => viewer.page.title(), POLL_OPTIONS).toBe('Overview · aki · Tsunagi')
   })
 
   it('shows nodes and links on a map with keyboard navigation, and in a list', async () => {
     await viewer.goTo('')
     const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and links' }).getByRole('button')
-    await expect.poll(() => nodes.count(), SOON).toBe(3)
+    await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(3)
     const haru = viewer.main.getByRole('button', { name: /: haru@127\.0\.0\.1, TypeScript .*2 links: aki, natsu/ })
     await haru.focus()
     await viewer.page.keyboard.press('Enter')
@@ -81,15 +81,15 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   it('shows each connection once, sorts them by column, and keeps the filter after a reload', async () => {
     await viewer.goTo('links')
     const rows = viewer.page.getByRole('table', { name: 'Links' }).getByRole('rowheader')
-    await expect.poll(() => rows.count(), SOON).toBe(3)
+    await expect.poll(() => rows.count(), POLL_OPTIONS).toBe(3)
     await viewer.page.getByRole('button', { name: 'To', exact: true }).click()
     await viewer.page.getByRole('button', { name: 'To', exact: true }).click()
     expect(await viewer.page.getByRole('columnheader', { name: 'To' }).getAttribute('aria-sort')).toBe('descending')
     await viewer.page.keyboard.press('/')
     await viewer.page.keyboard.type('haru')
-    await expect.poll(() => rows.count(), SOON).toBe(2)
+    await expect.poll(() => rows.count(), POLL_OPTIONS).toBe(2)
     await viewer.page.reload()
-    await expect.poll(() => rows.count(), SOON).toBe(2)
+    await expect.poll(() => rows.count(), POLL_OPTIONS).toBe(2)
     expect(await viewer.page.getByRole('columnheader', { name: 'To' }).getAttribute('aria-sort')).toBe('descending')
     await sees(viewer.page.getByText(/\d+ msg\/s/).first())
   })
@@ -97,9 +97,9 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   it('shows the connectivity matrix, and the round trips', async () => {
     await viewer.goTo('matrix')
     await sees(viewer.main.getByText('All 3 nodes see each other.'))
-    await expect.poll(() => viewer.main.getByRole('cell', { name: 'yes' }).count(), SOON).toBe(6)
+    await expect.poll(() => viewer.main.getByRole('cell', { name: 'yes' }).count(), POLL_OPTIONS).toBe(6)
     await viewer.main.getByRole('radio', { name: 'Round trip' }).check()
-    await expect.poll(() => viewer.main.getByRole('cell', { name: / ms$/ }).count(), SOON).toBe(6)
+    await expect.poll(() => viewer.main.getByRole('cell', { name: / ms$/ }).count(), POLL_OPTIONS).toBe(6)
   })
 
   it('shows the nodes that topologies found, and can refresh and pause them', async () => {
@@ -129,7 +129,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
             .getByRole('table', { name: /^Processes of/ })
             .getByRole('rowheader')
             .count(),
-        SOON,
+        POLL_OPTIONS,
       )
       .toBe(1)
     await viewer.main.getByRole('radio', { name: 'Supervisors' }).check()
@@ -158,7 +158,9 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     const tail = viewer.page.getByRole('region', { name: 'Messages of sensors' })
     await sees(tail.getByText('celsius').first())
     await viewer.page.getByRole('searchbox', { name: 'Filter messages' }).fill('haru')
-    await expect.poll(async () => new Set(await tail.locator('code').allTextContents()), SOON).not.toContain('natsu')
+    await expect
+      .poll(async () => new Set(await tail.locator('code').allTextContents()), POLL_OPTIONS)
+      .not.toContain('natsu')
     await viewer.main.getByRole('button', { name: 'Pause' }).click()
     await sees(viewer.main.getByText('paused', { exact: true }))
   })
@@ -226,7 +228,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       await viewer.goTo('')
       await sees(viewer.page.getByRole('button', { name: 'Dismiss haru@127.0.0.1' }))
       await sees(viewer.main.getByRole('button', { name: /^haru lost: haru@127\.0\.0\.1, .*, lost, 0 links/ }))
-      await expect.poll(() => viewer.page.title(), SOON).toBe('(1) Overview · aki · Tsunagi')
+      await expect.poll(() => viewer.page.title(), POLL_OPTIONS).toBe('(1) Overview · aki · Tsunagi')
       await viewer.verdict.getByRole('link', { name: 'haru' }).click()
       await sees(viewer.main.getByRole('heading', { name: 'haru@127.0.0.1' }))
       await sees(viewer.main.getByRole('button', { name: 'Dismiss haru@127.0.0.1' }))
@@ -235,7 +237,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       await sees(failing.getByText(/ERR_CONNECT_/))
       await sees(failing.getByText(/retrying|connecting/))
       // The change yields one event, although two nodes saw it and keep trying to reconnect to haru.
-      await expect.poll(() => eventsAbout('haru@127.0.0.1', before), SOON).toEqual(['node-down', 'topology'])
+      await expect.poll(() => eventsAbout('haru@127.0.0.1', before), POLL_OPTIONS).toEqual(['node-down', 'topology'])
 
       await stage.start('haru')
       await sees(viewer.verdict.filter({ hasText: '3 nodes, fully connected' }))
@@ -249,15 +251,15 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     it('removes a node from the map after a graceful shutdown', async () => {
       await viewer.goTo('')
       const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and links' }).getByRole('button')
-      await expect.poll(() => nodes.count(), SOON).toBe(3)
+      await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(3)
       await stage.stop('haru')
-      await expect.poll(() => nodes.count(), SOON).toBe(2)
+      await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(2)
       await sees(viewer.verdict.filter({ hasText: '2 nodes, fully connected' }))
       await viewer.goTo('nodes')
       await sees(viewer.row('Nodes', 'haru').getByText('left', { exact: true }))
       await stage.start('haru')
       await viewer.goTo('')
-      await expect.poll(() => nodes.count(), SOON).toBe(3)
+      await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(3)
       await sees(viewer.verdict.filter({ hasText: '3 nodes, fully connected' }))
     })
 

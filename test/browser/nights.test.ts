@@ -32,45 +32,45 @@ async function slowNetwork(port: number): Promise<Server> {
 describeTools('the first line of the dashboard and of tsunagi status names the root cause', ['chromium'], () => {
   const [a, b, c, d] = ['a', 'b', 'c', 'd'].map((name) => `${name}@127.0.0.1`) as [string, string, string, string]
   let browser: Browser
-  let night: Night
+  let scenario: Night
 
   beforeAll(async () => {
     browser = await launchBrowser()
-    night = await Night.begin()
-    await night.start(a)
-    await night.start(c, { connectTo: [a, b] })
-    await night.look(browser)
+    scenario = await Night.begin()
+    await scenario.start(a)
+    await scenario.start(c, { connectTo: [a, b] })
+    await scenario.look(browser)
   })
   afterAll(async () => {
-    await night?.[Symbol.asyncDispose]()
+    await scenario?.[Symbol.asyncDispose]()
     await browser?.close()
   })
 
   it('a node was killed', async () => {
-    await night.start(b, { connectTo: a })
-    await night.shows(/3 nodes, fully connected/)
-    await night.end(b, 'SIGKILL')
-    await night.says(/b is lost: it was killed or crashed/, a)
-    await night.start(b, { connectTo: a })
-    await night.says(GOOD, a)
+    await scenario.start(b, { connectTo: a })
+    await scenario.shows(/3 nodes, fully connected/)
+    await scenario.end(b, 'SIGKILL')
+    await scenario.says(/b is lost: it was killed or crashed/, a)
+    await scenario.start(b, { connectTo: a })
+    await scenario.says(GOOD, a)
   })
 
   it('a node is frozen', async () => {
-    await night.end(b, 'SIGTERM')
-    const frozen = await night.start(b, { connectTo: a })
-    await night.shows(/3 nodes, fully connected/)
+    await scenario.end(b, 'SIGTERM')
+    const frozen = await scenario.start(b, { connectTo: a })
+    await scenario.shows(/3 nodes, fully connected/)
     frozen.kill('SIGSTOP')
-    await night.says(/b is not responding/, a)
+    await scenario.says(/b is not responding/, a)
     frozen.kill('SIGCONT')
-    await night.says(GOOD, a)
+    await scenario.says(GOOD, a)
   })
 
   it('a partial partition: two of three nodes cannot reach each other', async () => {
-    await night.end(b, 'SIGTERM')
-    await night.start(b, { connectTo: a, allow: [a] })
-    await night.says(/(b and c do not see each other|[bc] does not see [bc])/, a)
-    await night.end(b, 'SIGTERM')
-    await night.says(GOOD, a)
+    await scenario.end(b, 'SIGTERM')
+    await scenario.start(b, { connectTo: a, allow: [a] })
+    await scenario.says(/(b and c do not see each other|[bc] does not see [bc])/, a)
+    await scenario.end(b, 'SIGTERM')
+    await scenario.says(GOOD, a)
   })
 
   it.each([
@@ -80,35 +80,35 @@ describeTools('the first line of the dashboard and of tsunagi status names the r
     ['an event loop is slow', 'slow', /the event loop of b is slow: \d+ ms late/],
     ['a store has no majority', 'majority', /store rates is not accepting writes: .*1 of 3 members are connected/],
   ])('%s', async (_title, trouble, text) => {
-    await night.start(b, { connectTo: a, trouble })
-    await night.says(text, a)
-    await night.end(b, 'SIGTERM')
-    await night.says(GOOD, a)
+    await scenario.start(b, { connectTo: a, trouble })
+    await scenario.says(text, a)
+    await scenario.end(b, 'SIGTERM')
+    await scenario.says(GOOD, a)
   })
 
   it('a link is full', async () => {
     const port = await freePort()
     const network = await slowNetwork(port)
     const { port: slow } = network.address() as { port: number }
-    await night.start(d, { connectTo: a, mesh: false, listen: { host: '127.0.0.1', port } })
-    await night.start(b, { connectTo: [`d@127.0.0.1:${slow}`, a], trouble: 'full' })
-    await night.says(/the link from b to d is full/, a)
-    await night.end(b, 'SIGKILL')
-    await (await night.look(browser)).page.getByRole('button', { name: `Dismiss ${b}` }).click()
-    await night.end(d, 'SIGTERM')
-    await night.says(GOOD, a)
+    await scenario.start(d, { connectTo: a, mesh: false, listen: { host: '127.0.0.1', port } })
+    await scenario.start(b, { connectTo: [`d@127.0.0.1:${slow}`, a], trouble: 'full' })
+    await scenario.says(/the link from b to d is full/, a)
+    await scenario.end(b, 'SIGKILL')
+    await (await scenario.look(browser)).page.getByRole('button', { name: `Dismiss ${b}` }).click()
+    await scenario.end(d, 'SIGTERM')
+    await scenario.says(GOOD, a)
     network.close()
   })
 
   it('a node has the wrong cookie after a deploy', async () => {
-    await night.start(b, { connectTo: a })
-    await night.shows(/3 nodes, fully connected/)
-    await night.end(b, 'SIGTERM')
-    await night.start(b, { connectTo: a, cookie: 'another' })
-    await night.says(/b is not connected: .*cookie/, a)
-    await night.end(b, 'SIGTERM')
-    await night.start(b, { connectTo: a })
-    await night.says(GOOD, a)
+    await scenario.start(b, { connectTo: a })
+    await scenario.shows(/3 nodes, fully connected/)
+    await scenario.end(b, 'SIGTERM')
+    await scenario.start(b, { connectTo: a, cookie: 'another' })
+    await scenario.says(/b is not connected: .*cookie/, a)
+    await scenario.end(b, 'SIGTERM')
+    await scenario.start(b, { connectTo: a })
+    await scenario.says(GOOD, a)
   })
 
   it('a certificate expires soon', async () => {
@@ -137,25 +137,25 @@ const split = (): void => {
     const sides = ['left', 'right'] as const
     const names = sides.flatMap((side) => [0, 1].map((i) => `${side}${i}@${networks.address(side, i)}`))
     const within = (name: string) => networks.inside(name.startsWith('left') ? 'left' : 'right')
-    await using night = await Night.begin(within)
-    for (const name of names) await night.start(name, { connectTo: names })
+    await using scenario = await Night.begin(within)
+    for (const name of names) await scenario.start(name, { connectTo: names })
     using home = new Home()
     const program = join(home.path, 'chromium')
     writeFileSync(program, `#!/bin/sh\nexec ${networks.inside('left').join(' ')} chromium "$@"\n`)
     chmodSync(program, 0o755)
     const browser = await launchBrowser(program)
     try {
-      await night.look(browser)
-      await night.says(GOOD, names[0] as string)
-      await using watch = night.follow(names[0] as string)
+      await scenario.look(browser)
+      await scenario.says(GOOD, names[0] as string)
+      await using watch = scenario.follow(names[0] as string)
       await watch.waitForOutput(/"level":"good"/)
       networks.cut()
-      await night.says(/Split: here: left0 left1 \| unreachable: right0 right1/, names[0] as string)
+      await scenario.says(/Split: here: left0 left1 \| unreachable: right0 right1/, names[0] as string)
       // The alarm must clear promptly, before an operator restarts nodes that are healthy.
       await watch.waitForOutput(/"level":"alarm"/)
       expect(watch.output.find((line) => !line.includes('"level":"good"'))).toContain('"text":"Split: ')
       networks.heal()
-      await night.says(GOOD, names[0] as string)
+      await scenario.says(GOOD, names[0] as string)
     } finally {
       await browser.close()
     }

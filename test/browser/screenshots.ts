@@ -15,9 +15,9 @@ import { launchBrowser, PANELS, PHONE, WIDE } from './viewer.ts'
 
 const [, , folder] = process.argv
 /** Gives the charts time to fill. */
-const LIVES = folder === undefined ? 420_000 : 20_000
+const WARM_UP_MS = folder === undefined ? 420_000 : 20_000
 /** Gives animations time to finish. */
-const SETTLES = 2_500
+const ANIMATION_SETTLE_MS = 2_500
 
 const SCREENS = {
   light: { viewport: WIDE, colorScheme: 'light' },
@@ -32,7 +32,7 @@ async function pause(milliseconds: number): Promise<void> {
 async function take(file: string, screen: keyof typeof SCREENS, hash = ''): Promise<void> {
   const page = await browser.newPage({ ...SCREENS[screen], deviceScaleFactor: 2, reducedMotion: 'reduce' })
   await page.goto(`${stage.url('aki')}#/${hash}`)
-  await pause(SETTLES)
+  await pause(ANIMATION_SETTLE_MS)
   await page.screenshot({ path: file })
   await page.close()
   // 256 colors are enough for this page, and reduce the size to a third.
@@ -55,10 +55,10 @@ await using stage = await Stage.open({
 })
 await stage.join('elixir', 'sakura', release)
 await stage.join('erlang', 'kaze', release)
-await pause(LIVES / 2)
+await pause(WARM_UP_MS / 2)
 await stage.stop('haru')
 await stage.start('haru')
-await pause(LIVES / 2)
+await pause(WARM_UP_MS / 2)
 
 const browser = await launchBrowser()
 if (folder === undefined) {

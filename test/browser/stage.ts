@@ -8,7 +8,7 @@ import type { Release } from '../support/releases.ts'
 const member = fileURLToPath(new URL('fixtures/member.mjs', import.meta.url))
 
 /** Long enough for a busy machine. */
-const PATIENCE = 60_000
+const STARTUP_TIMEOUT_MS = 60_000
 
 export interface StageOptions {
   /**
@@ -45,7 +45,8 @@ export class Stage implements AsyncDisposable {
     const stage = new Stage(options, await freePort(), ports)
     try {
       for (const name of options.members) await stage.start(name)
-      for (const process of stage.#processes.values()) await process.waitForOutput(/^stored/, { timeout: PATIENCE })
+      for (const process of stage.#processes.values())
+        await process.waitForOutput(/^stored/, { timeout: STARTUP_TIMEOUT_MS })
     } catch (error) {
       await stage[Symbol.asyncDispose]()
       throw error
@@ -74,7 +75,7 @@ export class Stage implements AsyncDisposable {
     }
     const process = startNodeProcess([member, JSON.stringify(options)])
     this.#processes.set(name, process)
-    await process.waitForOutput(/^ready/, { timeout: PATIENCE })
+    await process.waitForOutput(/^ready/, { timeout: STARTUP_TIMEOUT_MS })
   }
 
   /** Kills a node with SIGKILL. */

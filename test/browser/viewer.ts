@@ -7,7 +7,7 @@ import { type Browser, type BrowserContext, chromium, type Locator, type Page } 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
 /** Long enough for a busy machine. */
-const PATIENCE = 45_000
+const PAGE_TIMEOUT_MS = 45_000
 
 export const PANELS = ['', 'nodes', 'links', 'matrix', 'timeline', 'discovery', 'processes', 'pubsub', 'store'] as const
 
@@ -15,7 +15,7 @@ export const WIDE = { width: 1280, height: 800 }
 export const PHONE = { width: 390, height: 844 }
 export const THEMES = ['light', 'dark'] as const
 
-function pathOf(program: string): string {
+function findExecutable(program: string): string {
   const places = (process.env.PATH ?? '').split(delimiter).map((directory) => join(directory, program))
   return places.find(existsSync) ?? program
 }
@@ -25,7 +25,7 @@ function pathOf(program: string): string {
  *
  * @param program an alternative launcher, for example one that enters another network namespace
  */
-export async function launchBrowser(program = pathOf('chromium')): Promise<Browser> {
+export async function launchBrowser(program = findExecutable('chromium')): Promise<Browser> {
   // Chromium cannot use its sandbox as root, and /dev/shm is small in containers.
   return await chromium.launch({
     executablePath: program,
@@ -47,7 +47,7 @@ export class Viewer implements AsyncDisposable {
     this.#context = context
     this.page = page
     this.#url = url
-    page.setDefaultTimeout(PATIENCE)
+    page.setDefaultTimeout(PAGE_TIMEOUT_MS)
     page.on('pageerror', (error) => this.errors.push(error.message))
     page.on('console', (message) => {
       // Failed requests to a killed server are expected.

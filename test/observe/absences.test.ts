@@ -7,7 +7,7 @@ import { type Absences, absencesOf } from '../../src/observe/report/absences.ts'
 import { type Atom, atom } from '../../src/term/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 
 describe('a node that disconnected without a graceful shutdown', () => {
   let clock: FakeClock
@@ -38,7 +38,7 @@ describe('a node that disconnected without a graceful shutdown', () => {
     start('shop@h')
     crash('shop@h')
     start('other@h')
-    clock.advance(60 * MINUTE)
+    clock.advance(60 * MINUTE_MS)
     expect(lost()).toEqual(['shop@h'])
     start('shop@h')
     expect(lost()).toEqual([])
@@ -60,9 +60,9 @@ describe('a node that disconnected without a graceful shutdown', () => {
 
     it('is not lost if it was replaced shortly before', () => {
       for (const pid of [1, 2]) start(`api-${pid}@h`, 'api')
-      clock.advance(60 * MINUTE)
+      clock.advance(60 * MINUTE_MS)
       start('api-3@h', 'api')
-      clock.advance(MINUTE)
+      clock.advance(MINUTE_MS)
       crash('api-1@h')
       expect([lost(), absences.hasLeft('api-1@h')]).toEqual([[], true])
       crash('api-2@h')
@@ -82,7 +82,7 @@ describe('a node that disconnected without a graceful shutdown', () => {
     it('is no longer reported after ten minutes', () => {
       start('api-1@h', 'api')
       crash('api-1@h')
-      clock.advance(10 * MINUTE - 1)
+      clock.advance(10 * MINUTE_MS - 1)
       expect(lost()).toEqual(['api-1@h'])
       clock.advance(1)
       expect(lost()).toEqual([])

@@ -8,10 +8,10 @@ import { Authority } from '../support/certificates.ts'
 import { shows, updates } from './watching.ts'
 
 const name = (alive: string) => `${alive}@127.0.0.1`
-const nodeOf = (observatory: Observatory, alive: string) =>
+const findNode = (observatory: Observatory, alive: string) =>
   observatory.section('nodes').nodes.find((node) => node.name === name(alive))
 const answers = (observatory: Observatory, ...alive: string[]) =>
-  shows(observatory, () => alive.every((it) => nodeOf(observatory, it)?.answer.state === 'answers'))
+  shows(observatory, () => alive.every((it) => findNode(observatory, it)?.answer.state === 'answers'))
 
 describe('an observatory', () => {
   it('shows the whole cluster from one node, with what is open on each', async () => {
@@ -35,10 +35,10 @@ describe('an observatory', () => {
       )
     })
 
-    await shows(observatory, () => nodeOf(observatory, 'c')?.eventLoop != null)
+    await shows(observatory, () => findNode(observatory, 'c')?.eventLoop != null)
     const { nodes } = observatory.section('nodes')
     expect(nodes.slice(0, 3).map((node) => node.name)).toEqual([b.name, a.name, c.name])
-    expect(nodeOf(observatory, 'c')).toMatchObject({
+    expect(findNode(observatory, 'c')).toMatchObject({
       state: 'connected',
       runtime: 'typescript',
       visibility: 'hidden',
@@ -48,7 +48,7 @@ describe('an observatory', () => {
       eventLoop: { utilisation: expect.any(Number) },
       actions: false,
     })
-    expect(nodeOf(observatory, 'c')?.seenBy).toEqual(expect.arrayContaining([a.name, b.name]))
+    expect(findNode(observatory, 'c')?.seenBy).toEqual(expect.arrayContaining([a.name, b.name]))
     expect(observatory.section('store').stores).toMatchObject([
       {
         name: 'rates',
@@ -242,8 +242,8 @@ describe('an observatory', () => {
       [a.name, b.name, 'TLSv1.3'],
       [b.name, a.name, 'TLSv1.3'],
     ])
-    expect(nodeOf(observatory, 'b')).toMatchObject({ listening: [{ ...b.listening, tls: true }] })
-    const own = nodeOf(observatory, 'b')?.certificates.find((it) => it.of === 'own' && it.subject === 'CN=node')
+    expect(findNode(observatory, 'b')).toMatchObject({ listening: [{ ...b.listening, tls: true }] })
+    const own = findNode(observatory, 'b')?.certificates.find((it) => it.of === 'own' && it.subject === 'CN=node')
     expect(own?.expires).toBe(b.certificates().find((it) => it.subject === 'CN=node')?.expires)
     expect(observatory.section('overview').verdict.text).toMatch(/certificate.* expires? soon: /)
   })

@@ -9,7 +9,7 @@ import { type LinkOf, makeReport } from './made-report.ts'
 import { shows } from './watching.ts'
 
 /** Starts a node whose report service returns whatever the test specifies. */
-async function liar(cluster: Cluster, answer: () => Term, connectTo: string): Promise<TsunagiNode> {
+async function startLyingNode(cluster: Cluster, answer: () => Term, connectTo: string): Promise<TsunagiNode> {
   const node = await cluster.start('liar', { observable: false })
   await node.start({ handleCall: answer }, { name: REPORTER })
   await node.connect(connectTo)
@@ -17,7 +17,7 @@ async function liar(cluster: Cluster, answer: () => Term, connectTo: string): Pr
 }
 
 const ok = (value: unknown): Term => tuple(atom('ok'), typeof value === 'string' ? value : JSON.stringify(value))
-const made = (links: readonly LinkOf[] = []) => ({ ...makeReport('liar@127.0.0.1', links), at: Date.now() })
+const validReport = (links: readonly LinkOf[] = []) => ({ ...makeReport('liar@127.0.0.1', links), at: Date.now() })
 
 describe('a node that sends false reports', () => {
   it.each<[string, Term, RegExp]>([
@@ -26,15 +26,19 @@ describe('a node that sends false reports', () => {
     ['no JSON', ok('{'), /not valid JSON/],
     ['deep JSON', ok('['.repeat(100_000)), /not valid JSON/],
     ['an empty object', ok({}), /invalid: version/],
-    ['another version', ok({ ...made(), version: 2 }), /version/],
-    ['another node', ok({ ...made(), node: { ...made().node, name: 'b@127.0.0.1' } }), /another node/],
-    ['an invalid timestamp', ok({ ...made(), at: 1e300 }), /at: expected/],
-    ['a non-string node name', ok({ ...made(), links: [{ to: { toString: 1 } }] }), /links\[0\].to: expected a string/],
+    ['another version', ok({ ...validReport(), version: 2 }), /version/],
+    ['another node', ok({ ...validReport(), node: { ...validReport().node, name: 'b@127.0.0.1' } }), /another node/],
+    ['an invalid timestamp', ok({ ...validReport(), at: 1e300 }), /at: expected/],
+    [
+      'a non-string node name',
+      ok({ ...validReport(), links: [{ to: { toString: 1 } }] }),
+      /links\[0\].to: expected a string/,
+    ],
     ['an oversized response', ok(`"${'x'.repeat(3 * 1024 * 1024)}"`), /too long/],
   ])('is rejected: %s', async (_what, answer, reason) => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
-    const node = await liar(cluster, () => answer, a.name)
+    const node = await startLyingNode(cluster, () => answer, a.name)
     await using observatory = openObservatory(a)
     const its = () => observatory.section('nodes').nodes.find((it) => it.name === node.name)
     await shows(observatory, () => its()?.answer.state === 'invalid')
@@ -55,8 +59,8 @@ describe('a node that sends false reports', () => {
       text: `${i}${long}`,
       reason: null,
     }))
-    const report = { ...made(links), events, linkCount: 1e15, '<script>': 1 }
-    const node = await liar(cluster, () => ok(report), a.name)
+    const report = { ...validReport(links), events, linkCount: 1e15, '<script>': 1 }
+    const node = await startLyingNode(cluster, () => ok(report), a.name)
     await using observatory = openObservatory(a)
     const its = () => observatory.section('nodes').nodes.find((it) => it.name === node.name)
     await shows(observatory, () => its()?.answer.state === 'answers')
@@ -71,7 +75,7 @@ describe('a node that sends false reports', () => {
   it('cannot make other nodes connect to the nodes it invents', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
-    const node = await liar(cluster, () => ok(made([{ to: 'ghost@127.0.0.1' }])), a.name)
+    const node = await startLyingNode(cluster, () => ok(validReport([{ to: 'ghost@127.0.0.1' }])), a.name)
     await using observatory = openObservatory(a)
     await shows(observatory, () => observatory.section('nodes').nodes.some((it) => it.name === 'ghost@127.0.0.1'))
     expect(observatory.section('nodes').nodes.find((it) => it.name === 'ghost@127.0.0.1')).toMatchObject({

@@ -6,10 +6,10 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { startNode, type TsunagiNode } from '../../src/tsunagi.ts'
 import { LogBook } from '../process/network.ts'
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 
 /** A single node with a fake clock. */
-async function alone(): Promise<{ clock: FakeClock; node: TsunagiNode }> {
+async function startSingleNode(): Promise<{ clock: FakeClock; node: TsunagiNode }> {
   const clock = new FakeClock(1000)
   const node = await startNode({
     name: 'a@127.0.0.1',
@@ -22,47 +22,47 @@ async function alone(): Promise<{ clock: FakeClock; node: TsunagiNode }> {
   return { clock, node }
 }
 
-const question = { parts: [], run: null, revision: 0, watched: false }
+const request = { parts: [], run: null, revision: 0, watched: false }
 
 describe('the history of a node', () => {
   it('covers ten minutes, and stops after fifteen minutes without requests', async () => {
-    const { clock, node } = await alone()
+    const { clock, node } = await startSingleNode()
     const before = clock.pending
     const reporter = new Reporter(node, () => 5_000_000)
-    clock.advance(11 * MINUTE)
-    const { samples } = reporter.report({ ...question, parts: ['samples'] })
+    clock.advance(11 * MINUTE_MS)
+    const { samples } = reporter.report({ ...request, parts: ['samples'] })
     expect(samples).toHaveLength(120)
     expect(samples?.[0]).toMatchObject({ values: { processes: expect.any(Number), memory: expect.any(Number) } })
-    clock.advance(16 * MINUTE)
+    clock.advance(16 * MINUTE_MS)
     expect(clock.pending).toBe(before)
-    reporter.report(question)
+    reporter.report(request)
     expect(clock.pending).toBe(before + 1)
     await node.close()
     expect(clock.pending).toBe(0)
   })
 
   it('measures calls only while the node is watched', async () => {
-    const { clock, node } = await alone()
+    const { clock, node } = await startSingleNode()
     const reporter = new Reporter(node, () => 5_000_000)
-    reporter.report({ ...question, watched: true })
+    reporter.report({ ...request, watched: true })
     expect(hasSubscribers('tsunagi:serve:ok')).toBe(true)
     // An observatory without listeners polls every five seconds.
     for (let i = 0; i < 12; i++) {
       clock.advance(5000)
-      reporter.report(question)
+      reporter.report(request)
     }
     expect(hasSubscribers('tsunagi:serve:ok')).toBe(false)
     await node.close()
   })
 
   it('includes process stalls', async () => {
-    const { clock, node } = await alone()
+    const { clock, node } = await startSingleNode()
     const reporter = new Reporter(node, () => 5_000_000)
     const late = clock.now.bind(clock)
     // The timer fires three seconds late.
     clock.now = () => late() + 3000
     clock.advance(5000)
-    expect(reporter.report(question).events).toMatchObject([
+    expect(reporter.report(request).events).toMatchObject([
       { kind: 'standstill', text: 'a@127.0.0.1 was unresponsive', reason: 'a timer fired 3.0 s late' },
     ])
     clock.now = late
@@ -70,11 +70,11 @@ describe('the history of a node', () => {
   })
 
   it('contains stable times for unchanged states', async () => {
-    const { clock, node } = await alone()
+    const { clock, node } = await startSingleNode()
     const reporter = new Reporter(node, () => 5_000_000 + clock.now() * 1.00001)
-    const first = reporter.report({ ...question, parts: ['processes'] })
+    const first = reporter.report({ ...request, parts: ['processes'] })
     clock.advance(12_345.678)
-    const second = reporter.report({ ...question, parts: ['processes'] })
+    const second = reporter.report({ ...request, parts: ['processes'] })
     expect(second.node.startedAt).toBe(first.node.startedAt)
     expect(second.processes?.top.map((it) => it.startedAt)).toEqual(first.processes?.top.map((it) => it.startedAt))
     await node.close()
@@ -83,7 +83,7 @@ describe('the history of a node', () => {
 
 describe('an observatory', () => {
   it('polls every second with followers and every five without, and leaves no timer behind', async () => {
-    const { clock, node } = await alone()
+    const { clock, node } = await startSingleNode()
     const before = clock.pending
     const observatory = openObservatory(node, { wallClock: () => 5_000_000 + clock.now() })
     const at = () => observatory.section('overview').at

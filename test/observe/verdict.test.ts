@@ -4,14 +4,14 @@ import { lasting } from '../../src/observe/verdict.ts'
 import { MadeCluster } from './made-cluster.ts'
 import type { LinkOf } from './made-report.ts'
 
-const HOUR = 3_600_000
+const HOUR_MS = 3_600_000
 
 describe('the verdict', () => {
   it('reports a healthy cluster, and how long it has been stable', () => {
     const stage = new MadeCluster()
     stage.full('a@h', 'b@h', 'c@h')
     expect(stage.verdict()).toMatchObject({ level: 'good', text: '3 nodes, fully connected', problems: [] })
-    stage.now += 3 * HOUR
+    stage.now += 3 * HOUR_MS
     stage.full('a@h', 'b@h', 'c@h')
     expect(stage.verdict().sentence).toBe('3 nodes, fully connected, stable for 3 h')
     stage.full('a@h', 'b@h', 'c@h', 'd@h')
@@ -33,7 +33,7 @@ describe('the verdict', () => {
     const stage = new MadeCluster()
     stage.full('a@h', 'b@h', 'c@h')
     stage.verdict()
-    stage.now += HOUR
+    stage.now += HOUR_MS
     const began = stage.now
     const partition = (): void => {
       stage.report('a@h', ['b@h', 'c@h'])
@@ -101,7 +101,7 @@ describe('the verdict', () => {
     const down: LinkOf = { to: 'b@h', state: 'waiting', wantedBy: ['connectTo'], error }
     const verdict = stage.lasting(() => {
       stage.report('a@h', [down, { to: 'c@h', full: true }])
-      stage.report('c@h', ['a@h'], { loopDelay: 400, expires: HOUR + 1_000_000 })
+      stage.report('c@h', ['a@h'], { loopDelay: 400, expires: HOUR_MS + 1_000_000 })
     })
     expect(verdict.level).toBe('warning')
     expect(verdict.problems.map(({ text }) => text)).toEqual([
@@ -110,8 +110,8 @@ describe('the verdict', () => {
       'the event loop of c is slow: 400 ms late',
       'the certificate CN=c@h of c expires soon: on 1970-01-01',
     ])
-    stage.now += 2 * HOUR
-    stage.report('c@h', ['a@h'], { expires: HOUR })
+    stage.now += 2 * HOUR_MS
+    stage.report('c@h', ['a@h'], { expires: HOUR_MS })
     expect(stage.verdict().text).toBe('the certificate CN=c@h of c has expired: on 1970-01-01')
   })
 
@@ -204,13 +204,13 @@ describe('the verdict', () => {
       const stage = new MadeCluster()
       stage.full('a@h', 'b@h', 'c@h')
       stage.verdict()
-      stage.now += HOUR
+      stage.now += HOUR_MS
       const began = stage.now
       stage.report('a@h', ['b@h'], { departures: [departure('c@h', began, { left: true })] })
       stage.report('b@h', ['a@h'])
       expect(stage.verdict()).toMatchObject({ level: 'good', text: '2 nodes, fully connected', since: began })
       stage.report('a@h', ['b@h'], { departures: [departure('c@h', began)] })
-      stage.now += 5 * HOUR
+      stage.now += 5 * HOUR_MS
       expect(stage.verdict()).toMatchObject({
         level: 'alarm',
         text: 'c is lost: it was killed or crashed',
@@ -287,7 +287,7 @@ describe('the verdict', () => {
     stage.full('a@h', 'b@h')
     stage.verdict()
     const { since } = stage.verdict()
-    stage.now += HOUR
+    stage.now += HOUR_MS
     stage.report('a@h', ['b@h', visit])
     expect(stage.verdict()).toMatchObject({ text: '2 nodes, fully connected', since })
     expect(stage.model.find(visit)).toBeUndefined()
@@ -307,9 +307,9 @@ describe('the verdict', () => {
     [59_000, 'less than a minute'],
     [60_000, '1 min'],
     [119 * 60_000, '119 min'],
-    [2 * HOUR, '2 h'],
-    [47 * HOUR, '47 h'],
-    [49 * HOUR, '2 days'],
+    [2 * HOUR_MS, '2 h'],
+    [47 * HOUR_MS, '47 h'],
+    [49 * HOUR_MS, '2 days'],
   ])('formats %i ms as %s', (ms, text) => {
     expect(lasting(ms)).toBe(text)
   })

@@ -7,7 +7,7 @@ import { beyondOf, edgesOf, neighboursOf } from '../../web/src/topology/graph.ts
 const [aki, haru, natsu, fuyu, sakura, otp] = NAMES as [string, string, string, string, string, string]
 
 /** Builds the map for a fake scenario. */
-function mapOf(scene: keyof typeof SCENES) {
+function buildMap(scene: keyof typeof SCENES) {
   const { links, nodes, overview } = fakeView(SCENES[scene])
   const { problems } = overview.verdict
   const signs = signsOf(problems, 'links')
@@ -18,14 +18,14 @@ function mapOf(scene: keyof typeof SCENES) {
 
 describe('the map', () => {
   it('shows no problems in a healthy cluster', () => {
-    const { edges, signs } = mapOf('quiet')
+    const { edges, signs } = buildMap('quiet')
     expect(signs.size).toBe(0)
     expect(edges).toHaveLength(15)
     expect(edges.every(({ state }) => state === 'up')).toBe(true)
   })
 
   it('shows what is wrong with each node', () => {
-    const { edges, signs } = mapOf('ill')
+    const { edges, signs } = buildMap('ill')
     expect([fuyu, aki, haru, natsu, otp].map((name) => signs.get(name)?.text)).toEqual([
       'lost',
       'store is read-only',
@@ -37,7 +37,7 @@ describe('the map', () => {
   })
 
   it('marks a broken connection, but not the nodes at its ends', () => {
-    const { edgeOf, problems, signs } = mapOf('cut')
+    const { edgeOf, problems, signs } = buildMap('cut')
     expect(signs.size).toBe(0)
     expect(edgeOf(natsu, sakura)).toMatchObject({ state: 'cut', trouble: 'cut' })
     expect(edgeOf(aki, haru)).toMatchObject({ state: 'weak', trouble: 'full' })
@@ -46,13 +46,13 @@ describe('the map', () => {
   })
 
   it('marks every connection across a partition as broken', () => {
-    const { edges, problems } = mapOf('split')
+    const { edges, problems } = buildMap('split')
     expect([...beyondOf(problems)].sort()).toEqual([fuyu, otp, sakura].sort())
     expect(edges.filter(({ state }) => state === 'cut')).toHaveLength(9)
   })
 
   it('omits nodes that shut down gracefully, unless they have a problem', () => {
-    const { nodes, signs } = mapOf('lost')
+    const { nodes, signs } = buildMap('lost')
     const left = nodes.map((node) => (node.name === fuyu ? { ...node, left: true } : node))
     const names = (of: ReadonlyMap<string, never> | typeof signs) => membersOf(left, of).map(({ name }) => name)
     expect(names(new Map())).toEqual([aki, haru, natsu, sakura, otp])

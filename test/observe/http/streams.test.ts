@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { EventReader, StandIn } from './stage.ts'
 
 /** Long enough for a busy machine. */
-const PATIENT = { timeout: 30_000 }
+const POLL_OPTIONS = { timeout: 30_000 }
 
 const SECTIONS = ['overview', 'nodes', 'links', 'matrix', 'discovery', 'processes', 'pubsub', 'store', 'charts']
 
@@ -112,7 +112,7 @@ describe('api/events', () => {
     await reader.until((it) => it.last('charts'))
     expect(node.observatory.followers).toBe(1)
     await reader[Symbol.asyncDispose]()
-    await expect.poll(() => node.observatory.followers, PATIENT).toBe(0)
+    await expect.poll(() => node.observatory.followers, POLL_OPTIONS).toBe(0)
     node.clock.advance(15_000)
     expect(node.clock.pending).toBe(0)
   })
@@ -127,7 +127,7 @@ describe('a viewer that stops reading', () => {
     await using quick = await EventReader.open(`${dashboard.url}api/events?sections=nodes,timeline,charts`)
     await using lazy = await lazyViewer(port, '/api/events?sections=nodes,timeline,charts')
     const metrics = async () => (await fetch(`${dashboard.url}metrics`)).text()
-    await expect.poll(metrics, PATIENT).toContain('tsunagi_dashboard_viewers 2')
+    await expect.poll(metrics, POLL_OPTIONS).toContain('tsunagi_dashboard_viewers 2')
     await quick.until((it) => it.last('charts'))
     // 40 MB per reader, several times the size of the kernel's socket buffers.
     const filler = 'x'.repeat(200_000)
@@ -147,7 +147,7 @@ describe('a viewer that stops reading', () => {
       rest = (rest + chunk.toString('latin1')).slice(-700_000)
     })
     lazy.resume()
-    await expect.poll(() => rest.includes('"total":200') && rest.includes('event 200'), PATIENT).toBe(true)
+    await expect.poll(() => rest.includes('"total":200') && rest.includes('event 200'), POLL_OPTIONS).toBe(true)
     expect(rest).toContain('event 40')
     // The charts arrive complete, not as columns.
     expect(rest).toContain('"times":[40,80,120,160,200]')
@@ -159,7 +159,7 @@ describe('a viewer that stops reading', () => {
     const { observatory } = node
     await using dashboard = await node.open()
     const lazy = await lazyViewer(dashboard.address.port, '/api/events?sections=nodes')
-    await expect.poll(() => observatory.followers, PATIENT).toBe(1)
+    await expect.poll(() => observatory.followers, POLL_OPTIONS).toBe(1)
     const ended = once(lazy, 'close')
     const filler = 'x'.repeat(1_000_000)
     const stalls = () => node.log.messages('info').filter((line) => line.includes('stopped reading'))
@@ -197,19 +197,19 @@ describe('a thousand viewers', () => {
       sockets.push(socket)
     }
     const metrics = async () => (await fetch(`${dashboard.url}metrics`)).text()
-    await expect.poll(metrics, PATIENT).toContain('tsunagi_dashboard_viewers 1000')
+    await expect.poll(metrics, POLL_OPTIONS).toContain('tsunagi_dashboard_viewers 1000')
     const toJSON = () => {
       encoded++
       return { nodes: [], total: 77 }
     }
     observatory.set('matrix', { toJSON })
-    await expect.poll(() => seen.size, PATIENT).toBe(1000)
+    await expect.poll(() => seen.size, POLL_OPTIONS).toBe(1000)
     expect(encoded).toBe(1)
     const refused = await fetch(`${dashboard.url}api/events`)
     expect(refused.status).toBe(503)
     expect(await metrics()).toContain('tsunagi_dashboard_refusals_total{reason="too_many_viewers"} 1')
     for (const socket of sockets) socket.destroy()
-    await expect.poll(() => observatory.followers, PATIENT).toBe(0)
+    await expect.poll(() => observatory.followers, POLL_OPTIONS).toBe(0)
   })
 
   it('are limited to a hundred', async () => {
@@ -251,7 +251,7 @@ describe('api/tail', () => {
     await reader.until((it) => it.events.length === 1)
     expect(reader.events[0]).toMatchObject({ event: 'message', data: { text: '{temperature, 42}', skipped: 0 } })
     await reader[Symbol.asyncDispose]()
-    await expect.poll(() => observatory.tailing, PATIENT).toBe(0)
+    await expect.poll(() => observatory.tailing, POLL_OPTIONS).toBe(0)
   })
 
   it('explains which topics cannot be tailed', async () => {
@@ -271,7 +271,7 @@ describe('api/tail', () => {
     const { observatory } = node
     await using dashboard = await node.open()
     const lazy = await lazyViewer(dashboard.address.port, '/api/tail?pubsub=MyApp.PubSub&topic=t')
-    await expect.poll(() => observatory.tailing, PATIENT).toBe(1)
+    await expect.poll(() => observatory.tailing, POLL_OPTIONS).toBe(1)
     const filler = 'x'.repeat(100_000)
     for (let i = 0; i < 300; i++) {
       observatory.pass(filler)
@@ -289,7 +289,7 @@ describe('api/tail', () => {
         observatory.pass('again')
         skipped = Math.max(skipped, ...[...rest.matchAll(/"skipped":(\d+)/g)].map(([, count]) => Number(count)))
         return skipped
-      }, PATIENT)
+      }, POLL_OPTIONS)
       .toBeGreaterThan(50)
     lazy.destroy()
   })

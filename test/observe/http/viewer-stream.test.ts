@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { ViewerStream } from '../../../src/observe/http/feed.ts'
 
-const MANY = new Uint8Array(300_000)
+const LARGE_CHUNK = new Uint8Array(300_000)
 
 function open() {
   const seen = { room: 0, ends: 0, cuts: 0 }
@@ -17,7 +17,7 @@ describe('the stream of a viewer', () => {
   it('is stalled if nothing was read between two checks', () => {
     const { stream } = open()
     expect([stream.room, stream.stalled()]).toEqual([true, false])
-    stream.write(MANY)
+    stream.write(LARGE_CHUNK)
     // The data may have been written only a moment ago.
     expect([stream.room, stream.stalled()]).toEqual([false, false])
     expect(stream.stalled()).toBe(true)
@@ -25,28 +25,28 @@ describe('the stream of a viewer', () => {
 
   it('is not stalled if some data was read, even if more has arrived', async () => {
     const { reader, stream } = open()
-    stream.write(MANY)
-    stream.write(MANY)
+    stream.write(LARGE_CHUNK)
+    stream.write(LARGE_CHUNK)
     stream.stalled()
     await reader.read()
     expect([stream.room, stream.stalled()]).toEqual([false, false])
     await reader.read()
     expect(stream.room).toBe(true)
-    stream.write(MANY)
-    stream.write(MANY)
+    stream.write(LARGE_CHUNK)
+    stream.write(LARGE_CHUNK)
     expect(stream.stalled()).toBe(false)
     expect(stream.stalled()).toBe(true)
   })
 
   it('reports free space once, and its end once', async () => {
     const { reader, seen, stream } = open()
-    stream.write(MANY)
+    stream.write(LARGE_CHUNK)
     const before = seen.room
     await reader.read()
     expect(seen.room).toBe(before + 1)
     stream.cut()
     stream.close()
-    stream.write(MANY)
+    stream.write(LARGE_CHUNK)
     expect(seen).toMatchObject({ ends: 1, cuts: 1 })
     expect([stream.ended, stream.room]).toEqual([true, false])
   })

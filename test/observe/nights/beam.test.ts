@@ -6,20 +6,20 @@ import { describeTools } from '../../support/tools.ts'
 
 describeTools('an Elixir node', ['elixir', 'erl'], () => {
   it('that exits causes a warning for ten minutes, which can be dismissed', async () => {
-    await using night = await Night.begin()
+    await using scenario = await Night.begin()
     const a = 'a@127.0.0.1'
-    await night.start(a)
-    await night.watch()
+    await scenario.start(a)
+    await scenario.watch()
     {
-      await using phoenix = await startElixir({ name: 'phoenix@127.0.0.1', epmdPort: night.epmd, cookie: 'secret' })
+      await using phoenix = await startElixir({ name: 'phoenix@127.0.0.1', epmdPort: scenario.epmd, cookie: 'secret' })
       await phoenix.eval(`Node.connect(:"${a}")`)
-      await night.shows(/2 nodes, fully connected/)
+      await scenario.shows(/2 nodes, fully connected/)
     }
-    await night.says(/phoenix closed its connections/, a)
-    const { level, problems } = night.verdicts.at(-1) ?? {}
+    await scenario.says(/phoenix closed its connections/, a)
+    const { level, problems } = scenario.verdicts.at(-1) ?? {}
     expect(level).toBe('warning')
     expect((problems?.[0]?.clearsAt ?? 0) - (problems?.[0]?.since ?? 0)).toBe(600_000)
-    expect(await night.status([a, '--dismiss', 'phoenix'])).toMatchObject({ code: 0 })
-    await night.says(GOOD, a)
+    expect(await scenario.status([a, '--dismiss', 'phoenix'])).toMatchObject({ code: 0 })
+    await scenario.says(GOOD, a)
   })
 })

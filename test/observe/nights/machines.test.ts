@@ -9,32 +9,32 @@ import { describeSkipped, describeTools } from '../../support/tools.ts'
 const [a, b, c] = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`) as [string, string, string]
 
 it('a clock is ten minutes ahead', async () => {
-  await using night = await Night.begin()
-  await night.start(a)
-  await night.watch()
-  await night.start(c, { connectTo: a })
+  await using scenario = await Night.begin()
+  await scenario.start(a)
+  await scenario.watch()
+  await scenario.start(c, { connectTo: a })
   // A bound function passes for native code, so the node does not dismiss it as a fake timer.
   const ahead = 'const { now } = Date; Date.now = (() => now() + 600_000).bind()'
-  await night.start(b, { connectTo: a, flags: ['--import', `data:text/javascript,${encodeURIComponent(ahead)}`] })
-  await night.says(/^(⚠ )?the clock of b is wrong: it is 10 min ahead/, a)
-  await night.end(b, 'SIGTERM')
-  await night.start(b, { connectTo: a })
-  await night.says(GOOD, a)
-  expect(night.verdicts.filter(({ level }) => level === 'alarm')).toEqual([])
+  await scenario.start(b, { connectTo: a, flags: ['--import', `data:text/javascript,${encodeURIComponent(ahead)}`] })
+  await scenario.says(/^(⚠ )?the clock of b is wrong: it is 10 min ahead/, a)
+  await scenario.end(b, 'SIGTERM')
+  await scenario.start(b, { connectTo: a })
+  await scenario.says(GOOD, a)
+  expect(scenario.verdicts.filter(({ level }) => level === 'alarm')).toEqual([])
 })
 
 it('memory runs out', async () => {
-  await using night = await Night.begin()
-  await night.start(a)
-  await night.watch()
-  const full = await night.start(b, {
+  await using scenario = await Night.begin()
+  await scenario.start(a)
+  await scenario.watch()
+  const full = await scenario.start(b, {
     connectTo: a,
     trouble: 'memory',
     flags: ['--max-old-space-size=200', '--expose-gc'],
   })
-  await night.says(/b is running out of memory: \d+ MB of \d+ MB used/, a)
+  await scenario.says(/b is running out of memory: \d+ MB of \d+ MB used/, a)
   full.kill('SIGUSR2')
-  await night.says(GOOD, a)
+  await scenario.says(GOOD, a)
 })
 
 describeTools('with TLS', ['openssl'], () => {
@@ -51,15 +51,15 @@ describeTools('with TLS', ['openssl'], () => {
     const own = `{certfile,"${tls('a').certFile}"},{keyfile,"${tls('a').keyFile}"},{cacertfile,"${tls('a').caFile}"}`
     writeFileSync(authority.at('dist.conf'), `[{server,[${own}]},{client,[${own}]}].`)
     const env = { TSUNAGI_SSL_DIST_OPTFILE: authority.at('dist.conf') }
-    await using night = await Night.begin()
-    await night.start(a, { tls: tls('a') })
-    await night.watch()
-    await night.start(b, { tls: tls('b'), connectTo: a })
-    await night.shows(/2 nodes, fully connected/)
+    await using scenario = await Night.begin()
+    await scenario.start(a, { tls: tls('a') })
+    await scenario.watch()
+    await scenario.start(b, { tls: tls('b'), connectTo: a })
+    await scenario.shows(/2 nodes, fully connected/)
     authority.write('b', { subject: '/CN=b', from: -2, until: -1 })
-    await night.says(/the certificate (CN=b )?of b has expired/, a, env)
+    await scenario.says(/the certificate (CN=b )?of b has expired/, a, env)
     authority.write('b', { subject: '/CN=b', until: 300 })
-    await night.says(GOOD, a, env)
+    await scenario.says(GOOD, a, env)
   })
 })
 
@@ -67,15 +67,15 @@ const missing = missingForSmallDisk()
 const fullDisk = (): void => {
   it('names the disk, and the store recovers automatically once space is freed', async () => {
     using disk = new SmallDisk(8000)
-    await using night = await Night.begin()
-    await night.start(a)
-    await night.watch()
-    await night.start(b, { connectTo: a, store: { name: 'rates', directory: disk.path }, trouble: 'writes' })
-    await night.shows(/2 nodes, fully connected/)
+    await using scenario = await Night.begin()
+    await scenario.start(a)
+    await scenario.watch()
+    await scenario.start(b, { connectTo: a, store: { name: 'rates', directory: disk.path }, trouble: 'writes' })
+    await scenario.shows(/2 nodes, fully connected/)
     disk.fill()
-    await night.says(new RegExp(`the disk (for )?${disk.path} on b is full`), a)
+    await scenario.says(new RegExp(`the disk (for )?${disk.path} on b is full`), a)
     disk.free()
-    await night.says(GOOD, a)
+    await scenario.says(GOOD, a)
   })
 }
 if (missing.length === 0) describeTools('a disk is full', [], fullDisk)

@@ -7,34 +7,34 @@ import { SlowPort } from '../../support/slow-network.ts'
 const [a, b] = ['a', 'b'].map((name) => `${name}@127.0.0.1`) as [string, string]
 
 it('a network is slow', async () => {
-  await using night = await Night.begin()
+  await using scenario = await Night.begin()
   const port = await freePort()
-  await night.start(a, { listen: { host: '127.0.0.1', port } })
-  await night.watch()
+  await scenario.start(a, { listen: { host: '127.0.0.1', port } })
+  await scenario.watch()
   let latency = 600
   await using network = await SlowPort.to(port, () => latency)
-  await night.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
-  await night.says(/the network between a and b is slow: round trips take 1\.\d s/, a)
-  await night.end(b, 'SIGTERM')
+  await scenario.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
+  await scenario.says(/the network between a and b is slow: round trips take 1\.\d s/, a)
+  await scenario.end(b, 'SIGTERM')
   latency = 0
-  await night.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
-  await night.says(GOOD, a)
+  await scenario.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
+  await scenario.says(GOOD, a)
 })
 
 it('a connection keeps dropping', async () => {
-  await using night = await Night.begin()
+  await using scenario = await Night.begin()
   const port = await freePort()
-  await night.start(a, { listen: { host: '127.0.0.1', port } })
-  await night.watch()
-  const connectTo = async (network: SlowPort) => night.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
+  await scenario.start(a, { listen: { host: '127.0.0.1', port } })
+  await scenario.watch()
+  const connectTo = async (network: SlowPort) => scenario.start(b, { connectTo: `a@127.0.0.1:${network.port}` })
   await using network = await SlowPort.to(port, () => 0)
   await connectTo(network)
   const breaks = setInterval(() => network.cut(), 2500)
   try {
-    await night.shows(/the link between a and b keeps dropping: \d+ times in \d+ s/)
+    await scenario.shows(/the link between a and b keeps dropping: \d+ times in \d+ s/)
   } finally {
     clearInterval(breaks)
   }
-  await night.says(GOOD, a)
-  expect(night.verdicts.filter(({ level }) => level === 'alarm')).toEqual([])
+  await scenario.says(GOOD, a)
+  expect(scenario.verdicts.filter(({ level }) => level === 'alarm')).toEqual([])
 })

@@ -8,7 +8,7 @@ const MINUTES = Number(process.env.TSUNAGI_QUIET_MINUTES ?? 0.5)
 it(
   'normal operation raises no alarm: deploys, scaling up and down, and steady load',
   async () => {
-    await using night = await Night.begin()
+    await using scenario = await Night.begin()
     const names = Array.from({ length: 5 }, (_, i) => `shop-${i}@127.0.0.1`)
     const [first = '', ...others] = names
     const options = (name: string) => ({
@@ -18,30 +18,30 @@ it(
     })
     const outputs: (readonly string[])[] = []
     const start = async (name: string): Promise<void> => {
-      outputs.push((await night.start(name, options(name))).output)
+      outputs.push((await scenario.start(name, options(name))).output)
     }
     await start(first)
-    await night.watch()
+    await scenario.watch()
     // Its configured peers have not started yet, which causes a warning.
     for (const name of others) await start(name)
-    await night.shows(/5 nodes, fully connected/)
+    await scenario.shows(/5 nodes, fully connected/)
 
     for (const name of others) {
-      await night.end(name, 'SIGTERM')
+      await scenario.end(name, 'SIGTERM')
       await start(name)
     }
-    await night.shows(/5 nodes, fully connected/)
-    for (const name of others.slice(2)) await night.end(name, 'SIGTERM')
-    await night.shows(/3 nodes, fully connected/)
+    await scenario.shows(/5 nodes, fully connected/)
+    for (const name of others.slice(2)) await scenario.end(name, 'SIGTERM')
+    await scenario.shows(/3 nodes, fully connected/)
     for (const name of others.slice(2)) await start(name)
-    await night.shows(/5 nodes, fully connected/)
-    const settled = night.verdicts.length
+    await scenario.shows(/5 nodes, fully connected/)
+    const settled = scenario.verdicts.length
     await new Promise((resolve) => setTimeout(resolve, MINUTES * 60_000))
-    await night.says(GOOD, first)
+    await scenario.says(GOOD, first)
 
-    const red = night.verdicts.filter(({ level }) => level === 'alarm').map(({ text }) => text)
+    const red = scenario.verdicts.filter(({ level }) => level === 'alarm').map(({ text }) => text)
     expect([...new Set(red)]).toEqual([])
-    const later = night.verdicts.slice(settled).filter(({ level }) => level !== 'good')
+    const later = scenario.verdicts.slice(settled).filter(({ level }) => level !== 'good')
     expect([...new Set(later.map(({ text }) => text))]).toEqual([])
     expect(outputs.flat().filter((line) => line.startsWith('failed'))).toEqual([])
   },
