@@ -30,12 +30,14 @@ export function absentNodes(
       )
     }),
   )
+
   const found: Found[] = []
   const unreachable: Unreachable[] = findUnresponsiveNodes(model)
   for (const departure of departed) {
     const { at, heardAt, hidden, left, node, ours, reason } = departure
     // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
     if (left || (hidden && !ours)) continue
+
     const failure = findConnectFailure(node, model)
     const base = { subject: nameOf(node), nodes: [node], since: at, noted: true }
     if (!ours && reason === 'connection_closed') {
@@ -54,6 +56,7 @@ export function absentNodes(
       found.push({ ...base, kind: 'lost', reason: LOSS_DESCRIPTIONS[reason] ?? reason })
     }
   }
+
   found.push(...classifyUnreachableNodes(unreachable, model, nameOf))
   const explained = new Set(unreachable.map(({ node }) => node))
   const others = pairs.filter(({ from, to }) => !explained.has(from) && !explained.has(to))
@@ -95,6 +98,7 @@ function findConnectFailure(name: string, model: ClusterModel): ConnectFailure |
     const cure = advice === undefined ? unknown : { advice, command: null }
     return { reason: stripNodeName(reason, name), runs: runsAfter(code), cure }
   }
+
   return undefined
 }
 
@@ -119,6 +123,7 @@ function findUnresponsiveNodes(model: ClusterModel): Unreachable[] {
   for (const { links } of model.nodes) {
     for (const link of links) if (link.full) full.add(`${link.from} ${link.to}`).add(`${link.to} ${link.from}`)
   }
+
   for (const node of model.nodes) {
     const { answer, links, name, state } = node
     if (state === 'connected' && answer.state === 'late' && !full.has(`${model.self.name} ${name}`)) {
@@ -131,6 +136,7 @@ function findUnresponsiveNodes(model: ClusterModel): Unreachable[] {
       silent.set(to, Math.max(silentSince, silent.get(to) ?? 0))
     }
   }
+
   return [...silent].flatMap(([node, since]) => {
     const known = model.find(node)
     return known === undefined || known.isSelf ? [] : [{ node, since, isConnected: true }]
@@ -147,11 +153,13 @@ function classifyUnreachableNodes(all: readonly Unreachable[], model: ClusterMod
   const here = membersOf(model).filter((node) => !names.has(node.name) && (node.isSelf || node.sees !== undefined))
   const reachable = new Set([model.self, ...here].map(({ name }) => hostOf(name)))
   const onUnreachableHosts = all.filter(({ node }) => !reachable.has(hostOf(node)))
+
   const split = onUnreachableHosts.filter((one) => {
     return onUnreachableHosts.some(
       (other) => other !== one && Math.abs((one.since ?? 0) - (other.since ?? 0)) < CORRELATION_WINDOW_MS,
     )
   })
+
   const single = all.filter((one) => !split.includes(one))
   const found = single.map(({ isConnected, node, since }): Found => {
     const base = { subject: nameOf(node), nodes: [node], since }
@@ -160,6 +168,7 @@ function classifyUnreachableNodes(all: readonly Unreachable[], model: ClusterMod
     return { ...base, kind: 'silent', reason: null, noted: true, advice: TIMED_OUT_ADVICE, command, dismissible: true }
   })
   if (split.length === 0) return found
+
   const nodes = split.map(({ node }) => node).sort(compareNames)
   const short = (names: readonly string[]): string => listOf(names.map(nameOf), 8, ' ')
   const reason = `here: ${short(here.map(({ name }) => name).sort(compareNames))} | unreachable: ${short(nodes)}`
@@ -182,12 +191,14 @@ function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, n
     const key = [from, to].sort().join(' ')
     found.set(key, [...(found.get(key) ?? []), pair])
   }
+
   return Array.from(found.values(), (both): Found => {
     const [{ from, to }] = both as [OddPair]
     const errors = both.flatMap((pair) => {
       const error = model.find(pair.from)?.links.find((link) => link.to === pair.to)?.error
       return error == null ? [] : [stripNodeName(error.reason, pair.to)]
     })
+
     return {
       kind: 'cut',
       subject:
@@ -234,10 +245,13 @@ function findMissingNodes(departed: readonly DepartureReport[], model: ClusterMo
   const found = new Map<string, Found>()
   for (const node of model.nodes) {
     if (node.state !== 'connecting') continue
+
     const failure = findConnectFailure(node.name, model)
     const departure = gone.get(node.name)
+
     // A node that shut down gracefully is reported only if it is running again.
     if (departure !== undefined && (!departure.left || failure?.runs !== true)) continue
+
     const cure = failure?.runs === true ? failure.cure : {}
     const base = about(node, 'missing', nameOf, failure?.reason ?? null)
     const times = [...model.nodes].flatMap(({ links, name }) => {
@@ -245,8 +259,10 @@ function findMissingNodes(departed: readonly DepartureReport[], model: ClusterMo
         ? (lostAt(name, node.name, model) ?? [])
         : []
     })
+
     found.set(node.name, { ...base, ...cure, since: Math.min(node.since, ...times), noted: true })
   }
+
   for (const { refusals } of model.nodes) {
     for (const { at, node, reason } of refusals) {
       if (found.has(node) || model.isUp(node) || gone.get(node)?.left === false) continue
@@ -254,5 +270,6 @@ function findMissingNodes(departed: readonly DepartureReport[], model: ClusterMo
       found.set(node, { ...base, kind: 'missing', noted: true })
     }
   }
+
   return [...found.values()]
 }

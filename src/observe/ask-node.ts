@@ -44,6 +44,7 @@ export async function ask(
   options: AskOptions,
 ): Promise<unknown> {
   if (!node.serviceHost.isConnected(atom(name))) throw new AskError('none', 'it is not connected')
+
   const request = tuple(atom(kind), REPORT_VERSION, JSON.stringify(question))
   let reply: Term
   try {
@@ -51,11 +52,14 @@ export async function ask(
   } catch (error) {
     throw asAskError(error)
   }
+
   if (!isTuple(reply) || reply.length !== 2) throw new AskError('invalid', 'its response is malformed')
+
   const [status, answer] = reply
   if (status === atom('error')) throw errorFromReply(answer)
   if (status !== atom('ok') || typeof answer !== 'string') throw new AskError('invalid', 'its response is malformed')
   if (answer.length > MAX_ANSWER) throw new AskError('invalid', 'its response is too long')
+
   try {
     return JSON.parse(answer)
   } catch (error) {

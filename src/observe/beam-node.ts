@@ -76,6 +76,7 @@ export async function identifyBeam(node: LocalNode, name: string, options: AskOp
   const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = results
   const elixir = await elixirVersion(node, name, options)
   const gleam = elixir === undefined && (await runsGleam(node, name, options))
+
   return {
     runtime: elixir !== undefined ? 'elixir' : gleam ? 'gleam' : 'erlang',
     versions: { otp: toText(otp), erts: toText(erts), ...(elixir === undefined ? {} : { elixir }) },
@@ -137,6 +138,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
       options,
     )
   }
+
   const running = await call(node, name, 'application', 'which_applications', [], options)
   const applications = Array.isArray(running) ? running.flatMap((it) => (isTuple(it) ? [it[0]] : [])) : []
   const masters = (await callForEach('application_controller', 'get_master', applications)).filter(isPid)
@@ -145,6 +147,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
   )
   const found: SupervisorView[] = []
   let level = tops.filter(isPid)
+
   for (let depth = 0; depth < MAX_TREE_DEPTH && level.length > 0 && found.length < MAX_SUPERVISORS; depth++) {
     // Only supervisors understand the calls below. Any other process could crash on them.
     const kinds = await callForEach('proc_lib', 'translate_initial_call', level)
@@ -157,6 +160,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
     const lists = new Map(
       (await callForEach('supervisor', 'which_children', short)).map((list, at) => [short[at], list]),
     )
+
     level = []
     for (const [at, pid] of pids.entries()) {
       const list = lists.get(pid)
@@ -173,10 +177,12 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
         children: children.map((child) => beamChild(child as Tuple)).reverse(),
         childCount: counts[at] as number,
       })
+
       for (const [, child, type] of children as Tuple[])
         if (type === atom('supervisor') && isPid(child)) level.push(child)
     }
   }
+
   return found.slice(0, MAX_SUPERVISORS)
 }
 

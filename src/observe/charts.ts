@@ -58,6 +58,7 @@ export class Charts {
       }
       if (series.size === 0) this.#nodes.delete(node)
     }
+
     for (const [node, sample] of values) this.#put(node, COLUMNS - 1, sample)
     this.#view = undefined
     return { at, nodes: Object.fromEntries([...values].filter(([node]) => this.#nodes.has(node))) }
@@ -79,6 +80,7 @@ export class Charts {
       series = new Map()
       this.#nodes.set(node, series)
     }
+
     for (const [metric, value] of Object.entries(values)) {
       if (!METRICS.has(metric)) continue
       let points = series.get(metric)

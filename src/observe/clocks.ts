@@ -16,6 +16,7 @@ export function wrongClocks(model: ClusterModel, nameOf: NameOf): Found[] {
   const skewed = sorted.filter((node) => minimumSkew(node, median) !== 0)
   const [first] = skewed
   if (first === undefined) return []
+
   if (nodes.length === 2) {
     const pair = nodes as [KnownNode, KnownNode]
     const names = pair.map(({ name }) => (isVisitor(name) ? 'this machine' : nameOf(name)))
@@ -26,6 +27,7 @@ export function wrongClocks(model: ClusterModel, nameOf: NameOf): Found[] {
       { kind: 'clock', subject, reason, nodes: pair.map(({ name }) => name).filter((name) => !isVisitor(name)), since },
     ]
   }
+
   const members = skewed.filter(({ name }) => !isVisitor(name))
   return members.map((node): Found => {
     const difference = minimumSkew(node, median)

@@ -72,12 +72,15 @@ export class ClusterModel {
       // A stale report may still list a node that has gone down since the report was made.
       for (const name of sees) if ((this.#departures.get(name)?.at ?? 0) <= answeredAt) seen.add(name)
     }
+
     const wanted = this.#wanted()
     const lost = new Set<string>()
     for (const { left, node, ours } of this.#departures.values()) if (!left && ours) lost.add(node)
     for (const name of [...own.keys(), ...seen, ...wanted, ...lost]) this.#add(name, now)
+
     for (const node of [...this.#nodes.values()]) {
       if (node.isSelf) continue
+
       const link = own.get(node.name)
       if (link?.state === 'connected') {
         node.become('connected', now)
@@ -85,11 +88,13 @@ export class ClusterModel {
         if (this.self.tsunagiPeers.has(node.name)) node.becomeTsunagi()
         continue
       }
+
       if (node.state === 'connected') node.disconnected()
       if (seen.has(node.name)) node.become('remote', now)
       else if (link?.state === 'barred') node.become('barred', now)
       else if (wanted.has(node.name)) node.become('connecting', now)
       else node.become('down', now)
+
       if (node.answer.state !== 'none') node.fail('none', 'it is not connected')
       const isForgotten = node.state === 'down' && now - node.since > DOWN_NODE_TTL_MS && !lost.has(node.name)
       if (isForgotten) this.#nodes.delete(node.name)
@@ -123,6 +128,7 @@ function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, Depar
   for (const { departures } of nodes) {
     for (const departure of departures) all.set(departure.node, [...(all.get(departure.node) ?? []), departure])
   }
+
   const latest = new Map<string, DepartureReport>()
   for (const [node, seen] of all) {
     const last = seen.reduce((a, b) => (b.at > a.at ? b : a))
@@ -130,6 +136,7 @@ function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, Depar
     const at = Math.min(...same.map(({ at }) => at))
     latest.set(node, { ...last, at, left: same.some(({ left }) => left) })
   }
+
   return latest
 }
 
@@ -165,6 +172,7 @@ export class OddPairs {
         found.set(`${node.name} ${other}`, { kind, from: node.name, to: other, since: now })
       }
     }
+
     for (const key of this.#firstSeen.keys()) if (!found.has(key)) this.#firstSeen.delete(key)
     for (const [key, pair] of found) {
       const first = this.#firstSeen.get(key)
@@ -173,9 +181,11 @@ export class OddPairs {
         this.#firstSeen.set(key, { pair: { ...pair, since: first.pair.since }, at: first.at })
       }
     }
+
     this.#isPending = [...this.#firstSeen.values()].some(
       ({ at, pair }) => now - at < SETTLE_TIME_MS && !isVisitor(pair.from),
     )
+
     this.#pairs = [...this.#firstSeen.values()].filter((it) => isSettled(it, model, now)).map(({ pair }) => pair)
   }
 }
@@ -188,6 +198,7 @@ function findMissingPeers(node: KnownNode, sees: ReadonlySet<string>, model: Clu
     if (state === 'barred') barred.add(to)
     else if (wantedBy.length > 0) wanted.add(to)
   }
+
   const missed: string[] = []
   for (const other of model.nodes) {
     if (other === node || sees.has(other.name) || barred.has(other.name) || !model.isUp(other.name)) continue
@@ -195,6 +206,7 @@ function findMissingPeers(node: KnownNode, sees: ReadonlySet<string>, model: Clu
     const areVisible = isVisibleBeam(node, model) && isVisibleBeam(other, model)
     if (isReported || wanted.has(other.name) || areVisible) missed.push(other.name)
   }
+
   return missed
 }
 

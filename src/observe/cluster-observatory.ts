@@ -117,16 +117,19 @@ class ClusterObservatory implements Observatory {
     this.self = node.name
     this.#node = node
     this.#reporter = reporterOf(node, wallClock)
+
     const now = this.#now
     this.#model = new ClusterModel(node.name, now)
     this.#timeline = new Timeline(now, 1000, (name) => namesIn(this.#model)(name))
     this.#charts = new Charts(now)
     this.#columnAt = node.serviceHost.clock.now()
     this.#requests = new Requests(this.#model, this.#reporter)
+
     this.#poller = new NodePoller(node, () => this.#now, {
       onReport: (known, report) => this.#recordHistory(known, report),
       onPeerChange: (known, peer, isUp) => this.#recordPeerChange(known, peer, isUp),
     })
+
     this.#reportSelf(ALL_PARTS)
     this.#verdict = this.#verdicts.write(this.#model, this.#pairs.pairs, now)
     const instance = randomBytes(9).toString('base64url')
@@ -144,10 +147,12 @@ class ClusterObservatory implements Observatory {
         verdict: this.#verdict,
       }),
     })
+
     this.#stop = [
       this.#reporter.journal.follow(() => this.#updateSoon()),
       node.serviceHost.closeFirst(() => this.close()),
     ]
+
     this.#runRound()
   }
 
@@ -212,12 +217,15 @@ class ClusterObservatory implements Observatory {
   /** Asks all nodes for reports and schedules the next round. */
   #runRound(): void {
     if (this.#closed) return
+
     const { clock } = this.#node.serviceHost
     const now = clock.now()
     const pollMode = this.#pollMode
+
     // Rounds can come slightly early.
     const wantsAll = now - this.#allPartsAt >= FULL_REPORT_INTERVAL_MS[pollMode] * 0.9
     if (wantsAll) this.#allPartsAt = now
+
     const parts = wantsAll ? ALL_PARTS : [...new Set([...this.#followers.parts, ...this.#partsWithProblems()])]
     this.#reportSelf(parts)
     const poll = { parts, watched: pollMode === 'watched', beamInterval: BEAM_POLL_INTERVAL_MS[pollMode] }
@@ -304,15 +312,18 @@ class ClusterObservatory implements Observatory {
   /** Recomputes everything derived from the reports, and sends the changes to followers. */
   #update(): void {
     if (this.#closed) return
+
     this.#roundTimeout?.cancel()
     this.#roundTimeout = undefined
     const now = this.#now
     this.#model.update(now)
     this.#pairs.update(this.#model, now)
+
     const verdict = this.#verdicts.write(this.#model, this.#pairs.pairs, now)
     this.#verdict = { ...verdict, settled: verdict.settled && !this.#pairs.isPending }
     this.#recordProblems()
     this.#sections.invalidate()
+
     const column = this.#addColumn()
     const events = this.#timeline.takeChanges()
     if (this.#followers.size === 0) return

@@ -178,6 +178,7 @@ export class KnownNode {
     if (isNewRun) this.#resetCounters()
     this.#report = report
     if (this.#reading === undefined || report.at > this.#reading.at) this.#measure(report)
+
     const revision = isNewRun ? 0 : this.lastEvent.revision
     this.lastEvent = { run: report.run, revision: Math.max(revision, ...report.events.map((event) => event.revision)) }
     this.facts = this.#toFacts(report)
@@ -199,6 +200,7 @@ export class KnownNode {
     const { os, runtime, startedAt, versions } = identity
     const memoryOf = (kind: string): number | null => memory[kind] ?? null
     this.identity = identity
+
     this.facts = {
       ...UNKNOWN_FACTS,
       runtime,
@@ -219,10 +221,12 @@ export class KnownNode {
       processes: { count: processes, names: nameCount, mailbox: null, runQueue },
       os,
     }
+
     this.links = [
       ...visible.map((to) => beamLink(this.name, to, 'visible')),
       ...hidden.map((to) => beamLink(this.name, to, 'hidden')),
     ].sort(byPeer)
+
     this.processes = { node: this.name, count: processes, names, nameCount, top: [] }
     this.#markResponded(now)
   }
@@ -277,6 +281,7 @@ export class KnownNode {
         ? []
         : [{ subject: tls.subject, expires: tls.expires, of: to }]
     })
+
     return {
       runtime: 'typescript',
       version: versions.tsunagi ?? null,
@@ -316,11 +321,13 @@ export class KnownNode {
       const views = topologies.map((topology) => ({ ...topology, node: this.name, actions: node.actions }))
       this.topologies = views.sort((a, b) => (a.name < b.name ? -1 : 1))
     }
+
     if (processes !== null) this.processes = { ...processes, node: this.name }
     if (stores !== null) {
       this.stores = stores
       this.storesAt = now
     }
+
     if (pubsubs !== null && at !== this.#previousPubSubs?.at) {
       this.pubsubs = pubsubs.map((pubsub) => this.#toKnownPubSub(pubsub, at))
       this.#previousPubSubs = { at, pubsubs }
@@ -345,6 +352,7 @@ export class KnownNode {
     const rate = (count: 'published' | 'received' | 'delivered'): number => {
       return before === undefined ? 0 : perSecond(pubsub[count] - before[count], seconds)
     }
+
     const counts: PubSubNode = {
       node: this.name,
       subscriptions,
@@ -356,6 +364,7 @@ export class KnownNode {
       droppedBy,
       retained,
     }
+
     return { name, engine, counts, top }
   }
 

@@ -50,13 +50,16 @@ export class NodePoller {
    */
   async poll(known: KnownNode, options: PollOptions): Promise<void> {
     if (known.asking || known.state !== 'connected') return
+
     const now = this.#node.serviceHost.clock.now()
     const { state } = known.answer
     const isBeam = known.confirmed && known.isBeam
     const interval =
       state === 'refused' || state === 'invalid' ? RETRY_AFTER_REJECTION_MS : isBeam ? options.beamInterval : 0
+
     // Rounds can come slightly early.
     if (now - known.askedAt < interval * 0.9) return
+
     known.asking = true
     known.askedAt = now
     try {

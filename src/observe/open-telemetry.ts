@@ -82,6 +82,7 @@ class OpenTelemetryTracer implements CallTracer {
     // Methods and span names should have low cardinality, so they don't include pids.
     const method = what === 'rpc' ? target : target.startsWith('#Pid<') ? 'call' : `${target}/call`
     const service = what === 'rpc' ? target.slice(0, target.indexOf(':')) : target
+
     const attributes = {
       'rpc.system.name': 'erlang',
       'rpc.method': method,
@@ -90,6 +91,7 @@ class OpenTelemetryTracer implements CallTracer {
       'tsunagi.node': self,
       'tsunagi.peer': node,
     }
+
     return this.#tracer.startSpan(method, { kind, attributes }, parent)
   }
 

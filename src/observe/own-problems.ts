@@ -30,6 +30,7 @@ function* processProblems(node: KnownNode, nameOf: NameOf): Iterable<Found> {
   const on = (kind: ProblemKind, item: string, reason: string, since?: number): Found => {
     return { kind, subject: `${item} on ${at}`, reason, nodes: [name], item, since }
   }
+
   for (const failure of failures) {
     const { child, firstAt, gaveUp, lastAt, supervisor } = failure
     if (gaveUp) yield { ...on('gave-up', supervisor, formatCrashes(failure), lastAt), noted: true }
@@ -37,15 +38,18 @@ function* processProblems(node: KnownNode, nameOf: NameOf): Iterable<Found> {
       yield { ...on('crashes', child || supervisor, formatCrashes(failure), firstAt), noted: true }
     }
   }
+
   for (const { grows, messages, process } of mailboxes) {
     if (messages < MANY_MESSAGES) continue
     const reason = `${messages.toLocaleString('en')} unread messages${grows ? ', growing' : ''}`
     yield on('mailbox', process, reason, node.onset(`mailbox ${process}`))
   }
+
   const loopDelayMs = facts.eventLoop?.p99 ?? 0
   if (loopDelayMs > SLOW_LOOP) {
     yield { ...about(node, 'slow', nameOf, `${Math.round(loopDelayMs)} ms late`), since: node.onset('slow') }
   }
+
   for (const topology of topologies) {
     const [reason] = topology.errors
     if (reason !== undefined) {
@@ -69,17 +73,21 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NameOf): It
   const { facts, links, name } = node
   for (const { full, rtt, state, to } of links) {
     if (isVisitor(to)) continue
+
     const pair = { nodes: [name, to], links: [{ from: name, to }] }
     if (full) {
       const since = node.onset(`full ${to}`)
       yield { ...pair, kind: 'full', subject: `${nameOf(name)} to ${nameOf(to)}`, reason: null, since }
     }
+
     const peer = model.find(to)
     // If both ends report on this connection, only the node whose name sorts first reports the latency.
     if (full || state !== 'connected' || (name > to && peer !== undefined && isCurrent(peer) && peer.isTsunagi))
       continue
+
     const isBusy = [facts, peer?.facts].some((facts) => (facts?.eventLoop?.p99 ?? 0) > BUSY_EVENT_LOOP_MS)
     if (rtt === null || rtt.last < DISTANT || isBusy) continue
+
     const reason = `round trips take ${(rtt.last / 1000).toPrecision(2)} s`
     const since = node.onset(`distant ${to}`)
     yield { ...pair, kind: 'distant', subject: `${nameOf(name)} and ${nameOf(to)}`, reason, since }
@@ -111,6 +119,7 @@ function* refusedCertificates(model: ClusterModel, now: number, nameOf: NameOf):
       if (state !== 'connected' && error?.code === 'ERR_CONNECT_TLS_EXPIRED') refused.add(to)
     }
   }
+
   for (const name of refused) {
     const node = model.find(name)
     if (node === undefined || isCurrent(node)) continue
@@ -136,6 +145,7 @@ type Shortage = VitalsReport['shortages'][number]
 /** Finds problems in the health data that the node collects continuously. */
 function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf: NameOf): Iterable<Found> {
   if (vitals === undefined) return
+
   const at = nameOf(name)
   for (const shortage of vitals.shortages) yield shortageFinding(shortage, name, at, facts.os?.host ?? name)
   for (const { cause, firstAt, lastAt, messages, pubsub } of vitals.losses) {
@@ -152,8 +162,10 @@ function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf:
       ...(advice === undefined ? {} : { advice }),
     }
   }
+
   for (const { firstAt, kind, lastAt, node, subject, times, until } of vitals.relapses) {
     if (now >= until) continue
+
     const base = { since: firstAt, noted: true, clearsAt: until }
     if (kind === 'restarts') {
       const shown = subject === node ? nameOf(node) : subject
@@ -188,8 +200,10 @@ function shortageFinding(
     const reason = `${sizeText(limit - used)} of ${sizeText(limit)} free${full ? '' : end}`
     return { ...base, kind: full ? 'disk-full' : 'disk', subject: `${path} on ${at}`, reason, item: path }
   }
+
   const reason = `${sizeText(used)} of ${sizeText(limit)} used${end}`
   if (kind === 'heap') return { ...base, kind: 'memory', subject: at, reason, item: kind }
+
   const subject = kind === 'container' ? `the container of ${at}` : `the machine ${host}`
   return {
     ...base,

@@ -67,9 +67,11 @@ export class Requests {
   async act(action: Action, by: string, options: AskOptions): Promise<ActionResult> {
     const { journal, node } = this.#reporter
     if (action?.action === 'dismiss') return this.#dismiss(action, by)
+
     const request = checkAction(action, by)
     const name = action.node ?? node.name
     if (name === node.name) return actOn(this.#reporter, request)
+
     try {
       const answer = await ask(node, name, 'act', request, { ...options, timeout: ACTION_TIMEOUT_MS })
       const result = readAnswer(answer, fields(actionResultFields))
@@ -102,16 +104,19 @@ export class Requests {
     if (this.#tails.size >= MAX_TAILS) {
       throw new TsunagiError('ERR_LIMIT', `${MAX_TAILS} tails are already open, which is the limit`)
     }
+
     const { clock } = node.serviceHost
     let second = 0
     let shown = 0
     let skipped = 0
+
     const subscription = pubsub.subscribe<Term>(topic, {
       pattern: topic.includes('*'),
       onMessage: (message, info) => {
         const now = Math.floor(clock.now() / 1000)
         if (now !== second) [second, shown] = [now, 0]
         if (++shown > MAX_TAIL_RATE) return void skipped++
+
         // Print more than the limit, so that truncation can be detected.
         const text = print(message, { length: 2 * MAX_MESSAGE_LENGTH })
         listener({
@@ -122,9 +127,11 @@ export class Requests {
           cut: text.length > MAX_MESSAGE_LENGTH,
           skipped,
         })
+
         skipped = 0
       },
     })
+
     this.#tails.add(subscription)
     return () => {
       this.#tails.delete(subscription)
@@ -145,6 +152,7 @@ export class Requests {
       if (node !== undefined) return node
       throw new TsunagiError('ERR_NOT_FOUND', `unknown node ${query.node}`)
     }
+
     const isStore = query.list === 'keys'
     // `checkQuery` guarantees that queries for all other lists specify a node.
     const name = isStore ? query.store : query.list === 'topics' ? query.pubsub : ''
@@ -168,6 +176,7 @@ export class Requests {
         }
       }),
     )
+
     // Store keys are replicated to every node, so keep only one hit per key.
     const found = new Map<string, SearchHit>()
     for (const hit of pages.flat()) {
@@ -175,6 +184,7 @@ export class Requests {
       const key = JSON.stringify([kind, name, of, kind === 'key' ? '' : node])
       if (!found.has(key)) found.set(key, hit)
     }
+
     const hits = [...found.values()].sort((a, b) => Number(b.name === wanted) - Number(a.name === wanted))
     return { items: hits.slice(0, limit), total: null, more: hits.length > limit }
   }
@@ -220,13 +230,16 @@ function checkQuery(query: PageQuery): PageQuestion {
   if (query.list === 'keys' && typeof query.store !== 'string') {
     throw new OptionError('store', query.store, 'the name of a store')
   }
+
   if (query.list === 'topics' && typeof query.pubsub !== 'string') {
     throw new OptionError('pubsub', query.pubsub, 'the name of a pub/sub')
   }
+
   const requiresNode = query.list === 'processes' || query.list === 'names' || query.list === 'supervisors'
   if (requiresNode && typeof (query as PageQuery).node !== 'string') {
     throw new OptionError('node', query.node, 'the name of a node')
   }
+
   try {
     return pageQuestion(query, '')
   } catch (error) {

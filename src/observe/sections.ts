@@ -97,6 +97,7 @@ export class Sections {
   #current(name: SectionName): CachedSection {
     const before = this.#cache.get(name)
     if (before?.isStale === false) return before
+
     const value = SECTION_BUILDERS[name](this.#sources)
     const text = JSON.stringify(name === 'overview' ? { ...value, at: 0 } : value)
     if (before?.text === text) {
@@ -105,6 +106,7 @@ export class Sections {
       if (name === 'overview') Object.assign(before.value, value)
       return before
     }
+
     const current = { value, text, isStale: false, isChanged: true }
     this.#cache.set(name, current)
     return current
@@ -116,6 +118,7 @@ function buildOverview(model: ClusterModel, facts: OverviewFacts): Overview {
   const up = nodes.filter((node) => model.isUp(node.name))
   const links = new Set<string>()
   for (const node of up) for (const other of node.sees ?? []) links.add([node.name, other].sort().join(' '))
+
   return {
     ...facts,
     self: model.self.name,
@@ -142,6 +145,7 @@ function findBusiest(model: ClusterModel): Busiest {
     const items = nodes.flatMap(getItems).filter((item) => value(item) > threshold)
     return items.sort((a, b) => value(b) - value(a)).slice(0, MAX_BUSIEST)
   }
+
   return {
     mailboxes: top(
       ({ mailboxes, name }) => mailboxes.map(({ messages, process }) => ({ node: name, process, messages })),
@@ -189,6 +193,7 @@ function buildNodes(model: ClusterModel): NodesView {
       actions: isSelf || (sees !== undefined && facts.actions),
     }
   })
+
   return { nodes: views, total: nodes.length }
 }
 
@@ -285,6 +290,7 @@ function buildPubSubs(model: ClusterModel): PubSubsView {
       topicCount: parts.reduce((sum, { part: { counts, top } }) => sum + counts.topics - top.length, topics.length),
     }
   })
+
   return { pubsubs, total: groups.length }
 }
 
@@ -298,10 +304,12 @@ function mergeTopics(parts: readonly Part<KnownPubSub>[]): TopicView[] {
       known.nodes.push({ node: node.name, subscribers })
     }
   }
+
   const views = Array.from(topics.values(), ({ nodes, pattern, topic }): TopicView => {
     nodes.sort((a, b) => b.subscribers - a.subscribers)
     return { topic, pattern, subscribers: nodes.reduce((sum, it) => sum + it.subscribers, 0), nodes }
   })
+
   return views.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
 }
 
@@ -318,10 +326,12 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreVie
   for (const { part } of parts) {
     if (part.loader !== null) loaders.set(part.loader, (loaders.get(part.loader) ?? 0) + 1)
   }
+
   const [mostReported] = [...loaders].sort((a, b) => b[1] - a[1])
   // `reporting` sorts this node first.
   const first = parts[0]?.part
   const functions = mergeFunctions(parts)
+
   return {
     name,
     engine: first?.engine ?? '',
@@ -354,5 +364,6 @@ function mergeFunctions(parts: readonly Part<StoreReport>[]): FunctionView[] {
       else if (error !== null) known.errors.push({ node: node.name, reason: error })
     }
   }
+
   return [...found.values()].sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
 }

@@ -51,9 +51,11 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NameOf
     const since = problemStart([{ node, store }])
     yield { kind: 'disk-full', subject, reason, nodes: [node.name], item: path, since }
   }
+
   const withReason = rest.find(({ store }) => store.missing !== null)
   const [first] = rest
   if (first === undefined) return
+
   const { node, store } = withReason ?? first
   const shownAt = Math.max(...rest.map(({ node }) => node.storesAt))
   yield {
@@ -93,6 +95,7 @@ function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NameOf
     ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
     ['engine', groupByOption(open, ({ engine }) => engine)],
   ] as const
+
   const nodes = open.map(({ node }) => node.name)
   const base = { kind: 'divided', subject: name, nodes, item: name, since: problemStart(open) } as const
   const shownAt = Math.max(...open.map(({ node }) => node.storesAt))
@@ -104,6 +107,7 @@ function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NameOf
     yield { ...base, reason: `the ${option} option is ${sides.join(', but ')}`, shownAt }
     return
   }
+
   for (const { node, store } of open) {
     const [other] = store.excluded ?? []
     if (other === undefined || !open.some(({ node }) => node.name === other.node)) continue

@@ -41,6 +41,7 @@ function describeMergedEvent({ event, peers, reporters }: MergedEvent, nameOf: (
     const last = names.pop() ?? ''
     return names.length === 0 ? last : `${names.join(', ')} and ${last}`
   }
+
   const reporterNames = formatNodes(reporters, 2)
   const peerNames = formatNodes(peers, 4)
   if (kind === 'node-up') return `${reporterNames} connected to ${peerNames}`
@@ -82,18 +83,24 @@ export class Timeline {
   /** Adds a journal entry of a node, or merges it with an existing event. Its times must be on this node's clock. */
   add(node: string, run: string, entry: EventReport): void {
     if (entry.peer !== null && isVisitor(entry.peer)) return
+
     const origin = JSON.stringify([node, run, entry.id])
     const merged = this.#byOrigin.get(origin) ?? this.#findShared(node, entry)
     if (merged === undefined) return this.#insert(node, origin, entry)
+
     const { event, links, origins, peers, reporters } = merged
     if (origins.has(origin) && entry.count <= event.count && entry.lastAt <= event.lastAt) return
+
     origins.add(origin)
     this.#byOrigin.set(origin, merged)
+
     // The other end of the same connection adds no information.
     if (peers.has(node)) return
+
     reporters.add(node)
     links.add(linkKey(node, entry.peer))
     if (entry.peer !== null) peers.add(entry.peer)
+
     // BEAM nodes cannot detect a graceful shutdown, so a report of one takes precedence over theirs.
     const outcome = entry.severity === 'info' && entry.reason !== 'replaced' ? entry : event
     merged.event = {
@@ -107,6 +114,7 @@ export class Timeline {
       severity: outcome.severity,
       reason: outcome.reason,
     }
+
     this.#events.delete(event.id)
     this.#events.set(event.id, merged)
     this.#changed(merged)
@@ -150,6 +158,7 @@ export class Timeline {
       peers: new Set(peers),
       links: new Set([linkKey(node, peer)]),
     }
+
     this.#events.set(cursor, merged)
     this.#byOrigin.set(origin, merged)
     for (const [id, oldest] of this.#events) {
@@ -157,6 +166,7 @@ export class Timeline {
       this.#events.delete(id)
       for (const it of oldest.origins) this.#byOrigin.delete(it)
     }
+
     this.#changed(merged)
   }
 

@@ -53,20 +53,24 @@ export class VerdictWriter {
     this.#alarmed = new Set(
       confirmed.filter(({ found: { kind } }) => KINDS[kind].level === 'alarm').flatMap(({ found }) => found.nodes),
     )
+
     const problems = groupProblems(confirmed).slice(0, MAX_PROBLEMS)
     const [worst] = problems
     const members = membersOf(model)
     const up = members.length === 0 ? [model.self] : members
     const text = worst?.text ?? connectionText(up, model)
     const state = JSON.stringify([worst?.kind, worst?.nodes, worst?.item, up.map((node) => node.name).sort()])
+
     if (this.#state !== state) {
       // At startup, or if nodes have only joined, the state dates from when the newest connection was established.
       const hasGrown = worst === undefined && !this.#hadProblem && up.length > this.#upCount
       this.#stateSince = hasGrown ? Math.min(now, Math.max(0, ...linkTimes(up))) || model.self.since : now
     }
+
     this.#state = state
     this.#upCount = up.length
     this.#hadProblem = worst !== undefined
+
     const since = worst?.since ?? this.#stateSince
     const level = worst?.level ?? 'good'
     const settled = confirmed.length === this.#tracked.size
@@ -93,6 +97,7 @@ export class VerdictWriter {
       tracked.counts = true
       this.#changes.push({ problem: toProblem([tracked]), at: found.since ?? tracked.firstAt, isOver: false })
     }
+
     const pending = new Set<string>()
     for (const { counts, found } of this.#tracked.values())
       if (!counts) for (const node of found.nodes) pending.add(node)
@@ -142,6 +147,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
   const reason = isSingle ? found.reason : listOf(subjects, 3)
   const what = isSingle ? one(subject) : many(group.length)
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
+
   return {
     id: isSingle ? findingId(found) : `${kind} *`,
     kind,

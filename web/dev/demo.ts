@@ -19,6 +19,7 @@ class FakeEventSource extends EventTarget {
         if (name === 'message') this.onmessage?.(event)
       }
     }
+
     this.#timer = setInterval(() => send(false), UPDATE_INTERVAL)
     setTimeout(() => {
       this.onopen?.()

@@ -415,5 +415,6 @@ export function fakePage(query: URLSearchParams): { items: unknown[]; total: num
             expiresAt: Date.now() + 60_000,
           }))
         : ['sink', 'Elixir.PingPong', HOSTILE]
+
   return { items, total: items.length, more: false }
 }

@@ -115,6 +115,7 @@ const MAX_BODY_BYTES = 16 * 1024
 /** Reads the request body as a string. Returns undefined if it is too long or not valid UTF-8. */
 export async function textOf(request: Request): Promise<string | undefined> {
   if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY_BYTES) return undefined
+
   const chunks: Uint8Array[] = []
   let size = 0
   const reader = request.body?.getReader()
@@ -128,6 +129,7 @@ export async function textOf(request: Request): Promise<string | undefined> {
     }
     chunks.push(part.value)
   }
+
   try {
     return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks))
   } catch {

@@ -81,15 +81,19 @@ export class DashboardApp {
     const target = incoming?.originalUrl ?? incoming?.url ?? url.pathname + url.search
     const address = incoming?.socket.remoteAddress ?? 'unknown'
     const connection = { address, cut: outgoing === undefined ? undefined : () => void outgoing.destroy() }
+
     if (!ALLOWED_METHODS.includes(request.method)) {
       return this.#reject('method_not_allowed', 'allowed methods: GET, HEAD, POST', {
         allow: ALLOWED_METHODS.join(', '),
       })
     }
+
     const path = pathOf(target, options.path)
     if (path === undefined) return this.#reject('bad_request', 'invalid path')
+
     const open = this.#openEndpoint(path, request.method, target)
     if (open !== undefined) return await open
+
     const visit: Visit = {
       method: request.method,
       path: path === '' ? '/' : path,
@@ -100,10 +104,13 @@ export class DashboardApp {
       address,
       localAddress: incoming?.socket.localAddress,
     }
+
     // Redirects are relative, as are the URLs in the page, because a proxy may serve the dashboard under any path.
     if (path === '' && options.path !== '') return redirect(`${basename(options.path)}/${url.search}`)
+
     // Reloading the page after a failed login sends a GET request to the form's URL.
     if (path === '/login' && request.method !== 'POST') return redirect('./')
+
     // The login request needs no credentials, because its body contains the token.
     const isLogin = visit.method === 'POST' && path === '/login'
     const refused = isLogin ? gate.checkOrigin(visit) : gate.check(visit)
@@ -138,16 +145,19 @@ export class DashboardApp {
     routes.post('/login', (c) => this.#login(c))
     routes.get('*', (c) => this.#asset(c))
     routes.all('*', () => this.#reject('not_found', 'nothing accepts POST requests at this path'))
+
     routes.onError((error) => {
       if (error instanceof TsunagiError) return toErrorResponse(error)
       throw error
     })
+
     return routes
   }
 
   #events({ env, req }: Context<Env>): Response {
     // For HEAD, Hono would call the GET handler and leave the stream open.
     if (req.method === 'HEAD') return this.#reject('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
+
     const { query } = env.visit
     const wanted = query.get('sections')?.split(',')
     const sections = wanted === undefined ? SECTIONS : SECTIONS.filter((section) => wanted.includes(section))
@@ -158,6 +168,7 @@ export class DashboardApp {
         `expected sections to be any of ${SECTIONS.join(', ')}, and since to be an event ID`,
       )
     }
+
     return this.#stream(this.#parts.feed.open(env.connection, new Set<SectionName>(sections), Number(known)))
   }
 
@@ -189,15 +200,19 @@ export class DashboardApp {
     if (!isOfType(req.header('content-type') ?? null, 'application/json')) {
       return errorAnswer(415, 'unsupported_type', 'expected application/json')
     }
+
     const text = await textOf(req.raw)
     if (text === undefined) return errorAnswer(413, 'too_long', 'expected less than 16 KiB of UTF-8')
+
     const action = parseJsonObject(text)
     if (action === undefined) return this.#reject('bad_request', 'expected an action as a JSON object')
+
     const { address } = env.connection
     logger.info(
       { address, action },
       `dashboard: a viewer at ${address} requests ${JSON.stringify(action).slice(0, 200)}`,
     )
+
     return jsonAnswer(await observatory.act(action as unknown as Action, `a viewer at ${address}`))
   }
 

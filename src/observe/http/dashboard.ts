@@ -115,6 +115,7 @@ function assemble(
   const metrics = new Metrics({ node, observatory, processMetrics, readyNodes, refusals, viewers })
   const credentials = token === undefined ? undefined : new Credentials(token, node.name)
   let page: ReturnType<typeof loadPage> | undefined
+
   const app = new DashboardApp({
     node,
     observatory,
@@ -127,12 +128,14 @@ function assemble(
     page: internals.page ?? (() => (page ??= loadPage())),
     metrics: () => metrics.answer(),
   })
+
   const listener = getRequestListener((request, bindings) => app.fetch(request, bindings as NodeBindings), {
     // A library must not replace the application's global Request and Response.
     overrideGlobalObjects: false,
     // Called if the request cannot be converted to a Request, for example without a host.
     errorHandler: () => secure(refusal('bad_request', 'invalid request')),
   })
+
   return {
     handler: (request, response) => void listener(request, response),
     fetch: (request, bindings) => app.fetch(request, (bindings ?? {}) as NodeBindings),
@@ -191,6 +194,7 @@ export class DashboardServer {
       ...LIMITS,
       ...limits,
     }
+
     const server = createServer(
       {
         connectionsCheckingInterval: checkInterval,
@@ -202,9 +206,11 @@ export class DashboardServer {
       },
       listener,
     )
+
     server.timeout = idleTimeout
     server.maxConnections = viewers + visitors
     server.maxHeadersCount = 100
+
     const dashboard = new DashboardServer(server)
     try {
       server.listen({ host, port, exclusive: true })
@@ -214,6 +220,7 @@ export class DashboardServer {
       const reason = code === 'EADDRINUSE' ? 'the port is in use (port 0 selects a free one)' : message
       throw new TsunagiError('ERR_LISTEN', `the dashboard cannot listen on ${host} port ${port}: ${reason}`, { cause })
     }
+
     return dashboard
   }
 

@@ -54,9 +54,11 @@ export class Feed {
       },
     )
     if (stream === undefined) return undefined
+
     const viewer: Viewer = { stream, sections, behind: new Set(sections), cursor }
     this.#open.add(viewer)
     this.#follow()
+
     // The cached overview has a stale `at`, because a new timestamp alone is not treated as a change.
     this.#encoded.delete('overview')
     stream.write(encodeRetry(RECONNECT_DELAY_MS))
@@ -81,6 +83,7 @@ export class Feed {
     if (column !== null) this.#encoded.delete('charts')
     const encodedColumn = column === null ? undefined : encodeEvent('column', column)
     const updates: EncodedUpdates = new Map()
+
     for (const viewer of [...this.#open]) {
       const isUpToDate = viewer.stream.room && viewer.behind.size === 0
       for (const section of sections) if (viewer.sections.has(section)) viewer.behind.add(section)
@@ -110,6 +113,7 @@ export class Feed {
       bytes = Buffer.concat(parts)
       updates.set(key, bytes)
     }
+
     behind.clear()
     const last = events.at(-1)
     if (last !== undefined) viewer.cursor = last.cursor
@@ -123,12 +127,15 @@ export class Feed {
       if (!stream.room) return
       if (section !== 'timeline' && behind.delete(section)) stream.write(this.#section(section))
     }
+
     if (!behind.has('timeline')) return
+
     for (const event of this.#observatory.since(viewer.cursor)) {
       if (!stream.room) return
       stream.write(this.#event(event))
       viewer.cursor = event.cursor
     }
+
     behind.delete('timeline')
   }
 
@@ -170,6 +177,7 @@ export function openTail(
     () => stop?.(),
   )
   if (stream === undefined) return undefined
+
   let skipped = 0
   stream.write(encodeRetry(RECONNECT_DELAY_MS))
   try {
@@ -185,6 +193,7 @@ export function openTail(
     stream.close()
     throw error
   }
+
   return stream
 }
 
@@ -230,6 +239,7 @@ export class Viewers {
       this.#refuse(connection)
       return undefined
     }
+
     const stream: ViewerStream = new ViewerStream({
       cut: connection.cut,
       onRoom,
@@ -238,6 +248,7 @@ export class Viewers {
         onEnd()
       },
     })
+
     this.#open.set(stream, connection)
     this.#heartbeat ??= this.#clock.after(HEARTBEAT_INTERVAL_MS, () => this.#sendHeartbeats())
     return stream

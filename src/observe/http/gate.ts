@@ -52,12 +52,14 @@ export class Gate {
     const refused = this.checkOrigin(visit)
     if (refused !== undefined) return refused
     if (this.#credentials === undefined || this.#credentials.isSession(header('cookie'))) return undefined
+
     const given = path === '/' && visit.method === 'GET' ? visit.query.get('token') : null
     if (given !== null) return this.logIn(visit, given)
     if (path !== '/') {
       this.#refusals.count('unauthorized')
       return unauthorized()
     }
+
     // After a click on another site's link, the browser omits the strict cookie even if it has one.
     if (header('sec-fetch-site') === 'cross-site') return reloadPage()
     return loginPage('none')
@@ -85,11 +87,13 @@ export class Gate {
       this.#refusals.count('too_many_attempts')
       return loginPage('wait', retryAfter(wait))
     }
+
     if (this.#credentials?.isToken(given) !== true) {
       this.#attempts.wrong(visit.address)
       this.#refusals.count('unauthorized')
       return loginPage('wrong')
     }
+
     return new Response(null, {
       status: 303,
       headers: {
@@ -265,6 +269,7 @@ function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<str
     wrong: '<p role="alert">Wrong token.</p>',
     wait: '<p role="alert">Too many wrong tokens. Try again in a minute.</p>',
   }
+
   const html = `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">
 <title>Tsunagi</title><style>${LOGIN_PAGE_STYLE}</style></head>
@@ -273,6 +278,7 @@ function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<str
 <input id="token" name="token" type="password" autocomplete="current-password" required autofocus><button>Log in</button>
 </form></main></body></html>
 `
+
   return page(hint === 'wait' ? 429 : 401, html, headers)
 }
 

@@ -81,6 +81,7 @@ export class Metrics {
   #register({ name, type, help, labels, samples }: MetricRow): void {
     const values = () => (this.#measurement === undefined ? [] : samples(this.#measurement))
     const options = { name, help, labelNames: labels, registers: [this.#registry] }
+
     // Counters are kept elsewhere, so each scrape sets them to their current total.
     if (type === 'gauge') {
       new Gauge({
@@ -108,6 +109,7 @@ export class Metrics {
     const presented = links
       .slice(0, MAX_CERTIFICATES)
       .flatMap(({ node: of, tls }) => (tls?.peer === undefined ? [] : [{ ...tls.peer, of }]))
+
     return {
       overview: observatory.section('overview'),
       ready: node.isReady({ nodes: readyNodes }),
@@ -149,15 +151,18 @@ class CallDurations {
       name: 'tsunagi_call_duration_seconds',
       help: 'Duration of calls from this node, by call or rpc.',
     })
+
     const incoming = new Histogram({
       ...shape,
       name: 'tsunagi_served_call_duration_seconds',
       help: 'Duration of calls to this node.',
     })
+
     const stops = [
       followCalls('call', (call) => this.#count(outgoing, call)),
       followCalls('serve', (call) => this.#count(incoming, call)),
     ]
+
     this.close = () => {
       for (const stop of stops) stop()
     }
@@ -412,6 +417,7 @@ export class MeasuredLinks {
     const measured: MeasuredLink[] = []
     const others = { bytesIn: 0, bytesOut: 0, messagesIn: 0, messagesOut: 0, queuedBytes: 0 }
     let more = false
+
     for (const link of links) {
       if (this.#named.size < MAX_PEERS) this.#named.add(link.node)
       if (this.#named.has(link.node)) {
@@ -422,6 +428,7 @@ export class MeasuredLinks {
       more = true
       for (const count of Object.keys(others) as (keyof typeof others)[]) others[count] += link[count]
     }
+
     return more ? [...measured, { ...others, name: OTHER_PEERS_LABEL, rtt: undefined }] : measured
   }
 }

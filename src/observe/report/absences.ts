@@ -88,6 +88,7 @@ export class Absences {
         else this.#replacements.crashed(name, nameless, this.#now)
       },
     })
+
     node.on('accept-failed', (_address, error) => this.#recordRefusal(error))
   }
 

@@ -57,6 +57,7 @@ export async function actOn(reporter: Reporter, request: ActionQuestion): Promis
     const code = error instanceof TsunagiError ? error.code : null
     result = { ok: false, text: shortReason(messageOf(error)), code }
   }
+
   journal.add({
     kind: 'action',
     severity: result.ok ? 'info' : 'warning',
@@ -64,6 +65,7 @@ export async function actOn(reporter: Reporter, request: ActionQuestion): Promis
     text: `${by}: ${action} ${peer ?? request.topology ?? ''}`,
     reason: result.text,
   })
+
   node.serviceHost.logger.info({ ...request, ok: result.ok }, `${by}: ${action}: ${result.text}`)
   return result
 }
@@ -81,6 +83,7 @@ async function executeAction(node: ObservedNode, { action, peer, topology: name 
     topology[action]()
     return `${topology.name} is ${topology.state}`
   }
+
   if (peer === null) throw new TsunagiError('ERR_INVALID_OPTION', 'peer: expected the name of a node')
   if (action === 'ping') {
     const { clock } = node.serviceHost
@@ -88,6 +91,7 @@ async function executeAction(node: ObservedNode, { action, peer, topology: name 
     if ((await node.ping(peer)) === 'pong') return `${peer} answered in ${(clock.now() - startedAt).toFixed(1)} ms`
     throw node.lastError(peer) ?? new TsunagiError('ERR_TIMEOUT', `${peer} did not answer`)
   }
+
   if (action !== 'connect') await node.disconnect(peer)
   if (action === 'disconnect') return `${peer} is disconnected and will not be reconnected automatically`
   await node.connect(peer)
@@ -130,6 +134,7 @@ function supervisorPage({ serviceHost }: ObservedNode, limit: number): Page<Supe
       childCount: children.length,
     }
   })
+
   return { items, total: all.length, more: all.length > items.length }
 }
 
@@ -155,10 +160,12 @@ async function searchPage(node: ObservedNode, wanted: string, limit: number): Pr
   for (const pubsub of node.pubsubs()) {
     for (const { topic } of topTopics(pubsub, limit, text)) hits.push({ kind: 'topic', name: topic, of: pubsub.name })
   }
+
   for (const store of node.stores()) {
     const { keys } = await store.findKeys({ filter: wanted, limit, scan: MAX_SCANNED_KEYS })
     for (const { key } of keys) hits.push({ kind: 'key', name: key, of: store.name })
   }
+
   // Move exact matches to the front. The sort is stable, so the remaining order is preserved.
   hits.sort((a, b) => Number(b.name === wanted) - Number(a.name === wanted))
   return { items: hits.slice(0, limit), total: null, more: hits.length > limit }
@@ -206,6 +213,7 @@ async function keyPage(
 ): Promise<Page<KeyView>> {
   const store = node.stores().find((it) => it.name === name)
   if (store === undefined) throw new OptionError('store', name, `the name of a store open on ${node.name}`)
+
   // An unfiltered first page is only a preview, so a bounded scan is enough.
   const scan = filter === null && after === null ? MAX_SCANNED_KEYS : undefined
   const page = await store.findKeys({ limit, after: after ?? undefined, filter: filter ?? undefined, scan })
@@ -216,6 +224,7 @@ async function keyPage(
     staleAt: staleAt ?? null,
     expiresAt: expiresAt ?? null,
   }))
+
   const total = page.whole && after === null ? items.length + page.more : null
   return { items, total, more: page.more > 0 || !page.whole }
 }

@@ -46,6 +46,7 @@ export class Filling {
       last.used < MIN_USAGE_RATIO * limit
     )
       return
+
     const isGrowing = completed.every(({ used }, i) => i === 0 || used > (completed[i - 1] as Window).used)
     if (!isGrowing) return undefined
     const remainingMs = ((limit - last.used) * (last.at - first.at)) / (last.used - first.used)

@@ -60,12 +60,14 @@ export class Journal {
   /** Adds an entry. Entries about CLI nodes are ignored: running the CLI every minute would evict all other events. */
   add({ kind, severity, text, reason = null, peer = null }: JournalEntry): void {
     if (peer !== null && isVisitor(peer)) return
+
     const at = this.#wallClock()
     const details = { kind, severity, peer, text: cut(text, 300), reason: reason === null ? null : shortReason(reason) }
     const key = JSON.stringify([kind, peer, details.text, details.reason])
     const before = this.#last.get(key)
     const window = kind === 'node-up' || kind === 'node-down' ? CONNECTION_MERGE_WINDOW_MS : MERGE_WINDOW_MS
     const revision = ++this.#revision
+
     if (before !== undefined && at - before.event.lastAt < window) {
       before.event = { ...before.event, revision, lastAt: at, count: before.event.count + 1 }
       this.#events.delete(before.event.id)
@@ -77,6 +79,7 @@ export class Journal {
       this.#last.set(key, stored)
       this.#dropOldest()
     }
+
     this.#listeners.call()
   }
 
@@ -144,6 +147,7 @@ export class JournalWriter {
         journal.add({ kind: 'certificate', severity: days <= 0 ? 'error' : 'warning', text, reason })
       },
     })
+
     this.followOpenParts()
   }
 
@@ -181,6 +185,7 @@ export class JournalWriter {
     const add = (text: string, peer: string | null = null): void => {
       this.#journal.add({ kind: 'topology', severity: 'info', peer, text: `topology ${name} ${text}` })
     }
+
     return follow<TopologyEvents>(topology, {
       found: (node) => add(`found ${node.name}`, node.name),
       lost: (node) => add(`no longer finds ${node}`, node),
@@ -200,6 +205,7 @@ export class JournalWriter {
     const add = (severity: 'good' | 'warning', text: string, reason: string | null = null): void => {
       this.#journal.add({ kind: 'pubsub', severity, text: `pub/sub ${pubsub.name} ${text}`, reason })
     }
+
     return follow<PubSubEvents>(pubsub, {
       'engine-up': () => add('good', 'is connected'),
       'engine-down': (error) => {

@@ -56,6 +56,7 @@ export class TrafficMeter {
       this.total = mapTraffic((key) => total[key] + traffic[key])
       deltas.set(to, traffic)
     }
+
     this.#links = new Map(links.map((link) => [link.to, link]))
     return deltas
   }
@@ -68,6 +69,7 @@ export function sampleOf(before: Reading, now: Reading): Sample {
   const busy = now.node.busyTime - before.node.busyTime
   const idle = now.node.idleTime - before.node.idleTime
   const { loopDelay, memory, processes } = now.node
+
   return {
     at: now.at,
     values: {
@@ -275,6 +277,7 @@ export class RoundTrips {
     peer.isWaiting = true
     peer.pingedAt = clock.now()
     peer.silentSince ??= peer.pingedAt
+
     try {
       const request = tuple(atom('is_auth'), atom(this.#node.name))
       await this.#node.call({ name: 'net_kernel', node: name }, request, { timeout: PING_TIMEOUT_MS })

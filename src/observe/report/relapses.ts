@@ -99,9 +99,11 @@ export class Relapses {
       before.longest = Math.max(before.longest, endedAt - before.lastAt)
       return Object.assign(before, { times: before.times + 1, lastAt: endedAt, node })
     }
+
     const created = { times: 1, firstAt: endedAt, lastAt: endedAt, longest: 0, node }
     series.delete(subject)
     series.set(subject, created)
+
     const [oldest] = series.keys()
     if (series.size > MAX_SERIES) series.delete(oldest as string)
     return created

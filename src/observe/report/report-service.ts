@@ -68,6 +68,7 @@ export class ReportService {
     this.#node = node
     this.#actions = actions
     this.#clock = serviceHost.clock
+
     const absences = absencesOf(node)
     vitalsOf(node)
     const service = serviceHost.serve(REPORTER, { binaries: 'auto', maps: 'map' }, (message) => {
@@ -75,6 +76,7 @@ export class ReportService {
       if (!isTuple(request) || request.length !== 3 || request[0] !== DISMISS || request[1] !== 1) return
       if (typeof request[2] === 'string') absences.dismiss(request[2])
     })
+
     service.callHandler = (request, from, peer) => this.#answer(request, from, peer)
   }
 

@@ -105,12 +105,14 @@ export class Reporter {
       this.#watchedAt = this.#requestedAt
       this.#busy.start()
     }
+
     this.#roundTrips.measure(ROUND_TRIP_INTERVAL_MS[watched ? 'watched' : 'unwatched'])
     const { node, times } = this
     const wants = (part: ReportQuestion['parts'][number]): boolean => parts.includes(part)
     const top = wants('processes') ? REPORT_LIMITS.processes : REPORT_LIMITS.mailboxes
     const survey = node.survey({ top, scan: REPORT_LIMITS.scan })
     const links = this.#linkReports()
+
     this.#recordConditions(survey.top)
     const topologies = wants('topologies') ? node.topologies().slice(0, REPORT_LIMITS.topologies) : null
     return {
@@ -153,6 +155,7 @@ export class Reporter {
     const { busy, idle } = this.#eventLoop.times
     const { processes, names } = node.counts
     const certificates = node.certificates()
+
     return {
       name: node.name,
       versions: { tsunagi: version, node: versions.node, v8: versions.v8, openssl: versions.openssl ?? '' },
@@ -179,6 +182,7 @@ export class Reporter {
     const { linkHighWater } = this.node.serviceHost.limits
     const links = new Map(this.node.links().map((link) => [link.node, link]))
     const peers = this.node.peers()
+
     // Connected peers come first, so that they survive if the list is truncated.
     peers.sort((a, b) => Number(b.state === 'connected') - Number(a.state === 'connected'))
     return peers.map((peer) => {
@@ -217,6 +221,7 @@ export class Reporter {
     const { clock } = this.node.serviceHost
     const { messages, top, whole } = this.node.survey({ top: REPORT_LIMITS.mailboxes, scan: REPORT_LIMITS.scan })
     this.#recordConditions(top)
+
     const ups = new Map(this.node.peers().map((peer) => [peer.node, peer.ups]))
     const links = this.node.links()
     this.#traffic.add(links.map((link) => ({ to: link.node, ups: ups.get(link.node) ?? 0, totals: link })))
@@ -226,10 +231,12 @@ export class Reporter {
       traffic: this.#traffic.total,
       queued: links.reduce((sum, { queuedBytes }) => sum + queuedBytes, 0),
     })
+
     this.#journalWriter.followOpenParts()
     this.#timer = undefined
     if (clock.now() - this.#watchedAt > BUSY_METER_IDLE_TIMEOUT_MS) this.#busy.stop()
     if (clock.now() - this.#requestedAt > SAMPLING_IDLE_TIMEOUT_MS) return
+
     this.#timerDue = clock.now() + SAMPLE_STEP
     this.#timer = clock.after(SAMPLE_STEP, () => {
       this.#checkForStall(clock.now() - this.#timerDue)
@@ -289,6 +296,7 @@ function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
   const period = (it: { readonly firstAt: number; readonly lastAt: number }) => {
     return { firstAt: times.at(it.firstAt), lastAt: times.at(it.lastAt) }
   }
+
   return {
     clockSetAt: times.at(clockSetAt),
     onsets: Object.fromEntries(Array.from(onsets.all, ([condition, at]) => [cut(condition, 320), times.at(at)])),
@@ -350,6 +358,7 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
   const connected = found.filter((it) => up.has(it))
   const missing = found.filter((it) => !up.has(it))
   const errors = lastError === undefined ? (lastResult?.errors ?? []) : [lastError.cause ?? lastError]
+
   return {
     name: cut(name, 200),
     strategy: cut(schedule.strategy, 100),
@@ -438,6 +447,7 @@ export function topTopics(pubsub: PubSub, limit: number, filter?: string): Omit<
 function storeReport(store: Store): StoreReport {
   const { role, loader, epoch, excluded = [], missing, sequence, size } = store.status
   const functions = store.functions.list()
+
   // Locks last, because there can be many.
   const roles = [...store.roles].sort((a, b) => Number(a.kind === 'lock') - Number(b.kind === 'lock'))
   return {

@@ -18,11 +18,13 @@ export async function readMemory(): Promise<Supply[]> {
     const limit = totalmem()
     found.push({ kind: 'machine', path: '', used: limit - freemem(), limit })
   }
+
   if (platform === 'linux') {
     group ??= findControlGroup('/sys/fs/cgroup', '/proc/self/cgroup')
     const used = await (await group)?.()
     if (used !== undefined) found.push({ kind: 'container', path: '', ...used })
   }
+
   return found
 }
 
@@ -48,6 +50,7 @@ export async function findControlGroup(root: string, self: string): Promise<Cgro
   for (const { file, limit, line, root: subdirectory, shared, used } of CGROUP_VERSIONS) {
     const path = line.exec(groups)?.[1]
     if (path === undefined) continue
+
     const top = join(root, subdirectory)
     // A container sees its own cgroup at the root, although the path often still refers to the host's hierarchy.
     for (let group = join(top, path); ; group = dirname(group)) {
@@ -65,9 +68,11 @@ export async function findControlGroup(root: string, self: string): Promise<Cgro
           return Number.isNaN(bytes) ? undefined : { used: Math.max(0, bytes), limit: limitBytes }
         }
       }
+
       if (group === top || group === dirname(group)) break
     }
   }
+
   return undefined
 }
 
@@ -88,14 +93,18 @@ export async function readDisks(paths: readonly string[]): Promise<Supply[]> {
       mount = findMount(path)
       if (mounts.size < MAX_MOUNTS) mounts.set(path, mount)
     }
+
     const disk = await mount
     if (disk === null || found.has(disk.device)) continue
+
     const sizes = await statfs(path).catch(() => undefined)
     if (sizes === undefined || sizes.blocks === 0) continue
+
     // Like `df`, treat blocks reserved for the superuser as neither used nor free.
     const limit = (sizes.blocks - sizes.bfree + sizes.bavail) * sizes.bsize
     found.set(disk.device, { kind: 'disk', path: disk.path, used: limit - sizes.bavail * sizes.bsize, limit })
   }
+
   return [...found.values()]
 }
 

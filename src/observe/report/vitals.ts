@@ -80,6 +80,7 @@ export class Vitals {
     this.#node = node
     this.#offset = wallClock() - clock.now()
     this.clockSetAt = clock.now()
+
     serviceHost.follow({
       up: (peer) => {
         this.#lastReceived.delete(peer.name)
@@ -94,11 +95,13 @@ export class Vitals {
         this.#flapDetector.down(name, isGraceful, nameless, clock.now())
       },
     })
+
     let timer = clock.after(CHECK_INTERVAL_MS, () => check())
     const check = (): void => {
       this.#check(clock.now())
       timer = clock.after(CHECK_INTERVAL_MS, check)
     }
+
     serviceHost.closeFirst(() => timer.cancel())
   }
 
@@ -137,14 +140,17 @@ export class Vitals {
     this.#offset = offset
     this.#updateLastReceived(now)
     this.#countLosses(now)
+
     const isUnhealthy = ({ status: { excluded, missing } }: Store): boolean => {
       return missing !== undefined || (excluded ?? []).length > 0
     }
     const unhealthy = this.#node.stores().filter(isUnhealthy)
+
     this.onsets.note(
       unhealthy.map(({ name }) => `store ${name}`),
       now,
     )
+
     if (!this.#isReading) void this.#readResources(now)
   }
 
@@ -184,11 +190,13 @@ export class Vitals {
     } finally {
       this.#isReading = false
     }
+
     const present = new Set<string>()
     for (const supply of this.#resources) {
       const { kind, limit, path, used } = supply
       const key = `${kind} ${path}`
       present.add(key)
+
       const known = this.#forecasts.get(key) ?? { filling: new Filling(), supply }
       this.#forecasts.set(key, known)
       known.supply = supply
@@ -199,6 +207,7 @@ export class Vitals {
         kind === 'disk' ? isBelow(supply, DISK_LOW_THRESHOLD) : used > MEMORY_WARNING_RATIO * limit,
       )
     }
+
     for (const key of this.#forecasts.keys()) if (!present.has(key)) this.#forecasts.delete(key)
   }
 }

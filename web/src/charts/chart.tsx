@@ -27,18 +27,22 @@ export function Chart({ title, times, lines, format }: ChartProps) {
   const data: UPlot.AlignedData = [times.map((at) => at / 1000), ...lines.map(({ values }) => [...values])]
   const latest = useRef(data)
   latest.current = data
+
   const labels = lines.map(({ label }) => label).join('\n')
 
   useEffect(() => {
     const element = box.current
     if (element === null) return undefined
+
     const draw = () => {
       plot.current?.destroy()
       plot.current = new UPlot(createChartOptions(element, labels.split('\n'), format), latest.current, element)
     }
+
     draw()
     const resized = new ResizeObserver(() => plot.current?.setSize({ width: element.clientWidth, height: HEIGHT_PX }))
     resized.observe(element)
+
     const stop = followTheme(draw)
     return () => {
       stop()
@@ -92,12 +96,14 @@ function createChartOptions(
   const color = (name: string) => style.getPropertyValue(name).trim()
   const [soft, line] = [color('--ink-faint'), color('--line')]
   const strokes = [color('--indigo'), color('--plum')]
+
   const axis: UPlot.Axis = {
     stroke: soft,
     font: `11px ${style.fontFamily}`,
     grid: { stroke: line, width: 1 },
     ticks: { show: false },
   }
+
   return {
     width: element.clientWidth,
     height: HEIGHT_PX,

@@ -22,6 +22,7 @@ export class ChartRings {
 
   add(column: ChartColumn): void {
     if (column.at <= (this.times.at(-1) ?? 0)) return
+
     for (const [node, values] of Object.entries(column.nodes)) {
       const series = this.#nodes.get(node) ?? {}
       this.#nodes.set(node, series)
@@ -29,6 +30,7 @@ export class ChartRings {
         series[metric] ??= new Array<number | null>(this.times.length).fill(null)
       }
     }
+
     this.times.push(column.at)
     if (this.times.length > COLUMNS) this.times.shift()
     for (const [node, series] of this.#nodes) {

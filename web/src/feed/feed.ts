@@ -127,11 +127,13 @@ export class Feed {
     const query = new URLSearchParams({ sections: [...this.#streamed].join(','), since: String(this.log.cursor) })
     const source = new EventSource(`api/events?${query}`)
     this.#source = source
+
     source.onopen = () => {
       this.#failures = 0
       this.#become('live')
       this.#alive()
     }
+
     source.onerror = () => this.#failed()
     for (const name of WHOLE_SECTIONS) {
       this.#on(source, name, (section: View[typeof name]) => {
@@ -140,14 +142,17 @@ export class Feed {
         this.#notify(name)
       })
     }
+
     this.#on(source, 'charts', (charts: View['charts']) => {
       this.charts = new ChartRings(charts)
       this.#notify('charts')
     })
+
     this.#on(source, 'column', (column: ChartColumn) => {
       this.charts?.add(column)
       this.#notify('charts')
     })
+
     this.#on(source, 'timeline', (event: TimelineEvent) => {
       this.log.add(event)
       this.#notify('timeline')

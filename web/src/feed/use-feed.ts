@@ -58,5 +58,6 @@ export function useNow(): number {
       tickTimer = undefined
     }
   }, [])
+
   return now
 }

@@ -29,11 +29,13 @@ export function usePage<Q extends PageQuery>(query: Q): PageState<Q> {
       }
       if (!stop.signal.aborted) timer = setTimeout(() => void poll(), POLL_INTERVAL_MS)
     }
+
     let timer = setTimeout(() => void poll(), DEBOUNCE_MS)
     return () => {
       stop.abort()
       clearTimeout(timer)
     }
   }, [words])
+
   return state
 }

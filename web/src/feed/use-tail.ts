@@ -36,10 +36,12 @@ export function useTail(pubsub: string, topic: string, paused: boolean): Tail {
       become('paused')
       return undefined
     }
+
     become('connecting')
     const source = new EventSource(`api/tail?${new URLSearchParams({ pubsub, topic })}`)
     let rendering: ReturnType<typeof setTimeout> | undefined
     source.onopen = () => become('live')
+
     // The browser reconnects automatically, unless the server has refused the request.
     source.onerror = () => become('lost')
     source.onmessage = (event: MessageEvent<string>) => {
@@ -50,6 +52,7 @@ export function useTail(pubsub: string, topic: string, paused: boolean): Tail {
         render(undefined)
       }, RENDER_INTERVAL_MS)
     }
+
     return () => {
       clearTimeout(rendering)
       source.close()

@@ -16,6 +16,7 @@ export function Banner() {
       </div>
     )
   }
+
   if (state === 'paused') {
     return (
       <div class="banner" role="status">
@@ -26,5 +27,6 @@ export function Banner() {
       </div>
     )
   }
+
   return null
 }

@@ -37,6 +37,7 @@ export function Notices() {
       listeners.delete(setShown)
     }
   }, [])
+
   return (
     <div class="notices" role="status">
       {shown.map(({ id, level, text }) => (

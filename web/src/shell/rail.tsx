@@ -23,6 +23,7 @@ export function Rail({ current }: { readonly current: Panel }) {
     nodes: overview?.counts.nodes,
     links: overview?.counts.links,
   }
+
   return (
     <header class="rail">
       <a class="brand" href={hrefOf('')}>

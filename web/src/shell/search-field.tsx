@@ -9,6 +9,7 @@ export function SearchField() {
     const text = String(new FormData(event.currentTarget as HTMLFormElement).get('text') ?? '').trim()
     location.hash = hrefOf('search', undefined, text === '' ? {} : { filter: text })
   }
+
   return (
     <search>
       <form onSubmit={onSubmit}>

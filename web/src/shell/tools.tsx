@@ -14,6 +14,7 @@ export function Tools({ onHelp }: { readonly onHelp: () => void }) {
   const paused = useFeedState() === 'paused'
   const [, render] = useReducer((count: number, _: undefined) => count + 1, 0)
   useEffect(() => followTheme(() => render(undefined)), [])
+
   const other = currentTheme() === 'dark' ? 'light' : 'dark'
   return (
     <div class="tools">

@@ -24,11 +24,13 @@ export function Verdict() {
       </div>
     )
   }
+
   const { verdict } = overview
   const tone = TONES[verdict.level]
   const [worst] = verdict.problems
   const what = pickHeading(verdict)
   const lost = state === 'lost'
+
   return (
     <div class="verdict" data-level={lost ? 'plain' : tone}>
       {tone === 'good' ? <GoodIcon /> : tone === 'warn' ? <WarnIcon /> : <BadIcon />}
@@ -71,6 +73,7 @@ function Sentence({ verdict }: { readonly verdict: VerdictView }) {
       </>
     )
   }
+
   const [worst] = verdict.problems
   return (
     <>
@@ -87,6 +90,7 @@ function Aside({ overview }: { readonly overview: Overview }) {
     counts.typescript > 0 && `${counts.typescript} TypeScript`,
     counts.beam > 0 && `${counts.beam} BEAM`,
   ].filter((kind) => kind !== false)
+
   return (
     <p class="aside">
       {kinds.join(' and ')} · {plural(counts.links, 'link')} · seen from <span title={self}>{shortName(self)}</span>
@@ -107,6 +111,7 @@ function Announcer({ text }: { readonly text: string }) {
     }, wait)
     return () => clearTimeout(timer)
   }, [text])
+
   return (
     <p class="unseen" role="status" aria-live="polite">
       {announced}

@@ -31,6 +31,7 @@ export function edgesOf(
   const troubles = problemsByPair(problems)
   const beyond = beyondOf(problems)
   const pairs = new Map<string, LinkView[]>()
+
   // A broken connection may be reported by neither end.
   for (const id of troubles.keys()) if (id.split('\n').every((name) => drawn.has(name))) pairs.set(id, [])
   for (const link of links) {
@@ -40,6 +41,7 @@ export function edgesOf(
     if (ends === undefined) pairs.set(id, [link])
     else ends.push(link)
   }
+
   const edges = [...pairs].map(([id, ends]): Edge => {
     const [source, target] = id.split('\n') as [string, string]
     const up = ends.some(({ state }) => state === 'connected')
@@ -57,6 +59,7 @@ export function edgesOf(
       rtt: largest(ends.map(({ rtt }) => rtt?.p50 ?? null)),
     }
   })
+
   // Draw unhealthy connections on top.
   return edges.sort((a, b) => Number(a.trouble !== null) - Number(b.trouble !== null))
 }

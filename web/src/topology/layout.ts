@@ -62,15 +62,18 @@ export class Layout {
   update(names: readonly string[], edges: readonly Edge[], upright: boolean, beyond: ReadonlySet<string>): void {
     const shape = JSON.stringify([names, edges.map(({ id }) => id), upright, [...beyond]])
     if (shape === this.#shape) return
+
     const first = this.#shape === ''
     this.#shape = shape
     for (const name of this.bodies.keys()) {
       if (!names.includes(name)) this.bodies.delete(name)
     }
+
     for (const [index, name] of names.entries()) {
       if (!this.bodies.has(name))
         this.bodies.set(name, { name, side: 0, angle: 0, ...this.#entry(index, names.length) })
     }
+
     this.#divide(beyond)
     this.#simulation.nodes([...this.bodies.values()])
     this.#shapeForces(names.length, edges, upright)
@@ -185,6 +188,7 @@ export function ellipseForce(): EllipseForce {
       body.vy = (body.vy ?? 0) + (y + b * high * Math.sin(angle) - body.y) * strength * alpha
     }
   }
+
   return Object.assign(force, {
     initialize(all: readonly Body[]) {
       bodies = all

@@ -32,6 +32,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
   layout.current ??= new Layout(() => {
     if (svg.current !== null) applyLayout(svg.current, layout.current)
   })
+
   useEffect(() => () => layout.current.close(), [])
   useLayoutEffect(() => {
     layout.current.update(
@@ -68,6 +69,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
     ;(event.currentTarget as Element).setPointerCapture(event.pointerId)
     drag.current = { name, moved: false }
   }
+
   const onPointerMove = (event: PointerEvent) => {
     const matrix = svg.current?.getScreenCTM()
     if (drag.current === undefined || matrix === null || matrix === undefined) return
@@ -76,6 +78,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
     const { x, y } = new DOMPoint(event.clientX, event.clientY).matrixTransform(matrix.inverse())
     layout.current.hold(drag.current.name, x, y)
   }
+
   const onPointerUp = () => {
     if (drag.current === undefined) return
     if (drag.current.moved) layout.current.drop()
@@ -87,6 +90,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
   // The Tab key stops at one node; arrow keys move to the others.
   const entry = focused !== undefined && names.has(focused) ? focused : nodes[0]?.name
   const near = selected === undefined ? undefined : new Set([selected, ...neighboursOf(selected, edges)])
+
   return (
     <>
       {/* biome-ignore lint/a11y/useSemanticElements: an SVG group cannot be a fieldset */}
@@ -201,6 +205,7 @@ function applyLayout(svg: SVGSVGElement, layout: Layout): void {
     // Places labels on the outside, away from the links.
     element.toggleAttribute('data-above', body.y < -40)
   }
+
   for (const element of svg.querySelectorAll<SVGGElement>('[data-edge]')) {
     const [source, target] = (element.dataset.edge ?? '').split('\n').map((name) => layout.bodies.get(name))
     if (source === undefined || target === undefined) continue

@@ -20,6 +20,7 @@ export function ActionButton({ actions, label, confirm, children }: ActionButton
   const allowed = useSection('overview')?.actions === true
   const [busy, setBusy] = useState(false)
   if (!allowed) return null
+
   const run = async () => {
     if (confirm !== undefined && !window.confirm(confirm)) return
     setBusy(true)
@@ -29,6 +30,7 @@ export function ActionButton({ actions, label, confirm, children }: ActionButton
     const result = results.find(({ ok }) => !ok) ?? results.at(-1)
     if (result !== undefined) notify(result.ok ? 'good' : 'bad', result.text)
   }
+
   return (
     <button
       type="button"

@@ -16,6 +16,7 @@ export function linked(text: string, places: Places): ComponentChildren {
     .sort((a, b) => b.length - a.length)
     .map((word) => word.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&'))
   if (words.length === 0) return text
+
   const parts = text.split(new RegExp(`(?<![\\p{L}\\p{N}@._-])(${words.join('|')})(?![\\p{L}\\p{N}@_-])`, 'u'))
   return parts.map((part, index) =>
     index % 2 === 0 ? (

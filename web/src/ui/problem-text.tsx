@@ -15,6 +15,7 @@ export function ProblemText({ problem, reason = true }: ProblemTextProps) {
   const { count, item, kind, links, nodes, what } = problem
   const places = placesOf([...nodes, ...links.flatMap(({ from, to }) => [from, to])])
   if (item !== null) places.set(item, hrefOfProblem(problem))
+
   const isList = kind === 'split' || count > 1
   return (
     <>

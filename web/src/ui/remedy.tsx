@@ -14,6 +14,7 @@ export function Remedy({ problem }: { readonly problem: Problem }) {
   const buttons = useSection('overview')?.actions === true && dismissible.length > 0
   const { item, panel } = useRoute()
   const href = hrefOfProblem(problem)
+
   return (
     <>
       {advice} {href !== hrefOf(panel, item) && <a href={href}>Show it</a>}{' '}

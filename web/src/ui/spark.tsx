@@ -15,6 +15,7 @@ export function Spark({ values, label }: SparkProps) {
   let path = ''
   let area = ''
   let begun = false
+
   for (const [index, value] of values.entries()) {
     if (value !== null) {
       const point = `${x(index).toFixed(1)} ${y(value).toFixed(1)}`
@@ -26,6 +27,7 @@ export function Spark({ values, label }: SparkProps) {
     }
     begun = value !== null
   }
+
   return (
     <svg class="spark" viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label={label}>
       <path class="under" d={area} />

@@ -53,7 +53,9 @@ export function Table<Row>({
   const columns = all.filter(({ hidden }) => hidden !== true)
   const sorted = sortRows(rows, columns, sort)
   const shown = whole ? sorted : sorted.slice(0, INITIAL_ROWS)
+
   if (rows.length === 0 && empty !== undefined) return <>{empty}</>
+
   return (
     <div class="table-box">
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be reachable by keyboard */}
@@ -120,6 +122,7 @@ function Heading<Row>({ column, sort, onSort }: HeadingProps<Row>) {
       </th>
     )
   }
+
   // The first click on a numeric column shows the highest values first.
   const first = numeric === true ? `-${id}` : id
   const second = numeric === true ? id : `-${id}`
@@ -164,6 +167,7 @@ export function CopyButtons<Row>({ columns, rows }: CopyButtonsProps<Row>) {
     }
     setTimeout(() => setStatus(''), 2_000)
   }
+
   return (
     <span class="copy">
       <span role="status">{status}</span>

@@ -25,8 +25,10 @@ export function Tabs({ label, value, tabs, onChange, children }: TabsProps) {
       Home: 0,
       End: last,
     }[event.key]
+
     const tab = next === undefined ? undefined : tabs[next]
     if (next === undefined || tab === undefined) return
+
     event.preventDefault()
     onChange(tab.value)
     list.current?.querySelectorAll('button')[next]?.focus()

@@ -10,6 +10,7 @@ export function DiscoveryPanel() {
   const discovery = useSection('discovery')
   const [filter] = useParam('filter')
   if (discovery === undefined) return <Waiting />
+
   const shown = discovery.topologies.filter((topology) => matchesFilter(topology, filter))
   return (
     <>

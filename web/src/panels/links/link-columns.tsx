@@ -89,6 +89,7 @@ export function linkColumns(actions: boolean, actors: ReadonlySet<string>): read
       value: ({ error }) => (error === null ? null : `${error.code}: ${error.reason}`),
     },
   ]
+
   if (actions) {
     columns.push({
       id: 'actions',
@@ -97,6 +98,7 @@ export function linkColumns(actions: boolean, actors: ReadonlySet<string>): read
       cell: (link) => (actors.has(link.from) ? <LinkActions link={link} /> : null),
     })
   }
+
   return columns
 }
 

@@ -26,6 +26,7 @@ export function LinkState({ link }: { readonly link: LinkView }) {
     link.state === 'waiting' && link.retryAt !== null
       ? `retrying ${formatRelative(link.retryAt, now)}`
       : LABELS[link.state]
+
   return (
     <span class="stack">
       <Badge tone={link.full ? 'bad' : TONES[link.state]}>{link.full ? 'full' : text}</Badge>

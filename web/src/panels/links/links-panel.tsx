@@ -37,12 +37,15 @@ export function LinksPanel() {
   const nodes = useSection('nodes')
   const [filter] = useParam('filter')
   const [scope, setScope] = useParam('of', 'all')
+
   if (links === undefined || overview === undefined) return <Waiting />
+
   const actors = new Set(nodes?.nodes.filter(({ actions, self }) => actions || self).map(({ name }) => name))
   const rows = onePerPair(links.links, overview.self)
     .filter((link) => (scope === 'all' || link.from === overview.self) && matchesFilter(link, filter))
     // Unhealthy connections come first. The rest keep the server's order.
     .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)))
+
   return (
     <section class="card" aria-labelledby="links-title">
       <div class="panel-head">

@@ -22,6 +22,7 @@ export function MatrixList({ matrix }: { readonly matrix: MatrixView }) {
       value: slowest,
     },
   ]
+
   return <Table caption="What each node sees" columns={columns} rows={matrix.rows} keyOf={({ node }) => node} />
 }
 

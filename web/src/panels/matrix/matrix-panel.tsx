@@ -33,6 +33,7 @@ export function MatrixPanel() {
   const shown: Shown = show === 'rtt' ? 'rtt' : 'sees'
   const narrow = useNarrow()
   if (matrix === undefined) return <Waiting />
+
   const isComplete = shown === 'rtt' || matrix.nodes.length <= MAX_FULL_MATRIX_NODES
   return (
     <section class="card" aria-labelledby="matrix-title">
@@ -82,6 +83,7 @@ function InconsistentPairs({ matrix }: { readonly matrix: MatrixView }) {
       </p>
     )
   }
+
   return (
     <ul class="odd-pairs">
       {matrix.odd.map(({ kind, from, to, since }) => (

@@ -12,6 +12,7 @@ interface MatrixTableProps {
 /** The connectivity matrix, with a row for each reporting node and a column for each possible peer. */
 export function MatrixTable({ matrix, shown }: MatrixTableProps) {
   if (matrix.rows.length === 0) return null
+
   const slowest = Math.max(0.001, ...matrix.rows.flatMap(({ cells }) => cells.map((cell) => cell?.rtt?.p50 ?? 0)))
 
   return (

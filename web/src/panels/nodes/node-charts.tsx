@@ -56,7 +56,9 @@ export function NodeCharts({ node }: { readonly node: NodeView }) {
       () => undefined,
     )
   }, [])
+
   if (charts === undefined || parts === undefined) return null
+
   return (
     <ul class="charts" aria-label="The last ten minutes">
       {CHART_SPECS.map((spec) => {

@@ -20,6 +20,7 @@ export function NodeFacts({ node }: { readonly node: NodeView }) {
 
 function Facts({ title, facts }: { readonly title: string; readonly facts: readonly Fact[] }) {
   if (facts.length === 0) return null
+
   return (
     <section class="card" aria-label={title}>
       <h3>{title}</h3>
@@ -56,12 +57,14 @@ function loadFacts({ eventLoop, cpu, processes }: NodeView): Fact[] {
       ['event loop busy', formatShare(eventLoop.utilisation)],
     )
   }
+
   if (cpu !== null) facts.push(['CPU, of one core', formatShare(cpu)])
   if (processes !== null) {
     facts.push(['processes', formatCount(processes.count)], ['registered names', formatCount(processes.names)])
     if (processes.mailbox !== null) facts.push(['messages in mailboxes', formatCount(processes.mailbox)])
     if (processes.runQueue !== null) facts.push(['run queue', formatCount(processes.runQueue)])
   }
+
   return facts
 }
 
@@ -126,6 +129,7 @@ function networkFacts({ listening, servesEpmd, seenBy, certificates, since, answ
     const addresses = listening.map(({ host, port, tls }) => `${host}:${port}${tls ? ' (TLS)' : ''}`)
     facts.push(['listens on', addresses.join(', ') || 'nothing'])
   }
+
   if (servesEpmd !== null) facts.push(['serves EPMD', servesEpmd ? 'yes' : 'no'])
   facts.push(['connected from', seenBy.length === 0 ? 'no node' : seenBy.map(shortName).join(', ')])
   if (answer.at !== null) facts.push(['last response', <Clock key="answer" at={answer.at} />])
@@ -137,5 +141,6 @@ function networkFacts({ listening, servesEpmd, seenBy, certificates, since, answ
       </>,
     ])
   }
+
   return facts
 }

@@ -19,6 +19,7 @@ export function NodePage({ name }: { readonly name: string }) {
   const problems = useSection('overview')?.verdict.problems ?? []
   const events = useTimeline()
   if (nodes === undefined) return <Waiting />
+
   const node = nodes.nodes.find((candidate) => candidate.name === name)
   const about = events.filter(({ peers, nodes }) => peers.includes(name) || nodes.includes(name)).slice(0, MAX_EVENTS)
   return (

@@ -98,6 +98,7 @@ export function NodesTable() {
   const nodes = useSection('nodes')
   const [filter] = useParam('filter')
   if (nodes === undefined) return <Waiting />
+
   const rows = nodes.nodes.filter((node) => matches(filter, node.name, node.state, runtimeText(node), node.visibility))
   return (
     <section class="card" aria-labelledby="nodes-title">

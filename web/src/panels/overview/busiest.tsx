@@ -43,8 +43,10 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
       }),
     ],
   ]
+
   const shown = lists.filter(([, rows]) => rows.length > 0)
   if (shown.length === 0) return null
+
   return (
     <section class="card" aria-labelledby="busiest-title">
       <h2 id="busiest-title">Busiest now</h2>

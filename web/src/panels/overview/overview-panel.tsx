@@ -36,11 +36,14 @@ export function OverviewPanel() {
   const [view, setView] = useParam('view', narrow ? 'list' : 'map')
   const [selected, setSelected] = useParam('node')
   const problems = overview?.verdict.problems
+
   const { members, edges, beyond } = useMemo(() => {
     const members = membersOf(nodes?.nodes ?? [], signsOf(problems ?? []))
     return { members, edges: edgesOf(members, links?.links ?? [], problems ?? []), beyond: beyondOf(problems ?? []) }
   }, [nodes, links, problems])
+
   if (nodes === undefined || links === undefined || problems === undefined) return <Waiting />
+
   const node = members.find(({ name }) => name === selected)
   const vitals = <Vitals nodes={members} links={links.links} />
   return (

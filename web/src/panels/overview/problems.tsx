@@ -14,6 +14,7 @@ interface ProblemsProps {
 export function Problems({ title, problems }: ProblemsProps) {
   const now = useNow()
   if (problems.length === 0) return null
+
   return (
     <section class="card" aria-labelledby="problems-title">
       <h2 id="problems-title">{title}</h2>

@@ -42,6 +42,7 @@ export function TopologyList({ nodes, edges, signs }: TopologyListProps) {
       value: (node) => linked(node).join(' '),
     },
   ]
+
   return (
     <Table
       caption="Nodes and their links"

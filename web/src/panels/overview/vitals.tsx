@@ -18,10 +18,12 @@ export function Vitals({ nodes, links }: VitalsProps) {
   const memory = sum('memory')
   const trips = links.flatMap(({ rtt }) => (rtt === null ? [] : [rtt.p50])).sort((a, b) => a - b)
   const median = trips[Math.floor(trips.length / 2)] ?? null
+
   const slowest = nodes.reduce<NodeView | undefined>(
     (worst, node) => ((node.eventLoop?.p99 ?? -1) > (worst?.eventLoop?.p99 ?? -1) ? node : worst),
     undefined,
   )
+
   return (
     <ul class="vitals" aria-label="Key metrics">
       <Vital

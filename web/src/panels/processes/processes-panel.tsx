@@ -23,9 +23,12 @@ export function ProcessesPanel() {
   const [selected, setSelected] = useParam('node')
   const [filter] = useParam('filter')
   const [view, setView] = useParam('view', 'processes')
+
   if (processes === undefined || nodes === undefined) return <Waiting />
+
   const [first] = processes.nodes
   if (first === undefined) return <Empty title="No node reports its processes" />
+
   const current = processes.nodes.find(({ node }) => node === selected) ?? first
   const runtime = nodes.nodes.find(({ name }) => name === current.node)?.runtime ?? 'unknown'
   return (

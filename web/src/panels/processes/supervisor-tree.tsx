@@ -14,7 +14,9 @@ export function SupervisorTree({ node }: { readonly node: string }) {
       </p>
     )
   }
+
   if (page === undefined) return <Waiting />
+
   const byPid = new Map(page.items.map((supervisor) => [supervisor.pid, supervisor]))
   const inner = new Set(page.items.flatMap(({ children }) => children.map(({ pid }) => pid)))
   const tops = page.items.filter(({ pid }) => !inner.has(pid))
@@ -25,6 +27,7 @@ export function SupervisorTree({ node }: { readonly node: string }) {
       </Empty>
     )
   }
+
   return (
     <ul class="tree" aria-label={`Supervisors of ${node}`}>
       {tops.map((supervisor) => (

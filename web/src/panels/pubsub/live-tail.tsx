@@ -23,6 +23,7 @@ export function LiveTail({ pubsub, topic, onTopic }: LiveTailProps) {
   const [stopped, setStopped] = useState(false)
   const paused = useFeedState() === 'paused' || stopped
   const { lines, state } = useTail(pubsub, topic, paused)
+
   useEffect(() => setTyped(topic), [topic])
   const shown = lines.filter(({ text, topic, node }) => matches(wanted, text, topic, node))
   return (
@@ -83,6 +84,7 @@ function Lines({ lines, topic }: { readonly lines: readonly Line[]; readonly top
   useEffect(() => {
     if (follow.current && box.current !== null) box.current.scrollTop = box.current.scrollHeight
   })
+
   return (
     <section
       class="tail"

@@ -14,6 +14,7 @@ export function PubSubPanel() {
   const [selected, setSelected] = useParam('pubsub')
   const [topic, setTopic] = useParam('topic')
   if (pubsubs === undefined || overview === undefined) return <Waiting />
+
   const [first] = pubsubs.pubsubs
   if (first === undefined) {
     return (
@@ -25,6 +26,7 @@ export function PubSubPanel() {
       </section>
     )
   }
+
   const current = pubsubs.pubsubs.find(({ name }) => name === selected) ?? first
   return (
     <section class="card" aria-labelledby="pubsub-title">

@@ -41,6 +41,7 @@ export function TopicTable({ pubsub, onTail }: TopicTableProps) {
       value: ({ nodes }) => nodes.map(({ node }) => node).join(' '),
     },
   ]
+
   if (onTail !== undefined) {
     columns.push({
       id: 'tail',
@@ -52,6 +53,7 @@ export function TopicTable({ pubsub, onTail }: TopicTableProps) {
       ),
     })
   }
+
   const rows = pubsub.topics.filter(({ topic }) => matches(filter, topic))
   const more = pubsub.topicCount - pubsub.topics.length
   return (

@@ -65,6 +65,7 @@ function Hits({ text }: { readonly text: string }) {
   const { page, error } = usePage({ list: 'search', filter: text, limit: 100 })
   if (error !== undefined) return <Empty title={error} />
   if (page === undefined) return <Waiting />
+
   return (
     <>
       <Table

@@ -27,6 +27,7 @@ const COLUMNS: readonly Column<RoleView>[] = [
 /** Shows which node holds each lock, leadership or singleton. */
 export function RoleTable({ store }: { readonly store: StoreView }) {
   if (store.roles.length === 0) return null
+
   const more = store.roleCount - store.roles.length
   return (
     <section class="block" aria-labelledby="roles-title">

@@ -15,6 +15,7 @@ export function StorePanel() {
   const stores = useSection('store')
   const [selected, setSelected] = useParam('store')
   if (stores === undefined) return <Waiting />
+
   const [first] = stores.stores
   if (first === undefined) {
     return (
@@ -26,6 +27,7 @@ export function StorePanel() {
       </section>
     )
   }
+
   const current = stores.stores.find(({ name }) => name === selected) ?? first
   return (
     <section class="card" aria-labelledby="store-title">

@@ -33,6 +33,7 @@ export function EventList({ events, compact = false }: EventListProps) {
 function Event({ event, compact }: { readonly event: TimelineEvent; readonly compact: boolean }) {
   const { severity, text, reason, count, nodes, at, lastAt, peer, peers } = event
   const { word, Icon } = SEVERITIES[severity]
+
   // Absolute times need no updates, which would be expensive for hundreds of events.
   const now = Date.now()
   return (

@@ -23,6 +23,7 @@ export function TimelinePanel() {
   const [level, setLevel] = useParam('level', 'all')
   const [shown, setShown] = useState(PAGE_SIZE)
   const found = events.filter((event) => hasLevel(event, level) && matchesFilter(event, filter))
+
   return (
     <section class="card" aria-labelledby="timeline-title">
       <div class="panel-head">
