@@ -38,7 +38,7 @@ export interface ObservatoryOptions {
 
 /** The polling interval, with and without listeners. */
 const POLL_INTERVAL_MS = { watched: 1000, unwatched: 5000 }
-/** Above this number of nodes the interval grows in proportion, because each node reports its links to all others. */
+/** In larger clusters the polling interval grows proportionally, because each node reports a link to every peer. */
 const MAX_NODES_AT_FULL_RATE = 40
 /** The polling interval for BEAM nodes. */
 const BEAM_POLL_INTERVAL_MS = { watched: 2000, unwatched: 10_000 }

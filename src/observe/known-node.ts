@@ -66,8 +66,8 @@ export interface KnownPubSub {
 const CLOCK_TOLERANCE_MS = 1000
 
 /**
- * One node of the cluster as observed from here. Reports of Tsunagi nodes and answers of BEAM nodes are converted to
- * the types of the view once, on arrival; all times are then on this node's clock.
+ * A cluster node as seen from the local node. Reports from Tsunagi nodes and responses from BEAM nodes are converted to
+ * view types once, on arrival, after which all times are on the local clock.
  */
 export class KnownNode {
   readonly name: string
@@ -75,7 +75,7 @@ export class KnownNode {
   state: NodeView['state'] = 'down'
   since: number
   answer: NodeAnswer = { state: 'waiting', at: null, reason: null }
-  /** When it last answered. */
+  /** When the node last responded. */
   answeredAt = 0
   /** Whether the node has responded since it last connected. Until then, its name may belong to a different node. */
   confirmed = false
@@ -84,13 +84,13 @@ export class KnownNode {
   links: readonly LinkView[] = []
   /** The nodes it reports being connected to; undefined if there is no current report. */
   sees: ReadonlySet<string> | undefined
-  /** Peers that it knows to be Tsunagi nodes. */
+  /** The peers that the node knows to be Tsunagi nodes. */
   tsunagiPeers: ReadonlySet<string> = new Set()
   topologies: readonly TopologyView[] = []
   processes: NodeProcesses | undefined
   pubsubs: readonly KnownPubSub[] = []
   stores: readonly StoreReport[] = []
-  /** When it last reported its stores. */
+  /** When the node last reported its stores. */
   storesAt = 0
   /** Undefined before the first report, and for nodes that do not report vitals. */
   vitals: VitalsReport | undefined
@@ -115,11 +115,11 @@ export class KnownNode {
   rtt: Rtt | undefined
   /** The static properties of a BEAM node. */
   identity: BeamIdentity | undefined
-  /** Whether a request to it is pending. */
+  /** Whether a request to the node is in flight. */
   asking = false
-  /** When it was last asked, on the monotonic clock. */
+  /** When the node was last polled, on the monotonic clock. */
   askedAt = Number.NEGATIVE_INFINITY
-  /** The last journal event received from it, and the run it belongs to. */
+  /** The last journal event received from the node, and the run that the event belongs to. */
   lastEvent: { run: string | null; revision: number } = { run: null, revision: 0 }
   #report: Report | undefined
   #previousPubSubs: { readonly at: number; readonly pubsubs: readonly PubSubReport[] } | undefined
@@ -374,7 +374,7 @@ export class KnownNode {
     this.#column = undefined
   }
 
-  /** Computes rates from this report and the one before. */
+  /** Computes rates from this report and the previous report. */
   #measure({ at, links, node }: Report): void {
     const deltas = this.#traffic.add(links)
     const queued = links.reduce((sum, { queuedBytes }) => sum + (queuedBytes ?? 0), 0)

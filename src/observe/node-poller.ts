@@ -45,8 +45,8 @@ export class NodePoller {
   }
 
   /**
-   * Polls a node, unless it is not due or its last answer is still pending. Resolves when it has answered or failed;
-   * never rejects.
+   * Polls a node, unless it is not yet due or a request is still in flight. Resolves when the request succeeds or
+   * fails, and never rejects.
    */
   async poll(known: KnownNode, options: PollOptions): Promise<void> {
     if (known.asking || known.state !== 'connected') return
@@ -112,7 +112,7 @@ export class NodePoller {
     for (const peer of before) if (!known.sees.has(peer)) this.#events.onPeerChange(known, peer, false)
   }
 
-  /** An unexpected answer must not crash this node. */
+  /** An unexpected response must not crash this node. */
   #fail(known: KnownNode, error: unknown): void {
     this.#node.serviceHost.logger.error({ node: known.name, err: error }, `could not read the report of ${known.name}`)
     known.fail('invalid', 'its response could not be read')

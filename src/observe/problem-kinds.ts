@@ -1,4 +1,4 @@
-/** The severity, messages and timing shared by all problems of one kind. */
+/** The severity, messages and timing that define a problem kind. */
 export interface Kind {
   readonly level: 'warning' | 'alarm'
   readonly one: (subject: string) => string

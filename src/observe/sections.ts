@@ -58,7 +58,7 @@ interface CachedSection {
   /** As JSON, to detect changes. */
   readonly text: string
   isStale: boolean
-  /** Whether it has changed since the last call of `changed`. */
+  /** Whether the section has changed since the last call to `changed`. */
   isChanged: boolean
 }
 

@@ -19,12 +19,12 @@ const LINK_KINDS: ReadonlySet<string> = new Set(['node-up', 'node-down', 'dial-f
 
 interface MergedEvent {
   event: TimelineEvent
-  /** The journal entries it was merged from: node, run and id. */
+  /** The journal entries merged into this event, each identified by node, run and ID. */
   readonly origins: Set<string>
   /** All reporting nodes and all peers they reported on. The lists in `event` are truncated. */
   readonly reporters: Set<string>
   readonly peers: Set<string>
-  /** The connections it is about, each as the reporting node and its peer. */
+  /** The affected connections, each identified by the reporting node and its peer. */
   readonly links: Set<string>
 }
 

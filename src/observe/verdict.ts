@@ -8,7 +8,7 @@ import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 
 const MAX_PROBLEMS = 20
 const DAY_MS = 86_400_000
-/** If there are more problems of one kind than this, they are collapsed into a single entry. */
+/** If more problems than this have the same kind, they are collapsed into a single entry. */
 const MAX_LISTED_PER_KIND = 2
 /** A sampled problem is resolved once it has not been seen for this long. */
 const RESOLVE_AFTER_MS = 5000
@@ -123,7 +123,7 @@ function findingId({ item, kind, nodes }: Found): string {
   return [kind, ...(isShared ? [] : nodes), ...(item === undefined ? [] : [item])].join(' ')
 }
 
-/** Sorts problems by severity, then newest first, and collapses many problems of one kind into a single entry. */
+/** Sorts problems by severity, then newest first, and collapses many similar problems into a single entry. */
 function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
   const kinds = new Map<ProblemKind, TrackedFinding[]>()
   for (const tracked of confirmed) {

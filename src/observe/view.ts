@@ -107,7 +107,7 @@ export interface Problem {
   readonly clearsAt: number | null
   /** The affected nodes, which may differ from the nodes that reported the problem. */
   readonly nodes: readonly string[]
-  /** The connections involved, in both or one direction. Empty if the problem is not about connections. */
+  /** The affected connections, listed once per affected direction. Empty if the problem is not about connections. */
   readonly links: readonly { readonly from: string; readonly to: string }[]
   /**
    * The process, store, disk, topology or supervisor on the first of `nodes`; null if the problem is about a whole node
@@ -121,7 +121,7 @@ export interface Problem {
 }
 
 export interface Overview {
-  /** When this section was computed. A new `at` alone does not count as a change of the section. */
+  /** When this section was computed. A new `at` alone is not treated as a change. */
   readonly at: number
   /** A random ID that changes each time the observatory starts. */
   readonly instance: string
@@ -184,11 +184,11 @@ export interface NodeView {
   readonly self: boolean
   /**
    * `connected`: this node has a link to it. `remote`: other nodes have a link to it, this node has none. `connecting`:
-   * it should be connected, and is being dialled or waiting for the next attempt. `down`: no node has a link to it.
+   * it should be connected, and an attempt is in progress or scheduled. `down`: no node has a link to it.
    * `barred`: it was disconnected manually.
    */
   readonly state: 'self' | 'connected' | 'remote' | 'connecting' | 'barred' | 'down'
-  /** When it entered this state. */
+  /** When the node entered this state. */
   readonly since: number
   /** Whether it is disconnected because it shut down gracefully or its loss was dismissed. */
   readonly left: boolean
@@ -222,11 +222,11 @@ export interface NodeView {
   readonly supplies: readonly SupplyView[]
   /** The addresses it listens on; empty if it makes only outgoing connections, null if unknown. */
   readonly listening: readonly { readonly host: string; readonly port: number; readonly tls: boolean }[] | null
-  /** Whether it runs the EPMD of its host. */
+  /** Whether the node runs its host's EPMD. */
   readonly servesEpmd: boolean | null
-  /** Its own certificates and those its peers presented. */
+  /** The node's own certificates and the certificates that its peers presented. */
   readonly certificates: readonly CertificateView[]
-  /** Nodes that have a link to it. */
+  /** The nodes that are connected to this node. */
   readonly seenBy: readonly string[]
   /** The total traffic on all its connections, as it reports it; null if it does not. */
   readonly traffic: Traffic | null
@@ -237,14 +237,14 @@ export interface NodeView {
 /** The usage and limit of a node's memory or disk, in bytes. */
 export interface SupplyView extends Fields<typeof supplyFields> {}
 
-/** Whether a node answers the observatory's requests. */
+/** Whether a node responds to the observatory's requests. */
 export interface NodeAnswer {
   /**
    * `answers`. `waiting`: no answer yet. `late`: the last request timed out. `refused`: it does not report
    * (`observable: false`) or rejected the request. `invalid`: its response is malformed. `none`: there is no link to it.
    */
   readonly state: 'answers' | 'waiting' | 'late' | 'refused' | 'invalid' | 'none'
-  /** When it last answered. */
+  /** When the node last responded. */
   readonly at: number | null
   /** The reason it is not responding. */
   readonly reason: string | null
@@ -289,7 +289,7 @@ export interface LinksView {
 
 /** A link as reported by one of its two ends. A connection appears twice if both ends report it. */
 export interface LinkView extends Fields<typeof linkFields> {
-  /** The end that reports it. */
+  /** The node that reports the link. */
   readonly from: string
   readonly nodeType: 'visible' | 'hidden' | null
   /** The end that initiated the connection; null if unknown. */
@@ -336,7 +336,7 @@ export interface MatrixRow {
 export interface MatrixCell {
   /** Whether the row's node has a link to the column's node; null if unknown. */
   readonly sees: boolean | null
-  /** Whether it is listed as an {@link OddPair}. */
+  /** Whether the pair is listed as an {@link OddPair}. */
   readonly odd: boolean
   readonly rtt: Rtt | null
 }
@@ -389,7 +389,7 @@ export interface PubSubView {
   readonly name: string
   /** `mesh` or `nats`, as this node reports it, or else the first node that does. */
   readonly engine: string
-  /** Whether it is open on this node. Messages can only be tailed if it is. */
+  /** Whether the pub/sub is open on this node, which is required for tailing its messages. */
   readonly here: boolean
   readonly nodes: readonly PubSubNode[]
   /** Topics with the most subscribers first; at most 100. `Observatory.page` returns more. */
@@ -427,7 +427,7 @@ export interface StoresView {
 export interface StoreView {
   readonly name: string
   readonly engine: string
-  /** Whether it is open on this node. */
+  /** Whether the store is open on this node. */
   readonly here: boolean
   /** The loader that most nodes report; null if none is known. */
   readonly loader: string | null
@@ -437,7 +437,7 @@ export interface StoreView {
   /** The configured voters; empty if none are configured. */
   readonly members: readonly string[]
   /**
-   * The number of keys that have a value. `Observatory.page` lists those outside namespaces; values are never shown.
+   * The number of keys that have a value. `Observatory.page` lists the keys outside namespaces; values are never shown.
    */
   readonly size: number
   readonly nodes: readonly StoreNode[]
@@ -459,11 +459,11 @@ export interface StoreNode extends Fields<typeof storeStatusFields>, Fields<type
 export interface FunctionView {
   readonly name: string
   readonly version: string
-  /** A hash of its source. */
+  /** A hash of the function's source. */
   readonly hash: string
-  /** Nodes that have compiled it. */
+  /** The nodes that have compiled the function. */
   readonly nodes: readonly string[]
-  /** Nodes that could not compile it or do not allow it. */
+  /** The nodes that failed to compile the function or do not allow it. */
   readonly errors: readonly { readonly node: string; readonly reason: string }[]
 }
 
@@ -488,9 +488,9 @@ export type Metric =
 
 /** The last ten minutes. Nodes record them themselves, so the charts have data as soon as an observatory opens. */
 export interface ChartsView {
-  /** Milliseconds between two columns. */
+  /** The interval between columns, in milliseconds. */
   readonly step: number
-  /** When each column ends, oldest first; at most 120. */
+  /** The timestamp of each column, oldest first; at most 120. */
   readonly times: readonly number[]
   /** One for each node seen during that time; at most 100. */
   readonly nodes: readonly ChartNode[]
@@ -520,8 +520,8 @@ export interface TimelineEvent extends Fields<typeof eventFields> {
   readonly id: number
   /** Increases with each new or changed event, also across restarts of the node. */
   readonly cursor: number
-  /** The nodes that reported it; 1 to 20. */
+  /** The nodes that reported the event; 1 to 20. */
   readonly nodes: readonly string[]
-  /** The nodes it is about; at most 20. */
+  /** The nodes that the event is about; at most 20. */
   readonly peers: readonly string[]
 }

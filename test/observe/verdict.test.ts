@@ -143,7 +143,7 @@ describe('the verdict', () => {
     expect(problems.map(({ text }) => text)).toEqual(['c is not responding', 'the link from b to d is full'])
   })
 
-  it('shows many problems of one kind as one', () => {
+  it('collapses many similar problems into one entry', () => {
     const stage = new MadeCluster()
     const names = Array.from({ length: 20 }, (_, i) => `n${i}@h`)
     const { problems } = stage.lasting(() => {

@@ -36,7 +36,7 @@ describe('the map', () => {
     expect(neighboursOf(fuyu, edges)).toEqual([])
   })
 
-  it('marks a broken connection, but not the nodes at its ends', () => {
+  it('marks a broken connection, but not the two nodes it joins', () => {
     const { edgeOf, problems, signs } = buildMap('cut')
     expect(signs.size).toBe(0)
     expect(edgeOf(natsu, sakura)).toMatchObject({ state: 'cut', trouble: 'cut' })

@@ -10,9 +10,9 @@ const RECONNECT_DELAY_MS = 2000
 interface Viewer {
   readonly stream: ViewerStream
   readonly sections: ReadonlySet<SectionName>
-  /** Sections that have changed since they were last sent to it. */
+  /** Sections that have changed since they were last sent to this viewer. */
   readonly behind: Set<SectionName>
-  /** The last timeline event sent to it. */
+  /** The last timeline event sent to this viewer. */
   cursor: number
 }
 
@@ -294,7 +294,7 @@ export interface ViewerStreamOptions {
   readonly onRoom: () => void
   /** Called once, when the viewer leaves or is disconnected. */
   readonly onEnd: () => void
-  /** Closes the connection. Ending the body is not enough, because a stalled client never reads its end. */
+  /** Closes the connection. Ending the body is not enough, because a stalled client never reads that far. */
   readonly cut: (() => void) | undefined
 }
 

@@ -194,7 +194,7 @@ export class Attempts {
     this.#logger = logger
   }
 
-  /** Milliseconds until an address may try again; 0 if it may now. */
+  /** Returns how long an address must wait before trying again, in milliseconds; 0 if it may try now. */
   wait(address: string): number {
     return this.#budget.wait(address)
   }

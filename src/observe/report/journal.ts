@@ -107,7 +107,7 @@ export class Journal {
 /** The minimum interval between two entries about messages dropped for the same cause. */
 const DROP_ENTRY_INTERVAL_MS = 5000
 
-/** Writes the events of a node to its journal, including those of the topologies, pub/subs and stores open on it. */
+/** Writes the events of a node to its journal, including events from its open topologies, pub/subs and stores. */
 export class JournalWriter {
   readonly #node: ObservedNode
   readonly #journal: Journal

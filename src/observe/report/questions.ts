@@ -21,7 +21,7 @@ export const reportQuestion = fields({
 /** A store key. Values are never exposed. */
 export const keyFields = {
   key: text(4096),
-  /** The encoded size of its value. */
+  /** The encoded size of the value. */
   bytes: count,
   version: text(400),
   staleAt: maybe(count),
@@ -41,7 +41,7 @@ export const childFields = {
 
 /** A supervisor and its children. */
 export const supervisorFields = {
-  /** As printed on its own node. */
+  /** The pid as printed on its own node. */
   pid: text(60),
   name: maybe(text(255)),
   /** The restart strategy, such as `one_for_one`. This field and the restart fields are null on BEAM nodes. */

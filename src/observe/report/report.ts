@@ -90,10 +90,10 @@ export const linkFields = {
    * `barred`: disconnected manually. `idle`: the node is known, but nothing requires a connection to it.
    */
   state: choice('connected', 'connecting', 'waiting', 'barred', 'idle'),
-  /** When it was established; null if it is down. */
+  /** When the connection was established; null if it is down. */
   upSince: maybe(time),
   address: maybe(text(100)),
-  /** What keeps the link open: `connectTo`, `mesh`, `topology:app`. At most 20. */
+  /** The reasons for keeping the connection open, such as `connectTo`, `mesh` or `topology:app`. At most 20. */
   wantedBy: list(20, text(100)),
   /** When the next connection attempt is due. */
   retryAt: maybe(time),
@@ -160,7 +160,7 @@ export const topologyFields = {
   /** `pull`: the strategy is queried at each interval. `push`: it reports changes itself. */
   mode: choice('pull', 'push'),
   state: choice('running', 'paused'),
-  /** In milliseconds; null if it looks up nodes only on request. */
+  /** The lookup interval in milliseconds; null if the topology looks up nodes only on request. */
   interval: maybe(count),
   /** When the last successful lookup finished. */
   refreshedAt: maybe(time),
@@ -179,7 +179,7 @@ export const topologyFields = {
 }
 
 export const processFields = {
-  /** `<0.12.0>`, as printed on its own node. */
+  /** The pid as printed on its own node, such as `<0.12.0>`. */
   pid: text(60),
   name: maybe(text(255)),
   /** `service`: an internal process of the node. */
@@ -190,7 +190,7 @@ export const processFields = {
   dropped: count,
   /** Linked processes. */
   links: count,
-  /** Processes it monitors, and processes that monitor it. */
+  /** The number of processes that this process monitors, and the number that monitor it. */
   monitors: count,
   monitoredBy: count,
   startedAt: time,
@@ -209,7 +209,7 @@ const processes = fields({ ...processesFields, top: list(REPORT_LIMITS.processes
 
 export const topicFields = {
   topic: text(300),
-  /** Whether it is a pattern, such as `sensor:*`. */
+  /** Whether the topic is a pattern, such as `sensor:*`. */
   pattern: flag,
   subscribers: count,
 }
@@ -286,11 +286,11 @@ const store = fields({
 })
 
 export const eventFields = {
-  /** When it first happened. */
+  /** When the event first occurred. */
   at: time,
-  /** When it last happened. */
+  /** When the event last occurred. */
   lastAt: time,
-  /** How often it happened. */
+  /** The number of occurrences. */
   count,
   kind: choice(
     'node-up',

@@ -17,7 +17,7 @@ const CLOCK_JUMP_THRESHOLD_MS = 1000
 const MAX_TRACKED_PEERS = 1000
 /** Message loss is considered resolved after this long without a dropped message. */
 const LOSS_QUIET_PERIOD_MS = 10_000
-/** Message loss is reported only after this many messages have been dropped. */
+/** The minimum number of dropped messages for a loss to be reported. */
 const MIN_REPORTED_DROPS = 10
 
 /** Warn when memory usage exceeds this fraction of the limit. */

@@ -38,7 +38,7 @@ describe('the stream of a viewer', () => {
     expect(stream.stalled()).toBe(true)
   })
 
-  it('reports free space once, and its end once', async () => {
+  it('calls onRoom once and onEnd once', async () => {
     const { reader, seen, stream } = open()
     stream.write(LARGE_CHUNK)
     const before = seen.room
