@@ -2,12 +2,11 @@ import { type ComponentChildren, options, type VNode } from 'preact'
 
 /** Control characters, and characters that change the order in which text is shown: they could make a name look like another. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: matching them is the purpose
-const UNSAFE_CHARACTERS =
-  /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g
+const UNSAFE_CHARS = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g
 
 /** Shows these characters as escapes, such as `\\u202e`. */
 function escapeText(text: string): string {
-  return text.replace(UNSAFE_CHARACTERS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
+  return text.replace(UNSAFE_CHARS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
 function escapeChildren(children: ComponentChildren): ComponentChildren {
