@@ -133,9 +133,9 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   async #request<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
-    const client = await this.#open()
     // BullMQ waits until the backend is ready before it reports a result, and does not renew the job's lock meanwhile.
-    if (name === 'moveToActive') await client.replicated
+    if (name === 'moveToActive') await (await this.#connection.client).replicated
+    const client = await this.#open()
 
     // What a worker has to say about its jobs must not get lost.
     const options = this.#worker && { worker: this.#worker, patience: Number.POSITIVE_INFINITY }
