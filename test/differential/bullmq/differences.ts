@@ -52,8 +52,7 @@ export async function limitAllWorkers(queue: Queue): Promise<void> {
 /**
  * Jobs that tie stay in the order in which they were moved; Redis sorts them by id. Commands are one millisecond
  * apart, which leaves two kinds of ties: parents of one flow (see `QueueScene.snapshot`), and jobs that are put at the
- * front of the same priority. Likewise, `removeOnComplete: { age, limit }` removes the oldest jobs first and Redis the
- * newest expired ones, so `limit` is not generated.
+ * front of the same priority.
  */
 export async function wouldTieAtFront(redis: Redis, scene: QueueScene, priority: number): Promise<boolean> {
   const score = priority * 2 ** 32

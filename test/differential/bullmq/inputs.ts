@@ -41,7 +41,14 @@ export const schedulerId = oneOf<string>('s', 'a:b', '7', 7)
 
 const keep = oneOf(
   ...[true, false, 0, 1, 2, '2', null],
-  ...[{ count: 1 }, { count: 2, age: null }, { age: 3_600 }, { age: '3600', count: 2 }, { count: null }],
+  ...[
+    { count: 1 },
+    { count: 2, age: null },
+    { age: 3_600 },
+    { age: 3_600, limit: 1 },
+    { age: '3600', count: 2 },
+    { count: null },
+  ],
 )
 
 const common = {
