@@ -40,7 +40,7 @@ afterEach(async () => {
 })
 
 describeTools("Erlang's epmd", ['epmd'], () => {
-  test('replies to the client of Tsunagi', async () => {
+  test("replies to Tsunagi's client", async () => {
     await using epmd = await realEpmd()
     const { port } = epmd
     expect(await listNames({ port })).toEqual([])
@@ -62,7 +62,7 @@ describeTools("Erlang's epmd", ['epmd'], () => {
     b.socket.destroy()
   })
 
-  test("is used if it is running, and recognised as Erlang's", async () => {
+  test("is used if it is running, and recognized as Erlang's", async () => {
     await using epmd = await realEpmd()
     const node = registration('a', epmd.port, { extra: Uint8Array.of(7) })
     const registered = once(node, 'registered')
@@ -122,7 +122,7 @@ describeTools("Erlang's epmd", ['epmd'], () => {
     expect(await listNames({ port })).toHaveLength(1)
   })
 
-  test('can stop a Tsunagi server with its own process by `epmd -kill`', async () => {
+  test('can stop a standalone Tsunagi server with `epmd -kill`', async () => {
     const port = await freePort()
     const server = await startEpmd({ port })
     const closed = once(server, 'close')
@@ -132,7 +132,7 @@ describeTools("Erlang's epmd", ['epmd'], () => {
   })
 })
 
-describeOtp('erl and the EPMD of Tsunagi', (release) => {
+describeOtp("erl and Tsunagi's EPMD", (release) => {
   test('register, find each other, and cannot use a taken name', async () => {
     const port = await freePort()
     await registration('ours', port).start()
@@ -170,7 +170,7 @@ describeOtp('erl and the EPMD of Tsunagi', (release) => {
     expect(node.output).toEqual([])
   })
 
-  test('with a loopback name keeps the server at loopback, although erl listens at all addresses', async () => {
+  test('with a loopback name keeps the server on loopback, although erl listens on all addresses', async () => {
     await using server = new EpmdServer({ port: 0 })
     await server.listen()
     const one = reachFound(server, 'one')
@@ -197,7 +197,7 @@ describeOtp('erl and a killed epmd', (release) => {
 })
 
 describeOtp(
-  'elixir and the EPMD of Tsunagi',
+  "elixir and Tsunagi's EPMD",
   (release) => {
     test('register and find each other', async () => {
       const port = await freePort()
@@ -217,7 +217,7 @@ const outside = Object.values(networkInterfaces())
 
 /** Tests that need an address of this machine other than loopback. */
 function describeOutside(title: string, body: () => void): void {
-  if (outside === undefined) describeSkipped(title, ['a network address beside loopback'], body)
+  if (outside === undefined) describeSkipped(title, ['a non-loopback network address'], body)
   else describe(title, body)
 }
 
@@ -247,7 +247,7 @@ describeOutside('beyond loopback', () => {
   })
 
   describeOtp('erl with an IP address in its name', (release) => {
-    test('makes the server listen at that address while it is registered', async () => {
+    test('makes the server listen on that address while it is registered', async () => {
       await using server = new EpmdServer({ port: 0 })
       await server.listen()
       const { port } = server

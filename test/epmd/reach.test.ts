@@ -60,8 +60,8 @@ describe('asking a node for its name', () => {
   })
 })
 
-describe('the addresses at which the server listens', () => {
-  test('stay loopback for a node that listens at loopback only, without a connection to it', async () => {
+describe('the addresses on which the server listens', () => {
+  test('stay loopback for a node that listens only on loopback, without connecting to it', async () => {
     await using server = await serve()
     await using node = await listener('127.0.0.1')
     const reach = reachFound(server, 'bound')
@@ -87,7 +87,7 @@ describe('the addresses at which the server listens', () => {
     expect(await reach).toBe('everywhere')
   })
 
-  test('follow the host that a Tsunagi node has registered, at once', async () => {
+  test('immediately follow the host that a Tsunagi node has registered', async () => {
     await using server = await serve()
     const near = reachFound(server, 'near')
     const mark = (host: string) => encodeMark({ host, data: new Uint8Array() })

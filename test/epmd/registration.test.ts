@@ -23,7 +23,7 @@ afterEach(async () => {
 })
 
 describe('a registration', () => {
-  test("serves an EPMD if none is running, and recognises it as Tsunagi's", async () => {
+  test("serves an EPMD if none is running, and recognizes it as Tsunagi's", async () => {
     const port = await freePort()
     const node = registration('a', port)
     const [serving, registered] = [once(node, 'serving'), once(node, 'registered')]
@@ -79,7 +79,7 @@ describe('a registration', () => {
     mute.close()
   })
 
-  test('starts without an EPMD that does not reply, says which process hangs, and registers when that one ends', async () => {
+  test('starts even if the EPMD does not reply, names the hung process, and registers once that process exits', async () => {
     const mute = createServer().listen(0, '127.0.0.1')
     const sockets: Socket[] = []
     mute.on('connection', (socket) => sockets.push(socket))
@@ -146,7 +146,7 @@ describe('the server of a process', () => {
     await expect(listNames({ port })).rejects.toMatchObject({ code: 'ERR_EPMD_UNREACHABLE' })
   })
 
-  test('can be restarted on the same port at once', async () => {
+  test('can be restarted on the same port immediately', async () => {
     const port = await freePort()
     for (let i = 0; i < 3; i++) {
       const first = registration('a', port)

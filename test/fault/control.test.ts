@@ -4,7 +4,7 @@ import { atom, Float, Pid, Reference, type Term, tuple } from '../../src/term/in
 import { bare, EMPTY_HEADER, frame, type RawPeer } from '../support/raw-peer.ts'
 import { Target } from './target.ts'
 
-/** What stands in a field; `any` takes every term. */
+/** The type of a field; `any` accepts every term. */
 type Field =
   | 'peer'
   | 'own'
@@ -19,7 +19,7 @@ type Field =
   | 'reply'
   | 'any'
 
-/** Every operation: its fields behind the number, and its payload. Source: OTP's "Distribution Protocol". */
+/** Every operation, with the fields after its opcode and its payload. Source: OTP's "Distribution Protocol". */
 const operations: [name: string, code: number, fields: Field[], payload: 'any' | 'list' | undefined][] = [
   ['LINK', op.LINK, ['peer', 'own'], undefined],
   ['SEND', op.SEND, ['any', 'own'], 'any'],
@@ -54,7 +54,7 @@ const operations: [name: string, code: number, fields: Field[], payload: 'any' |
   ['CALL', op.CALL, ['peer', 'ref', 'own or name'], 'any'],
 ]
 
-/** What no typed field takes. */
+/** A value that is invalid for every typed field. */
 const WRONG: Term = [new Float(4.5)]
 
 describe('a control message', () => {
@@ -68,7 +68,7 @@ describe('a control message', () => {
     await target?.[Symbol.asyncDispose]()
   })
 
-  /** A good value. Processes are those nobody has, so that nothing comes of it. */
+  /** A valid value for a field. Pids refer to nonexistent processes, so the signal has no effect. */
   function good(field: Field | 'list', peer: RawPeer): Term {
     const { node } = target
     const own = new Pid(node.name, 4242, 0, node.creation)
@@ -103,7 +103,7 @@ describe('a control message', () => {
     return frame(EMPTY_HEADER, bare(tuple(operation, ...fields)), ...payload.map(bare))
   }
 
-  /** What follows on the same link is heard: what went before did no harm. */
+  /** Checks that the link still works, which shows that the previous messages did no harm. */
   async function answers(peer: RawPeer): Promise<void> {
     const me = new Pid(peer.name, 9, 0, 77)
     const call = tuple(atom('$gen_call'), tuple(me, 'tag'), 'question')
@@ -112,7 +112,7 @@ describe('a control message', () => {
     expect(target.node.nodes()).toContain(peer.name)
   }
 
-  /** Has its own name for every kind: from whoever it comes, `what` is wrong with it. */
+  /** Expects the node to close the link of a fresh peer that sends the frame built by `what`. */
   const refused = (what: (peer: RawPeer) => Buffer) => target.endsLink((peer) => peer.write(what(peer)), /\S/)
 
   it.each(operations)(
@@ -140,7 +140,7 @@ describe('a control message', () => {
     },
   )
 
-  it('that has no payload may be longer than its term, as OTP allows', async () => {
+  it('without a payload may have trailing bytes, as OTP allows', async () => {
     await using peer = await target.peer()
     for (const [, code, fields, payload] of operations) {
       if (payload !== undefined) continue
@@ -150,18 +150,18 @@ describe('a control message', () => {
     await answers(peer)
   })
 
-  it.each([0, 5, 9, 10, 11, 14, 15, 17, 32 + 6, 99, 255])('of the unknown operation %i is refused', async (code) => {
+  it.each([0, 5, 9, 10, 11, 14, 15, 17, 32 + 6, 99, 255])('with the unknown opcode %i is rejected', async (code) => {
     await refused((peer) => bytes(code, [good('peer', peer), good('own', peer)], []))
   })
 
-  it('of an unlink without an id is refused', async () => {
+  it('that unlinks without an id is rejected', async () => {
     for (const id of [0, -1, 2n ** 64n, 1.5]) {
       await refused((peer) => bytes(op.UNLINK_ID, [id, good('peer', peer), good('own', peer)], []))
     }
   })
 })
 
-/** Operations whose sender answers nothing and is looked at only for its form. */
+/** Operations whose sender field is checked only for its type. */
 const UNCHECKED = new Set<number>([
   op.REG_SEND,
   op.REG_SEND_TT,

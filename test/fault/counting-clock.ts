@@ -1,10 +1,10 @@
 import { type Clock, systemClock, type Timer } from '../../src/base/clock.ts'
 
-/** Real time that counts its timers. */
+/** A real-time clock that counts its timers. */
 export class CountingClock implements Clock {
   readonly #pending = new Set<object>()
 
-  /** How many timers are set. */
+  /** The number of pending timers. */
   get pending(): number {
     return this.#pending.size
   }

@@ -16,17 +16,17 @@ function framed(message: Uint8Array): Buffer {
   return Buffer.concat([length, message])
 }
 
-/** What a guess says: who it is, and a proof that is none. Written in one go; the answers are not looked at. */
+/** The bytes of one guess: a name and an invalid digest. They are sent in one write, and the replies are ignored. */
 const guess = (index: number) =>
   Buffer.concat([
     framed(wire.sendName.encode({ version: 6, flags: ourFlags(), creation: 77, name: `bad${index}@127.0.0.1` })),
     framed(wire.challengeReply.encode({ challenge: 1, digest: Buffer.alloc(16, index) })),
   ])
 
-/** All of 127.0.0.0/8 is this machine: as many addresses as one likes. */
+/** All of 127.0.0.0/8 is loopback, which provides as many source addresses as needed. */
 const addressOf = (index: number) => `127.${1 + (index >> 16)}.${(index >> 8) & 255}.${index & 255}`
 
-/** One connection after the other, some at once, each of which guesses the cookie. */
+/** Opens a series of connections, several at a time, each of which guesses the cookie. */
 async function guesses(target: Target, localAddress: (index: number) => string): Promise<void> {
   const { host, port } = target.node.listening as { host: string; port: number }
   let next = 0
@@ -44,22 +44,22 @@ async function guesses(target: Target, localAddress: (index: number) => string):
   await Promise.all(Array.from({ length: AT_ONCE }, guesser))
 }
 
-describe.skipIf(process.platform !== 'linux')('ten thousand guesses at the cookie', () => {
+describe.skipIf(process.platform !== 'linux')('ten thousand cookie guesses', () => {
   it.each<[string, (index: number) => string, number]>([
     ['one address', () => '127.0.0.2', 100],
     ['as many addresses', addressOf, CROWD],
-  ])('from %s cost nobody else anything, and tell nothing', async (_who, localAddress, most) => {
+  ])('from %s do not affect other peers or leak the cookie', async (_who, localAddress, most) => {
     await using target = await Target.start({ cookie })
     await guesses(target, localAddress)
     const { failed, refused, established } = target.node.acceptCounts
     const wrong = failed.ERR_CONNECT_COOKIE ?? 0
     expect(wrong + refused).toBe(CROWD)
-    // What may fail again while the crowd is at it, some more.
+    // Allow some slack, because the failure budget refills during the run.
     if (most < CROWD) expect(wrong).toBeLessThan(most * 5)
     else expect(wrong).toBe(CROWD)
     expect(established).toBe(1)
     await target.survived()
-    // 1,024 failures are remembered, so that no crowd fills the log.
+    // At most 1,024 failures are tracked, so a flood cannot fill the log.
     expect(target.log.messages('warn').length).toBeLessThanOrEqual(1025)
     const all = inspect([target.log.lines, target.node, target.witness], {
       depth: 20,

@@ -34,19 +34,19 @@ describe('fragments', () => {
   })
 
   it.each<[string, Uint8Array[], RegExp]>([
-    ['that skip one', [first(1n, 3n, some), next(1n, 1n, some)], /fragment 1 of sequence 1 instead of 2/],
-    ['that come twice', [first(1n, 3n, some), next(1n, 2n, some), next(1n, 2n, some)], /instead of 1/],
+    ['with a gap', [first(1n, 3n, some), next(1n, 1n, some)], /fragment 1 of sequence 1 instead of 2/],
+    ['that arrive twice', [first(1n, 3n, some), next(1n, 2n, some), next(1n, 2n, some)], /instead of 1/],
     ['that count upwards', [first(1n, 3n, some), next(1n, 4n, some)], /fragment 4 of sequence 1 instead of 2/],
     ['that begin in the middle', [next(7n, 2n, some)], /sequence 7, which has not started/],
     ['that begin twice', [first(1n, 2n, some), first(1n, 2n, some)], /sequence 1 starts twice/],
-    ['that go on after the end', [first(1n, 2n, some), next(1n, 1n), next(1n, 0n)], /\S/],
-    ['of which there are none', [first(1n, 0n, some)], /sequence 1 has no fragments/],
+    ['that continue after the last one', [first(1n, 2n, some), next(1n, 1n), next(1n, 0n)], /\S/],
+    ['with a count of zero', [first(1n, 0n, some)], /sequence 1 has no fragments/],
     ['that count down to zero', [first(1n, 2n, some), next(1n, 0n, some)], /instead of 1/],
     ['of too many messages', [1n, 2n, 3n, 4n, 5n].map((n) => first(n, 9n, some)), /more than 4 incomplete/],
-    ['that make a message of garbage', [first(1n, 2n, some), next(1n, 1n, some)], /\S/],
-    ['cut within their counts', [frame(Uint8Array.of(131, 69, 0, 0, 0, 1))], /\S/],
-    ['of garbage that is too long', [...lots()], /a control message is not a tuple/],
-    ['that hold nothing, without end', [first(1n, 2n ** 64n - 1n), ...empties()], /more than 65536 bytes/],
+    ['that reassemble to garbage', [first(1n, 2n, some), next(1n, 1n, some)], /\S/],
+    ['truncated inside their counters', [frame(Uint8Array.of(131, 69, 0, 0, 0, 1))], /\S/],
+    ['of oversized garbage', [...lots()], /a control message is not a tuple/],
+    ['that are empty and never stop', [first(1n, 2n ** 64n - 1n), ...empties()], /more than 65536 bytes/],
   ])('%s close the link', async (_what, frames, reason) => {
     await target.endsLink((peer) => {
       for (const bytes of frames) peer.write(bytes)
@@ -58,7 +58,7 @@ describe('fragments', () => {
     await target.endsLink((peer) => peer.write(first(1n, 2n, some)), /not negotiated/, { flags })
   })
 
-  it('that are never finished keep nobody waiting, and go with their link', async () => {
+  it('that are never completed block no other traffic, and are freed with their link', async () => {
     await using peer = await target.peer()
     for (const n of [1n, 2n, 3n, 4n]) peer.write(first(n, 1000n, Buffer.alloc(10_000)))
     expect(await asks(peer, 'one')).toBe(true)
@@ -66,7 +66,7 @@ describe('fragments', () => {
     const down = event(target.node, 'nodedown', peer.name)
     peer.socket.end()
     expect((await down)[1].reason).toBe('connection_closed')
-    // The next one of that name begins anew.
+    // A new peer with the same name starts from a clean state.
     await using again = await target.peer({ name: peer.name })
     for (const n of [1n, 2n, 3n, 4n]) again.write(first(n, 1000n, Buffer.alloc(10_000)))
     expect(await asks(again, 'two')).toBe(true)
@@ -98,7 +98,7 @@ function* empties(): Iterable<Uint8Array> {
   for (let n = 2n; n < 70_000n; n++) yield next(1n, 2n ** 64n - n)
 }
 
-/** Whether a call on this link is answered. */
+/** Whether a call on this link gets a reply. */
 async function asks(peer: RawPeer, word: string): Promise<boolean> {
   const me = new Pid(peer.name, 9, 0, 77)
   peer.send(tuple(REG_SEND, me, atom(''), atom('echo')), tuple(atom('$gen_call'), tuple(me, 'tag'), word))

@@ -33,21 +33,25 @@ describe('on an established link', () => {
     ['another protocol', Buffer.from('GET / HTTP/1.1\r\nHost: a\r\n\r\n'), /a frame has \d+ bytes/],
     ['a frame without a header', frame(Uint8Array.of(1, 2, 3, 4)), /no distribution header/],
     ['a frame of one byte', frame(Uint8Array.of(131)), /no distribution header/],
-    ['a header of a kind that does not exist', frame(Uint8Array.of(131, 99, 0, 0)), /unknown tag 99/],
-    ['a header cut short', frame(header(5)), /ends inside its distribution header/],
-    ['a header cut within its atoms', frame(header(1, 8, 0, 200, 65)), /ends inside its distribution header/],
-    ['a header that refers to what was never sent', frame(header(1, 0, 7)), /refers to an atom that was never sent/],
-    ['an atom in the header that is no UTF-8', frame(header(1, 8, 0, 2, 0xff, 0xfe)), /not valid UTF-8/],
+    ['an unknown header type', frame(Uint8Array.of(131, 99, 0, 0)), /unknown tag 99/],
+    ['a truncated header', frame(header(5)), /ends inside its distribution header/],
+    ['a header truncated inside its atoms', frame(header(1, 8, 0, 200, 65)), /ends inside its distribution header/],
+    [
+      'a header that refers to an atom that was never sent',
+      frame(header(1, 0, 7)),
+      /refers to an atom that was never sent/,
+    ],
+    ['an atom in the header that is not UTF-8', frame(header(1, 8, 0, 2, 0xff, 0xfe)), /not valid UTF-8/],
     ['an atom in the header that is too long', frame(header(1, 0x18, 0, 4, 0), Buffer.alloc(1024, 97)), /too long/],
     ['a frame without a control message', frame(EMPTY_HEADER), /\S/],
     ['a control message that is not a tuple', frame(EMPTY_HEADER, bare([1, 2])), /not a tuple/],
-    ['a control message of nothing', frame(EMPTY_HEADER, bare(tuple())), /\S/],
-    ['an operation that is no integer', frame(EMPTY_HEADER, bare(tuple(atom('send'), 1))), /no operation/],
+    ['an empty control message', frame(EMPTY_HEADER, bare(tuple())), /\S/],
+    ['an operation that is not an integer', frame(EMPTY_HEADER, bare(tuple(atom('send'), 1))), /no operation/],
     ['an operation that is too big', frame(EMPTY_HEADER, bare(tuple(300, 1))), /no operation/],
-    ['a control message cut short', frame(EMPTY_HEADER, Uint8Array.of(104, 4, 97)), /\S/],
+    ['a truncated control message', frame(EMPTY_HEADER, Uint8Array.of(104, 4, 97)), /\S/],
     ['a message without its payload', toEcho(), /\S/],
-    ['bytes behind the payload', toEcho(bare(1), Uint8Array.of(1)), /extra bytes after its terms/],
-    ['an atom that is no UTF-8', toEcho(Uint8Array.of(119, 2, 0xc3, 0x28)), /\S/],
+    ['bytes after the payload', toEcho(bare(1), Uint8Array.of(1)), /extra bytes after its terms/],
+    ['an atom that is not UTF-8', toEcho(Uint8Array.of(119, 2, 0xc3, 0x28)), /\S/],
     ['an atom reference the header does not have', toEcho(Uint8Array.of(82, 9)), /\S/],
     ['a tag that does not exist', toEcho(Uint8Array.of(1)), /\S/],
     ['a term nested 100,000 deep', toEcho(repeated([108, 0, 0, 0, 1], 100_000)), /deep/],
@@ -68,13 +72,13 @@ describe('on an established link', () => {
       toEcho(Uint8Array.of(80, 0xff, 0xff, 0xff, 0xff), deflateSync(Buffer.alloc(1_000_000))),
       /\S/,
     ],
-  ])('%s ends it, and nothing else', async (_what, bytes, reason) => {
+  ])('%s closes only that link', async (_what, bytes, reason) => {
     await target.endsLink((peer) => peer.write(bytes), reason)
   })
 
-  it('random bytes end it, and nothing else', async () => {
+  it('random bytes close only that link', async () => {
     for (let round = 0; round < 10; round++) {
-      // The length is right, so that what follows is looked at.
+      // The length prefix is valid, so that the contents get parsed.
       await target.endsLink((peer) => peer.write(frame(Uint8Array.of(131, 68), randomBytes(200))), /\S/)
     }
   })
@@ -86,7 +90,7 @@ describe('on an established link', () => {
     await target.endsLink((peer) => peer.write(frame(control, bomb)), /\S/, { flags })
   })
 
-  it('a frame that never ends holds nobody else up', async () => {
+  it('an unfinished frame does not block other links', async () => {
     await using peer = await target.peer()
     const length = Buffer.alloc(4)
     length.writeUInt32BE(100 * 1024 * 1024)
@@ -108,7 +112,7 @@ describe('on an established link', () => {
     await target.survived()
   })
 
-  it('one byte at a time is as good as any other way', async () => {
+  it('a message can arrive one byte at a time', async () => {
     await using peer = await target.peer()
     peer.socket.setNoDelay(true)
     const me = new Pid(peer.name, 1, 0, 77)

@@ -19,7 +19,7 @@ import { seed } from '../support/seed.ts'
 import { mutation, portions } from './mutation.ts'
 
 const runs = Number(process.env.TSUNAGI_FUZZ_RUNS ?? 3_000)
-/** For what hangs: a run of a million takes its time. */
+/** Only meant to catch hangs: a run of a million cases is slow. */
 const timeout = 30_000 + runs * 10
 
 const MiB = 1024 * 1024
@@ -53,7 +53,7 @@ const signals: readonly ((send: LinkSender) => unknown)[] = [
   (send) => send.tick(),
 ]
 
-/** Carriers whose deliveries happen when the test says so, all at once. */
+/** Carriers that deliver everything in one batch when the test tells them to. */
 function cable() {
   const tasks: (() => void)[] = []
   const pair = memoryCarriers({ schedule: (task) => tasks.push(task), highWater: 16 * MiB })
@@ -63,7 +63,7 @@ function cable() {
   return { ...pair, run }
 }
 
-/** What a link that agreed on `flags` writes for these signals, frame by frame. */
+/** Records the frames that a link with these `flags` writes for these signals. */
 async function record(flags: bigint): Promise<Buffer[]> {
   const frames: Buffer[] = []
   for (const signal of signals) {
@@ -73,7 +73,7 @@ async function record(flags: bigint): Promise<Buffer[]> {
     b.open({ data: (chunk) => parts.push(Buffer.from(chunk)), drain() {}, closed() {} })
     sender.link.open()
     signal(sender.link.send)
-    // What is sent in one turn leaves at its end.
+    // Output is flushed when the event loop turn finishes.
     await turn()
     run()
     frames.push(Buffer.concat(parts))
@@ -81,7 +81,7 @@ async function record(flags: bigint): Promise<Buffer[]> {
   return frames
 }
 
-/** Hands bytes to a link, and says how it took them: every signal, a clean end, and never anything else. */
+/** Feeds bytes to a link and reports the outcome, which must be either delivery or a clean close. */
 function take(bytes: Buffer, sizes: readonly number[], flags: bigint): { delivered: number; ended: boolean } {
   const { a, b, run } = cable()
   const ends: { reason: string; error: Error | undefined }[] = []
@@ -97,7 +97,7 @@ function take(bytes: Buffer, sizes: readonly number[], flags: bigint): { deliver
     if (end.reason !== 'protocol_error' || !(end.error instanceof TsunagiError)) {
       throw new Error(`the link ended with ${end.reason}`, { cause: end.error })
     }
-    // Any other error is a mistake of ours that the link only happened to survive.
+    // Any other error is a bug that the link merely happened to survive.
     const { cause } = end.error
     if (cause !== undefined && !(cause instanceof TsunagiError)) throw new Error('a mistake', { cause })
   }
@@ -127,7 +127,7 @@ const mutations = fc.array(mutation, { minLength: 1, maxLength: 4 })
 
 describe(`mutated frames (seed ${seed})`, () => {
   it.each(framings)(
-    '%s end the link cleanly or are delivered, and leave nothing behind',
+    '%s close the link cleanly or are delivered, and leak nothing',
     async (_name, flags) => {
       const recorded = await record(flags)
       const chosen = fc.array(fc.constantFrom(...recorded), { minLength: 1, maxLength: 5 })
@@ -135,9 +135,9 @@ describe(`mutated frames (seed ${seed})`, () => {
       let before = 0
       const share = Math.ceil(runs / framings.length)
       const property = fc.asyncProperty(chosen, mutations, sizes, async (frames, changes, cuts) => {
-        // Once everything has run some times its code and its caches are there.
+        // Measure after a warm-up, once code is compiled and caches are filled.
         if (++taken === Math.ceil(share / 4)) before = await memory()
-        // Atoms nobody uses are forgotten between turns of the event loop.
+        // Unused atoms are collected between event loop turns.
         if (taken % 100 === 0) await turn()
         const bytes = changes.reduce<Buffer>((result, change) => change(result), Buffer.concat(frames))
         const outcome = take(bytes, cuts, flags)
@@ -146,7 +146,7 @@ describe(`mutated frames (seed ${seed})`, () => {
       })
       await fc.assert(property, { seed, numRuns: share })
       expect(taken).toBe(share)
-      // Were all or none of them refused, this would not test much.
+      // If all or none were rejected, the test would prove little.
       expect(ended).toBeGreaterThan(share / 20)
       expect(ended).toBeLessThan(share)
       expect(delivered).toBeGreaterThan(share / 20)
@@ -174,7 +174,7 @@ const proof = digest(COOKIE, CHALLENGE)
 const base = { flags: ourFlags(), cookieFor: () => COOKIE, challenge: () => CHALLENGE }
 const theirs = { version: 6, flags: ourFlags(), creation: 5, name: A } as const
 
-/** Both roles, and what a peer says to each that succeeds. */
+/** Both roles, each with the peer's bytes for a successful handshake. */
 const roles: readonly (readonly [string, HandshakeConfig, readonly Uint8Array[]])[] = [
   [
     'an acceptor',
@@ -192,7 +192,7 @@ const roles: readonly (readonly [string, HandshakeConfig, readonly Uint8Array[]]
   ],
 ]
 
-/** What comes of a handshake in which the peer says these bytes and hangs up. */
+/** Returns the outcome of a handshake in which the peer sends these bytes and disconnects. */
 async function shake(handshake: HandshakeConfig, bytes: Buffer, cuts: readonly number[]): Promise<'up' | ConnectError> {
   const { a, b, run } = cable()
   const { result } = new Setup({ carrier: b, handshake, clock: new FakeClock() })

@@ -20,7 +20,7 @@ const wrongProof = framed(wire.challengeReply.encode({ challenge: 1, digest: Buf
 
 const closed = (socket: Socket) => (socket.closed ? Promise.resolve() : once(socket, 'close'))
 
-/** Sends these bytes to a fresh node; answers what the node logged about it once it has closed the connection. */
+/** Sends these bytes to a fresh node, and returns what the node logged once it has closed the connection. */
 async function attack(steps: readonly Uint8Array[], options: NodeOptions = {}, end = false): Promise<string[]> {
   await using target = await Target.start(options)
   const socket = await openSocket(target.node)
@@ -41,24 +41,24 @@ describe('a handshake', () => {
       /bad@127.0.0.1 tried to connect with a different cookie/,
     ],
     ['without mandatory flags', [name('bad@127.0.0.1', 0n)], /bad@127.0.0.1 lacks capabilities/],
-    ['under our own name', [name('target1@127.0.0.1')], /a peer has the same name as this node/],
-    ['under a name that is none', [name('no_host')], /does not speak|sent/],
-    ['under an empty name', [name('')], /does not speak|sent/],
+    ['with the same name as the node', [name('target1@127.0.0.1')], /a peer has the same name as this node/],
+    ['with an invalid name', [name('no_host')], /does not speak|sent/],
+    ['with an empty name', [name('')], /does not speak|sent/],
     ['of another protocol', [Buffer.from('GET / HTTP/1.1\r\n\r\n')], /it speaks HTTP/],
     ['of TLS', [Buffer.from('160301020001', 'hex')], /it uses TLS/],
     ['of garbage', [framed(Buffer.from('garbage garbage'))], /does not speak the Erlang distribution protocol/],
-    ['of nothing', [framed(Buffer.alloc(0))], /does not speak the Erlang distribution protocol/],
+    ['with an empty message', [framed(Buffer.alloc(0))], /does not speak the Erlang distribution protocol/],
     ['of 64 KiB', [Buffer.alloc(65_537, 255)], /announced a message of 65535 bytes/],
-    ['with garbage for a proof', [name('bad@127.0.0.1'), framed(Buffer.from('rubbish'))], /does not speak/],
-  ])('%s ends its connection with one line that says so', async (_what, steps, reason) => {
+    ['with a garbage digest', [name('bad@127.0.0.1'), framed(Buffer.from('rubbish'))], /does not speak/],
+  ])('%s closes its connection and logs one line with the reason', async (_what, steps, reason) => {
     const options = { name: 'target1@127.0.0.1' }
     expect(await attack(steps, options)).toEqual([expect.stringMatching(reason)])
   })
 
-  it('that is left off in the middle ends its connection', async () => {
+  it('that is abandoned halfway closes its connection', async () => {
     const whole = name('bad@127.0.0.1')
     for (const cut of [1, 2, 10, whole.length - 1]) {
-      // A port scan is worth no line.
+      // A port scan is not worth logging.
       expect(await attack([whole.subarray(0, cut)], {}, true)).toEqual([])
     }
     expect(await attack([whole], {}, true)).toEqual([expect.stringMatching(/bad@127\.0\.0\.1/)])
@@ -68,9 +68,9 @@ describe('a handshake', () => {
     ['nothing', []],
     ['half a length', [Uint8Array.of(0)]],
     ['half a name', [name('slow@127.0.0.1').subarray(0, 9)]],
-    ['its name and no proof', [name('slow@127.0.0.1')]],
-  ])('that says %s times out', async (_what, steps) => {
-    // However slow the machine is, the witness has all the time it needs.
+    ['its name and no digest', [name('slow@127.0.0.1')]],
+  ])('that sends %s times out', async (_what, steps) => {
+    // Even on a slow machine, the witness's handshake must not time out.
     const clock = new FakeClock()
     await using target = await Target.start({ clock, netTickTime: 1e9 })
     const socket = await openSocket(target.node)
@@ -85,7 +85,7 @@ describe('a handshake', () => {
     expect(lines.map(({ message }) => message)).toEqual([expect.stringMatching(/within 7000 ms/)])
   })
 
-  it('of silent connections, however many, keeps nobody else out', async () => {
+  it('succeeds despite any number of idle connections', async () => {
     await using target = await Target.start({ limits: { pendingHandshakes: 8 } })
     const silent = await Promise.all(Array.from({ length: 50 }, () => openSocket(target.node)))
     for (const socket of silent) socket.resume()
@@ -96,7 +96,7 @@ describe('a handshake', () => {
     await target.survived()
   })
 
-  it('one byte at a time succeeds, and unknown flags are nobody’s business', async () => {
+  it('succeeds one byte at a time, and ignores unknown flags', async () => {
     await using target = await Target.start()
     await using peer = await target.peer({ flags: ourFlags() | (1n << 45n) | (1n << 63n) })
     expect(target.node.nodes()).toContain(peer.name)
@@ -112,7 +112,7 @@ describe('a handshake', () => {
     await target.survived()
   })
 
-  it('under the name of a node that is connected leaves its link alone until the cookie is proven', async () => {
+  it('that claims the name of a connected node leaves the existing link alone until the cookie is verified', async () => {
     await using target = await Target.start()
     const socket = await openSocket(target.node)
     socket.write(name(target.witness.name))
@@ -124,7 +124,7 @@ describe('a handshake', () => {
     await closed(socket)
     await target.survived()
 
-    // With the cookie it is that node, come back.
+    // With the right cookie, the peer is treated as that node reconnecting.
     await using first = await target.peer({ name: 'twice@127.0.0.1', creation: 5 })
     const down = once(target.node, 'nodedown')
     await using _second = await target.peer({ name: 'twice@127.0.0.1', creation: 6 })
@@ -134,15 +134,15 @@ describe('a handshake', () => {
     await target.survived()
   })
 
-  it('that the allow list does not have is refused', async () => {
+  it('from a node that is not on the allow list is rejected', async () => {
     await using target = await Target.start({ allow: (peer) => peer.startsWith('witness') })
     await expect(RawPeer.connect(target.node)).rejects.toMatchObject({ code: 'ERR_CONNECT_NOT_ALLOWED' })
     await target.survived()
   })
 })
 
-describe('what we dial', () => {
-  /** Dials a server that answers our name with these bytes. */
+describe('a peer that this node dials', () => {
+  /** Dials a server that replies to `send_name` with these bytes. */
   async function dial(...answers: readonly Uint8Array[]): Promise<{ code: string; reason: string }> {
     const clock = new FakeClock()
     await using target = await Target.start({ clock, netTickTime: 1e9 })
@@ -167,7 +167,7 @@ describe('what we dial', () => {
   const ok = framed(wire.status.encode({ status: 'ok' }))
 
   it.each<[string, Uint8Array[], string]>([
-    ['says nothing', [], 'ERR_CONNECT_TIMEOUT'],
+    ['sends nothing', [], 'ERR_CONNECT_TIMEOUT'],
     ['speaks another protocol', [Buffer.from('HTTP/1.1 400 Bad Request\r\n\r\n')], 'ERR_CONNECT_PROTOCOL'],
     ['sends garbage', [framed(Buffer.from('garbage'))], 'ERR_CONNECT_PROTOCOL'],
     ['does not allow us', [framed(wire.status.encode({ status: 'not_allowed' }))], 'ERR_CONNECT_NOT_ALLOWED'],
@@ -178,7 +178,7 @@ describe('what we dial', () => {
       [ok, challenge('fake@127.0.0.1'), framed(wire.challengeAck.encode({ digest: Buffer.alloc(16) }))],
       'ERR_CONNECT_COOKIE',
     ],
-  ])('and %s is refused with a reason', async (_what, answers, code) => {
+  ])('and that %s is rejected with a reason', async (_what, answers, code) => {
     const error = await dial(...answers)
     expect(error.code).toBe(code)
     expect(error.reason).toMatch(/fake@127\.0\.0\.1/)

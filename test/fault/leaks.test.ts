@@ -16,7 +16,7 @@ import { CountingClock } from './counting-clock.ts'
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as () => void
 
-/** Everything a node holds that could pile up. */
+/** Counts every resource of a node that could leak. */
 function holdings(node: LocalNode, clock: CountingClock): object {
   return {
     ...node.counts,
@@ -27,7 +27,7 @@ function holdings(node: LocalNode, clock: CountingClock): object {
   }
 }
 
-/** What peers leave behind: what wants an answer or an end. Each peer leaves some of it. */
+/** Signals that leave state behind on the node until they are answered or canceled. Each peer sends a subset. */
 function traces(peer: string, node: LocalNode, victim: Pid): Buffer[] {
   const own = (id: number) => new Pid(peer, id, 0, 77)
   const ref = (id: number) => new Reference(peer, [id, 2, 3], 77)
@@ -77,13 +77,13 @@ function traces(peer: string, node: LocalNode, victim: Pid): Buffer[] {
   ].map((parts) => Buffer.concat(parts))
 }
 
-/** The beginning of a message in fragments, and half a frame. */
+/** The start of a fragmented message, and half a frame. */
 const unfinished = Buffer.concat([
   Buffer.from([0, 0, 0, 22, 131, 69, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9, 0, 1, 2, 3]),
   Buffer.from([0, 0, 16, 0, 131, 68]),
 ])
 
-/** A peer comes, both sides tie themselves to the other, and it goes without a word. */
+/** A peer connects, both sides set up links and monitors, and the peer disconnects abruptly. */
 async function visit(node: LocalNode, victim: Process, number: number): Promise<void> {
   const peer = await RawPeer.connect(node)
   const { name } = peer
@@ -119,7 +119,7 @@ async function memory(): Promise<number> {
   return arrayBuffers + heapUsed
 }
 
-it('nothing is left of 10,000 peers that came, tied themselves to a node in all kinds of ways, and went', async () => {
+it('nothing leaks after 10,000 peers connect, create all kinds of links and monitors, and disconnect', async () => {
   const clock = new CountingClock()
   const log = new LogBook()
   const options = { name: 'leaks@127.0.0.1', cookie: 'secret', epmd: false, mesh: false, clock, logger: log } as const
@@ -145,13 +145,14 @@ it('nothing is left of 10,000 peers that came, tied themselves to a node in all 
     log.lines.length = 0
     while (victim.mailboxLength > 0) await victim.receive()
   }
-  // Whatever is made once and kept is there after these.
+  // Warm-up, so that one-time allocations are part of the baseline.
   await visits(500)
   const before = holdings(node, clock)
   const bytes = await memory()
   await visits(9_500)
   expect(holdings(node, clock)).toEqual(before)
-  // The names of the last 4,096 peers are still known as atoms; 1 KiB for each of the 9,500 would be more.
+  // The names of the last 4,096 peers are still cached as atoms. A leak of 1 KiB for each of the 9,500 peers would
+  // exceed this bound.
   const grown = (await memory()) - bytes
   expect(grown).toBeLessThan(9 * 2 ** 20)
 }, 300_000)

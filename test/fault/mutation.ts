@@ -1,12 +1,12 @@
 import fc from 'fast-check'
 
-/** Bytes that mean something on a link: versions, tags, control operations, edges. */
+/** Bytes with a special meaning on a link: versions, tags, opcodes and boundary values. */
 const telling = [0, 1, 2, 4, 6, 16, 22, 33, 37, 68, 69, 70, 77, 80, 82, 88, 90, 97, 98, 100, 104, 105, 106, 107, 108]
 telling.push(109, 110, 111, 112, 113, 116, 118, 119, 120, 127, 128, 131, 255)
 
 const lengths = [0, 1, 3, 0xff, 0xffff, 0x10000, 0x7fffffff, 0xffffffff]
 
-/** What happens to bytes under way: they change, go, come, are doubled, swapped, or another length is written. */
+/** Corruptions of bytes in transit: changed, deleted, inserted, duplicated or swapped bytes, or an altered length. */
 export type Mutation = (bytes: Buffer) => Buffer
 
 type Kind = 'set' | 'flip' | 'drop' | 'insert' | 'repeat' | 'length' | 'truncate'
@@ -48,7 +48,7 @@ function apply(bytes: Buffer, kind: Kind, at: number, byte: number, count: numbe
   }
 }
 
-/** Cuts portions of these sizes off; the last one is the rest. */
+/** Splits the bytes into chunks of these sizes. The last chunk holds the remainder. */
 export function* portions(bytes: Buffer, sizes: readonly number[]): Iterable<Buffer> {
   let at = 0
   for (let i = 0; at < bytes.length; i++) {

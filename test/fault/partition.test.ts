@@ -9,14 +9,14 @@ import { type Place, reasonsOf, ToldNodes } from './told-nodes.ts'
 const SIZE = 5
 
 const partition = (): void => {
-  it('of five and five processes that outlasts the net tick parts them, and is whole again when it is over', async () => {
+  it('of five against five nodes that outlasts the net tick disconnects the sides, which reconnect when it heals', async () => {
     using networks = Networks.open(SIZE)
     const placesOn = (side: 'left' | 'right'): Place[] =>
       Array.from({ length: SIZE }, (_, i) => ({
         name: `n${i}@${networks.address(side, i)}`,
         within: networks.inside(side),
       }))
-    // One EPMD on each side, that the nodes there serve among themselves.
+    // Each side has one EPMD, served by one of its nodes.
     const options = { epmd: { port: await freePort() }, netTickTime: 2000 }
     await using nodes = await ToldNodes.start([...placesOn('left'), ...placesOn('right')], options)
     await nodes.see(2 * SIZE - 1)
@@ -37,7 +37,7 @@ if (missing.length === 0) describe(title, partition)
 else describeSkipped(title, missing, partition)
 
 describe('a node that is stopped for longer than the net tick', () => {
-  it('is lost to the others, whose links it still holds when it goes on, and is connected to all again', async () => {
+  it('is disconnected by its peers, still holds its stale links when it resumes, and reconnects to all of them', async () => {
     const places = [0, 1, 2].map((i) => ({ name: `n${i}@127.0.0.1` }))
     const options = { epmd: { port: await freePort() }, netTickTime: 1000, setupTimeout: 2000 }
     await using nodes = await ToldNodes.start(places, options)
@@ -51,7 +51,7 @@ describe('a node that is stopped for longer than the net tick', () => {
       await Promise.all(others.map(lost))
       const before = stopped.output.length
       stopped.kill('SIGCONT')
-      // It has to find out first.
+      // The resumed node must first notice that its links are gone.
       await stopped.waitForOutput(/^down /, { from: before })
       await nodes.see(2)
     }

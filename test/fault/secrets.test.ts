@@ -32,7 +32,7 @@ const secrets = [COOKIE, OTHER_COOKIE, PEER_COOKIE, PASSPHRASE, GOSSIP, DATABASE
 
 let authority: Authority
 const log = new LogBook()
-/** All that was said, whoever could read it. */
+/** All captured output, from every channel. */
 const said: string[] = []
 const closing: (() => unknown)[] = []
 
@@ -49,7 +49,7 @@ function say(...what: readonly unknown[]): void {
   }
 }
 
-/** What an attempt came to, said aloud. It has to fail. */
+/** Runs an attempt that must fail, and captures its error. */
 async function fails(attempt: () => unknown): Promise<void> {
   try {
     await attempt()
@@ -90,7 +90,7 @@ async function start(name: string, options: StartOptions): Promise<TsunagiNode> 
 
 const at = (node: TsunagiNode): string => `${node.name}:${node.listening?.port}`
 
-/** What a process tells a debugger of any node, if it tells anything. */
+/** Returns the state that a process exposes to a debugger on any node, if there is any. */
 async function stateOf(self: Process, name: string, node: string): Promise<Term> {
   const ref = self.monitor({ name, node })
   self.send({ name, node }, tuple(atom('system'), tuple(self.pid, ref), atom('get_state')))
@@ -103,7 +103,7 @@ async function stateOf(self: Process, name: string, node: string): Promise<Term>
   }
 }
 
-it('no secret is in a log, an error, a picture, a report, an answer or what a command prints', async () => {
+it('no secret appears in a log, error, snapshot, report, reply or command output', async () => {
   const { cert, key } = authority.issue()
   const locked = createPrivateKey(key).export({
     type: 'pkcs8',
@@ -131,7 +131,7 @@ it('no secret is in a log, an error, a picture, a report, an answer or what a co
   const friend = await start('friend', { tls, listen: false })
   await friend.connect(at(app))
 
-  // Handshakes that fail, either way.
+  // Failed handshakes, in both directions.
   const stranger = await start('stranger', { tls, cookie: OTHER_COOKIE })
   await fails(() => stranger.connect(at(app)))
   await fails(() => app.connect(at(stranger)))
@@ -151,7 +151,7 @@ it('no secret is in a log, an error, a picture, a report, an answer or what a co
       .end(COOKIE),
   )
 
-  // Options that are none, or cannot be used.
+  // Invalid or unusable options.
   await fails(() => start('x', { cookie: `${COOKIE}${'\u{1f600}'.repeat(200)}` }))
   await fails(() => start('x', { cookies: { 'a@b': `${PEER_COOKIE}\n` } }))
   await fails(() => start('x', { cookies: [PEER_COOKIE] as never }))
@@ -170,7 +170,7 @@ it('no secret is in a log, an error, a picture, a report, an answer or what a co
   await fails(() => postgres({ connection: `my${url}` }))
   await fails(() => postgres({ connection: [url] as never }))
 
-  // Work, and what goes wrong in it.
+  // Normal operations and their failures.
   friend.expose('m', { f: () => 1 })
   say(await app.rpc(friend.name, 'm', 'f', []))
   await fails(() => app.rpc(friend.name, 'm', 'g', []))
@@ -191,7 +191,7 @@ it('no secret is in a log, an error, a picture, a report, an answer or what a co
       .catch((error: unknown) => error),
   )
 
-  // Whatever can be asked of it.
+  // Every query that the node answers.
   const debuggerProcess = await openProcess(friend, {})
   for (const name of app.registered()) say(name, await stateOf(debuggerProcess, name, app.name))
   const parts = JSON.stringify({
@@ -216,7 +216,7 @@ it('no secret is in a log, an error, a picture, a report, an answer or what a co
   say(app, friend, app.topologies(), app.dashboard, app.links(), app.peers(), app.certificates(), app.acceptCounts, kv)
   say(app.counts, app.discovery, app.serviceHost, app.cookieSource ?? '')
 
-  // Configurations with a mistake near a secret, and what commands say.
+  // Configurations with an error near a secret, and command output.
   const file = (name: string, text: string): string => {
     writeFileSync(authority.at(name), text)
     return join(authority.directory, name)

@@ -10,7 +10,7 @@ const MONITOR_P = 19
 const limits = { linkHighWater: 64 * KiB, linkMax: 512 * KiB }
 const payload = new Uint8Array(16 * KiB)
 
-/** Sends until `send` throws; answers how many were taken, and how many of those without a warning. */
+/** Sends until `send` throws. Returns how many messages were accepted, and how many of them without backpressure. */
 function fill(
   target: Target,
   peer: RawPeer,
@@ -29,7 +29,7 @@ function fill(
 const queuedFor = (target: Target, peer: RawPeer) =>
   target.node.links().find(({ node }) => node === peer.name)?.queuedBytes ?? 0
 
-/** Fills the link again and again, until what the kernel takes off our hands is full too. */
+/** Refills the link until the kernel's socket buffers are full too. */
 async function stuff(target: Target, peer: RawPeer): Promise<number> {
   let taken = 0
   for (let idle = 0; idle < 20; ) {
@@ -41,12 +41,12 @@ async function stuff(target: Target, peer: RawPeer): Promise<number> {
   return taken
 }
 
-it('a peer that does not read stops its own link only, within its limits, and loses nothing when it reads again', async () => {
+it('a peer that stops reading stalls only its own link, within the limits, and loses nothing when it resumes', async () => {
   await using target = await Target.start({ limits })
   await using peer = await target.peer()
   peer.pause()
   const { free, taken, error } = fill(target, peer)
-  // The messages of one turn leave together at its end: so far nothing did.
+  // Messages are flushed together when the turn finishes, so nothing has been sent yet.
   expect(free).toBeGreaterThan(0)
   expect(free).toBeLessThan(taken)
   expect(error).toBeInstanceOf(TsunagiError)
@@ -65,13 +65,13 @@ it('a peer that does not read stops its own link only, within its limits, and lo
   expect(order).toEqual(['reads', 'drained'])
   expect(queuedFor(target, peer)).toBeLessThan(limits.linkHighWater)
   expect(target.node.send({ name: 'sink', node: peer.name }, atom('last'))).toBe(true)
-  // Nothing that was taken is missing, and nothing came that was refused.
+  // Every accepted message arrived, and no rejected message did.
   const frames = await peer.receive((all) => (all.at(-1)?.includes('last') ? all : undefined))
   expect(frames.filter((bytes) => bytes.length > payload.length)).toHaveLength(total)
   await target.survived()
 })
 
-/** Sends `count` monitors of a name nobody has: more than 1,000 bytes each, and so are the answers. */
+/** Sends `count` monitors for an unregistered name. Each request and each reply has more than 1,000 bytes. */
 function ask(peer: RawPeer, count: number): void {
   const from = new Pid(peer.name, 1, 0, 77)
   const nobody = atom('\u{1f47b}'.repeat(255))
@@ -81,18 +81,18 @@ function ask(peer: RawPeer, count: number): void {
   peer.write(Buffer.concat(monitors))
 }
 
-it('a peer that asks and does not read is not read either, and gets every answer when it reads again', async () => {
+it('a peer that sends requests without reading is paused, and gets every reply when it resumes reading', async () => {
   const few = { linkMax: 128 * KiB, fragmentedBytes: 128 * KiB }
   await using target = await Target.start({ limits: few })
   await using peer = await target.peer()
   peer.pause()
-  // More than what fits into the sockets in both directions.
+  // More than the socket buffers hold in both directions.
   const asked = 50_000
   ask(peer, asked)
   const most = few.linkMax + few.fragmentedBytes
   await vi.waitFor(() => expect(queuedFor(target, peer)).toBeGreaterThan(most), { timeout: 20_000, interval: 10 })
   await target.survived()
-  // What one chunk of a socket asks for may come on top.
+  // Allow for the replies to one more socket read.
   expect(queuedFor(target, peer)).toBeLessThan(most + 128 * KiB)
   expect(peer.socket.writableLength).toBeGreaterThan(0)
 
@@ -104,7 +104,7 @@ it('a peer that asks and does not read is not read either, and gets every answer
   await target.survived()
 })
 
-it('a peer that asks and never reads is down after the tick time', async () => {
+it('a peer that sends requests and never reads is disconnected after the tick time', async () => {
   await using target = await Target.start({
     limits: { linkMax: 64 * KiB, fragmentedBytes: 64 * KiB },
     netTickTime: 200,
@@ -117,7 +117,7 @@ it('a peer that asks and never reads is down after the tick time', async () => {
   expect((await down)[1].reason).toBe('net_tick_timeout')
 })
 
-it('a wait for room ends with the link', async () => {
+it('waiting for a link to drain stops when the link closes', async () => {
   await using target = await Target.start({ limits })
   await using peer = await target.peer()
   peer.pause()
@@ -130,7 +130,7 @@ it('a wait for room ends with the link', async () => {
   await target.survived()
 })
 
-it('a peer that does not read is down after the tick time, whatever was sent to it', async () => {
+it('a peer that does not read is disconnected after the tick time, regardless of what was sent to it', async () => {
   await using target = await Target.start({ limits, netTickTime: 200 })
   const name = 'silent@127.0.0.1'
   const down = event(target.node, 'nodedown', name)
@@ -140,7 +140,7 @@ it('a peer that does not read is down after the tick time, whatever was sent to 
   expect((await down)[1].reason).toBe('net_tick_timeout')
 })
 
-it('a big message to a peer that does not read keeps small ones from nobody else', async () => {
+it('a large message to a peer that does not read does not delay small messages to other peers', async () => {
   await using target = await Target.start()
   await using peer = await target.peer()
   peer.pause()

@@ -4,7 +4,7 @@ import { ready, type StoreNode, StoreNodes, type StoreScene } from './store-node
 
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
 
-/** To run on a node: asks for a value, and counts how often it computes it there. What it makes is named `make`. */
+/** Runs on a node: gets a value, and counts how often this node computes it. `make` selects the computation. */
 async function get({ store, kept, say }: StoreScene, key: string, make: string, options: object = {}) {
   kept.computed ??= 0
   const made: Record<string, () => unknown> = {
@@ -24,14 +24,14 @@ async function get({ store, kept, say }: StoreScene, key: string, make: string, 
   return await store.get(key, compute, { timeout: 50_000, ...options })
 }
 
-/** Resolves when the loader has what this node has asked it before. */
+/** Resolves once the loader has received all of this node's earlier requests. */
 async function asked({ store }: StoreScene): Promise<void> {
   await store.put('asked', true)
 }
 
 const twice = <T>(value: T): T[] => [value, value]
 
-describe('a value that processes compute together', () => {
+describe('a value computed once for several nodes', () => {
   let nodes: StoreNodes
   let abc: readonly [StoreNode, StoreNode, StoreNode]
 
@@ -44,7 +44,7 @@ describe('a value that processes compute together', () => {
   }, 120_000)
   afterAll(() => nodes[Symbol.asyncDispose]())
 
-  /** One of them has the lease; the others wait for it. */
+  /** One node holds the lease, and the rest wait for it. */
   async function computing(on: StoreNode, key: string, make: string, options: object = {}) {
     const outcome = on.run(get, key, make, options)
     outcome.catch(() => {})
@@ -52,7 +52,7 @@ describe('a value that processes compute together', () => {
     return { outcome }
   }
 
-  it('is had by all as it is, also when it is nothing', async () => {
+  it('reaches every node unchanged, even if it is empty', async () => {
     const [a, b, c] = abc
     for (const [i, value] of [null, false, '', 0, [], {}].entries()) {
       const key = `plain${i}`
@@ -68,7 +68,7 @@ describe('a value that processes compute together', () => {
     expect(counts.reduce((sum, count) => sum + count)).toBe(6)
   })
 
-  it('is not there when the computation throws, and all who wait hear how', async () => {
+  it('is not stored if the computation throws, and every waiter receives the error', async () => {
     const [a, b, c] = abc
     const { outcome } = await computing(b, 'throws', 'throw')
     const others = [a, c].map((node) => node.run(get, 'throws', 'text'))
@@ -82,7 +82,7 @@ describe('a value that processes compute together', () => {
     expect(await c.run(get, 'throws', 'text')).toBe('throws of tsunagi_store')
   })
 
-  it('is computed by the next one when the first takes too long, or makes what is no term', async () => {
+  it('is computed by the next node if the first times out or returns an invalid term', async () => {
     const [a, b, c] = abc
     const { outcome } = await computing(b, 'hangs', 'hang', { computeTimeout: 1500 })
     const next = [a, c].map((node) => node.run(get, 'hangs', 'text'))
@@ -92,12 +92,12 @@ describe('a value that processes compute together', () => {
       name: 'EncodeError',
       message: expect.stringContaining('deep[0]'),
     })
-    // Who asks before the loader has heard of it, hears of it, too.
+    // A request that reaches the loader before the failure does would receive that failure too.
     await b.run(asked)
     expect(await c.run(get, 'symbol', 'text')).toBe('symbol of tsunagi_store')
   })
 
-  it('is computed by one of those who wait when the process that computes it is killed', async () => {
+  it('is computed by a waiting node if the computing node is killed', async () => {
     const [a, b, c] = abc
     const { outcome } = await computing(b, 'killed', 'hang')
     const next = [a, c].map((node) => node.run(get, 'killed', 'text'))
@@ -112,7 +112,7 @@ describe('a value that processes compute together', () => {
     expect(await again.run(({ store }) => store.peek('killed'))).toBe('killed of tsunagi_store')
   })
 
-  it('is served while it is stale, though its loader is killed, and computed anew by one', async () => {
+  it('is served while stale even if its loader is killed, and is recomputed by one node', async () => {
     const [a, , c] = nodes.all as typeof abc
     const b = nodes.all.find(({ name }) => name === names[1]) as StoreNode
     const life = { ttl: 500, stale: 600_000 }
@@ -126,7 +126,7 @@ describe('a value that processes compute together', () => {
       return true
     }
     for (const node of [b, c]) expect(await node.run(stale)).toBe(true)
-    // At once, and the one in the background may have to wait for the next loader.
+    // The stale value is returned immediately, while the background refresh may have to wait for the next loader.
     expect(await b.run(get, 'rates', '2', life)).toBe(1)
     const next = async ({ store }: StoreScene) => {
       for await (const event of store.watch('rates')) if (event.type === 'put' && event.value !== 1) return event.value

@@ -4,7 +4,7 @@ import { ready, type StoreNode, StoreNodes, type StoreScene } from './store-node
 
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
 
-/** To run on a node: resolves with what the function gives once that is no less. */
+/** Runs on a node: polls a function until it returns at least `result`, and resolves with that value. */
 async function reaches({ store }: StoreScene, name: string, result: number): Promise<number> {
   for (;;) {
     const given = store.functions.has(name) ? ((await store.run(name, [])) as number) : -1
@@ -13,7 +13,7 @@ async function reaches({ store }: StoreScene, name: string, result: number): Pro
   }
 }
 
-describe('functions that processes share', () => {
+describe('functions shared between nodes', () => {
   let nodes: StoreNodes
   let abc: readonly [StoreNode, StoreNode, StoreNode]
 
@@ -26,7 +26,7 @@ describe('functions that processes share', () => {
   }, 120_000)
   afterAll(() => nodes[Symbol.asyncDispose]())
 
-  it('are one, although all define them at the same time, and run where they are called', async () => {
+  it('converge on one definition when all nodes define them concurrently, and run on the calling node', async () => {
     const call = ({ store, node }: StoreScene) => store.call('who', ['x'], () => `(x) => x + ' as ${node.name} has it'`)
     const answers = await Promise.all(abc.map((node) => node.run(call)))
     expect(new Set(answers).size).toBe(1)
@@ -34,12 +34,12 @@ describe('functions that processes share', () => {
     expect(await Promise.all(abc.map((node) => node.run(again)))).toEqual(answers)
   })
 
-  it('are replaced while calls run: those finish on what they began with, and no node goes back', async () => {
+  it('can be replaced during calls: running calls finish on their original version, and no node reverts', async () => {
     const [a, b, c] = abc
     await a.run(({ store }) => store.define('version', { source: '() => 0', version: 0 }))
     await Promise.all(abc.map((node) => node.run(reaches, 'version', 0)))
     const begin = ({ store, kept }: StoreScene): void => {
-      // One that runs for as long as all of the replacements take, and calls one after the other.
+      // One call that spans all the replacements, plus a series of sequential calls.
       kept.open = store.define('slow', { source: 'async (gate) => { await gate; return 0 }', version: 0 }).then(() => {
         kept.running = store.run(
           'slow',
@@ -81,7 +81,7 @@ describe('functions that processes share', () => {
     expect(await Promise.all([b, c].map((node) => node.run(finished)))).toEqual([0, 0])
   })
 
-  it('cross when they are long, and are refused when they are too long or use what is not theirs', async () => {
+  it('replicate when they are long, and are rejected if they are too long or use outside variables', async () => {
     const [, b, c] = abc
     const long = ({ store }: StoreScene, length: number) =>
       store.define('long', `() => ${JSON.stringify('x'.repeat(length))}.length`).then(({ size }) => size)
@@ -102,7 +102,7 @@ describe('functions that processes share', () => {
     expect(await c.run(({ store }) => store.functions.has('captured'))).toBe(false)
   })
 
-  it('that loop for ever, or take all memory, end with their thread, and the node goes on', async () => {
+  it('that loop forever or exhaust memory are terminated with their thread, and the node keeps running', async () => {
     const [a, b] = abc
     await a.run(({ store }) => store.define('loop', '() => { for (;;); }'))
     await a.run(({ store }) =>
@@ -114,14 +114,14 @@ describe('functions that processes share', () => {
     }
     const looping = b.run(run, 'loop', 1500)
     looping.catch(() => {})
-    // Meanwhile it writes.
+    // The node can still write in the meantime.
     await b.run(({ store }) => store.put('while', 'looping'))
     await expect(looping).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
     await expect(b.run(run, 'eat', 50_000)).rejects.toMatchObject({ code: 'ERR_FUNCTION_ENDED' })
     expect(await b.run(({ store }) => store.run('version', [], { isolate: 'worker' }))).toBe(30)
   })
 
-  it('are not taken from a node that is not listed, which takes those of the others all the same', async () => {
+  it('are not accepted from an unlisted node, although that node accepts functions from its peers', async () => {
     const [a] = abc
     const stranger = await nodes.start({ name: 'd@127.0.0.1' })
     await stranger.run(ready, 3)
@@ -140,7 +140,7 @@ describe('functions that processes share', () => {
     await stranger.process[Symbol.asyncDispose]()
   })
 
-  it('outlast their loader, are defined by the next one, and are there for who comes back', async () => {
+  it('survive their loader, can be defined through the next loader, and reach nodes that rejoin', async () => {
     const [a, b, c] = abc
     a.process.kill('SIGKILL')
     await a.process.exited

@@ -4,7 +4,7 @@ import { StoreNodes, type StoreScene } from './store-nodes.ts'
 
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
 
-/** Writes in all ways, each with its default timeout. */
+/** Performs every kind of write, each with its default timeout. */
 async function write({ store }: StoreScene): Promise<unknown[]> {
   return Promise.all([
     store.put('put', 1).then(() => 'put'),
@@ -22,7 +22,7 @@ async function write({ store }: StoreScene): Promise<unknown[]> {
 it.each([
   ['with members', { members: names }],
   ['without members', {}],
-])('writes that are made when the loader hangs wait for the next one, %s', async (_title, options) => {
+])('writes issued while the loader is hung wait for the next loader, %s', async (_title, options) => {
   const functions = { from: names }
   await using nodes = await StoreNodes.start(
     names.map((name) => ({ name })),

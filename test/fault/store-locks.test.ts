@@ -7,7 +7,7 @@ import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1', 'd@127.0.0.1']
 const places = names.map((name) => ({ name }))
 
-/** Increments a value so many times, each time under a lock, and returns the fences. */
+/** Increments a value repeatedly, each time under a lock, and returns the fencing tokens. */
 async function increment({ store }: StoreScene, times: number): Promise<number[]> {
   const fences: number[] = []
   for (let i = 0; i < times; i++) {
@@ -32,14 +32,14 @@ async function hold({ kept, say, store }: StoreScene): Promise<number> {
   })
 }
 
-/** Waits for the lock, and for a place as leader and for a singleton. */
+/** Queues for the lock, for leadership and for a singleton. */
 function queueUp({ kept, store }: StoreScene): void {
   kept.lock = store.lock('x', ({ fence }) => fence)
   kept.leader = store.leader('x')
   kept.singleton = store.singleton('x', () => {})
 }
 
-/** Resolves when so many candidates are in the queues. */
+/** Resolves when the queues hold the given number of candidates. */
 async function queued({ store }: StoreScene, lock: number, others: number): Promise<void> {
   const waiting = (kind: string): number => (store.roles.find((role) => role.kind === kind)?.waiting ?? -1) + 1
   while (waiting('lock') !== lock || waiting('leader') !== others || waiting('singleton') !== others) {
@@ -47,7 +47,7 @@ async function queued({ store }: StoreScene, lock: number, others: number): Prom
   }
 }
 
-/** Resolves with the fence when this node has had the lock. */
+/** Resolves with the fencing token once this node has acquired the lock. */
 const locked = ({ kept }: StoreScene): Promise<number> => kept.lock
 
 /** The nodes that hold each kind of role. */
@@ -57,8 +57,8 @@ const holders = ({ store }: StoreScene): Record<string, string> =>
 describe.each([
   { title: 'with members', options: { members: names.slice(0, 3) } },
   { title: 'without members', options: {} },
-])('locks of processes $title', ({ options }) => {
-  it('lose none of a thousand increments, and have rising fences', async () => {
+])('locks across nodes $title', ({ options }) => {
+  it('lose none of a thousand increments, and have increasing fencing tokens', async () => {
     await using nodes = await StoreNodes.start(places, options)
     const fences = await Promise.all(nodes.all.map((node) => node.run(increment, 250)))
     expect(await nodes.all[0]?.run(({ store }) => store.get('count'))).toBe(1000)
@@ -72,7 +72,7 @@ describe.each([
     { fault: 'SIGSTOP', loader: false },
     { fault: 'SIGSTOP', loader: true },
   ] as const)(
-    'pass on all roles after $fault of their holder (loader: $loader)',
+    'fail over all roles after $fault of their holder (loader: $loader)',
     async ({ fault, loader }) => {
       await using nodes = await StoreNodes.start(places, options)
       const current = await nodes.all[0]?.run(({ store }) => store.status.loader)
@@ -104,7 +104,7 @@ describe.each([
 })
 
 const partition = (): void => {
-  it('leaves the roles to the majority, and fences rise when it heals', async () => {
+  it('leaves the roles with the majority, and fencing tokens increase when it heals', async () => {
     using networks = Networks.open(2)
     const places = [
       { name: `a@${networks.address('left')}`, within: networks.inside('left') },

@@ -30,7 +30,7 @@ describeTools('a store on a cluster of three NATS servers', ['nats-server'], () 
         for (let i = 0; acknowledged.length < enough; i++) {
           await store.put(`${writer} ${i}`, i, wait).then(
             () => acknowledged.push(`${writer} ${i}`),
-            // Nobody knows of this one.
+            // The outcome of this write is unknown.
             (error) => expect(error.code).toBe('ERR_TIMEOUT'),
           )
           if (acknowledged.length >= 50) reached()

@@ -9,15 +9,15 @@ import type { Place } from './told-nodes.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/store-node.mjs', import.meta.url))
 
-/** Milliseconds. For what hangs: the machine may have one processor to spare. */
+/** Only meant to catch hangs, and generous because the machine may have just one free core. */
 const PATIENCE = 60_000
 
-/** What functions get that run in the process of a {@link StoreNode}. */
+/** The context passed to functions that run in a {@link StoreNode}'s process. */
 export interface StoreScene {
   readonly node: TsunagiNode
   readonly store: Store
-  /** What they keep for those that run later. */
-  // biome-ignore lint/suspicious/noExplicitAny: what it is, only they know.
+  /** State shared with functions that run later. */
+  // biome-ignore lint/suspicious/noExplicitAny: each test decides what it stores here.
   readonly kept: Record<string, any>
   /** Prints a line. */
   readonly say: (line: string) => void
@@ -25,14 +25,14 @@ export interface StoreScene {
   readonly tuple: typeof tuple
 }
 
-/** How a function failed in another process. */
+/** An error thrown by a function in another process. */
 export interface Failure {
   readonly name: string
   readonly message: string
   readonly code?: string
 }
 
-/** A node with a store in a process of its own. */
+/** A store node in a separate process. */
 export class StoreNode {
   readonly name: string
   readonly process: OsProcess
@@ -44,10 +44,10 @@ export class StoreNode {
   }
 
   /**
-   * Runs a function there: its text is sent, so that it may use nothing from around it. Arguments and result cross as
-   * JSON.
+   * Runs a function in the node's process. The function is sent as source, so it cannot use its enclosing scope. The
+   * arguments and result are sent as JSON.
    *
-   * @throws Error with name, message and code of the one that was thrown there
+   * @throws Error with the name, message and code of the remote error
    */
   async run<A extends readonly unknown[], R>(
     fn: (scene: StoreScene, ...args: A) => R,
@@ -64,7 +64,7 @@ export class StoreNode {
   }
 }
 
-/** Nodes with stores of one name, each told the names of all. */
+/** A group of nodes that open the same store, each configured with the names of all nodes. */
 export class StoreNodes implements AsyncDisposable {
   readonly #names: readonly string[]
   readonly #nodeOptions: StartOptions
@@ -77,7 +77,7 @@ export class StoreNodes implements AsyncDisposable {
     this.#storeOptions = storeOptions
   }
 
-  /** Starts them all, and waits until each sees all. */
+  /** Starts all nodes, and waits until they all see each other. */
   static async start(
     places: readonly Place[],
     storeOptions: StoreOptions,
@@ -103,7 +103,7 @@ export class StoreNodes implements AsyncDisposable {
     return [...this.#nodes.values()]
   }
 
-  /** Starts one; again, if it was there before. */
+  /** Starts or restarts one node. */
   async start({ name, within = [] }: Place, storeOptions: StoreOptions = {}): Promise<StoreNode> {
     const options = { name, ...this.#nodeOptions, connectTo: this.#names.filter((other) => other !== name) }
     const args = [fixture, JSON.stringify(options), JSON.stringify({ ...this.#storeOptions, ...storeOptions })]
@@ -118,7 +118,7 @@ export class StoreNodes implements AsyncDisposable {
   }
 }
 
-/** To run on a node: resolves when it takes part along with so many others. */
+/** Runs on a node: resolves when the store is ready with the given number of nodes. */
 export async function ready({ store }: StoreScene, nodes: number): Promise<void> {
   await store.ready({ nodes, timeout: 60_000 })
 }

@@ -7,7 +7,7 @@ import { ready, type StoreNode, StoreNodes, type StoreScene } from './store-node
 
 const timing = { heartbeat: 300, lease: 2000 }
 
-/** Two nodes on the right, one on the left; which is the first loader. */
+/** Two nodes on the right side and one on the left. The left node is the first loader. */
 async function open(networks: Networks, options: (names: readonly string[]) => object) {
   const places = [
     { name: `a@${networks.address('left')}`, within: networks.inside('left') },
@@ -19,7 +19,7 @@ async function open(networks: Networks, options: (names: readonly string[]) => o
   return { nodes, abc: nodes.all as readonly [StoreNode, StoreNode, StoreNode] }
 }
 
-/** Writes keys of its own and one of everybody's until it is told to stop, and keeps what was acknowledged. */
+/** Writes private keys and one shared key until told to stop, and records the acknowledged writes. */
 function write({ store, node, kept }: StoreScene): void {
   Object.assign(kept, { acknowledged: {}, count: 0, codes: [], back: [], conflicts: [], stopped: false })
   const last = { told: undefined as Version | undefined, read: undefined as Version | undefined }
@@ -36,7 +36,7 @@ function write({ store, node, kept }: StoreScene): void {
   const side = node.name
   const writer = async (id: number): Promise<void> => {
     for (let i = 0; !kept.stopped; i++) {
-      // Every fourth write is of a key that others write, too.
+      // Every fourth write goes to a key that other nodes also write.
       const key = i % 4 === 0 ? `shared${i % 16 === 0 ? '' : id}` : `${side} ${id} ${i}`
       const value = `${side} ${id} ${i}`
       try {
@@ -52,7 +52,7 @@ function write({ store, node, kept }: StoreScene): void {
   kept.writers = Promise.all([0, 1, 2, 3].map(writer))
 }
 
-/** Resolves when so many more writes were acknowledged. */
+/** Resolves when the given number of additional writes have been acknowledged. */
 async function written({ kept }: StoreScene, more: number): Promise<void> {
   const until = kept.count + more
   while (kept.count < until) await new Promise((resolve) => setTimeout(resolve, 10))
@@ -82,7 +82,7 @@ async function has({ store }: StoreScene, key: string): Promise<void> {
 }
 
 const partition = (): void => {
-  it('leaves its majority writing, and its minority reading; nothing acknowledged is lost', async () => {
+  it('leaves the majority writable and the minority readable, and loses no acknowledged write', async () => {
     using networks = Networks.open(2)
     // The first loader is the one that is cut off.
     const { nodes, abc } = await open(networks, (members) => ({ members, loader: members }))
@@ -92,7 +92,7 @@ const partition = (): void => {
     await Promise.all(abc.map((node) => node.run(write)))
     await Promise.all(abc.map((node) => node.run(written, 100)))
     networks.cut()
-    // These can only be answered by another loader.
+    // Only a new loader can acknowledge these writes.
     await Promise.all([b, c].map((node) => node.run(written, 200)))
     const minority = a.run(({ store }) => store.put('minority', 1, { timeout: 30_000 }))
     await expect(minority).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
@@ -110,7 +110,7 @@ const partition = (): void => {
     for (const { acknowledged, back } of told) {
       expect(back).toEqual([])
       for (const [key, value] of Object.entries(acknowledged)) {
-        // What all write is what one of them has written last.
+        // The shared key holds the last value that one of the nodes wrote.
         if (key.startsWith('shared')) expect(there.has(key)).toBe(true)
         else expect(there.get(key)).toBe(value)
       }
@@ -121,7 +121,7 @@ const partition = (): void => {
     ).toEqual([])
   }, 120_000)
 
-  it('without members leaves both sides writing, and tells of each value that is discarded when it heals', async () => {
+  it('without members leaves both sides writable, and reports each value that is discarded when it heals', async () => {
     using networks = Networks.open(2)
     const { nodes, abc } = await open(networks, () => ({}))
     await using _nodes = nodes
@@ -129,14 +129,14 @@ const partition = (): void => {
     await Promise.all(abc.map((node) => node.run(write)))
     await Promise.all(abc.map((node) => node.run(written, 50)))
     networks.cut()
-    // Each side has to find out first: what is acknowledged then is the side's alone.
+    // Each side must first detect the partition. Writes acknowledged after that exist only on that side.
     const alone = async ({ store }: StoreScene, size: number): Promise<void> => {
       while (store.status.nodes.length !== size) await new Promise((resolve) => setTimeout(resolve, 20))
     }
     await Promise.all([a.run(alone, 1), b.run(alone, 2), c.run(alone, 2)])
     await Promise.all(abc.map((node) => node.run(written, 50)))
     const told = await Promise.all(abc.map((node) => node.run(stop)))
-    // On each side its own value, as its nodes have it.
+    // Each side's nodes agree on that side's value.
     const sides = [await a.run(contents), await b.run(contents)]
     networks.heal()
     await Promise.all(abc.map((node) => node.run(ready, 2)))
@@ -153,7 +153,7 @@ const partition = (): void => {
     for (const [key, value] of sides.flat()) {
       if (there.get(key) !== value) expect(discarded).toContain(`${key}: ${value}`)
     }
-    // Both sides had written what all write.
+    // Both sides wrote the shared key.
     expect(discarded.size).toBeGreaterThan(0)
     for (const { acknowledged } of told) for (const key of Object.keys(acknowledged)) expect(there.has(key)).toBe(true)
   }, 120_000)

@@ -6,7 +6,7 @@ const KEYS = 20
 const ROUNDS = 30
 const SIZE = 100_000
 
-/** To run on a node that takes no part in the store: watches it as a BEAM node would, by its server. */
+/** Runs on a node that has not opened the store: watches it through its server, as a BEAM node would. */
 async function watch({ node, kept, atom, tuple }: StoreScene, of: string): Promise<void> {
   kept.seen = {}
   kept.events = 0
@@ -26,7 +26,7 @@ async function watch({ node, kept, atom, tuple }: StoreScene, of: string): Promi
   })
 }
 
-it('a watcher in a process that stands still costs the store no more than the latest of each key', async () => {
+it('a watcher in a frozen process makes the store retain only the latest value of each key', async () => {
   const places = ['a@127.0.0.1', 'b@127.0.0.1'].map((name) => ({ name }))
   await using nodes = await StoreNodes.start(places.slice(0, 1), {})
   const [a] = nodes.all as [(typeof nodes.all)[0]]
@@ -43,7 +43,7 @@ it('a watcher in a process that stands still costs the store no more than the la
     }
     return most
   }
-  // 60 MB, of which no more than a link's buffer waits for it.
+  // 60 MB are written, but at most one link buffer's worth is queued for the watcher.
   const most = await a.run(write, KEYS, ROUNDS, SIZE)
   expect(most).toBeLessThan(10_000_000)
   b.process.kill('SIGCONT')

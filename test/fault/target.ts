@@ -11,8 +11,8 @@ import { RawPeer, type RawPeerOptions } from '../support/raw-peer.ts'
 let targets = 0
 
 /**
- * A node of ours under attack, and another one whose link to it must not suffer: it asks over that link whether the
- * node still works, and counts how often the link was lost. No EPMD takes part.
+ * A Tsunagi node under attack, plus a witness node whose link to it must be unaffected. The witness checks over that
+ * link that the target still works, and counts how often the link was lost. No EPMD is used.
  */
 export class Target implements AsyncDisposable {
   readonly node: LocalNode
@@ -56,9 +56,7 @@ export class Target implements AsyncDisposable {
     return peer
   }
 
-  /**
-   * Expects that what `attack` sends ends the peer's link, and nothing else, for `reason`, with one line in the log.
-   */
+  /** Expects the bytes sent by `attack` to close only that peer's link, with `reason` and exactly one log line. */
   async endsLink(attack: (peer: RawPeer) => void, reason: RegExp, options: RawPeerOptions = {}): Promise<void> {
     await using peer = await this.peer(options)
     const down = event(this.node, 'nodedown', peer.name)

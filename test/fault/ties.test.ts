@@ -27,7 +27,7 @@ const monitor = (peer: RawPeer, id: number) =>
 const each = (make: (id: number) => Buffer, count: number) =>
   Buffer.concat(Array.from({ length: count }, (_, i) => make(i + 1)))
 
-it('as many links and monitors as one peer may have are taken, and fall with its link', async () => {
+it('a peer can create links and monitors up to its limit, and they are removed when it disconnects', async () => {
   await using peer = await target.peer()
   const down = event(target.node, 'nodedown', peer.name)
   peer.write(each((id) => link(peer, id), peerTies / 2))
@@ -45,12 +45,12 @@ it('as many links and monitors as one peer may have are taken, and fall with its
 it.each([
   ['links', link],
   ['monitors', monitor],
-])('one more of its %s than a peer may have ends its link', async (_what, make) => {
+])('a peer that exceeds its limit for %s is disconnected', async (_what, make) => {
   const flood = (peer: RawPeer) => peer.write(each((id) => make(peer, id), peerTies + 1))
   await target.endsLink(flood, /more than 100 links and monitors/)
 })
 
-it('links that were taken away again do not count', async () => {
+it('removed links do not count toward the limit', async () => {
   await using peer = await target.peer()
   const unlink = (id: number) => message(tuple(op.UNLINK_ID, id, theirs(peer, id), victim.pid))
   for (let round = 0; round < 3; round++) {
@@ -64,7 +64,7 @@ it('links that were taken away again do not count', async () => {
   await target.survived()
 })
 
-it('exit signals fill the mailbox of who traps them, by their size', async () => {
+it('trapped exit signals count toward the mailbox limit by their size', async () => {
   await using peer = await target.peer()
   const ended = new Promise<void>((resolve) => victim.signal.addEventListener('abort', () => resolve()))
   const reason = 'x'.repeat(400_000)

@@ -14,7 +14,7 @@ beforeAll(() => {
 })
 afterAll(() => authority?.[Symbol.dispose]())
 
-/** Certificates of nodes, by the names they give. */
+/** Node certificates, by the names they contain. */
 function tlsOf(...nodes: readonly string[]) {
   const names = ['IP:127.0.0.1', ...nodes.map((node) => `URI:erlang://${node}`)]
   return { ...authority.issue({ names }), ca: authority.ca }
@@ -24,14 +24,14 @@ const at = (node: TsunagiNode): string => `${node.name}:${node.listening?.port}`
 const start = (name: string, options: StartOptions) =>
   startNode({ name, cookie: 'secret', epmd: false, mesh: false, logger: new LogBook(), ...options })
 
-/** A record of a handshake, whatever it says of its length. */
+/** A TLS handshake record with an arbitrary declared length. */
 const record = (body: Buffer, length = body.length): Buffer => {
   const head = Buffer.from([0x16, 3, 1, 0, 0])
   head.writeUInt16BE(length, 3)
   return Buffer.concat([head, body])
 }
 
-/** A ClientHello that says it is 16 MiB long, and as much of it as there is time for. */
+/** A ClientHello that claims to be 16 MiB long, followed by as much data as time allows. */
 const endless = Buffer.concat([
   record(Buffer.concat([Buffer.from([1, 0xff, 0xff, 0xff]), Buffer.alloc(16_000)])),
   record(Buffer.alloc(16_384)),
@@ -42,7 +42,7 @@ const strangers: readonly (readonly [string, Buffer])[] = [
   ['the handshake of a node without TLS', Buffer.from('00144e0000000d07df7fbd00000001000a6576696c40686f7374', 'hex')],
   ['a ClientHello without end', endless],
   ['a record of 64 KiB', record(Buffer.alloc(65_535, 1))],
-  ['records with nothing in them', Buffer.concat(Array.from({ length: 1000 }, () => record(Buffer.alloc(0))))],
+  ['empty records', Buffer.concat(Array.from({ length: 1000 }, () => record(Buffer.alloc(0))))],
   ['a ClientHello of garbage', record(Buffer.concat([Buffer.from([1, 0, 0, 200]), Buffer.alloc(200, 0xa5)]))],
   ['an alert', Buffer.from('15030100020230', 'hex')],
   [
@@ -53,13 +53,13 @@ const strangers: readonly (readonly [string, Buffer])[] = [
   ],
 ]
 
-describe('who speaks to a port with TLS', () => {
+describe('a client of a TLS port', () => {
   let server: TsunagiNode
   let friend: TsunagiNode
   const lost: unknown[] = []
 
   beforeAll(async () => {
-    // What these say fails at once: nothing has to be waited for.
+    // These inputs fail immediately, so there is no timeout to wait for.
     server = await start('server@127.0.0.1', { tls: tlsOf(), limits: { failedHandshakes: 1_000_000 } })
     friend = await start('friend@127.0.0.1', { tls: tlsOf(), listen: false })
     await friend.connect(at(server))
@@ -81,7 +81,7 @@ describe('who speaks to a port with TLS', () => {
     return socket.on('error', () => {}).resume()
   }
 
-  it.each(strangers)('%s costs its own connection, and is counted', async (_what, bytes) => {
+  it.each(strangers)('%s closes only its own connection, and is counted', async (_what, bytes) => {
     const failures = () => Object.values(server.acceptCounts.failed).reduce((sum, count) => sum + count, 0)
     const before = failures()
     const sockets = Array.from({ length: 20 }, () => open())
@@ -93,7 +93,7 @@ describe('who speaks to a port with TLS', () => {
     await survived()
   })
 
-  it('renegotiates for ever, with TLS 1.2, ends its own connection', async () => {
+  it('is disconnected if it renegotiates TLS 1.2 endlessly', async () => {
     const options: ConnectionOptions = {
       port: server.listening?.port as number,
       host: '127.0.0.1',
@@ -117,7 +117,7 @@ describe('who speaks to a port with TLS', () => {
   })
 })
 
-it('an address that fails too often with TLS is not heard for a while, others are', async () => {
+it('is blocked for a while after too many TLS failures, without affecting other addresses', async () => {
   await using server = await start('server@127.0.0.1', { tls: tlsOf() })
   const { port } = server.listening as { port: number }
   const knock = async (): Promise<void> => {
@@ -136,14 +136,14 @@ it('an address that fails too often with TLS is not heard for a while, others ar
   expect(server.nodes()).toEqual([friend.name])
 })
 
-it('with a certificate of another name nobody becomes loader, member or source of functions', async () => {
+it('cannot become a loader, member or function source with a certificate for another name', async () => {
   const [loader, dev, guest] = ['loader@127.0.0.1', 'dev@127.0.0.1', 'guest@127.0.0.1'] as const
   const store = (node: TsunagiNode) =>
     node.store({ name: 'kv', loader, members: [loader], functions: { from: [loader, dev] } })
   await using first = await start(loader, { tls: { ...tlsOf(loader), requireName: true } })
   const kv = store(first)
   await kv.ready()
-  // Each of these is of the same authority and has the cookie.
+  // Each of these nodes has a certificate from the same CA, and has the cookie.
   for (const name of [loader, dev]) {
     await using forger = await start(name, { tls: tlsOf(guest), listen: false })
     const code = name === loader ? 'ERR_CONNECT_SELF' : 'ERR_CONNECT_NOT_ALLOWED'
@@ -155,7 +155,7 @@ it('with a certificate of another name nobody becomes loader, member or source o
   await theirs.ready({ timeout: 20_000 })
   await expect(theirs.define('evil', () => 1)).rejects.toMatchObject({ code: 'ERR_FUNCTION_REFUSED' })
   expect(kv.functions.list()).toEqual([])
-  // Dialled, it is no other than its certificate says either.
+  // The name must also match the certificate when the node is the one being dialed.
   await using decoy = await start(dev, { tls: tlsOf(guest) })
   await expect(first.connect(at(decoy))).rejects.toMatchObject({ code: 'ERR_CONNECT_TLS_NAME' })
   await using honest = await start(dev, { tls: { ...tlsOf(dev), requireName: true }, listen: false })

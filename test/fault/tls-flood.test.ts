@@ -9,11 +9,11 @@ import { startNode } from '../../src/tsunagi.ts'
 import { Authority } from '../support/certificates.ts'
 
 const AT_ONCE = 1000
-/** The beginning of a ClientHello: a record of 512 bytes, of which nothing more comes. */
+/** The start of a ClientHello: a 512-byte record that is never completed. */
 const HALF_A_HELLO = Buffer.from('1603010200010001fc0303', 'hex')
 const GARBAGE = Buffer.from('00144e0000000d07df7fbd00000001000a6576696c40686f7374', 'hex')
 
-/** Bytes that are in use, on the heap and beside it. */
+/** Memory in use, on and off the heap, in bytes. */
 function used(): number {
   setFlagsFromString('--expose-gc')
   runInNewContext('gc')()
@@ -21,10 +21,10 @@ function used(): number {
   return heapUsed + external
 }
 
-it('10,000 half-open TLS handshakes, and garbage, cost little memory and no link', async () => {
+it('10,000 half-open or garbage TLS handshakes use little memory and break no link', async () => {
   using authority = new Authority()
   const tls = { ...authority.issue(), ca: authority.ca }
-  // Text alone: errors would be most of the memory.
+  // Keep only the log text, because error objects would dominate memory use.
   const told: string[] = []
   let warnings = 0
   const tell = (data: object, message: string): void => void told.push(`${message} ${JSON.stringify(data)}`)
@@ -34,7 +34,7 @@ it('10,000 half-open TLS handshakes, and garbage, cost little memory and no link
   }
   const logger = { debug: tell, info: tell, warn, error: warn }
   const shared = { cookie: 'a cookie nobody sees', epmd: false, logger, mesh: false, tls } as const
-  // From one address that may fail as often as it likes: what is looked at here is the bound on those under way.
+  // Use one address with no failure limit, because this tests the bound on concurrent handshakes.
   const limits = { failedHandshakes: 1_000_000_000 }
   await using server = await startNode({ name: 'server@127.0.0.1', limits, ...shared })
   await using friend = await startNode({ name: 'friend@127.0.0.1', listen: false, ...shared })
@@ -51,7 +51,7 @@ it('10,000 half-open TLS handshakes, and garbage, cost little memory and no link
         socket.write(bytes)
         sockets.push(socket)
       }
-      // Those that are not ended to make room for others are given up here.
+      // Close the connections that were not evicted.
       await Promise.all(
         sockets.map(
           async (socket) => socket.connecting && (await Promise.race([once(socket, 'connect'), once(socket, 'close')])),
@@ -67,7 +67,7 @@ it('10,000 half-open TLS handshakes, and garbage, cost little memory and no link
   await flood(GARBAGE, 2000)
   expect(used() - before).toBeLessThan(16 * 1024 * 1024)
   expect(lost).toEqual([])
-  // Who means it comes through.
+  // A legitimate peer can still connect.
   const late = connectTls({ port, host: '127.0.0.1', ca: authority.ca, cert: tls.cert, key: tls.key })
   await once(late, 'secureConnect')
   late.destroy()

@@ -5,17 +5,17 @@ import type { OsProcess } from '../support/os-process.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/static-node.mjs', import.meta.url))
 
-/** Milliseconds. For what hangs: the machine may have one processor to spare. */
+/** Only meant to catch hangs, and generous because the machine may have just one free core. */
 const PATIENCE = 90_000
 
-/** Where a node of {@link ToldNodes} runs. */
+/** Where one of the nodes runs. */
 export interface Place {
   readonly name: string
-  /** What its command begins with. */
+  /** The command prefix. */
   readonly within?: readonly string[]
 }
 
-/** Nodes in processes of their own, each told the names of all. */
+/** Nodes in separate processes, each configured with the names of all nodes. */
 export class ToldNodes implements AsyncDisposable {
   readonly processes: readonly OsProcess[]
 
@@ -37,7 +37,7 @@ export class ToldNodes implements AsyncDisposable {
     }
   }
 
-  /** Resolves when the last word of each of them is that it is connected to so many. */
+  /** Resolves when each node's latest output reports `count` connected peers. */
   async see(count: number, of: readonly OsProcess[] = this.processes): Promise<void> {
     const looks = of.map((node) => {
       const last = () => (node.output.at(-1) === `connected ${count}` ? true : undefined)
@@ -51,7 +51,7 @@ export class ToldNodes implements AsyncDisposable {
   }
 }
 
-/** Why links of a node went down so far. */
+/** The reasons why a node's links have gone down so far. */
 export function reasonsOf({ output }: OsProcess): string[] {
   return output.flatMap((line) => /^down \S+ (\S+)$/.exec(line)?.[1] ?? [])
 }

@@ -8,7 +8,7 @@ import { describeOtp, type Release } from '../support/releases.ts'
 import { describeSkipped } from '../support/tools.ts'
 import { ToldNodes } from './told-nodes.ts'
 
-/** A BEAM node in one network, whose EPMD is that of a node of ours; and the doctor in the other. */
+/** A BEAM node in one network, registered with a Tsunagi node's EPMD, and `tsunagi doctor` in the other network. */
 class Ward implements AsyncDisposable {
   readonly networks = Networks.open(1)
   readonly #owned: AsyncDisposable[] = []
@@ -36,7 +36,7 @@ class Ward implements AsyncDisposable {
     this.name = erl.name
   }
 
-  /** What the doctor says, and with which exit code. */
+  /** Returns the output and exit code of `tsunagi doctor`. */
   async doctor(name: string): Promise<Diagnosis & { readonly code: number | null }> {
     const options = { epmdPort: this.epmdPort, within: this.networks.inside('left') }
     const { code, text } = await runCommand(
@@ -55,10 +55,10 @@ class Ward implements AsyncDisposable {
 const failed = ({ checks }: Diagnosis): Check | undefined => checks.find(({ status }) => status === 'failed')
 
 const unreachable = (release: Release): void => {
-  it('is told to be so, whether a firewall drops what is sent there or there is no way to it', async () => {
+  it('is reported as such, whether a firewall drops its packets or there is no route to it', async () => {
     await using ward = await Ward.open(release)
     const { name, epmdPort, networks } = ward
-    // The EPMD listens more widely than on loopback only when it has seen such a name.
+    // The EPMD listens beyond loopback only once a non-loopback name has registered.
     const patience = { timeout: 60_000, interval: 100 }
     const { checks } = await vi.waitFor(async () => {
       const well = await ward.doctor(name)

@@ -101,7 +101,7 @@ describe('the atom cache', () => {
     }
   })
 
-  it('writes atoms in full beyond 255 references, and those of more than 255 bytes', () => {
+  it('writes an atom in full after 255 references, or if it is longer than 255 bytes', () => {
     const out = new OutgoingAtomCache()
     const into = new IncomingAtomCache()
     const seen = through(out, into, many(300, 'over'))
@@ -134,7 +134,7 @@ describe('the atom cache', () => {
 })
 
 describe('the receiving half of the atom cache', () => {
-  it('reads long atoms with the flag of OTP', () => {
+  it("reads long atoms when OTP's LongAtoms flag is set", () => {
     const name = 'é'.repeat(200)
     const header = Buffer.concat([Buffer.from([1, 0x18, 5, 400 >> 8, 400 & 0xff]), Buffer.from(name)])
     const cache = new IncomingAtomCache()
@@ -145,7 +145,7 @@ describe('the receiving half of the atom cache', () => {
     expect(cache.refs.slice(0, 2).map((it) => it.name)).toEqual([name, name])
   })
 
-  it('refuses headers that are cut at any byte', () => {
+  it('refuses headers that are truncated at any byte', () => {
     const out = new OutgoingAtomCache()
     out.begin()
     for (const it of many(3, 'cut')) out.index(it, false)

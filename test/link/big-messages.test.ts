@@ -5,7 +5,7 @@ import { A, B, type End, join, pid, settle } from './joined-links.ts'
 
 const big = (fill: number): Uint8Array => new Uint8Array(300 * 1024).fill(fill)
 
-/** A summary of the received messages: the receiver, and the text or the filling. */
+/** A summary of the received messages: the receiver, and the string or the fill byte. */
 function arrived(end: End): string[] {
   return end.received.noted.map(([kind, to, message]) => {
     const what = message instanceof Uint8Array ? (message.length < 1000 ? Buffer.from(message) : message[0]) : message
@@ -123,7 +123,7 @@ describe('a large message in progress', () => {
     expect(kinds).toEqual(['spawnRequest', 'spawnReply', 'spawnReply', 'pid', 'spawnRequest', 'pid'])
   })
 
-  it('waits if the peer could not assemble more messages at once', async () => {
+  it('waits if the peer could not reassemble more messages concurrently', async () => {
     const limits = { fragmentSequences: 8, fragmentedBytes: 2 * 1024 * 1024 }
     const { a, b } = join({ limits, highWater: 1024 })
     const { send } = a.link
@@ -170,7 +170,7 @@ describe('a large message in progress', () => {
     expect(send.queuedBytes).toBe(0)
   })
 
-  it('introduces its atoms at once, because messages that pass it may refer to them', async () => {
+  it('sends its atom header immediately, because messages that overtake it may refer to its atoms', async () => {
     const { a, b } = join({ highWater: 1024 })
     const { send } = a.link
     send.sendToPid(p1, q1, 'makes the carrier full '.repeat(100))

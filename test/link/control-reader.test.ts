@@ -181,7 +181,7 @@ describe('a control reader', () => {
     expect(recorder.noted).toEqual([])
   })
 
-  it('refuses extra bytes after a message, and control messages that are cut anywhere', () => {
+  it('refuses extra bytes after a message, and control messages that are truncated anywhere', () => {
     const recorder = new Recorder()
     const whole = Buffer.concat([tuple(op.SEND_SENDER, from, to), 'x'].map((term) => encode(term).subarray(1)))
     expect(() => readBytes(recorder, Buffer.concat([whole, Buffer.from([97, 1])]))).toThrow(ProtocolError)

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { DFLAG, flagNames, MANDATORY_25, MANDATORY_26, ourFlags, withImplied } from '../../src/link/flags.ts'
 
-// Recorded from the send_name messages of OTP 25.2.3, started with `erl -name` and `erl -name … -hidden`.
+// Recorded from OTP 25.2.3's send_name messages, started with `erl -name` and `erl -name … -hidden`.
 const OTP_25_VISIBLE = 0xd07df7fbdn
 const OTP_25_HIDDEN = 0xd07df7fbcn
 
@@ -24,7 +24,7 @@ describe('capability flags', () => {
     for (const value of values) expect(value & (value - 1n)).toBe(0n)
   })
 
-  it('of Tsunagi are those of OTP 25, and the new ones of OTP 28 and 29', () => {
+  it('announced by Tsunagi are the OTP 25 flags plus the flags added in OTP 28 and 29', () => {
     const newer = DFLAG.ALTACT_SIG | DFLAG.NATIVE_RECORDS
     expect(ourFlags()).toBe(OTP_25_HIDDEN | newer)
     expect(ourFlags({ hidden: false })).toBe(OTP_25_VISIBLE | newer)
@@ -36,7 +36,7 @@ describe('capability flags', () => {
     expect(ourFlags({ hidden: false }) & (never | DFLAG.LOCAL_EXT | DFLAG.NAME_ME)).toBe(0n)
   })
 
-  it('include those that others imply', () => {
+  it('include implied flags', () => {
     expect(withImplied(DFLAG.MANDATORY_25_DIGEST)).toBe(DFLAG.MANDATORY_25_DIGEST | MANDATORY_25)
     expect(withImplied(DFLAG.ALTACT_SIG)).toBe(DFLAG.ALTACT_SIG | DFLAG.ALIAS)
     expect(withImplied(DFLAG.SPAWN)).toBe(DFLAG.SPAWN)

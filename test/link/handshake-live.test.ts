@@ -44,7 +44,7 @@ async function dial(port: number, peerName: string, more: Partial<DialConfig> = 
   return { result: idle(setup.result), carrier }
 }
 
-/** Opens an established connection like a link, so that its end is noticed. */
+/** Opens an established connection as a link would, so that the test notices when it closes. */
 async function idle(result: Promise<Established>): Promise<Established & { closed: Promise<void> }> {
   const established = await result
   const closed = new Promise<void>((resolve) => {
@@ -142,7 +142,7 @@ describeOtp('the handshake with a BEAM node', (release) => {
     await sees(node, 'nodes()', "['ts@127.0.0.1']")
   })
 
-  it('recognises a hidden node', async () => {
+  it('recognizes a hidden node', async () => {
     const epmdPort = await epmd()
     const { accepted } = await serve(epmdPort)
     const node = await erl({ release, name: 'a@127.0.0.1', epmdPort, hidden: true })
@@ -205,7 +205,7 @@ describeOtp('the handshake with a BEAM node', (release) => {
     }
   })
 
-  it('reports the real name of a node that was dialled by another one', async () => {
+  it('reports the real name of a node that was dialed under another name', async () => {
     const epmdPort = await epmd()
     const node = await erl({ release, name: 'a@127.0.0.1', epmdPort })
     const { result } = await dial(await lookupRaw(epmdPort, 'a'), 'a@127.0.0.2')

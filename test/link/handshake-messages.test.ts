@@ -93,7 +93,7 @@ describe('handshake messages', () => {
     expect(wire.challenge.decode(Buffer.concat([wire.challenge.encode(challenge), hex('ffff')]))).toEqual(challenge)
   })
 
-  it('return an error if they are cut anywhere', () => {
+  it('return an error if they are truncated anywhere', () => {
     const whole: [{ decode(bytes: Uint8Array): object }, Uint8Array][] = [
       [wire.sendName, wire.sendName.encode({ version: 6, flags: 1n, creation: 7, name: 'abc@host' })],
       [wire.challenge, wire.challenge.encode({ version: 6, flags: 1n, creation: 7, challenge: 1, name: 'abc@host' })],

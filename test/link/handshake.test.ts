@@ -106,7 +106,7 @@ describe('a complete handshake', () => {
     expect(acceptor.result).toEqual({ own: B, peer: { ...A, flags: ourFlags({ hidden: false }) }, flags })
   })
 
-  it('accepts the digest instead of the flags of OTP 26 and later', () => {
+  it('accepts the digest flag in place of the mandatory flags, as OTP 26 and later send it', () => {
     const flags = DFLAG.MANDATORY_25_DIGEST | DFLAG.V4_NC | DFLAG.UNLINK_ID
     const { dialler, acceptor } = pair({ flags })
     expect(acceptor.result.peer.flags).toBe(flags | MANDATORY_25)
@@ -184,13 +184,13 @@ describe('the statuses', () => {
     expect(acceptor.result.peer.name).toBe(A.name)
   })
 
-  it('nok ends the handshake, because the other dial continues', () => {
+  it('nok aborts the handshake, because the other dial continues', () => {
     const { dialler, acceptor } = pair({}, { decide: () => 'nok' })
     expect(dialler.error).toMatchObject({ code: 'ERR_CONNECT_SIMULTANEOUS', node: B.name, permanent: false })
     expect(acceptor.error).toMatchObject({ code: 'ERR_CONNECT_SIMULTANEOUS', node: A.name })
   })
 
-  it('not_allowed ends the handshake with a permanent error', () => {
+  it('not_allowed fails the handshake with a permanent error', () => {
     const { dialler, acceptor } = pair({}, { decide: () => 'not_allowed' })
     expect(dialler.error).toMatchObject({ code: 'ERR_CONNECT_NOT_ALLOWED', node: B.name, permanent: true })
     expect(dialler.error.reason).toContain('log of b@127.0.0.1')
@@ -210,7 +210,7 @@ describe('the statuses', () => {
     expect(acceptor.error.code).toBe('ERR_CONNECT_COOKIE')
   })
 
-  it('alive ends the handshake if the dialling node does not want a new link', () => {
+  it('alive aborts the handshake if the dialing node does not want a new link', () => {
     const { dialler, acceptor } = pair({ stillWanted: () => false }, { decide: () => 'alive' })
     expect(dialler.error.code).toBe('ERR_CONNECT_ALREADY_CONNECTED')
     expect(acceptor.error.code).toBe('ERR_CONNECT_ALREADY_CONNECTED')
@@ -417,7 +417,7 @@ describe('the decision of the accepting node', () => {
 })
 
 describe('two nodes that dial each other', () => {
-  it('end with one link, that of the node with the greater name, as in OTP', () => {
+  it('keep only the link dialed by the node with the greater name, as in OTP', () => {
     // A receives B's dial while it dials B, and vice versa.
     const decide = (own: string) => (peer: string) => resolveCollision(own, peer, 'dialling')
     const [fromA, atB] = [new Side(dialB()), new Side(acceptAsB({ decide: decide(B.name) }))]
@@ -480,7 +480,7 @@ describe('the bytes of the handshake', () => {
   })
 })
 
-/** Changes, cuts, extends or replaces a message in half of all cases. */
+/** Changes, truncates, extends or replaces a message in half of all cases. */
 function mutated(message: Uint8Array, random: () => number): Uint8Array {
   const copy = Buffer.from(message)
   const at = Math.floor(random() * copy.length)

@@ -79,7 +79,7 @@ describe('two links', () => {
           }
           cable.thaw()
           for (let turn = 0; a.received.noted.length + b.received.noted.length < count; turn++) {
-            expect(turn, 'turns until everything is there').toBeLessThan(10_000)
+            expect(turn, 'turns until everything has arrived').toBeLessThan(10_000)
             await settle(1)
           }
           for (const [from, into] of [

@@ -26,7 +26,7 @@ function puppet(options: JoinOptions = {}): {
   return { end, received, clock, say: (...bytes) => a.write(Uint8Array.from(bytes)) }
 }
 
-it('is not read while processes are still busy with what it has brought', async () => {
+it('is not read while processes are still handling the messages it has delivered', async () => {
   const clock = new FakeClock()
   const carriers = memoryCarriers({ clock })
   const a = makeEnd(carriers.a, A, B, clock)
@@ -34,7 +34,7 @@ it('is not read while processes are still busy with what it has brought', async 
   const pause = vi.spyOn(carriers.b, 'pause')
   const resume = vi.spyOn(carriers.b, 'resume')
   b.received.knows = () => {
-    // As a process does that takes long for each message.
+    // Simulates a process that is slow to handle each message.
     while (takeTurn());
     return true
   }
@@ -250,10 +250,10 @@ describe('a link', () => {
     ['a frame without a header', header, [0, 0, 0, 4, 112, 131, 97, 1]],
     ['a frame of two bytes', header, [0, 0, 0, 2, 131, 68]],
     ['a header with an unknown tag', header, [0, 0, 0, 3, 131, 71, 0]],
-    ['a header that is cut', header, [0, 0, 0, 3, 131, 68, 9]],
-    ['a control message that is cut', header, [0, 0, 0, 5, 131, 68, 0, 104, 3]],
+    ['a truncated header', header, [0, 0, 0, 3, 131, 68, 9]],
+    ['a truncated control message', header, [0, 0, 0, 5, 131, 68, 0, 104, 3]],
     ['an empty message', header, [0, 0, 0, 3, 131, 68, 0]],
-    ['a fragment header that is cut', header, [0, 0, 0, 5, 131, 69, 0, 0, 0]],
+    ['a truncated fragment header', header, [0, 0, 0, 5, 131, 69, 0, 0, 0]],
     ['a fragment of nothing', header, [0, 0, 0, 18, 131, 70, ...fragment.slice(2, 18)]],
     ['a fragment that was not agreed on', whole, [0, 0, 0, fragment.length, ...fragment]],
     ['a header where none was agreed on', plain, [0, 0, 0, 4, 131, 68, 0, 104]],

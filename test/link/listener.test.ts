@@ -241,7 +241,7 @@ describe('a listener behind TCP', () => {
     for (const task of cleanup.splice(0).reverse()) await task()
   })
 
-  it.each(['127.0.0.1', '::1'])('accepts a hundred connections at once on %s', async (host) => {
+  it.each(['127.0.0.1', '::1'])('accepts a hundred concurrent connections on %s', async (host) => {
     const { listener, established, until } = harness()
     const tcp = await listenTcp({ host, onCarrier: (carrier) => listener.accept(carrier) })
     cleanup.push(() => tcp.close())

@@ -239,7 +239,7 @@ describe('a setup that fails', () => {
     await expect(dialling.result).rejects.toMatchObject({ code: 'ERR_CONNECT_COOKIE', node: B.name })
   })
 
-  it('stops at once when it is aborted', async () => {
+  it('stops immediately when it is aborted', async () => {
     const reason = new Error('our dial was overtaken')
     const controller = new AbortController()
     const { a, b } = memoryCarriers()

@@ -83,7 +83,7 @@ describe('names in certificates', () => {
     expect(ownsName(certificate([`DNS:host`, `URI:${uri}`]), name)).toBe(is)
   })
 
-  it('are read in the format of Node.js, including quoted names', () => {
+  it('are parsed from the Node.js format, including quoted names', () => {
     expect(alternativeNames('DNS:a, IP Address:FD00:0:0:0:0:0:0:1, URI:erlang://app@h')).toEqual([
       'DNS:a',
       'IP:FD00:0:0:0:0:0:0:1',

@@ -11,7 +11,7 @@ const limits = { linkHighWater: 1000, linkMax: 2000, fragmentedBytes: 3000 }
 const netTickTime = 40_000
 const questions = 200
 
-/** Replies to every monitor at once, like a node without such a name. */
+/** Replies to every monitor immediately, like a node on which the name is not registered. */
 class Answerer extends Recorder {
   answer: (from: Pid, target: Pid | ReturnType<typeof atom>, ref: Reference) => void = () => {}
 
@@ -75,7 +75,7 @@ describe('a peer that sends requests and does not read the replies', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('counts as alive while it reads a little, although it is not read', async () => {
+  it('stays connected while it reads slowly, even though reading from it is paused', async () => {
     const { clock, link, peer } = peerThatAsks()
     await settle(2 * questions)
     const { bytesIn } = link.stats

@@ -22,18 +22,15 @@ export interface TermArbitraryOptions {
   readonly opaque?: boolean
   /** Functions named by module, name and arity. Default true. */
   readonly externalFuns?: boolean
-  /** Native records, which OTP knows since 29. Default false. */
+  /** Native records, added in OTP 29. Default false. */
   readonly records?: boolean
-  /**
-   * −0, which older releases than OTP 27 take for the same as 0.0: a map with both as keys is none to them. Default
-   * true.
-   */
+  /** −0. Releases before OTP 27 treat it as equal to 0.0, so they reject a map with both as keys. Default true. */
   readonly negativeZero?: boolean
 }
 
 const u32 = fc.integer({ min: 0, max: 0xffffffff })
 
-/** Text of every plane, without what is no character: Erlang's scanner refuses it. */
+/** Strings from all Unicode planes, excluding the noncharacters that Erlang's scanner rejects. */
 const text = fc
   .string({ unit: 'binary', maxLength: 20 })
   .filter((value) => value.isWellFormed() && !/[\uFFFE\uFFFF]/.test(value))
@@ -66,7 +63,7 @@ const integers = fc.oneof(
   fc.maxSafeInteger(),
   fc.constantFrom(2 ** 31 - 1, 2 ** 31, -(2 ** 31), -(2 ** 31) - 1, 2 ** 32, 2 ** 48, Number.MAX_SAFE_INTEGER),
   fc.bigInt({ min: -(2n ** 70n), max: 2n ** 70n }),
-  // Hundreds of digits, around the places where the layout changes.
+  // Hundreds of digits, near the boundaries where the encoding changes.
   fc
     .tuple(fc.constantFrom(63, 64, 128, 2032, 2039, 2040, 2048, 4000), fc.bigInt(-3n, 3n), fc.boolean())
     .map(([bits, off, negative]) => (negative ? -1n : 1n) * (2n ** BigInt(bits) + off)),
@@ -86,12 +83,12 @@ const bitstrings = fc
   .tuple(fc.uint8Array({ minLength: 1, maxLength: 20 }), fc.integer({ min: 1, max: 7 }))
   .map(([value, bits]) => new Bitstring(value, bits))
 
-// None is the oracle's own, which would know that it has no such process.
+// None of these is the oracle's own node, which would know that it has no such process.
 const nodes = fc.constantFrom('a@host', 'b@host.example', 'node@127.0.0.1', 'nœud@hôte')
 
 const pids = fc.tuple(nodes, u32, u32, u32).map((fields) => new Pid(...fields))
 const ports = fc.tuple(nodes, fc.bigInt(0n, 2n ** 64n - 1n), u32).map((fields) => new Port(...fields))
-// Of the first word 18 bits count.
+// Only 18 bits of the first word are significant.
 const references = fc
   .tuple(nodes, fc.integer({ min: 0, max: 2 ** 18 - 1 }), fc.array(u32, { maxLength: 4 }), u32)
   .map(([node, first, more, creation]) => new Reference(node, [first, ...more], creation))
@@ -100,7 +97,7 @@ const functions = fc
   .tuple(names, names, fc.integer({ min: 0, max: 255 }))
   .map(([module, name, arity]) => new ExternalFun(atom(module), atom(name), arity))
 
-/** Terms of every type, in the forms that lose nothing. */
+/** Terms of every type, in their lossless representations. */
 export function arbitraryTerm(options: TermArbitraryOptions = {}): fc.Arbitrary<Term> {
   const { opaque = true, externalFuns = true, records = false, negativeZero = true } = options
   const leaves: fc.Arbitrary<Term>[] = [
@@ -154,8 +151,8 @@ function object(pairs: readonly [string, Term][]): Term {
 }
 
 /**
- * A BEAM takes two functions of the same module, index and uniq (before OTP 26: old uniq) for one: here each has its
- * own.
+ * The BEAM treats two functions with the same module, index and uniq (old uniq before OTP 26) as identical, so each
+ * generated function gets distinct values.
  */
 function localFuns(inner: fc.Arbitrary<Term>): fc.Arbitrary<Term> {
   return fc
@@ -187,7 +184,7 @@ function nativeRecords(inner: fc.Arbitrary<Term>): fc.Arbitrary<Term> {
     )
 }
 
-/** Terms of so few values that two of them are often equal, in all the forms that a value can have. */
+/** Terms drawn from a small set, so that two are often equal, in every representation that a value can have. */
 export function fewTerms({ negativeZero = true }: TermArbitraryOptions = {}): fc.Arbitrary<Term> {
   const values: Term[] = [
     ...[0, 1, 1n, new Float(1), new Float(0), 1.5, new Float(1.5), 2 ** 53, 2n ** 53n, new Float(2 ** 53)],

@@ -4,43 +4,43 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Release } from './releases.ts'
 
-/** An authority, and the certificate of a server at 127.0.0.1 and localhost that it has signed. All are PEM. */
+/** A CA certificate, and a server certificate that it signed for 127.0.0.1 and localhost, all in PEM. */
 export interface Certificates {
   readonly ca: string
   readonly cert: string
   readonly key: string
 }
 
-/** A certificate and its key, PEM. */
+/** A certificate and its key, in PEM. */
 export interface Issued {
   readonly cert: string
   readonly key: string
 }
 
-/** OTP 25 takes an address for a DNS name, later releases do not. */
+/** OTP 25 treats an IP address as a DNS name; later releases do not. */
 export const loopbackNames: readonly string[] = ['IP:127.0.0.1', 'DNS:127.0.0.1', 'DNS:localhost']
 
-/** What a certificate is to say. */
+/** The contents of a certificate to issue. */
 export interface IssueOptions {
-  /** Its subject. Default `/CN=node`. */
+  /** The subject. Default `/CN=node`. */
   readonly subject?: string
-  /** Subject alternative names as OpenSSL's configuration has them. Default: {@link loopbackNames}. */
+  /** Subject alternative names in OpenSSL configuration syntax. Default: {@link loopbackNames}. */
   readonly names?: readonly string[]
-  /** Days from now when it begins and ends. Default -1 and 2. */
+  /** Start and end of the validity period, in days from now. Default -1 and 2. */
   readonly from?: number
   readonly until?: number
 }
 
 const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes']
 
-/** An authority with a directory of its own, made by the `openssl` command; it lasts until it is disposed of. */
+/** A test CA, created with the `openssl` command in a temporary directory that is removed on disposal. */
 export class Authority implements Disposable {
-  /** Its own certificate, PEM. */
+  /** The CA's own certificate, in PEM. */
   readonly ca: string
   readonly directory: string
   #issued = 0
 
-  /** @param release where files lie that a node of it is to read. Default: the host */
+  /** @param release the OTP release whose nodes must be able to read the files. Default: the host */
   constructor(release?: Release, subject = '/CN=authority') {
     const root = release?.root
     this.directory = mkdtempSync(join(root === undefined ? tmpdir() : join(root, 'tmp'), 'tsunagi-certificates-'))
@@ -57,14 +57,14 @@ export class Authority implements Disposable {
     return join(this.directory, name)
   }
 
-  /** Where a node of the release sees one of the files. */
+  /** The path of a file as seen by a node of the release. */
   seen(name: string, release?: Release): string {
     return this.at(name).slice(release?.root?.length ?? 0)
   }
 
   issue({ subject = '/CN=node', names = loopbackNames, from = -1, until = 2 }: IssueOptions = {}): Issued {
     const name = `issued-${++this.#issued}`
-    // OpenSSL adds what is in the request to what an authority has to say; it says nothing else.
+    // OpenSSL copies the request's extensions into the certificate, and the CA adds nothing else.
     const extensions = names.length === 0 ? '' : `subjectAltName=${names.join(',')}\n`
     writeFileSync(this.at(`${name}.ext`), `basicConstraints=CA:FALSE\n${extensions}`)
     this.#openssl('req', ...newKey, '-keyout', `${name}.key`, '-out', `${name}.csr`, '-subj', subject)
@@ -74,7 +74,7 @@ export class Authority implements Disposable {
     return { cert: readFileSync(this.at(`${name}.crt`), 'utf8'), key: readFileSync(this.at(`${name}.key`), 'utf8') }
   }
 
-  /** Issues one and writes `NAME.crt`, `NAME.key` and `ca.crt` for programs to read. */
+  /** Issues a certificate and writes `NAME.crt`, `NAME.key` and `ca.crt` for programs to read. */
   write(name: string, options?: IssueOptions): Issued {
     const issued = this.issue(options)
     writeFileSync(this.at(`${name}.crt`), issued.cert)
@@ -108,12 +108,12 @@ commonName = optional
 organizationName = optional
 `
 
-/** So many days from now, as certificates have it. */
+/** The time `days` from now, in ASN.1 format. */
 function asn1Time(days: number): string {
   return `${new Date(Date.now() + days * 86_400_000).toISOString().replace(/[-:T]/g, '').slice(0, 14)}Z`
 }
 
-/** Makes new ones by the `openssl` command. */
+/** Creates fresh certificates with the `openssl` command. */
 export function makeCertificates(): Certificates {
   using authority = new Authority()
   return { ca: authority.ca, ...authority.issue({ subject: '/CN=server' }) }

@@ -5,14 +5,14 @@ export interface NodeOptions {
   /** Added to the test's own environment. */
   readonly env?: Readonly<Record<string, string>>
   readonly cwd?: string
-  /** What the command has to begin with, such as `ip netns exec NAME`. */
+  /** A command prefix, such as `ip netns exec NAME`. */
   readonly within?: readonly string[]
 }
 
 /**
- * Starts another Node.js process of the same version as the test's; `args` is what follows `node`, such as
- * `['dist/cli/main.js', 'names']`. The environment is the test's without what would make the child differ from one
- * that a user starts: the EPMD port, the cookie and Vitest's own.
+ * Starts a child process with the same Node.js version as the test. `args` follow `node`, for example
+ * `['dist/cli/main.js', 'names']`. The child inherits the test's environment, minus the variables that a user's process
+ * would not have: the EPMD port, the cookie and Vitest's settings.
  */
 export function startNodeProcess(args: readonly string[], options: NodeOptions = {}): OsProcess {
   const env: NodeJS.ProcessEnv = {}

@@ -7,24 +7,24 @@ type Proof = readonly [file: string, title: string]
 
 /** A test that exceeds each limit. */
 const crossings: { readonly [limit in keyof Limits]: Proof } = {
-  frameBytes: ['fault/frames', 'a length of 4 GiB ends it, and nothing else'],
-  handshakeBytes: ['fault/handshake', 'of 64 KiB ends its connection with one line that says so'],
-  termDepth: ['term/hostile', 'takes terms as deep as the limit and no deeper'],
-  termCount: ['term/hostile', 'counts the parts of a term, also bytes in lists and empty containers'],
-  inflatedBytes: ['term/hostile', 'unpacks no further than the size that is claimed and allowed'],
+  frameBytes: ['fault/frames', 'a length of 4 GiB closes only that link'],
+  handshakeBytes: ['fault/handshake', 'of 64 KiB closes its connection and logs one line with the reason'],
+  termDepth: ['term/hostile', 'accepts terms up to the depth limit and no deeper'],
+  termCount: ['term/hostile', 'counts the parts of a term, including bytes in lists and empty containers'],
+  inflatedBytes: ['term/hostile', 'never decompresses beyond the declared size or the limit'],
   fragmentedBytes: [
     'node/large-messages',
     'a message that is too large for this node is discarded, its caller is told, and the link stays up',
   ],
   fragmentSequences: ['fault/fragments', 'of too many messages close the link'],
-  pendingHandshakes: ['fault/handshake', 'of silent connections, however many, keeps nobody else out'],
-  failedHandshakes: ['fault/crowd', 'from one address cost nobody else anything, and tell nothing'],
+  pendingHandshakes: ['fault/handshake', 'succeeds despite any number of idle connections'],
+  failedHandshakes: ['fault/crowd', 'from one address do not affect other peers or leak the cookie'],
   mailboxMessages: ['process/process', 'ends with mailbox_overflow when its mailbox is full, said once'],
-  mailboxBytes: ['fault/ties', 'exit signals fill the mailbox of who traps them, by their size'],
-  peerTies: ['fault/ties', 'one more of its links than a peer may have ends its link'],
+  mailboxBytes: ['fault/ties', 'trapped exit signals count toward the mailbox limit by their size'],
+  peerTies: ['fault/ties', 'a peer that exceeds its limit for links is disconnected'],
   linkHighWater: [
     'fault/slow-reader',
-    'a peer that does not read stops its own link only, within its limits, and loses nothing when it reads again',
+    'a peer that stops reading stalls only its own link, within the limits, and loses nothing when it resumes',
   ],
   linkMax: [
     'link/link-sender',
@@ -57,7 +57,7 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
 const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Key, including its namespace': ['store/store', 'refuse an invalid key: %j'],
   'Value or batch': ['store/mesh/mesh-engine', 'refuses a write that is too large for a link'],
-  // Only the program itself gets there; peers have limits of their own before.
+  // Only the application itself can reach these limits; peers hit their own limits first.
   'Pending writes per node': 'own',
   'Pending updates per node': 'own',
   'Remembered deletions': [
@@ -68,7 +68,7 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'store/replication/tombstones',
     'a merge history keeps the latest 16 sides of partitions',
   ],
-  // Only many peers together get there, each of them within its own limits.
+  // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
   'Concurrent computations': 'many',
   'Follower lag': ['store/replication/voter-replica', 'trims its log even if its disk has failed'],
@@ -114,16 +114,16 @@ const rowsOf = (table: string | undefined): string[] =>
 describe('docs/limits.md', () => {
   const [options, ...others] = tables
 
-  it('has a row for each limit that is an option, and no further ones', () => {
+  it('has exactly one row for each configurable limit', () => {
     expect(rowsOf(options)).toEqual(Object.keys(defaultLimits).map((name) => `\`${name}\``))
   })
 
-  it('has a row for each other limit, and no further ones', () => {
+  it('has exactly one row for each fixed limit', () => {
     expect(others.flatMap(rowsOf).sort()).toEqual(Object.keys(fixed).sort())
   })
 })
 
-describe('a test goes beyond', () => {
+describe('a test exceeds', () => {
   const proofs = [...Object.entries(crossings), ...Object.entries(fixed)].flatMap(([limit, proof]) =>
     typeof proof === 'string' ? [] : [[limit, ...proof] as const],
   )

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { OsProcess } from './os-process.ts'
 import { freePort } from './otp.ts'
 
-/** A NATS server on loopback, which can be frozen, stopped, killed and started again at the same port. */
+/** A NATS server on loopback, which can be frozen, stopped, killed and restarted on the same port. */
 export class NatsServer implements AsyncDisposable {
   readonly port: number
   readonly #directory: string
@@ -15,14 +15,14 @@ export class NatsServer implements AsyncDisposable {
     this.#directory = directory
   }
 
-  /** @param settings lines of its configuration file, such as `max_payload: 1000` */
+  /** @param settings configuration file lines, such as `max_payload: 1000` */
   static async start(settings = ''): Promise<NatsServer> {
     const server = await NatsServer.prepare()
     await server.resume(settings)
     return server
   }
 
-  /** One that has a port, and does not run yet. */
+  /** Creates a server with a port, without starting it. */
   static async prepare(): Promise<NatsServer> {
     return new NatsServer(await freePort(), mkdtempSync(join(tmpdir(), 'tsunagi-nats-')))
   }
@@ -31,7 +31,7 @@ export class NatsServer implements AsyncDisposable {
     return `127.0.0.1:${this.port}`
   }
 
-  /** Runs it, where it does not run already: frozen ones go on. New settings count from its next start. */
+  /** Starts the server if it is not running, or resumes it if it is frozen. New settings apply from the next start. */
   async resume(settings = ''): Promise<void> {
     if (this.#process !== undefined) return this.#process.kill('SIGCONT')
     const file = join(this.#directory, 'nats.conf')
@@ -43,12 +43,12 @@ export class NatsServer implements AsyncDisposable {
     await this.#process.waitForOutput(/Server is ready/, { timeout: 60_000 })
   }
 
-  /** From now on connections are accepted, and nobody answers on them. Those that are open go on. */
+  /** From now on, new connections are accepted but get no response. Existing connections keep working. */
   freeze(): void {
     this.#process?.kill('SIGSTOP')
   }
 
-  /** Tells its clients that it will go, and ends their connections. Needs `lame_duck_duration`. */
+  /** Enters lame duck mode: notifies the clients, then closes their connections. Requires `lame_duck_duration`. */
   async goLame(): Promise<void> {
     const server = this.#process
     this.#process = undefined
@@ -56,7 +56,7 @@ export class NatsServer implements AsyncDisposable {
     await server?.exited
   }
 
-  /** Ends it and all its connections. */
+  /** Stops the server and closes all its connections. */
   async stop(): Promise<void> {
     const server = this.#process
     this.#process = undefined

@@ -14,8 +14,8 @@ process.on('exit', () => {
 })
 
 /**
- * Two networks of their own, apart from the machine's, with a cable between them that can be pulled. A program runs in
- * one of them with {@link Networks.inside}; the loopback interface there is its network's own.
+ * Two network namespaces, isolated from the host and joined by a virtual cable that can be unplugged. Use
+ * {@link Networks.inside} to run a program in one of them. Each has its own loopback interface.
  */
 export class Networks implements Disposable {
   readonly #prefix: string
@@ -23,7 +23,7 @@ export class Networks implements Disposable {
 
   private constructor() {
     this.#prefix = `tsu${process.pid}-${++made}`
-    // Nobody else is in there: it may be the same for all.
+    // The namespaces are isolated, so every instance can use the same subnet.
     this.#subnet = '10.83.0'
     live.add(this)
   }
@@ -45,12 +45,12 @@ export class Networks implements Disposable {
     return `${this.#subnet}.${(side === 'left' ? 1 : 101) + host}`
   }
 
-  /** What a command has to begin with to run there. */
+  /** The command prefix that runs a program on this side. */
   inside(side: Side): readonly string[] {
     return ['ip', 'netns', 'exec', this.#name(side)]
   }
 
-  /** Nothing gets from one side to the other any more; nobody is told. */
+  /** Silently drops all traffic between the two sides. */
   cut(): void {
     this.ip('left', 'link', 'set', 'cable', 'down')
   }
@@ -59,12 +59,12 @@ export class Networks implements Disposable {
     this.ip('left', 'link', 'set', 'cable', 'up')
   }
 
-  /** What a port answers is lost on its way, as by a firewall. */
+  /** Drops all packets sent from a port, as a firewall would. */
   silence(side: Side, port: number): void {
     this.ip(side, 'rule', 'add', 'pref', '10', 'ipproto', 'tcp', 'sport', String(port), 'blackhole')
   }
 
-  /** From now on, the other side can only connect to these TCP ports, such as `4369-4379`. It takes `nft`. */
+  /** From now on, the other side can only connect to these TCP ports, such as `4369-4379`. Requires `nft`. */
   firewall(side: Side, ports: string): void {
     const rules = `table inet firewall {
       chain input {
@@ -77,7 +77,7 @@ export class Networks implements Disposable {
     execFileSync('ip', ['netns', 'exec', this.#name(side), 'nft', '-f', '-'], { input: rules })
   }
 
-  /** What programs there take for `/etc/resolv.conf`. Before they start. */
+  /** Sets the `/etc/resolv.conf` that programs on this side see. Call it before they start. */
   resolvConf(side: Side, text: string): void {
     const directory = this.#etc(side)
     mkdirSync(directory, { recursive: true })
@@ -89,14 +89,14 @@ export class Networks implements Disposable {
     run('-n', this.#name(side), ...args)
   }
 
-  /** What still runs there keeps its network until it ends. */
+  /** A process that is still running keeps its namespace until it exits. */
   remove(): void {
     live.delete(this)
     for (const side of ['left', 'right'] as const) {
       try {
         run('netns', 'del', this.#name(side))
       } catch {
-        // It was not made.
+        // It was never created.
       }
       rmSync(this.#etc(side), { recursive: true, force: true })
     }
@@ -117,7 +117,7 @@ export class Networks implements Disposable {
     for (const side of ['left', 'right'] as const) this.#untilUp(side)
   }
 
-  /** The kernel takes its time; until then programs do not see the addresses. */
+  /** The kernel configures addresses asynchronously, and programs cannot see them until it has finished. */
   #untilUp(side: Side): void {
     const deadline = Date.now() + 20_000
     while (!run('-n', this.#name(side), '-o', 'link', 'show', 'cable').includes('state UP')) {
@@ -125,7 +125,7 @@ export class Networks implements Disposable {
     }
   }
 
-  /** What `ip netns exec` puts in the place of files in `/etc`. Source: ip-netns(8). */
+  /** The directory of files that `ip netns exec` mounts over their counterparts in `/etc`. Source: ip-netns(8). */
   #etc(side: Side): string {
     return join('/etc/netns', this.#name(side))
   }
@@ -135,7 +135,7 @@ export class Networks implements Disposable {
   }
 }
 
-/** What the machine lacks for {@link Networks}; it takes the superuser, and a kernel that lets it. */
+/** Returns the missing prerequisite for {@link Networks}, which needs root and kernel support. */
 export function missingForNetworks(): readonly string[] {
   if (!hasTool('ip')) return ['ip (iproute2)']
   try {

@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 
-/** How a process ended: one of the two is set. */
+/** How a process exited. Exactly one of the two fields is set. */
 export interface Exit {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
@@ -11,32 +11,32 @@ export interface OsProcessOptions {
   /** The whole environment; nothing is inherited. */
   readonly env: NodeJS.ProcessEnv
   readonly cwd?: string
-  /** Sees each line first; a line it answers `true` for is not part of `output`. */
+  /** Called first for each line. If it returns `true`, the line is omitted from `output`. */
   readonly intercept?: (line: string) => boolean
-  /** Runs once after the process ended, before `exited` resolves. */
+  /** Runs once after the process exits, before `exited` resolves. */
   readonly cleanup?: () => void
 }
 
 export interface WaitOptions {
-  /** The index in `output` to begin at, so that older lines do not count. Default 0. */
+  /** The index in `output` at which to start searching, so that older lines are ignored. Default 0. */
   readonly from?: number
-  /** Milliseconds. Default 20,000. */
+  /** Timeout in ms. Default 20,000. */
   readonly timeout?: number
 }
 
-// A test worker may be killed with tests still running. On Linux the kernel then ends what the worker started, also a
-// process that was stopped; elsewhere only an orderly exit does.
+// A test worker may be killed while tests are still running. On Linux, the kernel then kills the worker's children,
+// even stopped ones. On other systems, they are cleaned up only on a normal exit.
 const withParent = existsSync('/usr/bin/setpriv') ? ['/usr/bin/setpriv', '--pdeathsig', 'KILL', '--'] : []
 const running = new Set<ChildProcess>()
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
 })
 
-/** A child process whose stdout and stderr are read as lines, and that disposal surely ends, stopped ones too. */
+/** A child process whose stdout and stderr are read as lines. Disposal always kills it, even if it is stopped. */
 export class OsProcess implements AsyncDisposable {
   /** Lines of stdout and stderr so far, in the order of their arrival. */
   readonly output: string[] = []
-  /** Resolves when the process has ended and was reaped. Never rejects. */
+  /** Resolves when the process has exited and been reaped. Never rejects. */
   readonly exited: Promise<Exit>
   readonly command: string
   readonly #child: ChildProcess
@@ -53,7 +53,7 @@ export class OsProcess implements AsyncDisposable {
     running.add(this.#child)
     this.#read(this.#child.stdout)
     this.#read(this.#child.stderr)
-    // Writing to a process that has just gone is no error of the test; what it waits for says so.
+    // Ignore write errors from a process that has just exited; whatever the test is waiting for will report the exit.
     this.#child.stdin?.on('error', () => {})
     this.exited = new Promise((resolve) => {
       const done = (exit: Exit) => {
@@ -69,7 +69,7 @@ export class OsProcess implements AsyncDisposable {
         if (this.#child.pid === undefined) done({ code: null, signal: null })
       })
       this.#child.once('exit', (code, signal) => {
-        // What it printed last may still be on its way; but a grandchild that holds the pipes must not keep us.
+        // The last output may still be in the pipes, but a grandchild that holds them open must not block the test.
         const timer = setTimeout(() => done({ code, signal }), 500)
         this.#child.once('close', () => {
           clearTimeout(timer)
@@ -79,13 +79,13 @@ export class OsProcess implements AsyncDisposable {
     })
   }
 
-  /** The operating system's id. */
+  /** The operating system's process id. */
   get pid(): number {
     if (this.#child.pid === undefined) throw this.#gone('has no pid')
     return this.#child.pid
   }
 
-  /** How it ended, or undefined while it runs. */
+  /** The exit status, or undefined while the process is running. */
   get exit(): Exit | undefined {
     return this.#exit
   }
@@ -95,7 +95,7 @@ export class OsProcess implements AsyncDisposable {
     this.#child.stdin?.write(`${line}\n`)
   }
 
-  /** Ends its standard input. */
+  /** Closes the process's standard input. */
   endInput(): void {
     this.#child.stdin?.end()
   }
@@ -104,7 +104,9 @@ export class OsProcess implements AsyncDisposable {
     if (this.#exit === undefined) this.#child.kill(signal)
   }
 
-  /** Resolves with the first line that matches, also one that came before; rejects when the process ends without it. */
+  /**
+   * Resolves with the first matching line, including earlier output. Rejects if the process exits without printing one.
+   */
   async waitForOutput(pattern: RegExp, options: WaitOptions = {}): Promise<string> {
     let next = options.from ?? 0
     return await this.waitUntil(
@@ -120,7 +122,7 @@ export class OsProcess implements AsyncDisposable {
     )
   }
 
-  /** Resolves with the first answer of `look` that is not undefined; it is asked after each line, and at the end. */
+  /** Resolves with the first defined result of `look`, which is called after each line and on exit. */
   async waitUntil<T>(look: () => T | undefined, what: string, timeout = 20_000): Promise<T> {
     return await new Promise((resolve, reject) => {
       const finish = () => {
@@ -147,13 +149,13 @@ export class OsProcess implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // SIGKILL also ends a process that was stopped.
+    // SIGKILL also kills a stopped process.
     this.kill('SIGKILL')
     await this.exited
   }
 
   #read(stream: NodeJS.ReadableStream | null): void {
-    // The parts of a line that has not ended yet, joined once: lines of many MiB come through here.
+    // The chunks of an unfinished line. They are joined only once, because lines can be many MiB long.
     let parts: string[] = []
     const take = (line: string) => {
       if (!this.#intercept(line)) this.output.push(line)

@@ -1,13 +1,13 @@
 /**
- * The program every OTP node under test runs: it reads requests from standard input, one per line, evaluates them and
- * answers on standard output, so that it depends neither on distribution nor on a terminal. End of input ends the node.
+ * The program that every OTP node under test runs. It reads one request per line from stdin, evaluates it and replies
+ * on stdout, so it depends on neither distribution nor a terminal. The node exits when stdin closes.
  *
  *     request  = id SP mode SP place SP base64(text) *(SP name SP base64(bytes))
  *     answer   = mark SP id SP ("ok" / "error") SP base64(bytes)
  *     mode     = "text" (the value printed on one line) / "bytes" (the value is iodata)
- *     place    = "main" (one process for all of them, one after another) / "apart" (a process of its own)
+ *     place    = "main" (sequentially, in one shared process) / "apart" (in a separate process)
  *
- * It has a port of its own on descriptor 0 because `io:get_line/1` is slow on long lines and differs between releases.
+ * It opens its own port on descriptor 0 because `io:get_line/1` is slow on long lines and differs between releases.
  */
 export const otpLoop = String.raw`
 Mark = list_to_binary(os:getenv("TSUNAGI_TEST_MARK")),

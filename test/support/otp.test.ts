@@ -12,7 +12,7 @@ const alive = (pid: number) => {
 }
 
 describeOtp('startErl', (release) => {
-  it('evaluates expressions and answers their value on one line', async () => {
+  it('evaluates expressions and returns their value on one line', async () => {
     await using otp = await startErl({ release })
     expect(otp.otp).toBe(release.otp)
     expect(otp.name).toBe('nonode@nohost')
@@ -28,7 +28,7 @@ describeOtp('startErl', (release) => {
     expect(await otp.eval('X = 2, receive {hello, Y} -> Y end')).toBe('1')
   })
 
-  it('evaluates apart from what the evaluator is busy with', async () => {
+  it('can evaluate in a separate process while the evaluator is busy', async () => {
     await using otp = await startErl({ release })
     const waiting = otp.eval('register(waiter, self()), receive go -> gone end')
     await otp.eval('(fun W() -> case whereis(waiter) of undefined -> erlang:yield(), W(); P -> P ! go end end)()', {
@@ -37,7 +37,7 @@ describeOtp('startErl', (release) => {
     expect(await waiting).toBe('gone')
   })
 
-  it('carries bytes both ways, 10 MiB of them too', async () => {
+  it('transfers bytes in both directions, even 10 MiB', async () => {
     await using otp = await startErl({ release })
     const bytes = randomBytes(10 * 1024 * 1024)
     const back = await otp.evalBytes('[Head, Tail]', { bind: { Head: bytes.subarray(0, 7), Tail: bytes.subarray(7) } })
@@ -60,7 +60,7 @@ describeOtp('startErl', (release) => {
     expect(otp.output[0]).toBe('one')
   })
 
-  it('starts nodes that find each other through the EPMD of the test, and ends them', async () => {
+  it("starts nodes that find each other through the test's EPMD, and stops them", async () => {
     await using epmd = await startEpmd()
     await using one = await startErl({ release, name: 'one@127.0.0.1', epmdPort: epmd.port })
     await using two = await startErl({ release, name: 'two@127.0.0.1', epmdPort: epmd.port, hidden: true })
@@ -74,7 +74,7 @@ describeOtp('startErl', (release) => {
     expect(await gone).toBe("'two@127.0.0.1'")
   })
 
-  it('ends a node that was stopped', async () => {
+  it('kills a node that was suspended', async () => {
     const otp = await startErl({ release })
     const { pid } = otp.process
     otp.kill('SIGSTOP')
@@ -83,13 +83,13 @@ describeOtp('startErl', (release) => {
     expect(alive(pid)).toBe(false)
   })
 
-  it('leaves no node behind whose standard input ends', async () => {
+  it('exits a node when its standard input closes', async () => {
     await using otp = await startErl({ release })
     otp.process.endInput()
     expect(await otp.process.exited).toEqual({ code: 0, signal: null })
   })
 
-  it('says what a node that cannot boot printed', async () => {
+  it('reports the output of a node that fails to boot', async () => {
     await using epmd = await startEpmd()
     await using _first = await startErl({ release, name: 'one@127.0.0.1', epmdPort: epmd.port })
     await expect(startErl({ release, name: 'one@127.0.0.1', epmdPort: epmd.port })).rejects.toThrow(/one@127\.0\.0\.1/)

@@ -7,12 +7,12 @@ import { otpLoop } from './otp-loop.ts'
 import { bareEnvironment, commandOf, hostRelease, type Release } from './releases.ts'
 
 interface Common {
-  /** Which installed OTP. Default: the host's own. */
+  /** The installed OTP release to use. Default: the host's own. */
   readonly release?: Release
-  /** Further arguments for `erl`; those of Elixir nodes must hold no spaces. */
+  /** Additional arguments for `erl`. For Elixir nodes, they must not contain spaces. */
   readonly args?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
-  /** What the command has to begin with, such as `ip netns exec NAME`. */
+  /** A command prefix, such as `ip netns exec NAME`. */
   readonly within?: readonly string[]
 }
 
@@ -23,8 +23,8 @@ interface Distributed extends Common {
   readonly cookie?: string
   readonly hidden?: boolean
   /**
-   * The EPMD to register with; who serves it is the test's choice, the node never starts one. False: none, and `args`
-   * says how peers find the node (`-erl_epmd_port`).
+   * The EPMD to register with. The test provides it, and the node never starts one. If false, no EPMD is used, and
+   * `args` must specify how peers find the node (`-erl_epmd_port`).
    */
   readonly epmdPort: number | false
 }
@@ -40,18 +40,21 @@ interface Undistributed extends Common {
 export type OtpOptions = Distributed | Undistributed
 
 export interface EvalOptions {
-  /** Evaluate in a process of its own, beside whatever the node's evaluator is busy with. */
+  /** Evaluate in a separate process, concurrently with whatever the node's evaluator is doing. */
   readonly apart?: boolean
   /** Bytes the expression sees as variables: `{ Bin: … }` is `Bin` in Erlang and `bin` in Elixir. */
   readonly bind?: Readonly<Record<string, Uint8Array>>
-  /** Milliseconds. Default 20,000. */
+  /** Timeout in ms. Default 20,000. */
   readonly timeout?: number
 }
 
 /** The expression raised; `message` is the printed `{Class, Reason, Stack}`. */
 export class OtpEvalError extends Error {}
 
-/** Starts an Erlang node, with distribution when it is given a name, and waits until it evaluates. */
+/**
+ * Starts an Erlang node, with distribution when it is given a name, and waits until it is ready to evaluate
+ * expressions.
+ */
 export async function startErl(options: OtpOptions = {}): Promise<OtpNode> {
   return await OtpNode.start('erlang', options)
 }
@@ -62,8 +65,8 @@ export async function startElixir(options: OtpOptions = {}): Promise<OtpNode> {
 }
 
 /**
- * A real OTP node. Expressions run one after another in one process, whose mailbox and dictionary last from one to the
- * next; variables do not.
+ * A real OTP node. Expressions run sequentially in one process, so its mailbox and process dictionary persist between
+ * them. Variables do not.
  */
 export class OtpNode implements AsyncDisposable {
   /** Its node name, `nonode@nohost` without distribution. */
@@ -85,7 +88,7 @@ export class OtpNode implements AsyncDisposable {
   static async start(language: 'erlang' | 'elixir', options: OtpOptions): Promise<OtpNode> {
     const release = options.release ?? hostRelease()
     if (release === undefined) throw new Error('there is no Erlang on this machine: run scripts/otp-setup.sh')
-    // Of its own, so that no node finds or makes the `.erlang.cookie` of the person who runs the tests.
+    // A private home directory, so that no node reads or creates the developer's `.erlang.cookie`.
     const home = mkdtempSync(join(release.root ?? '', release.root === undefined ? tmpdir() : 'tmp', 'tsunagi-otp-'))
     const evaluator = new Evaluator()
     const env: Record<string, string> = {
@@ -96,7 +99,7 @@ export class OtpNode implements AsyncDisposable {
       TSUNAGI_TEST_LOOP: otpLoop,
     }
     if (release.root !== undefined) {
-      // Other root directories have no /etc/hosts.
+      // The chroot environments have no /etc/hosts.
       const names = JSON.stringify([...new Set([hostname(), hostname().split('.')[0], 'localhost'])])
       writeFileSync(join(home, 'inetrc'), `{host,{127,0,0,1},${names}}.\n{lookup,[file,native]}.\n`)
       env.ERL_INETRC = `${env.HOME}/inetrc`
@@ -122,13 +125,14 @@ export class OtpNode implements AsyncDisposable {
   }
 
   /**
-   * Evaluates and answers the value as it prints on one line (`~0tp`, or `inspect`). Rejects with {@link OtpEvalError}.
+   * Evaluates an expression and returns its value printed on one line (`~0tp`, or `inspect`). Rejects with
+   * {@link OtpEvalError}.
    */
   async eval(expression: string, options: EvalOptions = {}): Promise<string> {
     return (await this.#evaluator.ask('text', expression, options)).toString('utf8')
   }
 
-  /** Evaluates an expression whose value is iodata and answers its bytes. */
+  /** Evaluates an expression whose value is iodata and returns its bytes. */
   async evalBytes(expression: string, options: EvalOptions = {}): Promise<Buffer> {
     return await this.#evaluator.ask('bytes', expression, options)
   }
@@ -143,7 +147,7 @@ export class OtpNode implements AsyncDisposable {
     return await this.process.waitForOutput(...args)
   }
 
-  /** SIGKILL, SIGSTOP, SIGCONT … to the emulator itself. */
+  /** Sends a signal, such as SIGKILL, SIGSTOP or SIGCONT, to the emulator itself. */
   kill(signal: NodeJS.Signals = 'SIGKILL'): void {
     this.process.kill(signal)
   }
@@ -155,7 +159,7 @@ export class OtpNode implements AsyncDisposable {
 
 let marks = 0
 
-/** The asking side of the protocol in `otp-loop.ts`. */
+/** The client side of the protocol in `otp-loop.ts`. */
 class Evaluator {
   readonly mark = `@tsunagi:${process.pid}:${++marks}@`
   readonly #answers = new Map<string, { ok: boolean; bytes: Buffer }>()
@@ -166,7 +170,7 @@ class Evaluator {
     this.#process = child
   }
 
-  /** Takes answers out of the output. What a program printed without a newline may stand before one. */
+  /** Extracts replies from the output. A reply may be preceded by program output that lacks a trailing newline. */
   read(line: string): boolean {
     const at = line.indexOf(this.mark)
     if (at === -1) return false
@@ -176,7 +180,7 @@ class Evaluator {
     return true
   }
 
-  /** Waits for the node's first sign of life: release, operating system's id and name. */
+  /** Waits for the node's first message, which contains its release, OS process id and name. */
   async ready(): Promise<string> {
     return (await this.#answer('0', 'to boot', 45_000)).toString('utf8')
   }
@@ -198,7 +202,7 @@ class Evaluator {
   }
 }
 
-// No scheduler of a test's node spins while it waits: the machine may have two cores for all of them.
+// Disable scheduler busy-waiting, because all test nodes may be sharing two cores.
 const quiet = ['+sbwt', 'none', '+sbwtdcpu', 'none', '+sbwtdio', 'none']
 
 function erlCommand(options: OtpOptions): [string, string[]] {
@@ -237,15 +241,15 @@ export interface Epmd extends AsyncDisposable {
 }
 
 /**
- * Starts the host's real `epmd` in the foreground and waits until it answers; on loopback only, unless `address` (a
- * comma list, as `-address` takes) says otherwise. Releases in other root directories share it.
+ * Starts the host's real `epmd` in the foreground and waits until it responds. It listens only on loopback unless
+ * `address` is given (comma-separated, as for `-address`). Releases in a chroot share it.
  */
 export async function startEpmd(port?: number, { address = '127.0.0.1' } = {}): Promise<Epmd> {
   const chosen = port ?? (await freePort())
   const args = ['-d', '-port', String(chosen), '-address', address]
   const epmd = new OsProcess('epmd', args, { env: bareEnvironment(undefined) })
   try {
-    // It says that it runs before it listens.
+    // `epmd` reports that it is running before it listens.
     await epmd.waitForOutput(/epmd running/)
     const deadline = Date.now() + 10_000
     while (!(await answersNames(chosen, address.split(',')[0] as string))) {
@@ -274,14 +278,14 @@ async function answersNames(port: number, host: string): Promise<boolean> {
   })
 }
 
-/** Ports a worker of Vitest draws from; those of its neighbours lie beside them. */
+/** Size of the port range for each Vitest worker. The workers' ranges are adjacent. */
 const PORTS = 2000
 const firstPort = 20_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 5) * PORTS
 let drawn = Math.floor(Math.random() * PORTS)
 
 /**
- * A TCP port nobody listens on. It is below the range from which the kernel serves port 0 and outgoing connections, and
- * no other test file that runs now draws from the same ones: nobody takes it between this answer and its use.
+ * Returns a free TCP port. It lies below the kernel's ephemeral port range, and concurrently running test files use
+ * different ranges, so nothing else takes the port before the caller uses it.
  */
 export async function freePort(): Promise<number> {
   for (;;) {

@@ -7,10 +7,10 @@ import { OsProcess } from './os-process.ts'
 import { freePort } from './otp.ts'
 import { hasTool } from './tools.ts'
 
-/** Where Debian keeps the programs of the newest PostgreSQL; undefined where there is none. */
+/** Debian's directory for the newest PostgreSQL binaries, or undefined if none is installed. */
 const programs = newest('/usr/lib/postgresql')
 
-/** What the tests need of the machine and it lacks. */
+/** The prerequisite that this machine lacks for these tests, if any. */
 export const missingForPostgres: readonly string[] = [
   ...(programs === undefined ? ['PostgreSQL'] : []),
   ...(hasTool('openssl') ? [] : ['openssl']),
@@ -18,7 +18,7 @@ export const missingForPostgres: readonly string[] = [
 
 const env = { PATH: process.env.PATH ?? '', LC_ALL: 'C.UTF-8' }
 
-/** A PostgreSQL server with an empty database of its own, which can be stopped, killed and started again. */
+/** A PostgreSQL server with a private, empty database. It can be stopped, killed and restarted. */
 export class PostgresServer implements AsyncDisposable {
   readonly port: number
   readonly #directory: string
@@ -50,7 +50,7 @@ export class PostgresServer implements AsyncDisposable {
     return await PostgresServer.#make('pg_basebackup', [...source, '-R', '-X', 'stream', '-c', 'fast', '--no-sync'])
   }
 
-  /** Where its Unix socket is. */
+  /** The location of the server's Unix socket. */
   get directory(): string {
     return this.#directory
   }
@@ -59,7 +59,7 @@ export class PostgresServer implements AsyncDisposable {
     return `postgres://tsunagi@127.0.0.1:${this.port}/postgres`
   }
 
-  /** Takes TLS from its next start on. */
+  /** Enables TLS from the next start. */
   secure({ cert, key }: Certificates): void {
     const { uid, gid } = owner()
     for (const [name, text] of Object.entries({ 'server.crt': cert, 'server.key': key })) {
@@ -70,7 +70,7 @@ export class PostgresServer implements AsyncDisposable {
     writeFileSync(join(this.#directory, 'postgresql.auto.conf'), "ssl = 'on'\n")
   }
 
-  /** Runs it, where it does not run already. */
+  /** Starts the server if it is not running. */
   async resume(): Promise<void> {
     if (this.#process !== undefined) return this.#process.kill('SIGCONT')
     const sockets = { listen_addresses: '127.0.0.1', unix_socket_directories: this.#directory }
@@ -83,7 +83,7 @@ export class PostgresServer implements AsyncDisposable {
     await this.#process.waitForOutput(/ready to accept/, { timeout: 60_000 })
   }
 
-  /** Ends it and all its connections. */
+  /** Stops the server and closes all its connections. */
   async stop(): Promise<void> {
     const server = this.#process
     this.#process = undefined
@@ -92,7 +92,7 @@ export class PostgresServer implements AsyncDisposable {
     await server?.exited
   }
 
-  /** From now on connections are accepted, and nobody answers on them. Those that are open go on. */
+  /** From now on, new connections are accepted but get no response. Existing connections keep working. */
   freeze(): void {
     this.#process?.kill('SIGSTOP')
   }
@@ -103,17 +103,17 @@ export class PostgresServer implements AsyncDisposable {
   }
 }
 
-/** It refuses to run as root. */
+/** PostgreSQL refuses to run as root. */
 function asOwner(program: string, args: readonly string[]): [string, string[]] {
   const path = join(programs ?? '', program)
   const { uid, gid } = owner()
   if (uid === undefined) return [path, [...args]]
-  // The kernel forgets whose death it was to follow when the user changes.
+  // The kernel clears the parent-death signal when the user changes.
   const drop = [`--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', '--pdeathsig', 'KILL', '--']
   return ['/usr/bin/setpriv', [...drop, path, ...args]]
 }
 
-/** Undefined where this process is not root's. */
+/** Returns undefined unless this process runs as root. */
 function owner(): { uid?: number; gid?: number } {
   if (process.getuid?.() !== 0) return {}
   const id = (flag: string): number => Number(execFileSync('id', [flag, 'postgres'], { encoding: 'utf8' }))

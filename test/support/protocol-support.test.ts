@@ -69,7 +69,7 @@ describe('the protocol coverage table', () => {
     expect(numbered('Terms')).toEqual(exported(ofTerms).sort(([, a], [, b]) => a - b))
   })
 
-  it('has a row for every message of EPMD, and no other', () => {
+  it('has a row for every EPMD message, and no other', () => {
     const wire = read('src/epmd/wire.ts')
     const named = new Map(
       Array.from(wire.matchAll(/^(?:const| \* +) ([A-Z0-9_]+)(?: =)? +(\d+)\b/gm), ([, name, number]) => [

@@ -1,4 +1,4 @@
-/** Numbers in [0, 1) that are the same for the same seed. Mulberry32. */
+/** A seeded generator of numbers in [0, 1), using Mulberry32. */
 export class Random {
   #state: number
 

@@ -17,11 +17,11 @@ export interface RawPeerOptions {
 
 let peers = 0
 
-/** A peer that shakes hands as it should, and then sends whatever bytes a test likes. */
+/** A peer that completes a valid handshake, then sends arbitrary bytes for the test. */
 export class RawPeer implements AsyncDisposable {
   readonly name: string
   readonly socket: Socket
-  /** Resolves when the other side has ended the connection, or we have. */
+  /** Resolves when either side has closed the connection. */
   readonly ended: Promise<void>
   #received: Buffer[] = []
   #carrier: SocketCarrier
@@ -44,7 +44,7 @@ export class RawPeer implements AsyncDisposable {
     })
   }
 
-  /** Connects over real TCP. The node has its link when this resolves, or some moments later. */
+  /** Connects over real TCP. The node has its link when this resolves, or shortly afterward. */
   static async connect(node: Pick<LocalNode, 'name' | 'listening'>, options: RawPeerOptions = {}): Promise<RawPeer> {
     const { name = `raw${++peers}@127.0.0.1`, cookie = 'secret', flags = ourFlags(), creation = 77 } = options
     const socket = await openSocket(node)
@@ -70,7 +70,7 @@ export class RawPeer implements AsyncDisposable {
     this.write(message(control, ...payload))
   }
 
-  /** Stops reading, as a process that hangs. */
+  /** Stops reading, like a hung process. */
   pause(): void {
     this.#carrier.pause()
   }
@@ -79,7 +79,7 @@ export class RawPeer implements AsyncDisposable {
     this.#carrier.resume()
   }
 
-  /** All frames that came so far, without their lengths; ticks are left out. */
+  /** All frames received so far, without length prefixes or ticks. */
   get frames(): Buffer[] {
     const bytes = Buffer.concat(this.#received)
     this.#received = [bytes]
@@ -93,7 +93,7 @@ export class RawPeer implements AsyncDisposable {
     return frames
   }
 
-  /** Resolves when `look` answers something about what came so far. */
+  /** Resolves when `look` returns a result for the frames received so far. */
   async receive<T>(look: (frames: Buffer[]) => T | undefined): Promise<T> {
     for (;;) {
       const found = look(this.frames)
@@ -104,7 +104,7 @@ export class RawPeer implements AsyncDisposable {
     }
   }
 
-  /** Ends the connection with a reset. */
+  /** Closes the connection with a TCP reset. */
   reset(): void {
     this.socket.resetAndDestroy()
   }
@@ -115,17 +115,17 @@ export class RawPeer implements AsyncDisposable {
   }
 }
 
-/** A TCP connection to a node on which nothing was said yet. */
+/** Opens a TCP connection to a node without sending anything. */
 export async function openSocket(node: Pick<LocalNode, 'listening'>): Promise<Socket> {
   const { host, port } = node.listening as { host: string; port: number }
   const socket = connect(port, host)
-  // What the node does to the connection is looked at as its end, not as an exception.
+  // If the node resets the connection, treat that as a close rather than an exception.
   socket.on('error', () => {})
   await once(socket, 'connect')
   return socket
 }
 
-/** Puts the length of an established link's frames in front. */
+/** Prepends the length prefix used on an established link. */
 export function frame(...parts: readonly Uint8Array[]): Buffer {
   const body = Buffer.concat(parts)
   const length = Buffer.alloc(4)

@@ -13,7 +13,7 @@ export const PLAIN: bigint = ourFlags({ without: DFLAG.DIST_HDR_ATOM_CACHE | DFL
 export interface RawSignal {
   readonly control: Tuple
   readonly payload: Term
-  /** The payload as it came. */
+  /** The raw payload. */
   readonly bytes: Buffer
 }
 

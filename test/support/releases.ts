@@ -9,11 +9,11 @@ import { describeLeftOut, describeSkipped } from './tools.ts'
 export interface Release {
   /** For titles: `OTP 25`. */
   readonly title: string
-  /** What `erlang:system_info(otp_release)` says: `25`. */
+  /** The result of `erlang:system_info(otp_release)`, such as `25`. */
   readonly otp: string
-  /** The Elixir version that belongs to it, or undefined where it has none. */
+  /** The Elixir version installed with this release, or undefined if there is none. */
   readonly elixir: string | undefined
-  /** The directory it lives in by `chroot`, or undefined for the host's own. */
+  /** The release's `chroot` directory, or undefined for the host's own release. */
   readonly root: string | undefined
 }
 
@@ -24,25 +24,25 @@ export const otpDirectory = process.env.TSUNAGI_OTP_DIR ?? '/var/cache/tsunagi-o
 export type Library = 'libcluster' | 'phoenix_pubsub'
 
 /**
- * The folder with the compiled libraries, as a release sees it (`ERL_LIBS`): that of the Mix project in
- * `test/interop/phoenix`, unless `TSUNAGI_BEAM_DIR` names another.
+ * The folder of compiled libraries as seen by a release (`ERL_LIBS`). It belongs to the Mix project in
+ * `test/interop/phoenix`, unless `TSUNAGI_BEAM_DIR` overrides it.
  */
 export const libraryFolder = process.env.TSUNAGI_BEAM_DIR
   ? resolve(process.env.TSUNAGI_BEAM_DIR)
   : fileURLToPath(new URL('../interop/phoenix/_build/dev/lib', import.meta.url))
 
-// Debian's suite and the oldest release it may hold; sid moves on.
+// Debian suites and the OTP releases they may contain. sid has no upper bound, because it keeps advancing.
 const suites = [
   { suite: 'trixie', oldest: 27, newest: 27 },
   { suite: 'sid', oldest: 29, newest: Number.POSITIVE_INFINITY },
 ]
 
-/** How to run a program of one release: through `chroot` where it lives in a directory. */
+/** Builds the command for one of a release's programs, using `chroot` if the release needs it. */
 export function commandOf(release: Release, program: string, args: readonly string[]): [string, string[]] {
   return release.root === undefined ? [program, [...args]] : ['chroot', [release.root, program, ...args]]
 }
 
-/** The smallest environment OTP programs run in, so that nothing of the developer's own leaks in. */
+/** A minimal environment for OTP programs, so that the developer's settings don't leak in. */
 export function bareEnvironment(release: Release | undefined): Record<string, string> {
   const debian = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
   return {
@@ -53,8 +53,9 @@ export function bareEnvironment(release: Release | undefined): Record<string, st
 }
 
 /**
- * The releases tests run against: those `TSUNAGI_OTP` names (`25,27,29`; a release the machine lacks throws; `one` for
- * one that is there, `none` for none), else all that are installed. The first is the host's own where it has one.
+ * The releases to test against: all installed releases, unless `TSUNAGI_OTP` lists them (`25,27,29`) or is `one` (any
+ * one installed release) or `none`. Throws if a listed release is missing. The host's own release comes first, if there
+ * is one.
  */
 export function availableReleases(): readonly Release[] {
   if (process.env.TSUNAGI_OTP === 'none') return []
@@ -72,7 +73,7 @@ export function availableReleases(): readonly Release[] {
   })
 }
 
-/** The one release tests use that need not run on each. */
+/** The release used by tests that don't need to run on every release. */
 export function hostRelease(): Release | undefined {
   return availableReleases()[0]
 }
@@ -84,8 +85,8 @@ export function versionOf({ root = '/' }: Release, library: Library): string | u
 }
 
 /**
- * `describe` once per release, or once as skipped where the machine has none. `elixir` leaves out releases without it.
- * With `library`, the group runs on the releases that have it, or is left out if there are none.
+ * Runs `describe` once per release, or once as skipped if none is installed. `elixir` excludes releases without Elixir.
+ * With `library`, the group runs only on releases that have the library, and is left out if there are none.
  */
 export function describeOtp(
   title: string,
@@ -109,15 +110,15 @@ export function describeOtp(
   }
 }
 
-/** Lets the titles of a skipped group be collected; none of its tests runs. */
+/** A placeholder that lets a skipped group's titles be collected. None of its tests run. */
 const noRelease: Release = { title: 'no OTP', otp: '0', elixir: undefined, root: undefined }
 
-/** `27` means that release, and `29` the newest: sid is at least that. */
+/** `27` matches exactly that release. `29` also matches anything newer, because sid has at least that release. */
 function sameRelease(release: Release, wanted: string): boolean {
   return release.otp === wanted || (wanted === '29' && Number(release.otp) > 29)
 }
 
-/** Probed once per run: `global-setup.ts` asks first, and the workers inherit its answer. */
+/** Probed once per run: `global-setup.ts` calls this first, and the workers inherit the result. */
 function installedReleases(): readonly Release[] {
   process.env.TSUNAGI_OTP_INSTALLED ??= JSON.stringify(probe())
   return JSON.parse(process.env.TSUNAGI_OTP_INSTALLED) as Release[]
@@ -129,7 +130,7 @@ function probe(): Release[] {
   if (host !== undefined) releases.push(host)
   for (const { suite, oldest, newest } of suites) {
     const root = join(otpDirectory, suite)
-    // Entering another root directory is the superuser's right.
+    // `chroot` requires root.
     if (process.getuid?.() !== 0 || !existsSync(join(root, 'usr/bin/erl'))) continue
     const release = ask(root)
     if (release === undefined) continue

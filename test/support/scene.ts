@@ -10,14 +10,14 @@ type ErlOptions = Omit<Extract<OtpOptions, { epmdPort: number | false }>, 'epmdP
   readonly epmdPort?: number | false
 }
 
-/** One of our nodes and what it logged. */
+/** A Tsunagi node and its log. */
 export type TestNode = TsunagiNode & { readonly log: LogBook }
 
 let scenes = 0
 
 /**
- * Nodes of both kinds around one real EPMD. Their cookie is `secret` unless said otherwise, their names are free in
- * every run, and all of them end with the scene, those that were started last first.
+ * A test cluster of Tsunagi and BEAM nodes that share one real EPMD. The cookie defaults to `secret`, and node names
+ * are unique in every run. Disposing of the scene stops the nodes in reverse start order.
  */
 export class Scene implements AsyncDisposable {
   readonly release: Release | undefined
@@ -37,7 +37,7 @@ export class Scene implements AsyncDisposable {
     return scene
   }
 
-  /** One scene for all tests of a block. It opens before what the block itself does before them. */
+  /** One scene shared by all tests in a block. It opens before the block's own `beforeAll` hooks run. */
   static forAll(release?: Release): Scene {
     const scene = new Scene(release)
     beforeAll(() => scene.#open())
@@ -45,7 +45,7 @@ export class Scene implements AsyncDisposable {
     return scene
   }
 
-  /** As {@link Scene.forAll}, but it ends and opens again between the tests. */
+  /** Like {@link Scene.forAll}, but the scene is closed and reopened between tests. */
   static forEach(release?: Release): Scene {
     const scene = new Scene(release)
     beforeEach(() => scene.#open())
@@ -66,12 +66,12 @@ export class Scene implements AsyncDisposable {
     return this.epmd.port
   }
 
-  /** A name nobody has. */
+  /** Returns an unused node name. */
   name(prefix: string, host = '127.0.0.1'): string {
     return `${prefix}${this.#number}n${++this.#names}@${host}`
   }
 
-  /** Starts a node of ours in this process. */
+  /** Starts a Tsunagi node in this process. */
   async node(options: StartOptions = {}): Promise<TestNode> {
     const log = new LogBook()
     const named = 'name' in options || 'sname' in options ? {} : { name: this.name('ts') }
@@ -90,7 +90,7 @@ export class Scene implements AsyncDisposable {
     return this.own(await startElixir(this.#complete('ex', options)))
   }
 
-  /** Starts an OTP node and a node of ours, and connects them. */
+  /** Starts an OTP node and a Tsunagi node, and connects them. */
   async connected(program: 'erl' | 'elixir', options?: StartOptions): Promise<[OtpNode, TestNode]> {
     const otp = await this[program]()
     const node = await this.node(options)
@@ -98,7 +98,7 @@ export class Scene implements AsyncDisposable {
     return [otp, node]
   }
 
-  /** Ends something with the scene. */
+  /** Registers a resource to be disposed of with the scene. */
   own<T extends AsyncDisposable>(disposable: T): T {
     this.#owned.push(disposable)
     return disposable
@@ -115,7 +115,7 @@ export class Scene implements AsyncDisposable {
   }
 }
 
-/** A process of a node of ours that does nothing: the test receives and sends for it. */
+/** An idle process on a Tsunagi node. The test sends and receives on its behalf. */
 export async function openProcess(node: LocalNode, options?: SpawnOptions): Promise<Process> {
   return await new Promise((resolve) => {
     node.spawn(async (self) => {
@@ -125,7 +125,7 @@ export async function openProcess(node: LocalNode, options?: SpawnOptions): Prom
   })
 }
 
-/** Waits until an expression has this value: for what happens in other nodes, of which no event tells us. */
+/** Polls until an expression has this value. Use it for changes on other nodes that emit no event. */
 export async function sees(otp: OtpNode, expression: string, value: string | RegExp): Promise<void> {
   const check = async (): Promise<void> => {
     const answer = await otp.eval(expression)

@@ -1,11 +1,11 @@
 import fc from 'fast-check'
 
-/** Any will do, as long as it stays. */
+/** The value is arbitrary, but must stay fixed. */
 const USUAL = 20_260_901
 
 /**
- * What random inputs are drawn from: the same ones in every run, so that no run fails by chance. For others set
- * `TSUNAGI_SEED` to a number, or to `random`, as `npm run fuzz` does.
+ * The seed for random inputs. It is the same in every run, so that tests are not flaky. For different inputs, set
+ * `TSUNAGI_SEED` to a number, or to `random` as `npm run fuzz` does.
  */
 export const seed: number = chosen(process.env.TSUNAGI_SEED)
 
@@ -16,5 +16,5 @@ function chosen(wish: string | undefined): number {
   return number
 }
 
-// Every property of a file that imports this.
+// Applies to every property test in a file that imports this module.
 fc.configureGlobal({ seed })

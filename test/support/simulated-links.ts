@@ -1,6 +1,6 @@
 import type { Random } from './random.ts'
 
-/** A connection between two nodes. Each side notices its start and its end at a different time. */
+/** A connection between two nodes. Each side sees it open and close at a different time. */
 interface Link {
   readonly ends: readonly [string, string]
   up: boolean
@@ -14,7 +14,7 @@ interface Link {
 /** Simulated time in milliseconds. */
 interface Timeline {
   readonly now: number
-  /** Runs a function after so many milliseconds. */
+  /** Runs a function after a delay in milliseconds. */
   at(delay: number, run: () => void): void
 }
 
@@ -22,9 +22,9 @@ interface Timeline {
 export interface LinksHost {
   readonly random: Random
   readonly timeline: Timeline
-  /** The longest time that a message takes, in milliseconds. Default 400. */
+  /** Maximum message latency, in ms. Default 400. */
   readonly latency?: number | undefined
-  /** The longest time until a node notices the end of a connection, in milliseconds. Default 100. */
+  /** Maximum delay before a node notices a closed connection, in ms. Default 100. */
   readonly notice?: number | undefined
   /** The running nodes. */
   names(): string[]
@@ -55,7 +55,7 @@ export class SimulatedLinks {
   }
 
   /**
-   * Sends a message over the current link. `deliver` is called when it arrives. If the link breaks before, the message
+   * Sends a message over the current link. `deliver` is called when it arrives. If the link breaks first, the message
    * is lost.
    */
   send(from: string, to: string, deliver: () => void): void {
@@ -78,7 +78,7 @@ export class SimulatedLinks {
     return this.#links.get(pair(a, b))?.up === true
   }
 
-  /** Cuts one direction: its messages arrive when it is restored, unless the connection breaks before. */
+  /** Cuts one direction: its messages arrive when it is restored, unless the connection breaks first. */
   mute(from: string, to: string): void {
     if (!this.#muted.has(`${from} ${to}`)) this.#muted.set(`${from} ${to}`, [])
   }
@@ -120,7 +120,7 @@ export class SimulatedLinks {
     for (const link of this.#of(name)) this.#cut(link)
   }
 
-  /** Breaks all current links of a node after a delay. Later links stay. */
+  /** Breaks all current links of a node after a delay. Links created later are unaffected. */
   disconnectLater(name: string, delay: number): void {
     const links = this.#of(name)
     this.#host.timeline.at(delay, () => {
@@ -168,7 +168,7 @@ export class SimulatedLinks {
     }
   }
 
-  /** Each side notices it at a different time. Messages on their way are lost. */
+  /** Each side notices the break at a different time. Messages in flight are lost. */
   #cut(link: Link | undefined): void {
     if (!link?.up) return
     const { notice = 100, random, timeline } = this.#host
@@ -189,7 +189,7 @@ export class SimulatedLinks {
         })
       })
     }
-    // Nodes connect again by themselves.
+    // Nodes reconnect automatically.
     timeline.at(500 + random.below(1500), () => this.connect(a, b))
   }
 }

@@ -5,11 +5,11 @@ import { interopRequired } from './tools.ts'
 const REASON = /\((?:left out, )?needs /
 
 /**
- * Says plainly at the end of a run which groups were skipped, and what they need. With `TSUNAGI_REQUIRE_INTEROP=1` a
- * skipped test fails the run, except those that need the libraries of the Mix project in `test/interop/phoenix`.
+ * After a run, lists the skipped groups and their prerequisites. With `TSUNAGI_REQUIRE_INTEROP=1` a skipped test fails
+ * the run, except those that need the libraries of the Mix project in `test/interop/phoenix`.
  */
 export class SkippedReporter implements Reporter {
-  /** Whether somebody asked for some tests only: then the others are not worth a word. */
+  /** Whether the run was filtered to specific tests, in which case skipped tests are not reported. */
   #isFiltered = false
 
   onInit({ config }: Vitest): void {

@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
-/** A TCP port whose connections lead to another port, each with a latency of its own. */
+/** A TCP proxy that adds a separate latency to each connection. */
 export class SlowPort implements AsyncDisposable {
   readonly port: number
   readonly #close: () => void
-  /** Ends all connections. New ones are possible. */
+  /** Closes all connections. New connections are still accepted. */
   readonly cut: () => void
 
   readonly #sockets: ReadonlySet<Socket>
@@ -17,7 +17,7 @@ export class SlowPort implements AsyncDisposable {
     this.cut = cut
   }
 
-  /** @param latency returns the milliseconds that data of the next connection travels in each direction */
+  /** @param latency returns the one-way latency of the next connection, in ms */
   static async to(port: number, latency: () => number): Promise<SlowPort> {
     const sockets = new Set<Socket>()
     const server = createServer((from) => {

@@ -8,7 +8,7 @@ process.on('exit', () => {
   for (const disk of mounted) disk[Symbol.dispose]()
 })
 
-/** A disk of its own, in memory, that can be full. */
+/** A small in-memory file system that tests can fill up. */
 export class SmallDisk implements Disposable {
   readonly path = mkdtempSync(join(tmpdir(), 'tsunagi-small-disk-'))
 
@@ -22,14 +22,14 @@ export class SmallDisk implements Disposable {
     mounted.add(this)
   }
 
-  /** Another program uses the disk, and leaves so much room. */
+  /** Fills the disk as another program would, leaving the given amount of free space. */
   fill(kilobytesLeft = 0): void {
     this.free()
     const { bavail, bsize } = statfsSync(this.path)
     try {
       writeFileSync(this.#other, Buffer.alloc(Math.max(0, bavail * bsize - kilobytesLeft * 1024)))
     } catch (error) {
-      // Somebody else has written meanwhile, so that it is full already.
+      // Another writer has already filled the disk.
       if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error
     }
   }
@@ -49,7 +49,7 @@ export class SmallDisk implements Disposable {
   }
 }
 
-/** What the machine lacks for a {@link SmallDisk}. */
+/** Returns the missing prerequisite for a {@link SmallDisk}, if any. */
 export function missingForSmallDisk(): readonly string[] {
   try {
     new SmallDisk(64)[Symbol.dispose]()

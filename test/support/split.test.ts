@@ -23,16 +23,16 @@ function reader({ careless = false, keepsViews = false } = {}): () => Sink<strin
 
 const bytes = Buffer.from('\x05hello\x00\x05world')
 
-it('answers what a correct reader made of the bytes', () => {
+it('returns the result of a correct reader', () => {
   expect(everySplit(bytes, reader())).toEqual(['hello', '', 'world'])
   expect(everySplit(new Uint8Array(), reader())).toEqual([])
 })
 
-it('finds a reader that loses what comes in two portions', () => {
+it('detects a reader that loses data split across two chunks', () => {
   expect(() => everySplit(bytes, reader({ careless: true }))).toThrow(/byte by byte/)
 })
 
-it('can lend its portions only for the time of the call', () => {
+it('can overwrite each chunk after the call, to detect retained views', () => {
   expect(everySplit(bytes, reader({ keepsViews: true }))).toEqual([bytes.toString()])
   expect(everySplit(bytes, reader({ keepsViews: true }), { lend: true })[0]).not.toContain('hello')
 })

@@ -1,20 +1,22 @@
 import { expect } from 'vitest'
 
-/** A reader under test: takes bytes in any portions. */
+/** A reader under test, which accepts bytes in chunks of any size. */
 export interface Sink<Result> {
   push(chunk: Uint8Array): void
-  /** What came out of all that was pushed. Called once, at the end. */
+  /** Returns the result for all pushed bytes. Called once, after the last chunk. */
   end(): Result
 }
 
 /**
- * Feeds `bytes` to a fresh reader whole, byte by byte, and cut in two at every position, and expects the same result
- * each time. Returns it. Every wire reader goes through this: TCP keeps no message boundaries.
+ * Feeds `bytes` to fresh readers in one piece, byte by byte, and split in two at every position. Expects the same
+ * result each time, and returns it. Every wire reader is tested this way, because TCP does not preserve message
+ * boundaries.
  *
- * Readers own what they are given, as with a socket's chunks. With `lend` each portion is overwritten after `push`, so
- * that a reader that keeps a view where it should have copied is found out.
+ * By default, readers own their chunks, as with a socket. With `lend`, each chunk is overwritten after `push`, which
+ * exposes a reader that keeps a view instead of a copy.
  *
- * @param create makes the reader and may collect into it: `() => { const seen = []; … return { push, end } }`
+ * @param create creates a reader, which may collect results in a closure:
+ *   `() => { const seen = []; … return { push, end } }`
  */
 export function everySplit<Result>(
   bytes: Uint8Array,

@@ -4,8 +4,8 @@ const top = new URL('../../', import.meta.url)
 const read = (path: string) => readFileSync(new URL(path, top), 'utf8')
 
 /**
- * Whether a file has a test of this title: as it stands in the source, or with the placeholder of a test that runs for
- * many values filled in by one that the file, or a file it imports from its side, holds.
+ * Whether a file has a test with this title. The title matches either literally, or as a parameterized title whose
+ * placeholder is filled with a value found in the file or in a test file that it imports.
  */
 export function isTestOf(path: string, title: string): boolean {
   if (!existsSync(new URL(path, top))) return false

@@ -14,7 +14,7 @@ export function hasTool(program: string): boolean {
   })
 }
 
-/** Set by `.ci/run`: nothing may be skipped, what the machine lacks fails. */
+/** Set by `.ci/run`: a missing prerequisite fails the test instead of skipping it. */
 export const interopRequired = process.env.TSUNAGI_REQUIRE_INTEROP === '1'
 
 /** `describe` when all `tools` are on the PATH, else skipped. */

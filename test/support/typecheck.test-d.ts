@@ -1,8 +1,8 @@
 import { expectTypeOf, it } from 'vitest'
 
-// Were type tests not compiled, or compiled with a laxer configuration, one of these would be an unused directive.
+// If type tests were compiled with a laxer configuration, one of these directives would be reported as unused.
 it('fails on a wrong type', () => {
-  // @ts-expect-error a string is no number
+  // @ts-expect-error a string is not a number
   expectTypeOf('text').toEqualTypeOf<number>()
 })
 

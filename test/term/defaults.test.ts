@@ -51,7 +51,7 @@ it.for<[string, unknown]>([
   expect(equal(decoded(text), parse(text))).toBe(true)
 })
 
-it('gives plain Uint8Arrays, on memory of their own', () => {
+it('returns plain Uint8Arrays that own their memory', () => {
   const input = encode(parse('{<<255>>, <<1:1>>}'))
   const [whole] = decode(input) as unknown as [Uint8Array]
   input.fill(0)
@@ -60,13 +60,13 @@ it('gives plain Uint8Arrays, on memory of their own', () => {
   expect(whole.buffer.byteLength).toBe(1)
 })
 
-it('takes binaries for text, bytes, or whichever they are', () => {
+it('decodes binaries as strings, as bytes, or by content', () => {
   expect(decoded('{<<"a">>, <<255>>}', { binaries: 'bytes' })).toEqual(tuple(bytes(97), bytes(255)))
   expect(decoded('{<<"a">>, <<255>>}', { binaries: 'string' })).toEqual(tuple('a', '\uFFFD'))
   expect(decoded('{<<"a">>, <<255>>}')).toEqual(tuple('a', bytes(255)))
 })
 
-it('takes maps for objects, Maps, or whichever fits', () => {
+it('decodes maps as objects, as Maps, or by key type', () => {
   expect(decoded('#{a => 1}', { maps: 'map' })).toEqual(new Map([[atom('a'), 1]]))
   expect(decoded('#{}', { maps: 'map' })).toEqual(new Map())
   expect(decoded('#{a => 1, <<"b">> => 2, 3 => 4, 1.5 => 5}', { maps: 'object' })).toEqual({
@@ -78,19 +78,19 @@ it('takes maps for objects, Maps, or whichever fits', () => {
   expect(() => decoded('#{{a} => 1}', { maps: 'object' })).toThrow(/not an atom, string or number/)
 })
 
-it('loses with maps: object which of the keys were atoms, and keys that become the same text', () => {
+it('with maps: object, loses key types and merges keys that become the same string', () => {
   expect(decoded('#{<<"a">> => 1, a => 2}', { maps: 'object' })).toEqual({ a: 2 })
   expect(print(decoded('#{<<"a">> => 1}', { maps: 'object' }))).toBe('#{a => 1}')
 })
 
-it('loses that a float without a fraction was one, unless floats are exact', () => {
+it('decodes whole-number floats as integers, unless floats are exact', () => {
   expect(decoded('{1.0, -0.0}')).toEqual(tuple(1, -0))
   expect(print(decode(encode(decoded('1.0'))))).toBe('1')
   expect(decoded('1.0', { floats: 'exact' })).toEqual(new Float(1))
   expect(print(decode(encode(decoded('1.0', { floats: 'exact' })), { floats: 'exact' }))).toBe('1.0')
 })
 
-it('keeps floats that are no safe integer floats, also with the default', () => {
+it('keeps floats outside the safe integer range as floats, even by default', () => {
   for (const text of ['-0.0', '1.5', '1.0e300', '9.007199254740992e15']) {
     expect(print(decode(encode(decoded(text)), { floats: 'exact' }))).toBe(text)
   }
@@ -108,16 +108,16 @@ it('loses nothing else: everything but floats comes back equal with the defaults
   expect(equal(decode(encode(decoded(text))), parse(text))).toBe(true)
 })
 
-it('takes text and the bytes of it for the same binary, so that bytes can come back as text', () => {
+it('treats a string and its UTF-8 bytes as the same binary, so bytes can come back as a string', () => {
   expect(decode(encode(Buffer.from('abc')))).toBe('abc')
   expect(decode(encode(Buffer.from('abc')), { binaries: 'bytes' })).toEqual(bytes(97, 98, 99))
 })
 
-it('takes null and undefined for the atoms nil and undefined', () => {
+it('maps null and undefined to the atoms nil and undefined', () => {
   expect(print(decode(encode([null, undefined]), { maps: 'map' }))).toBe('[nil,undefined]')
   expect(decode(encode(atom('nil')))).toBe(null)
 })
 
-it('never decodes two atoms of one name to different objects', () => {
+it('always decodes atoms with the same name to the same object', () => {
   expect(decode(encode(atom('some_name')))).toBe(atom('some_name'))
 })

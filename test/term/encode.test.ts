@@ -46,7 +46,7 @@ it.for<[string, unknown, RegExp]>([
   ['a key of 256 characters', { ['x'.repeat(256)]: 1 }, /255/],
   ['holes in an array', Object.assign(new Array<Term>(3), { 0: 1, 2: 3 }), /holes/],
   ['holes in a tuple', new (tuple().constructor as ArrayConstructor)(2), /holes/],
-])('refuses %s, and says where it is', ([, value, message]) => {
+])('rejects %s, and reports its path', ([, value, message]) => {
   expect(refusal(value).message).toMatch(message)
   expect(refusal(value).code).toBe('ERR_ENCODE')
   expect(refusal({ rows: [{ id: 1 }, { at: tuple(atom('x'), value as Term) }] }).path).toMatch(/^\.rows\[1\]\.at\[1\]/)
@@ -92,7 +92,7 @@ it('refuses keys that are the same Erlang term', () => {
   expect(equal(decode(encode(distinct)), distinct)).toBe(true)
 })
 
-it('replaces half of an emoji, as Buffer.from does, and refuses keys that become the same by that', () => {
+it('replaces lone surrogates as Buffer.from does, and rejects keys that collide as a result', () => {
   const [party, rocket] = ['\ud83c', '\ud83d']
   for (const text of [`a${party}`, `${'long '.repeat(20)}${rocket}b`]) {
     expect(decode(encode(text))).toBe(Buffer.from(text).toString())
@@ -105,7 +105,7 @@ it('replaces half of an emoji, as Buffer.from does, and refuses keys that become
   expect(() => encode({ [party]: 1, [rocket]: 2 }, keys)).toThrow(/two keys .* the same/)
 })
 
-it('refuses what contains itself, without running out of stack or time', () => {
+it('rejects circular values, without overflowing the stack or hanging', () => {
   const list: unknown[] = []
   list.push(list, list)
   const object: Record<string, unknown> = {}
@@ -130,7 +130,7 @@ it.each<[string, (inner: Term) => Term]>([
   expect(refusal(nested(100_000)).message).toMatch(/too deep|deeper than 2000/)
 })
 
-it('is as good as new behind a refused value, and in the middle of encoding another', () => {
+it('works after a rejected value, and when called reentrantly', () => {
   refusal([1, 2, () => 1])
   expect(encode(1).toString('hex')).toBe('836101')
   const value = {
@@ -143,14 +143,14 @@ it('is as good as new behind a refused value, and in the middle of encoding anot
   expect(decode(Buffer.from(decoded.inner))).toBe('inner')
 })
 
-it('hands out bytes that are the caller’s own', () => {
+it('returns a buffer that the caller owns', () => {
   const first = encode('first')
   const copy = Buffer.from(first)
   encode('other')
   expect(first.equals(copy)).toBe(true)
 })
 
-it('encodes keys of plain objects as atoms, or as text when asked to', () => {
+it('encodes keys of plain objects as atoms, or as strings on request', () => {
   const value = { a: 1, nested: [{ b: 2 }] }
   expect(decode(encode(value), { maps: 'map' })).toEqual(
     new Map<Term, Term>([
@@ -166,7 +166,7 @@ it('encodes keys of plain objects as atoms, or as text when asked to', () => {
   )
 })
 
-it('takes objects without a prototype, and only what is their own', () => {
+it('accepts objects without a prototype, and encodes only own properties', () => {
   const value = Object.assign(Object.create(null), { a: 1 })
   expect(decode(encode(value))).toEqual({ a: 1 })
   const hidden = Object.defineProperty({ a: 1, [Symbol('s')]: 2 }, 'b', { value: 3, enumerable: false })
@@ -181,7 +181,7 @@ it('compresses if the result is shorter, at any level', () => {
   expect(encode('short', { compressed: true }).equals(encode('short'))).toBe(true)
 })
 
-it('builds no identifiers or lists that have no encoding', () => {
+it('refuses to construct identifiers or lists that cannot be encoded', () => {
   expect(() => new Reference('a@b', [], 1)).toThrow(RangeError)
   expect(() => new Reference('a@b', [1, 2, 3, 4, 5, 6], 1)).toThrow(RangeError)
   expect(() => new ImproperList([], 1)).toThrow(RangeError)

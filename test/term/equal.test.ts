@@ -44,7 +44,7 @@ it.for<[string, Term, Term]>([
   ['Maps with Maps as keys', new Map([[new Map([[1, 2]]), 1]]), new Map([[new Map([[1n, 2n]]), 1]])],
   ['pids', tuple(pid(1)), tuple(pid(1))],
   ['improper lists', new ImproperList([1], 'a'), new ImproperList([1n], Buffer.from('a'))],
-])('takes %s for equal', ([, a, b]) => {
+])('treats %s as equal', ([, a, b]) => {
   expect(equal(a, b)).toBe(true)
   expect(equal(b, a)).toBe(true)
   expect(equal(new Map([[[a], [b]]]), new Map([[[b], [a]]]))).toBe(true)
@@ -123,7 +123,7 @@ it('compares native records with the order of their fields', () => {
   expect(equal(record([[a, 1]]), record([[a, 1]], 0))).toBe(false)
 })
 
-it('compares terms as deep as decode makes them, and refuses to go deeper', () => {
+it("compares terms up to the decoder's depth limit, and rejects deeper ones", () => {
   const nested = (depth: number) => {
     let term: Term = 1
     for (let i = 0; i < depth; i++) term = tuple(term)
@@ -140,7 +140,7 @@ it('compares terms as deep as decode makes them, and refuses to go deeper', () =
   expect(() => equal(a, b)).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
 })
 
-it('compares large maps with compound keys in a moment', () => {
+it('compares large maps with compound keys quickly', () => {
   const pairs = Array.from({ length: 20_000 }, (_, i): [Term, Term] => [tuple(atom('k'), i), i])
   expect(equal(new Map(pairs), new Map([...pairs].reverse().map(([key, i]) => [tuple(...(key as Tuple)), i])))).toBe(
     true,

@@ -65,7 +65,7 @@ function survives(bytes: Buffer, options: DecodeOptions): boolean {
   return true
 }
 
-it(`takes no harm from mutated encodings (seed ${seed})`, () => {
+it(`survives mutated encodings (seed ${seed})`, () => {
   const start = fc.oneof(
     arbitraryTerm({ records: true }).map((term) => encode(term)),
     arbitraryTerm().map((term) => encode(term, { compressed: true })),
@@ -88,7 +88,7 @@ it(`takes no harm from mutated encodings (seed ${seed})`, () => {
   expect(decoded).toBeLessThan(runs)
 })
 
-it(`takes no harm from random bytes (seed ${seed})`, () => {
+it(`survives random bytes (seed ${seed})`, () => {
   const input = fc.array(fc.oneof(fc.constantFrom(...bytesWorthTrying), fc.nat(255)), { maxLength: 60 })
   fc.assert(
     fc.property(input, fc.constantFrom(...forms), (bytes, options) => {
@@ -99,7 +99,7 @@ it(`takes no harm from random bytes (seed ${seed})`, () => {
   expect(() => survives(Buffer.of(131), {})).not.toThrow()
 })
 
-it(`takes no harm from mutated text (seed ${seed})`, () => {
+it(`survives mutated text (seed ${seed})`, () => {
   const snippet = fc.constantFrom(
     ...`{ } [ ] << >> #{ => | , . : / - ' " $ # % \\ fun 16# ~ #Pid< 1.0 a "" \n é ( =`.split(' '),
   )

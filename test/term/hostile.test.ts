@@ -32,7 +32,7 @@ it.for([
   expect(failure(bytes).code).toBe('ERR_DECODE')
 })
 
-it('takes terms as deep as the limit and no deeper', () => {
+it('accepts terms up to the depth limit and no deeper', () => {
   const nested = (depth: number) => hex(`83 ${'6801'.repeat(depth)} 6a`)
   const { termDepth } = { termDepth: 5 }
   expect(decode(nested(5), { limits: { termDepth } })).toBeDefined()
@@ -41,7 +41,7 @@ it('takes terms as deep as the limit and no deeper', () => {
   expect(failure(nested(2001)).message).toMatch(/deeper than 2000 levels/)
 })
 
-it('reads a chain of 100,000 tails without going deeper, and in one pass', () => {
+it('reads a chain of 100,000 tails in one pass, without recursion', () => {
   const bytes = Buffer.concat([hex('83'), Buffer.alloc(7 * 100_000, hex('6c 00000001 61 07')), hex('6a')])
   const list = decode(bytes) as Term[]
   expect(list).toHaveLength(100_000)
@@ -74,7 +74,7 @@ it.for([
   expect(failure(hex(text as string)).message).toMatch(/ends inside/)
 })
 
-it('counts the parts of a term, also bytes in lists and empty containers', () => {
+it('counts the parts of a term, including bytes in lists and empty containers', () => {
   const limits = { termCount: 100 }
   const list = (count: number) => encode(new Array<Term>(count).fill(1000))
   expect(decode(list(100), { limits })).toHaveLength(100)
@@ -84,7 +84,7 @@ it('counts the parts of a term, also bytes in lists and empty containers', () =>
   expect(failure(nested, { limits }).message).toMatch(/more than 100 parts/)
 })
 
-it('unpacks no further than the size that is claimed and allowed', () => {
+it('never decompresses beyond the declared size or the limit', () => {
   const zeros = Buffer.concat([hex('6d 00100000'), Buffer.alloc(0x100000)])
   expect(decode(compressed(zeros), { binaries: 'bytes' })).toHaveLength(0x100000)
   const limits = { inflatedBytes: 1000 }
@@ -96,7 +96,7 @@ it('unpacks no further than the size that is claimed and allowed', () => {
   expect(failure(Buffer.concat([compressed(zeros), Buffer.of(0)])).message).toMatch(/left over/)
 })
 
-it('refuses compressed terms inside of compressed terms, and version bytes inside of terms', () => {
+it('refuses nested compressed terms, and version bytes inside terms', () => {
   expect(failure(compressed(compressed(hex('61 01')).subarray(1))).message).toMatch(/unknown tag 80/)
   expect(failure(hex('83 68 01 83 61 01')).message).toMatch(/unknown tag 131/)
 })
@@ -127,14 +127,14 @@ it.for([
   expect(failure(hex(text as string), { maps: 'map', floats: 'exact', binaries: 'bytes' }).message).toMatch(/twice/)
 })
 
-it('finds keys that are there twice among a hundred', () => {
+it('finds a duplicate among a hundred keys', () => {
   const pairs = Array.from({ length: 100 }, (_, i) => `7703${Buffer.from(String(100 + i)).toString('hex')} 6101`).join(
     '',
   )
   expect(failure(hex(`83 74 00000065 ${pairs} 7703313030 6101`)).message).toMatch(/key 100 twice/)
 })
 
-it('takes time in proportion to the keys of a map, whatever they are', () => {
+it('decodes maps in linear time, whatever their keys', () => {
   const atoms = Array.from({ length: 30_000 }, (_, i) => `7705${Buffer.from(String(10_000 + i)).toString('hex')}6101`)
   const integers = Array.from({ length: 30_000 }, (_, i) => `62${i.toString(16).padStart(8, '0')}6101`)
   const map = decode(hex(`83 74 0000ea60 ${atoms.join('')}${integers.join('')}`)) as Map<Term, Term>
@@ -169,19 +169,19 @@ it.for([
   expect(failure(hex(text as string)).code).toBe('ERR_DECODE')
 })
 
-it('says where in the input the fault is', () => {
+it('reports the offset of an error', () => {
   const error = failure(hex('83 68 02 61 01 ff'))
   expect(error.offset).toBe(5)
   expect(error.message).toBe('unknown tag 255 (at byte 5)')
 })
 
-it('is as good as new behind a refused term', () => {
+it('still works after a rejected term', () => {
   failure(hex('83 70 00000020 00 00000000000000000000000000000000 00000000 00000001 7700 6100 6100 ff'))
   expect(decode(hex('83 6d 00000001 61'))).toBe('a')
   expect(decode(hex('83 46 3ff0000000000000'))).toBe(1)
 })
 
-it('keeps a key named __proto__ a key', () => {
+it('treats __proto__ as an ordinary key', () => {
   const hostile = hex(`83 74 00000001 77095f5f70726f746f5f5f 74 00000001 770561646d696e 770474727565`)
   for (const options of [{}, { maps: 'object' }] as const) {
     const decoded = decode(hostile, options) as Record<string, Term>

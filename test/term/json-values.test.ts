@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { atom, encode, Float, jsonTerm, Pid, tuple, withBuffers } from '../../src/term/index.ts'
 
-it('makes of any value what JSON makes of it', () => {
+it('converts any value the same way as JSON', () => {
   const values = fc.anything({
     withDate: true,
     withMap: true,
@@ -19,7 +19,7 @@ it('makes of any value what JSON makes of it', () => {
   )
 })
 
-it('turns the values of an ordinary program into terms', () => {
+it('converts typical application values to terms', () => {
   class Order {
     id = 7
     #secret = 'x'
@@ -48,13 +48,13 @@ it('calls toJSON once, with the key, as JSON does', () => {
   expect(keys).toEqual(['0', 'b', '0', 'b'])
 })
 
-it('keeps a property __proto__ a property', () => {
+it('treats __proto__ as an ordinary property', () => {
   const made = jsonTerm(JSON.parse('{"__proto__": {"admin": true}}')) as { admin?: boolean }
   expect(made.admin).toBe(undefined)
   expect(JSON.stringify(made)).toBe('{"__proto__":{"admin":true}}')
 })
 
-it('keeps bytes, on the same memory', () => {
+it('keeps bytes without copying them', () => {
   const floats = new Float32Array([1.5, 2.5]).subarray(1)
   const made = jsonTerm({
     buffer: Buffer.from('hé'),
@@ -72,7 +72,7 @@ it('keeps bytes, on the same memory', () => {
   expect(jsonTerm(runInNewContext('new Uint8Array([1, 2])'))).toHaveLength(2)
 })
 
-it('keeps bigint and the terms that JSON does not know', () => {
+it('keeps bigint and the terms that JSON does not support', () => {
   const pid = new Pid('a@host', 1, 2, 3)
   const made = jsonTerm({ big: 10n ** 20n, reply: tuple(atom('ok'), pid, new Date(0) as never), one: new Float(1) })
   expect(made).toEqual({
@@ -83,7 +83,7 @@ it('keeps bigint and the terms that JSON does not know', () => {
   encode(made)
 })
 
-it('says where an object contains itself, and accepts one that is there twice', () => {
+it('reports the path of a cycle, and accepts an object that appears twice', () => {
   const order: { rows: unknown[] } = { rows: [{ id: 1 }] }
   order.rows.push({ order })
   expect(() => jsonTerm({ order })).toThrow(
@@ -93,7 +93,7 @@ it('says where an object contains itself, and accepts one that is there twice', 
   expect(jsonTerm([shared, shared])).toEqual([shared, shared])
 })
 
-it('gives Buffers for received bytes, without copying them or changing the value', () => {
+it('returns Buffers for received bytes, without copying them or changing the value', () => {
   const bytes = Uint8Array.of(255, 254)
   const rest = { atoms: [atom('ok'), null], pid: new Pid('a@host', 1, 2, 3) }
   const value = { reply: tuple(atom('ok'), bytes), names: new Map([['a', [bytes]]]), rest }

@@ -37,12 +37,12 @@ describeOtp('terms and real OTP', (release) => {
     await oracle?.[Symbol.asyncDispose]()
   })
 
-  it('runs on the release it says', () => {
+  it('runs on the expected release', () => {
     expect(oracle.otp.otp).toBe(release.otp)
     process.stdout.write(`terms: otp_release ${oracle.otp.otp}, seed ${seed}\n`)
   })
 
-  it.for([0, 1, 2, 3])('gives 2,500 of our terms back as they were (batch %i)', async (batch) => {
+  it.for([0, 1, 2, 3])('round-trips 2,500 of our terms unchanged (batch %i)', async (batch) => {
     const terms = fc.sample(arbitraryTerm({ records, negativeZero }), { numRuns: BATCH, seed: seed + batch })
     const back = await oracle.roundTrip(terms.map((term) => encode(term)))
     expect(back).toHaveLength(BATCH)
@@ -53,7 +53,7 @@ describeOtp('terms and real OTP', (release) => {
     })
   })
 
-  it.for([0, 1, 2, 3])('says that 2,500 of its own terms are the same after us (batch %i)', async (batch) => {
+  it.for([0, 1, 2, 3])('confirms that 2,500 OTP-generated terms survive our round trip (batch %i)', async (batch) => {
     const theirs = await oracle.random(seed + batch, BATCH)
     expect(theirs).toHaveLength(BATCH)
     for (const options of [exact, convenient]) {
@@ -68,7 +68,7 @@ describeOtp('terms and real OTP', (release) => {
     }
   })
 
-  it('reads the layouts of the vectors as we do, the old ones too', async () => {
+  it('decodes the test vectors as we do, including legacy encodings', async () => {
     const vectors = [...modern, ...readOnly].filter(([tag]) => records || !tag.includes('(OTP 29)'))
     const answers = await oracle.same(vectors.map(([, hex, term]) => [Buffer.from(hex, 'hex'), encode(term)]))
     expectEach(vectors, ([tag], i) => (answers[i] ? undefined : tag))

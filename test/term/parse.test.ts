@@ -131,7 +131,7 @@ it.for<[string, Term]>([
   expect(equal(parse(text), term), print(parse(text))).toBe(true)
 })
 
-it('reads maps in the form that is asked for', () => {
+it('reads maps in the requested form', () => {
   expect(parse('#{a => 1}', { maps: 'map' })).toEqual(new Map([[atom('a'), 1]]))
   expect(parse('#{a => 1, 2 => 3, <<"b">> => 4}', { maps: 'object' })).toEqual({ a: 1, 2: 3, b: 4 })
   expect(() => parse('{#{{} => 1}}', { maps: 'object' })).toThrow(ParseError)
@@ -140,7 +140,7 @@ it('reads maps in the form that is asked for', () => {
   expect(hostile.admin).toBeUndefined()
 })
 
-it('reads binaries and floats in the form that is asked for', () => {
+it('reads binaries and floats in the requested form', () => {
   expect(parse('<<"a">>', { binaries: 'bytes' })).toEqual(bytes(97))
   expect(parse('<<255>>', { binaries: 'string' })).toBe('\uFFFD')
   expect(parse('1.0')).toEqual(new Float(1))
@@ -155,7 +155,7 @@ it('asks for the creation of identifiers that are written without one', () => {
   expect(() => parse('#Pid<b@host.85.0>', options)).toThrow(/creation is missing/)
 })
 
-it('makes the same terms as decode does', () => {
+it('produces the same terms as decode', () => {
   const text = '{#{a => <<"x">>}, [1, 2|<<255>>], <<1:3>>, "s", 1.5, nil}'
   expect(parse(text)).toEqual(decode(encode(parse(text, { maps: 'map', binaries: 'bytes' }))))
 })
@@ -250,20 +250,20 @@ it.for<[string, number, RegExp]>([
   ['“a”', 0, /straight quotes/],
   ['[1, 2,\n 3 4]', 10, /comma missing/],
   ['-a', 1, /expected a term/],
-])('refuses %s, and says where and why', ([text, offset, message]) => {
+])('rejects %s, and reports where and why', ([text, offset, message]) => {
   const error = failure(text)
   expect(error.message).toMatch(message)
   expect(error.offset).toBe(offset)
 })
 
-it('draws the place', () => {
+it('points to the error with a caret', () => {
   const error = failure('{ok,\n\t"grün" [1 2]}')
   expect(error.line).toBe(2)
   expect(error.column).toBe(9)
   expect(error.message).toBe('expected "," or "}", found "[" (line 2, column 9)\n   "grün" [1 2]}\n          ^')
 })
 
-it('draws no more than a part of a long line, and nothing that moves the cursor', () => {
+it('shows only an excerpt of a long line, without control characters', () => {
   const error = failure(`{${'a,'.repeat(1000)}\u001b[2J Foo${',a'.repeat(1000)}}`)
   const [, picture, caret] = error.message.split('\n')
   expect(picture?.length).toBeLessThan(100)
@@ -286,7 +286,7 @@ it('reads all the terms of a file, each with its dot', () => {
   expect(() => parseAll('a.\n\n {.')).toThrow(/line 3, column 3/)
 })
 
-it('reads a term of the greatest depth, and refuses one of 100,000 brackets', () => {
+it('reads a term at the depth limit, and rejects 100,000 nested brackets', () => {
   for (const [open, close] of [
     ['[', ']'],
     ['{', '}'],
@@ -303,12 +303,12 @@ it('reads a term of the greatest depth, and refuses one of 100,000 brackets', ()
   expect(failure('[[[]]]', { limits: { termDepth: 2 } }).offset).toBe(2)
 })
 
-it('reads 100,000 tails, which go no deeper', () => {
+it('reads 100,000 tails without counting them as nesting', () => {
   const text = `${'[1|'.repeat(100_000)}[]${']'.repeat(100_000)}`
   expect(parse(text)).toHaveLength(100_000)
 })
 
-it('reads long texts in proportion to their length', () => {
+it('reads long inputs in linear time', () => {
   expect(parse(`[${'1,'.repeat(300_000)}1]`)).toHaveLength(300_001)
   expect(parse(`<<"${'x'.repeat(1_000_000)}">>`)).toHaveLength(1_000_000)
   expect(parse(`"${'\\n'.repeat(300_000)}"`)).toHaveLength(300_000)
@@ -319,7 +319,7 @@ it('reads long texts in proportion to their length', () => {
   expect((parse(`#{${keys}}`) as Map<Term, Term>).size).toBe(50_000)
 })
 
-it('makes no binary larger than allowed, whatever size a segment asks for', () => {
+it('enforces the binary size limit, whatever size a segment requests', () => {
   expect(failure('<<0:99999999999999>>').message).toMatch(/too large/)
   expect(failure('<<0:1000000000/unit:256>>').message).toMatch(/too large/)
   const limits = { inflatedBytes: 100 }

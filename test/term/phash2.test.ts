@@ -5,7 +5,7 @@ import { startErl } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 
 describe('phash2 of a binary', () => {
-  it('is what Erlang says', () => {
+  it('matches values recorded from Erlang', () => {
     // [erlang:phash2(B) || B <- [<<>>, <<"a">>, <<"lobby">>, <<"room:1">>, <<"rööm:1"/utf8>>, <<"twelve bytes">>,
     // <<"thirteen byte">>]].
     expect(
@@ -17,7 +17,7 @@ describe('phash2 of a binary', () => {
 })
 
 describeOtp('phash2 of a binary', (release) => {
-  it('is what this Erlang says, of thousands of binaries and ranges', async () => {
+  it('matches this Erlang release for thousands of binaries and ranges', async () => {
     await using erl = await startErl({ release })
     const binaries = Array.from({ length: 3000 }, (_, i) => randomBytes(i % 97))
     const ranges = binaries.map((_, i) => (i % 3 === 0 ? 2 ** 32 - 1 - i : 1 + (i % 50)))

@@ -95,7 +95,7 @@ it.for<[Term, string]>([
   expect(inspect(tuple(term))).toBe(`{${text}}`)
 })
 
-it('shows every class of term by toString and inspect as it prints it', () => {
+it('formats every term class the same way in toString, inspect and print', () => {
   const terms = [atom('Ok'), tuple(1), fun, record, new Float(1), new ImproperList([1], 2), new Pid('a@b', 1, 2, 3)]
   for (const term of terms) expect(inspect([term])).toBe(`[ ${print(term)} ]`)
   for (const term of terms.slice(1)) expect(String(term)).toBe(print(term))
@@ -127,12 +127,12 @@ it.for<[unknown, string]>([
   [Number.NaN, '#NotATerm<NaN>'],
   ['\ud800', '#NotATerm<"\\ud800">'],
   [[Number.POSITIVE_INFINITY], '[#NotATerm<Infinity>]'],
-])('shows what is no term as no Erlang: $1', ([value, text]) => {
+])('prints a non-term as invalid Erlang: $1', ([value, text]) => {
   expect(print(value as Term)).toBe(text)
   expect(() => parse(text)).toThrow(/no Erlang form/)
 })
 
-it('shows where a value contains itself, and the same value twice as it is', () => {
+it('marks cycles, and prints a repeated value normally', () => {
   const list: Term[] = [1]
   list.push(tuple(list))
   expect(print(list)).toBe('[1,{#Circular}]')
@@ -140,7 +140,7 @@ it('shows where a value contains itself, and the same value twice as it is', () 
   expect(print([shared, shared])).toBe('[[1],[1]]')
 })
 
-it('stops at a depth', () => {
+it('stops at the depth limit', () => {
   expect(print([1, [2, [3, []]]], { depth: 2 })).toBe('[1,[2,...]]')
   expect(print({ a: { b: 1 } }, { depth: 1 })).toBe('#{a => ...}')
   expect(print(tuple('leaf', new Float(1), new Pid('a@b', 1, 2, 3)), { depth: 1 })).toBe(
@@ -148,7 +148,7 @@ it('stops at a depth', () => {
   )
 })
 
-it('stops at a length, and closes its brackets', () => {
+it('stops at the length limit, and closes its brackets', () => {
   const long = Array.from({ length: 100_000 }, (_, i) => i)
   expect(print(long, { length: 10 })).toBe('[0,1,2,3,4,...]')
   expect(print({ a: long, b: 1 }, { length: 12 })).toBe('#{a => [0,1,...],...}')
@@ -160,7 +160,7 @@ it('stops at a length, and closes its brackets', () => {
   expect(print([1, 2], { length: 100 })).toBe('[1,2]')
 })
 
-it('prints terms of any depth that decode makes, and stops at that depth', () => {
+it("prints terms up to the decoder's depth limit, and stops there", () => {
   let term: Term = 1
   for (let i = 0; i < 100_000; i++) term = new Map([[term, 1]])
   expect(print(term)).toMatch(/^(#\{){2000}\.\.\. => 1/)
@@ -168,7 +168,7 @@ it('prints terms of any depth that decode makes, and stops at that depth', () =>
   expect(print(deep)).toBe('[{'.repeat(900) + '}]'.repeat(900))
 })
 
-it('breaks what does not fit a line, outer brackets first', () => {
+it('wraps terms that do not fit on a line, outer brackets first', () => {
   const term = parse(
     '{ok, #{name => <<"Ada Lovelace">>, tags => [a, {b, c}], numbers => [1000000, 2000000, 3000000, 4000000]}, []}',
   )

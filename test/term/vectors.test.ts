@@ -13,7 +13,7 @@ it.for(modern)('writes %s as OTP does', ([, hex, term]) => {
   expect(encode(term).toString('hex')).toBe(hex)
 })
 
-it.for([...modern, ...readOnly])('refuses %s wherever it is cut off, and with a byte too many', ([, hex]) => {
+it.for([...modern, ...readOnly])('refuses %s if it is truncated anywhere or has an extra byte', ([, hex]) => {
   const bytes = Buffer.from(hex, 'hex')
   for (let length = 0; length < bytes.length; length++) {
     expect(() => decode(bytes.subarray(0, length)), `${length} bytes`).toThrow(DecodeError)
