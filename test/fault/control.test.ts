@@ -104,7 +104,7 @@ describe('a control message', () => {
   }
 
   /** Checks that the link still works, which shows that the previous messages did no harm. */
-  async function answers(peer: RawPeer): Promise<void> {
+  async function expectLinkWorks(peer: RawPeer): Promise<void> {
     const me = new Pid(peer.name, 9, 0, 77)
     const call = tuple(atom('$gen_call'), tuple(me, 'tag'), 'question')
     peer.send(tuple(op.REG_SEND, me, atom(''), atom('echo')), call)
@@ -123,7 +123,7 @@ describe('a control message', () => {
       {
         await using peer = await target.peer()
         peer.write(bytes(code, values(peer), tail(peer)))
-        await answers(peer)
+        await expectLinkWorks(peer)
       }
       await refused((peer) => bytes(code, values(peer).slice(0, -1), tail(peer)))
       if (code !== op.ALTACT_SIG_SEND) await refused((peer) => bytes(code, [...values(peer), atom('')], tail(peer)))
@@ -147,7 +147,7 @@ describe('a control message', () => {
       const control = bare(tuple(code, ...fields.map((field) => good(field, peer))))
       peer.write(frame(EMPTY_HEADER, control, Uint8Array.of(1, 2, 3)))
     }
-    await answers(peer)
+    await expectLinkWorks(peer)
   })
 
   it.each([0, 5, 9, 10, 11, 14, 15, 17, 32 + 6, 99, 255])('with the unknown opcode %i is rejected', async (code) => {

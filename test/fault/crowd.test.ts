@@ -6,8 +6,8 @@ import { ourFlags } from '../../src/link/flags.ts'
 import * as wire from '../../src/link/handshake-messages.ts'
 import { Target } from './target.ts'
 
-const CROWD = 10_000
-const AT_ONCE = 50
+const GUESS_COUNT = 10_000
+const CONCURRENCY = 50
 const cookie = 'THECOOKIEOFTHETARGET'
 
 function framed(message: Uint8Array): Buffer {
@@ -31,7 +31,7 @@ async function guesses(target: Target, localAddress: (index: number) => string):
   const { host, port } = target.node.listening as { host: string; port: number }
   let next = 0
   const guesser = async (): Promise<void> => {
-    while (next < CROWD) {
+    while (next < GUESS_COUNT) {
       const index = next++
       const socket = connect({ host, port, localAddress: localAddress(index) })
       socket.on('error', () => {})
@@ -41,22 +41,22 @@ async function guesses(target: Target, localAddress: (index: number) => string):
       await closed
     }
   }
-  await Promise.all(Array.from({ length: AT_ONCE }, guesser))
+  await Promise.all(Array.from({ length: CONCURRENCY }, guesser))
 }
 
 describe.skipIf(process.platform !== 'linux')('ten thousand cookie guesses', () => {
   it.each<[string, (index: number) => string, number]>([
     ['one address', () => '127.0.0.2', 100],
-    ['as many addresses', addressOf, CROWD],
+    ['as many addresses', addressOf, GUESS_COUNT],
   ])('from %s do not affect other peers or leak the cookie', async (_who, localAddress, most) => {
     await using target = await Target.start({ cookie })
     await guesses(target, localAddress)
     const { failed, refused, established } = target.node.acceptCounts
     const wrong = failed.ERR_CONNECT_COOKIE ?? 0
-    expect(wrong + refused).toBe(CROWD)
+    expect(wrong + refused).toBe(GUESS_COUNT)
     // Allow some slack, because the failure budget refills during the run.
-    if (most < CROWD) expect(wrong).toBeLessThan(most * 5)
-    else expect(wrong).toBe(CROWD)
+    if (most < GUESS_COUNT) expect(wrong).toBeLessThan(most * 5)
+    else expect(wrong).toBe(GUESS_COUNT)
     expect(established).toBe(1)
     await target.survived()
     // At most 1,024 failures are tracked, so a flood cannot fill the log.

@@ -61,7 +61,7 @@ describe('fragments', () => {
   it('that are never completed block no other traffic, and are freed with their link', async () => {
     await using peer = await target.peer()
     for (const n of [1n, 2n, 3n, 4n]) peer.write(first(n, 1000n, Buffer.alloc(10_000)))
-    expect(await asks(peer, 'one')).toBe(true)
+    expect(await callSucceeds(peer, 'one')).toBe(true)
     await target.survived()
     const down = event(target.node, 'nodedown', peer.name)
     peer.socket.end()
@@ -69,7 +69,7 @@ describe('fragments', () => {
     // A new peer with the same name starts from a clean state.
     await using again = await target.peer({ name: peer.name })
     for (const n of [1n, 2n, 3n, 4n]) again.write(first(n, 1000n, Buffer.alloc(10_000)))
-    expect(await asks(again, 'two')).toBe(true)
+    expect(await callSucceeds(again, 'two')).toBe(true)
   })
 
   it('of several messages may interleave', async () => {
@@ -99,7 +99,7 @@ function* empties(): Iterable<Uint8Array> {
 }
 
 /** Whether a call on this link gets a reply. */
-async function asks(peer: RawPeer, word: string): Promise<boolean> {
+async function callSucceeds(peer: RawPeer, word: string): Promise<boolean> {
   const me = new Pid(peer.name, 9, 0, 77)
   peer.send(tuple(REG_SEND, me, atom(''), atom('echo')), tuple(atom('$gen_call'), tuple(me, 'tag'), word))
   return (await peer.receive((frames) => frames.find((bytes) => bytes.includes(word)))) !== undefined

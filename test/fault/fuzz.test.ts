@@ -82,7 +82,7 @@ async function record(flags: bigint): Promise<Buffer[]> {
 }
 
 /** Feeds bytes to a link and reports the outcome, which must be either delivery or a clean close. */
-function take(bytes: Buffer, sizes: readonly number[], flags: bigint): { delivered: number; ended: boolean } {
+function feedLink(bytes: Buffer, sizes: readonly number[], flags: bigint): { delivered: number; ended: boolean } {
   const { a, b, run } = cable()
   const ends: { reason: string; error: Error | undefined }[] = []
   const onDown = (reason: string, error: Error | undefined) => ends.push({ reason, error })
@@ -140,7 +140,7 @@ describe(`mutated frames (seed ${seed})`, () => {
         // Unused atoms are collected between event loop turns.
         if (taken % 100 === 0) await turn()
         const bytes = changes.reduce<Buffer>((result, change) => change(result), Buffer.concat(frames))
-        const outcome = take(bytes, cuts, flags)
+        const outcome = feedLink(bytes, cuts, flags)
         if (outcome.ended) ended++
         delivered += outcome.delivered
       })
@@ -158,8 +158,8 @@ describe(`mutated frames (seed ${seed})`, () => {
   it('are delivered when nothing was changed', async () => {
     for (const [, flags] of framings) {
       for (const bytes of await record(flags)) {
-        expect(take(bytes, [], flags)).toEqual({ ended: false, delivered: bytes.length === 4 ? 0 : 1 })
-        expect(take(bytes, bytes.length > 5000 ? [1, 2, 3] : new Array(bytes.length).fill(1), flags)).toEqual({
+        expect(feedLink(bytes, [], flags)).toEqual({ ended: false, delivered: bytes.length === 4 ? 0 : 1 })
+        expect(feedLink(bytes, bytes.length > 5000 ? [1, 2, 3] : new Array(bytes.length).fill(1), flags)).toEqual({
           ended: false,
           delivered: bytes.length === 4 ? 0 : 1,
         })
@@ -193,7 +193,11 @@ const roles: readonly (readonly [string, HandshakeConfig, readonly Uint8Array[]]
 ]
 
 /** Returns the outcome of a handshake in which the peer sends these bytes and disconnects. */
-async function shake(handshake: HandshakeConfig, bytes: Buffer, cuts: readonly number[]): Promise<'up' | ConnectError> {
+async function runHandshake(
+  handshake: HandshakeConfig,
+  bytes: Buffer,
+  cuts: readonly number[],
+): Promise<'up' | ConnectError> {
   const { a, b, run } = cable()
   const { result } = new Setup({ carrier: b, handshake, clock: new FakeClock() })
   const outcome = result.then(
@@ -219,12 +223,12 @@ describe(`mutated handshakes (seed ${seed})`, () => {
         length.writeUInt16BE(message.length)
         return Buffer.concat([length, message])
       })
-      expect(await shake(config, Buffer.concat(whole), [])).toBe('up')
+      expect(await runHandshake(config, Buffer.concat(whole), [])).toBe('up')
       const share = Math.ceil(runs / 3)
       const codes = new Set<string>()
       const property = fc.asyncProperty(mutations, sizes, async (changes, cuts) => {
         const bytes = changes.reduce<Buffer>((result, change) => change(result), Buffer.concat(whole))
-        const outcome = await shake(config, bytes, cuts)
+        const outcome = await runHandshake(config, bytes, cuts)
         codes.add(outcome === 'up' ? 'up' : outcome.code)
       })
       await fc.assert(property, { seed, numRuns: share })

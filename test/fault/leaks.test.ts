@@ -17,7 +17,7 @@ setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as () => void
 
 /** Counts every resource of a node that could leak. */
-function holdings(node: LocalNode, clock: CountingClock): object {
+function countResources(node: LocalNode, clock: CountingClock): object {
   return {
     ...node.counts,
     connected: node.nodes().length,
@@ -28,7 +28,7 @@ function holdings(node: LocalNode, clock: CountingClock): object {
 }
 
 /** Signals that leave state behind on the node until they are answered or canceled. Each peer sends a subset. */
-function traces(peer: string, node: LocalNode, victim: Pid): Buffer[] {
+function statefulSignals(peer: string, node: LocalNode, victim: Pid): Buffer[] {
   const own = (id: number) => new Pid(peer, id, 0, 77)
   const ref = (id: number) => new Reference(peer, [id, 2, 3], 77)
   const nobody = new Pid(node.name, 200_000_000, 0, node.creation)
@@ -84,10 +84,10 @@ const unfinished = Buffer.concat([
 ])
 
 /** A peer connects, both sides set up links and monitors, and the peer disconnects abruptly. */
-async function visit(node: LocalNode, victim: Process, number: number): Promise<void> {
+async function connectAndVanish(node: LocalNode, victim: Process, number: number): Promise<void> {
   const peer = await RawPeer.connect(node)
   const { name } = peer
-  const all = traces(name, node, victim.pid)
+  const all = statefulSignals(name, node, victim.pid)
   peer.write(all[number % all.length] as Buffer)
   const me = new Pid(name, 1, 0, 77)
   const last = tuple(atom('$gen_call'), tuple(me, 'tag'), 'all of it was read')
@@ -138,7 +138,7 @@ it('nothing leaks after 10,000 peers connect, create all kinds of links and moni
   const visits = async (count: number) => {
     let left = count
     const visitor = async (): Promise<void> => {
-      while (left > 0) await visit(node, victim, left--)
+      while (left > 0) await connectAndVanish(node, victim, left--)
     }
     await Promise.all(Array.from({ length: 25 }, visitor))
     await vi.waitFor(gone, { timeout: 20_000, interval: 10 })
@@ -147,10 +147,10 @@ it('nothing leaks after 10,000 peers connect, create all kinds of links and moni
   }
   // Warm-up, so that one-time allocations are part of the baseline.
   await visits(500)
-  const before = holdings(node, clock)
+  const before = countResources(node, clock)
   const bytes = await memory()
   await visits(9_500)
-  expect(holdings(node, clock)).toEqual(before)
+  expect(countResources(node, clock)).toEqual(before)
   // The names of the last 4,096 peers are still cached as atoms. A leak of 1 KiB for each of the 9,500 peers would
   // exceed this bound.
   const grown = (await memory()) - bytes

@@ -38,14 +38,14 @@ const closing: (() => unknown)[] = []
 
 const deep = { depth: 20, showHidden: true, maxArrayLength: 5000, maxStringLength: null } as const
 
-function say(...what: readonly unknown[]): void {
+function capture(...what: readonly unknown[]): void {
   for (const each of what) {
     said.push(inspect(each, deep))
     if (typeof each === 'string') said.push(each)
     else said.push(JSON.stringify(each, (_key, value) => (typeof value === 'bigint' ? `${value}` : value)) ?? '')
     if (!(each instanceof Error)) continue
     said.push(String(each), each.stack ?? '')
-    if (each.cause !== undefined) say(each.cause)
+    if (each.cause !== undefined) capture(each.cause)
   }
 }
 
@@ -54,7 +54,7 @@ async function fails(attempt: () => unknown): Promise<void> {
   try {
     await attempt()
   } catch (error) {
-    return say(error)
+    return capture(error)
   }
   throw new Error(`this works: ${attempt}`)
 }
@@ -66,12 +66,12 @@ beforeAll(() => {
     ...['call:start', 'call:ok', 'call:error', 'serve:start', 'serve:ok', 'serve:error', 'store:event', 'pubsub:event'],
     ...['cluster:connect_node:ok', 'cluster:connect_node:error'],
   ]
-  const heard = (message: unknown, name: unknown): void => say(name, message)
+  const heard = (message: unknown, name: unknown): void => capture(name, message)
   for (const name of channels) {
     subscribe(`tsunagi:${name}`, heard)
     closing.push(() => unsubscribe(`tsunagi:${name}`, heard))
   }
-  const strayed = (error: unknown): void => say(error)
+  const strayed = (error: unknown): void => capture(error)
   process.on('warning', strayed)
   closing.push(() => process.off('warning', strayed))
 })
@@ -172,7 +172,7 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
 
   // Normal operations and their failures.
   friend.expose('m', { f: () => 1 })
-  say(await app.rpc(friend.name, 'm', 'f', []))
+  capture(await app.rpc(friend.name, 'm', 'f', []))
   await fails(() => app.rpc(friend.name, 'm', 'g', []))
   const crashes = log.messages('error').length
   app.spawn(() => Promise.reject(new Error('crashed')))
@@ -182,9 +182,9 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
   await app
     .pubsub('App')
     .ready({ nodes: 0 } as never)
-    .catch(say)
-  say(await diagnose(friend, at(app)), await diagnose(stranger, at(app)))
-  say(
+    .catch(capture)
+  capture(await diagnose(friend, at(app)), await diagnose(stranger, at(app)))
+  capture(
     await app
       .topology('db')
       .refresh()
@@ -193,7 +193,7 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
 
   // Every query that the node answers.
   const debuggerProcess = await openProcess(friend, {})
-  for (const name of app.registered()) say(name, await stateOf(debuggerProcess, name, app.name))
+  for (const name of app.registered()) capture(name, await stateOf(debuggerProcess, name, app.name))
   const parts = JSON.stringify({
     parts: ['topologies', 'processes', 'pubsubs', 'stores', 'samples'],
     revision: 0,
@@ -201,20 +201,30 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
   })
   const report = await friend.call({ name: REPORTER, node: app.name }, tuple(atom('report'), 1, parts))
   expect(isTuple(report) && report[0] === atom('ok')).toBe(true)
-  say(report)
+  capture(report)
   const base = app.dashboard?.url as string
   const bearer = { headers: { authorization: `Bearer ${TOKEN}` } }
   for (const path of [...SECTIONS.map((it) => `api/${it}`), 'metrics', '', 'alive', 'ready']) {
     const answer = await fetch(`${base}${path}`, bearer)
     expect([path, answer.status]).toEqual([path, 200])
-    say(await answer.text(), [...answer.headers])
+    capture(await answer.text(), [...answer.headers])
   }
   const wrong = { headers: { authorization: `Bearer ${OTHER_COOKIE}` } }
-  say(await (await fetch(`${base}api/nodes`, wrong)).text())
+  capture(await (await fetch(`${base}api/nodes`, wrong)).text())
   const login = await fetch(`${base}?token=${TOKEN}`, { redirect: 'manual' })
-  say([...login.headers])
-  say(app, friend, app.topologies(), app.dashboard, app.links(), app.peers(), app.certificates(), app.acceptCounts, kv)
-  say(app.counts, app.discovery, app.serviceHost, app.cookieSource ?? '')
+  capture([...login.headers])
+  capture(
+    app,
+    friend,
+    app.topologies(),
+    app.dashboard,
+    app.links(),
+    app.peers(),
+    app.certificates(),
+    app.acceptCounts,
+    kv,
+  )
+  capture(app.counts, app.discovery, app.serviceHost, app.cookieSource ?? '')
 
   // Configurations with an error near a secret, and command output.
   const file = (name: string, text: string): string => {
@@ -241,7 +251,7 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
   const run = async (args: readonly string[], more: Readonly<Record<string, string>> = {}): Promise<void> => {
     await using command = startCommand(args, { env: { ...env, ...more }, cwd: authority.directory })
     await command.exited
-    say(command.output)
+    capture(command.output)
   }
   const usual = ['start', '--name', 'cli@127.0.0.1', '--dashboard', '--json', '--log-level', 'debug']
   await using node = startCommand([...usual, '--config', file('empty.json', '{}')], { env, cwd: authority.directory })
@@ -264,9 +274,9 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
     '--config',
     file('empty.json', '{}'),
   ])
-  say(node.output)
+  capture(node.output)
 
-  say(log.lines)
+  capture(log.lines)
   const all = said.join('\n')
   expect(all.length).toBeGreaterThan(100_000)
   for (const each of [...secrets, ...lines]) {

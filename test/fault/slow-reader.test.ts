@@ -30,7 +30,7 @@ const queuedFor = (target: Target, peer: RawPeer) =>
   target.node.links().find(({ node }) => node === peer.name)?.queuedBytes ?? 0
 
 /** Refills the link until the kernel's socket buffers are full too. */
-async function stuff(target: Target, peer: RawPeer): Promise<number> {
+async function fillSocketBuffers(target: Target, peer: RawPeer): Promise<number> {
   let taken = 0
   for (let idle = 0; idle < 20; ) {
     const { taken: more } = fill(target, peer)
@@ -51,7 +51,7 @@ it('a peer that stops reading stalls only its own link, within the limits, and l
   expect(free).toBeLessThan(taken)
   expect(error).toBeInstanceOf(TsunagiError)
   expect(error).toMatchObject({ code: 'ERR_LINK_FULL' })
-  const total = taken + (await stuff(target, peer))
+  const total = taken + (await fillSocketBuffers(target, peer))
   expect(queuedFor(target, peer)).toBeGreaterThan(limits.linkHighWater)
   expect(queuedFor(target, peer)).toBeLessThan(limits.linkMax + 2 * payload.length)
   await target.survived()
@@ -72,7 +72,7 @@ it('a peer that stops reading stalls only its own link, within the limits, and l
 })
 
 /** Sends `count` monitors for an unregistered name. Each request and each reply has more than 1,000 bytes. */
-function ask(peer: RawPeer, count: number): void {
+function sendMonitors(peer: RawPeer, count: number): void {
   const from = new Pid(peer.name, 1, 0, 77)
   const nobody = atom('\u{1f47b}'.repeat(255))
   const monitors = Array.from({ length: count }, (_, i) =>
@@ -88,7 +88,7 @@ it('a peer that sends requests without reading is paused, and gets every reply w
   peer.pause()
   // More than the socket buffers hold in both directions.
   const asked = 50_000
-  ask(peer, asked)
+  sendMonitors(peer, asked)
   const most = few.linkMax + few.fragmentedBytes
   await vi.waitFor(() => expect(queuedFor(target, peer)).toBeGreaterThan(most), { timeout: 20_000, interval: 10 })
   await target.survived()
@@ -113,7 +113,7 @@ it('a peer that sends requests and never reads is disconnected after the tick ti
   const down = event(target.node, 'nodedown', name)
   await using peer = await target.peer({ name })
   peer.pause()
-  ask(peer, 50_000)
+  sendMonitors(peer, 50_000)
   expect((await down)[1].reason).toBe('net_tick_timeout')
 })
 
@@ -121,7 +121,7 @@ it('waiting for a link to drain stops when the link closes', async () => {
   await using target = await Target.start({ limits })
   await using peer = await target.peer()
   peer.pause()
-  await stuff(target, peer)
+  await fillSocketBuffers(target, peer)
   const waiting = expect(target.node.drained(peer.name)).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
   const down = event(target.node, 'nodedown', peer.name)
   peer.reset()
@@ -136,7 +136,7 @@ it('a peer that does not read is disconnected after the tick time, regardless of
   const down = event(target.node, 'nodedown', name)
   await using peer = await target.peer({ name })
   peer.pause()
-  await stuff(target, peer)
+  await fillSocketBuffers(target, peer)
   expect((await down)[1].reason).toBe('net_tick_timeout')
 })
 

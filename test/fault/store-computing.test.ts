@@ -25,7 +25,7 @@ async function get({ store, kept, say }: StoreScene, key: string, make: string, 
 }
 
 /** Resolves once the loader has received all of this node's earlier requests. */
-async function asked({ store }: StoreScene): Promise<void> {
+async function syncWithLoader({ store }: StoreScene): Promise<void> {
   await store.put('asked', true)
 }
 
@@ -72,7 +72,7 @@ describe('a value computed once for several nodes', () => {
     const [a, b, c] = abc
     const { outcome } = await computing(b, 'throws', 'throw')
     const others = [a, c].map((node) => node.run(get, 'throws', 'text'))
-    for (const node of [a, c]) await node.run(asked)
+    for (const node of [a, c]) await node.run(syncWithLoader)
     await b.run(({ kept }) => kept.go())
     await expect(outcome).rejects.toMatchObject({ name: 'RangeError', message: 'it broke' })
     const told = { code: 'ERR_COMPUTE', message: expect.stringContaining('RangeError: it broke') }
@@ -93,7 +93,7 @@ describe('a value computed once for several nodes', () => {
       message: expect.stringContaining('deep[0]'),
     })
     // A request that reaches the loader before the failure does would receive that failure too.
-    await b.run(asked)
+    await b.run(syncWithLoader)
     expect(await c.run(get, 'symbol', 'text')).toBe('symbol of tsunagi_store')
   })
 
@@ -101,7 +101,7 @@ describe('a value computed once for several nodes', () => {
     const [a, b, c] = abc
     const { outcome } = await computing(b, 'killed', 'hang')
     const next = [a, c].map((node) => node.run(get, 'killed', 'text'))
-    for (const node of [a, c]) await node.run(asked)
+    for (const node of [a, c]) await node.run(syncWithLoader)
     b.process.kill('SIGKILL')
     await expect(outcome).rejects.toThrow()
     expect(await Promise.all(next)).toEqual(twice('killed of tsunagi_store'))

@@ -10,7 +10,7 @@ import type { Place } from './told-nodes.ts'
 const fixture = fileURLToPath(new URL('fixtures/store-node.mjs', import.meta.url))
 
 /** Only meant to catch hangs, and generous because the machine may have just one free core. */
-const PATIENCE = 60_000
+const TIMEOUT_MS = 60_000
 
 /** The context passed to functions that run in a {@link StoreNode}'s process. */
 export interface StoreScene {
@@ -57,7 +57,7 @@ export class StoreNode {
     const from = this.process.output.length
     this.process.writeLine(JSON.stringify({ id, text: String(fn), args }))
     const prefix = `answer ${id} `
-    const line = await this.process.waitForOutput(new RegExp(`^${prefix}`), { from, timeout: PATIENCE })
+    const line = await this.process.waitForOutput(new RegExp(`^${prefix}`), { from, timeout: TIMEOUT_MS })
     const said = JSON.parse(line.slice(prefix.length)) as { value?: Awaited<R>; error?: Failure }
     if (said.error === undefined) return said.value as Awaited<R>
     throw Object.assign(new Error(said.error.message), said.error)
@@ -109,7 +109,7 @@ export class StoreNodes implements AsyncDisposable {
     const args = [fixture, JSON.stringify(options), JSON.stringify({ ...this.#storeOptions, ...storeOptions })]
     const node = new StoreNode(name, startNodeProcess(args, { within }))
     this.#nodes.set(name, node)
-    await node.process.waitForOutput(/^started$/, { timeout: PATIENCE })
+    await node.process.waitForOutput(/^started$/, { timeout: TIMEOUT_MS })
     return node
   }
 

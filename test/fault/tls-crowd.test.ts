@@ -37,7 +37,7 @@ const endless = Buffer.concat([
   record(Buffer.alloc(16_384)),
 ])
 
-const strangers: readonly (readonly [string, Buffer])[] = [
+const invalidClients: readonly (readonly [string, Buffer])[] = [
   ['HTTP', Buffer.from('GET / HTTP/1.1\r\nHost: a\r\n\r\n')],
   ['the handshake of a node without TLS', Buffer.from('00144e0000000d07df7fbd00000001000a6576696c40686f7374', 'hex')],
   ['a ClientHello without end', endless],
@@ -81,7 +81,7 @@ describe('a client of a TLS port', () => {
     return socket.on('error', () => {}).resume()
   }
 
-  it.each(strangers)('%s closes only its own connection, and is counted', async (_what, bytes) => {
+  it.each(invalidClients)('%s closes only its own connection, and is counted', async (_what, bytes) => {
     const failures = () => Object.values(server.acceptCounts.failed).reduce((sum, count) => sum + count, 0)
     const before = failures()
     const sockets = Array.from({ length: 20 }, () => open())

@@ -8,13 +8,13 @@ import { expect, it } from 'vitest'
 import { startNode } from '../../src/tsunagi.ts'
 import { Authority } from '../support/certificates.ts'
 
-const AT_ONCE = 1000
+const CONCURRENCY = 1000
 /** The start of a ClientHello: a 512-byte record that is never completed. */
-const HALF_A_HELLO = Buffer.from('1603010200010001fc0303', 'hex')
+const PARTIAL_CLIENT_HELLO = Buffer.from('1603010200010001fc0303', 'hex')
 const GARBAGE = Buffer.from('00144e0000000d07df7fbd00000001000a6576696c40686f7374', 'hex')
 
 /** Memory in use, on and off the heap, in bytes. */
-function used(): number {
+function memoryInUse(): number {
   setFlagsFromString('--expose-gc')
   runInNewContext('gc')()
   const { heapUsed, external } = process.memoryUsage()
@@ -43,9 +43,9 @@ it('10,000 half-open or garbage TLS handshakes use little memory and break no li
   const lost: unknown[] = []
   server.on('nodedown', (...args) => lost.push(args))
   const flood = async (bytes: Buffer, connections: number): Promise<void> => {
-    for (let done = 0; done < connections; done += AT_ONCE) {
+    for (let done = 0; done < connections; done += CONCURRENCY) {
       const sockets: Socket[] = []
-      for (let i = 0; i < AT_ONCE; i++) {
+      for (let i = 0; i < CONCURRENCY; i++) {
         const socket = connect(port, '127.0.0.1')
         socket.on('error', () => {})
         socket.write(bytes)
@@ -61,11 +61,11 @@ it('10,000 half-open or garbage TLS handshakes use little memory and break no li
       for (const socket of sockets) socket.destroy()
     }
   }
-  await flood(HALF_A_HELLO, AT_ONCE)
-  const before = used()
-  await flood(HALF_A_HELLO, 10_000)
+  await flood(PARTIAL_CLIENT_HELLO, CONCURRENCY)
+  const before = memoryInUse()
+  await flood(PARTIAL_CLIENT_HELLO, 10_000)
   await flood(GARBAGE, 2000)
-  expect(used() - before).toBeLessThan(16 * 1024 * 1024)
+  expect(memoryInUse() - before).toBeLessThan(16 * 1024 * 1024)
   expect(lost).toEqual([])
   // A legitimate peer can still connect.
   const late = connectTls({ port, host: '127.0.0.1', ca: authority.ca, cert: tls.cert, key: tls.key })

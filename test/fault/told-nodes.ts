@@ -6,7 +6,7 @@ import type { OsProcess } from '../support/os-process.ts'
 const fixture = fileURLToPath(new URL('fixtures/static-node.mjs', import.meta.url))
 
 /** Only meant to catch hangs, and generous because the machine may have just one free core. */
-const PATIENCE = 90_000
+const TIMEOUT_MS = 90_000
 
 /** Where one of the nodes runs. */
 export interface Place {
@@ -29,7 +29,7 @@ export class ToldNodes implements AsyncDisposable {
       startNodeProcess([fixture, JSON.stringify({ name, ...options }), names], { within })
     const nodes = new ToldNodes(places.map(launch))
     try {
-      await Promise.all(nodes.processes.map((node) => node.waitForOutput(/^started$/, { timeout: PATIENCE })))
+      await Promise.all(nodes.processes.map((node) => node.waitForOutput(/^started$/, { timeout: TIMEOUT_MS })))
       return nodes
     } catch (error) {
       await nodes[Symbol.asyncDispose]()
@@ -41,7 +41,7 @@ export class ToldNodes implements AsyncDisposable {
   async see(count: number, of: readonly OsProcess[] = this.processes): Promise<void> {
     const looks = of.map((node) => {
       const last = () => (node.output.at(-1) === `connected ${count}` ? true : undefined)
-      return node.waitUntil(last, `to be connected to ${count}`, PATIENCE)
+      return node.waitUntil(last, `to be connected to ${count}`, TIMEOUT_MS)
     })
     await Promise.all(looks)
   }

@@ -9,19 +9,19 @@ import { describeSkipped } from '../support/tools.ts'
 import { ToldNodes } from './told-nodes.ts'
 
 /** A BEAM node in one network, registered with a Tsunagi node's EPMD, and `tsunagi doctor` in the other network. */
-class Ward implements AsyncDisposable {
+class UnreachableNodeFixture implements AsyncDisposable {
   readonly networks = Networks.open(1)
   readonly #owned: AsyncDisposable[] = []
   epmdPort = 0
   name = ''
 
-  static async open(release: Release): Promise<Ward> {
-    const ward = new Ward()
+  static async open(release: Release): Promise<UnreachableNodeFixture> {
+    const fixture = new UnreachableNodeFixture()
     try {
-      await ward.#start(release)
-      return ward
+      await fixture.#start(release)
+      return fixture
     } catch (error) {
-      await ward[Symbol.asyncDispose]()
+      await fixture[Symbol.asyncDispose]()
       throw error
     }
   }
@@ -56,12 +56,12 @@ const failed = ({ checks }: Diagnosis): Check | undefined => checks.find(({ stat
 
 const unreachable = (release: Release): void => {
   it('is reported as such, whether a firewall drops its packets or there is no route to it', async () => {
-    await using ward = await Ward.open(release)
-    const { name, epmdPort, networks } = ward
+    await using fixture = await UnreachableNodeFixture.open(release)
+    const { name, epmdPort, networks } = fixture
     // The EPMD listens beyond loopback only once a non-loopback name has registered.
     const patience = { timeout: 60_000, interval: 100 }
     const { checks } = await vi.waitFor(async () => {
-      const well = await ward.doctor(name)
+      const well = await fixture.doctor(name)
       expect(well).toMatchObject({ healthy: true, code: 0 })
       return well
     }, patience)
@@ -70,18 +70,18 @@ const unreachable = (release: Release): void => {
     const registered = checks.find(({ step }) => step === 'registered')
     const port = Number(/with port (\d+)/.exec(registered?.message ?? '')?.[1])
     networks.silence('right', port)
-    const dropped = await ward.doctor(name)
+    const dropped = await fixture.doctor(name)
     expect(dropped.code).toBe(1)
     expect(failed(dropped)).toMatchObject({ step: 'port', code: 'ERR_CONNECT_TIMEOUT' })
     expect(failed(dropped)?.advice).toContain('A firewall is probably blocking the port')
     networks.silence('right', epmdPort)
-    const mute = failed(await ward.doctor(name))
+    const mute = failed(await fixture.doctor(name))
     expect(mute).toMatchObject({ step: 'epmd', code: 'ERR_CONNECT_EPMD' })
     expect(mute?.advice).toContain(`blocks port ${epmdPort}`)
     networks.ip('left', 'route', 'add', 'unreachable', networks.address('right'))
-    const lost = failed(await ward.doctor(name))
+    const lost = failed(await fixture.doctor(name))
     expect(lost).toMatchObject({ step: 'epmd', message: expect.stringContaining('EHOSTUNREACH') })
-    const byPort = failed(await ward.doctor(`${name}:${port}`))
+    const byPort = failed(await fixture.doctor(`${name}:${port}`))
     expect(byPort).toMatchObject({
       step: 'port',
       code: 'ERR_CONNECT_HOST',

@@ -11,7 +11,7 @@ const from = pid(A, 1)
 const to = pid(B, 2)
 
 /** A link whose peer is the test, which reads and writes its bytes. */
-function puppet(options: JoinOptions = {}): {
+function scriptedPeer(options: JoinOptions = {}): {
   end: End
   say: (...bytes: number[]) => void
   received: Buffer[]
@@ -54,7 +54,7 @@ it('is not read while processes are still handling the messages it has delivered
 
 describe('ticks', () => {
   it('are sent after each quarter of netTickTime without other data', async () => {
-    const { received, clock, say, end } = puppet({ netTickTime: 40_000 })
+    const { received, clock, say, end } = scriptedPeer({ netTickTime: 40_000 })
     clock.advance(9_999)
     await settle(2)
     expect(received).toEqual([])
@@ -88,7 +88,7 @@ describe('ticks', () => {
   })
 
   it('are missed after four quarters of silence: the link closes between netTickTime and a quarter more', async () => {
-    const { end, say, clock } = puppet({ netTickTime: 40_000 })
+    const { end, say, clock } = scriptedPeer({ netTickTime: 40_000 })
     clock.advance(10_000)
     say(0, 0, 0, 0)
     await settle(2)
@@ -101,7 +101,7 @@ describe('ticks', () => {
   })
 
   it('never close a link if netTickTime is Infinity', () => {
-    const { end, clock } = puppet({ netTickTime: Number.POSITIVE_INFINITY })
+    const { end, clock } = scriptedPeer({ netTickTime: Number.POSITIVE_INFINITY })
     clock.advance(1e12)
     expect(end.link.down).toBe(false)
     expect(clock.pending).toBe(0)
@@ -260,7 +260,7 @@ describe('a link', () => {
     ['an empty pass-through message', plain, [0, 0, 0, 1, 112]],
     ['a length of 4 GiB', header, [255, 255, 255, 255]],
   ])('closes with protocol_error after %s', async (_name, flags, bytes) => {
-    const { end, say } = puppet({ flags })
+    const { end, say } = scriptedPeer({ flags })
     say(...bytes)
     const { reason, error } = await end.down
     expect(reason).toBe('protocol_error')
@@ -269,7 +269,7 @@ describe('a link', () => {
   })
 
   it('limits the incomplete messages of a peer', async () => {
-    const { end, say } = puppet({ limits: { fragmentSequences: 2 } })
+    const { end, say } = scriptedPeer({ limits: { fragmentSequences: 2 } })
     for (const id of [1, 2, 3]) say(0, 0, 0, fragment.length, ...fragment.slice(0, 9), id, ...fragment.slice(10))
     expect((await end.down).error?.message).toContain('more than 2 incomplete fragmented messages')
   })

@@ -25,7 +25,7 @@ function both(options?: MemoryOptions): [MemoryPair, Setup, Setup] {
 }
 
 /** A scripted peer: records messages, and sends what the test tells it to. */
-function puppet(carrier: Carrier): {
+function scriptedPeer(carrier: Carrier): {
   received: Buffer[]
   say: (...messages: Uint8Array[]) => void
   closed: Promise<void>
@@ -126,7 +126,7 @@ describe('the setup of a connection', () => {
   it('passes on data received after the handshake, in order', async () => {
     const { a, b } = memoryCarriers()
     const dialling = start(a, { handshake: { ...dial, challenge: () => 5 } })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     peer.say(
       wire.status.encode({ status: 'ok' }),
       wire.challenge.encode({ version: 6, flags: ourFlags(), challenge: 9, ...B }),
@@ -177,7 +177,7 @@ describe('a setup that fails', () => {
     const clock = new FakeClock()
     const { a, b } = memoryCarriers()
     const accepting = start(a, { clock, handshake: accept, timeout: 7000 })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     clock.advance(6999)
     await turn()
     clock.advance(1)
@@ -190,7 +190,7 @@ describe('a setup that fails', () => {
     const clock = new FakeClock()
     const { a, b } = memoryCarriers()
     const accepting = start(a, { clock, handshake: accept, timeout: 1000 })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     clock.advance(900)
     peer.say(wire.sendName.encode({ version: 6, flags: ourFlags(), ...A }))
     while (peer.received.length < 2) await turn()
@@ -214,7 +214,7 @@ describe('a setup that fails', () => {
   ])('names the other protocol: %s', async (_title, bytes, reason) => {
     const { a, b } = memoryCarriers({ chunkBytes: 16 })
     const accepting = start(a, { handshake: accept })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     b.write(Buffer.from(bytes, 'latin1'))
     await expect(accepting.result).rejects.toThrow(reason)
     await expect(accepting.result).rejects.toMatchObject({ code: 'ERR_CONNECT_PROTOCOL' })
@@ -224,7 +224,7 @@ describe('a setup that fails', () => {
   it('sends the status to the peer before it closes', async () => {
     const { a, b } = memoryCarriers()
     const accepting = start(a, { handshake: { ...accept, decide: () => 'not_allowed' } })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     peer.say(wire.sendName.encode({ version: 6, flags: ourFlags(), ...A }))
     await expect(accepting.result).rejects.toMatchObject({ code: 'ERR_CONNECT_NOT_ALLOWED' })
     await peer.closed
@@ -244,7 +244,7 @@ describe('a setup that fails', () => {
     const controller = new AbortController()
     const { a, b } = memoryCarriers()
     const dialling = start(a, { handshake: dial, signal: controller.signal })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     controller.abort(reason)
     await expect(dialling.result).rejects.toBe(reason)
     await peer.closed
@@ -255,7 +255,7 @@ describe('a setup that fails', () => {
   it('reports a name that cannot be dialled without sending anything', async () => {
     const { a, b } = memoryCarriers()
     const dialling = start(a, { handshake: { ...dial, peerName: 'b@short' } })
-    const peer = puppet(b)
+    const peer = scriptedPeer(b)
     await expect(dialling.result).rejects.toMatchObject({ code: 'ERR_CONNECT_SPLIT_NAMES' })
     await peer.closed
     expect(peer.received).toEqual([])

@@ -279,9 +279,9 @@ async function answersNames(port: number, host: string): Promise<boolean> {
 }
 
 /** Size of the port range for each Vitest worker. The workers' ranges are adjacent. */
-const PORTS = 2000
-const firstPort = 20_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 5) * PORTS
-let drawn = Math.floor(Math.random() * PORTS)
+const PORTS_PER_WORKER = 2000
+const firstPort = 20_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 5) * PORTS_PER_WORKER
+let drawn = Math.floor(Math.random() * PORTS_PER_WORKER)
 
 /**
  * Returns a free TCP port. It lies below the kernel's ephemeral port range, and concurrently running test files use
@@ -289,7 +289,7 @@ let drawn = Math.floor(Math.random() * PORTS)
  */
 export async function freePort(): Promise<number> {
   for (;;) {
-    const port = firstPort + (drawn++ % PORTS)
+    const port = firstPort + (drawn++ % PORTS_PER_WORKER)
     if (await isFree(port)) return port
   }
 }

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 
 /** The value is arbitrary, but must stay fixed. */
-const USUAL = 20_260_901
+const DEFAULT_SEED = 20_260_901
 
 /**
  * The seed for random inputs. It is the same in every run, so that tests are not flaky. For different inputs, set
@@ -10,7 +10,7 @@ const USUAL = 20_260_901
 export const seed: number = chosen(process.env.TSUNAGI_SEED)
 
 function chosen(wish: string | undefined): number {
-  if (wish === undefined) return USUAL
+  if (wish === undefined) return DEFAULT_SEED
   const number = wish === 'random' ? Math.floor(Math.random() * 0x7fffffff) : Number(wish)
   if (!Number.isSafeInteger(number)) throw new TypeError(`TSUNAGI_SEED is ${wish}: neither a number nor random`)
   return number

@@ -23,11 +23,11 @@ export function isTestOf(path: string, title: string): boolean {
     if (!title.startsWith(before) || !title.endsWith(after) || title.length <= before.length + after.length)
       return false
     const value = title.slice(before.length, title.length - after.length)
-    return [source, ...besides(path, source)].some((held) => hasWord(held, value))
+    return [source, ...importedTestSources(path, source)].some((held) => hasWord(held, value))
   })
 }
 
-function besides(path: string, source: string): string[] {
+function importedTestSources(path: string, source: string): string[] {
   const folder = new URL(path, top)
   return Array.from(source.matchAll(/from '(\.\.?\/[^']+)'/g), ([, file]) => new URL(file as string, folder))
     .filter((url) => url.pathname.includes('/test/'))
