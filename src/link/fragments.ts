@@ -8,10 +8,10 @@ import type { Outbox, Slab } from './outbox.ts'
 /*
  * Message fragmentation.
  *
- * A link is a single byte stream, so a large message sent in one frame would hold up every signal behind it, ticks
- * included (head-of-line blocking). Large messages are therefore split into fragments, which are interleaved with other
- * traffic. `FragmentScheduler` decides what to send next, and `IncomingFragments` reassembles the peer's messages.
- * Interleaving reorders messages, so the sender maintains three invariants:
+ * A link is a single byte stream, so a large message sent in one frame would hold up every signal behind it
+ * (head-of-line blocking). Large messages are therefore split into fragments, which are interleaved with other traffic.
+ * `FragmentScheduler` decides what to send next, and `IncomingFragments` reassembles the peer's messages. Interleaving
+ * reorders messages, so the sender maintains three invariants:
  *
  * - Signals from one process to another arrive in the order in which they were sent, as Erlang guarantees. A message
  *   waits behind any unfinished message from the same sender that may be for the same receiver.

@@ -88,7 +88,7 @@ function formatExcerpt(line: string, at: number): string {
   return `  ${before}${after}\n  ${' '.repeat([...before].length)}^`
 }
 
-/** Control characters would move the caret, or send commands to a terminal. */
+/** Replaces control characters, which would misalign the caret or be interpreted by the terminal. */
 function sanitize(text: string): string {
   return text.toWellFormed().replace(/\p{Cc}/gu, ' ')
 }

@@ -86,7 +86,7 @@ export class Pid extends Identifier {
   }
 }
 
-/** A port identifier. Ports exist only on BEAM nodes. Here they can only be stored and sent back. */
+/** A port identifier. Ports exist only on BEAM nodes. Tsunagi can only store them and send them back. */
 export class Port extends Identifier {
   static {
     acceptCopies(Port, 'Port')

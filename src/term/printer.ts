@@ -260,7 +260,7 @@ export function manyLines(pieces: readonly Piece[], width: number, step: number)
     column += piece.text.length
 
     if (piece.kind === 'open') {
-      // One more for a following comma.
+      // Leave one column for a trailing comma.
       const fits = column - piece.text.length + piece.length < width
       const whole = (levels.length > 0 && !level.broken) || fits || pieces[i + 1]?.kind === 'close'
       levels.push(level)

@@ -76,7 +76,7 @@ export interface EncodeOptions {
   readonly keys?: 'atoms' | 'strings'
 }
 
-/** Options for both directions. */
+/** Options for both encoding and decoding. */
 export interface TermOptions extends DecodeOptions, EncodeOptions {}
 
 /** The options that can be set per process or per exposed module. `keys` applies to the whole node. */

@@ -123,7 +123,7 @@ export const ENOUGH = 144 * 1024
 
 /**
  * Maximum number of standard buffers in the pool, 2.25 MiB in total: enough for one link to queue up to its high-water
- * mark, plus a few spares.
+ * mark, plus a few more.
  */
 const MAX_POOLED_BUFFERS = 16
 

@@ -106,7 +106,7 @@ describe('a complete handshake', () => {
     expect(acceptor.result).toEqual({ own: B, peer: { ...A, flags: ourFlags({ hidden: false }) }, flags })
   })
 
-  it('accepts the digest flag in place of the mandatory flags, as OTP 26 and later send it', () => {
+  it('accepts the digest flag in place of the mandatory flags', () => {
     const flags = DFLAG.MANDATORY_25_DIGEST | DFLAG.V4_NC | DFLAG.UNLINK_ID
     const { dialler, acceptor } = pair({ flags })
     expect(acceptor.result.peer.flags).toBe(flags | MANDATORY_25)
