@@ -55,7 +55,7 @@ describeOtp('diagnose over TLS', (release) => {
         authority.args(),
         other.options('node', { caFile: authority.at('ca.crt') }),
         'ERR_CONNECT_TLS_REFUSED',
-        /does not trust the authority/,
+        /does not trust the CA/,
         /cacertfile/,
       ],
       [

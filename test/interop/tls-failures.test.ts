@@ -36,7 +36,7 @@ const dialled: Readonly<Record<string, Case>> = {
   'that it does not know our authority': {
     ours: { by: 'other', more: { verify: 'none' } },
     code: 'ERR_CONNECT_TLS_REFUSED',
-    reason: /does not trust the authority of this node/,
+    reason: /does not trust the CA that issued this node/,
   },
   'that ours has expired': {
     ours: { cert: 'expired' },
@@ -72,7 +72,7 @@ const dialling: Readonly<Record<string, Case>> = {
   'it does not know our authority': {
     ours: { by: 'other', more: { verify: 'none' } },
     code: 'ERR_CONNECT_TLS_REFUSED',
-    reason: /does not trust the authority of this node/,
+    reason: /does not trust the CA that issued this node/,
   },
   'our certificate has expired': { ours: { cert: 'expired' }, code: 'ERR_CONNECT_TLS_REFUSED', reason: /expired/ },
   'we do not know its authority': {
@@ -158,7 +158,7 @@ describeOtp('what is wrong with TLS', (release) => {
     const erl = await scene.erl({ args: authority.args({}, null) })
     const node = await scene.node({ ...mesh, tls: authority.options() })
     expect(await erl.eval(`net_kernel:connect_node('${node.name}')`)).toBe('false')
-    expect(await logged(node, 'ERR_CONNECT_TLS_NO_CERTIFICATE')).toMatch(/has shown no certificate/)
+    expect(await logged(node, 'ERR_CONNECT_TLS_NO_CERTIFICATE')).toMatch(/presented no certificate/)
   })
 
   it('is told, and logged, where only one of the two speaks it', async () => {
