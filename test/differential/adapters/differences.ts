@@ -17,6 +17,7 @@ export const DIFFERENCES = {
     limitNeverNegative: '`decrement` stops at zero',
     flexiblePermanentKeys: 'A key without an expiry, as after `block(key, 0)`, never gets one',
     flexibleNumericStrings: 'Numeric strings behave exactly like numbers',
+    flexibleExactDurations: 'Durations are not rounded to seconds',
     throttlerBlock: 'Blocked requests are not counted, and a new window starts after the block',
     throttlerZeroBlock: '`blockDuration: 0` blocks until the window ends',
   },

@@ -15,7 +15,8 @@ import { ODD_KEYS } from './keys.ts'
 
 /** With the default `lag`, every local read would first have to wait for 10 ms. */
 const OPTIONS = { ...STORE_OPTIONS, lag: 0 }
-const HOUR_S = HOUR / 1000
+/** The tests use only whole seconds. */
+const HOUR_S = deliberate('flexibleExactDurations', HOUR / 1000)
 
 interface Client<Limiter> {
   readonly limiter: Limiter
