@@ -2,8 +2,8 @@ import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vite'
 import { fakeServer } from './dev/fake-server.ts'
 
-// The page must work under any path, so all its URLs are relative. Nothing is inlined, because its content security policy is
-// `script-src 'self'; style-src 'self'`.
+// The page must work under any path, so all its URLs are relative. Nothing is inlined, because its content
+// security policy is `script-src 'self'; style-src 'self'`.
 export default defineConfig(({ mode }) => ({
   root: fileURLToPath(new URL('.', import.meta.url)),
   base: './',

@@ -70,7 +70,11 @@ const GLEAM_MODULES = [
   'gleam@erlang@process',
 ]
 
-/** Detects the runtime, versions and operating system of a BEAM node in two or three calls. @throws ObserveRequestError */
+/**
+ * Detects the runtime, versions and operating system of a BEAM node in two or three calls.
+ *
+ * @throws ObserveRequestError
+ */
 export async function identifyBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamIdentity> {
   const results = await callBatch(node, name, IDENTITY_CALLS, options)
   const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = results

@@ -241,7 +241,7 @@ export interface SupplyView extends Fields<typeof supplyFields> {}
 export interface NodeAnswer {
   /**
    * `answers`. `waiting`: no answer yet. `late`: the last request timed out. `refused`: it does not report
-   * (`observable: false`) or rejected the request. `invalid`: its response is malformed. `none`: there is no link to it.
+   * (`observable: false`) or rejected the request. `invalid`: its response is malformed. `none`: it is not connected.
    */
   readonly state: 'answers' | 'waiting' | 'late' | 'refused' | 'invalid' | 'none'
   /** When the node last responded. */

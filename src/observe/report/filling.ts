@@ -23,7 +23,9 @@ export class Filling {
   /** When the resource will run out at the current growth rate, or undefined if that is beyond the forecast horizon. */
   fullAt: number | undefined
 
-  /** @param isNearLimit whether usage is so close to the limit that it must be reported regardless of the growth rate */
+  /**
+   * @param isNearLimit whether usage is so close to the limit that it must be reported regardless of the growth rate
+   */
   add(now: number, used: number, limit: number, isNearLimit: boolean): void {
     const last = this.#windows.at(-1)
     if (last === undefined || now - last.at >= WINDOW_MS) this.#windows.push({ at: now, used })

@@ -24,7 +24,10 @@ interface ShortcutsProps {
   readonly onClose: () => void
 }
 
-/** Keyboard shortcuts and the dialog that lists them. They can be turned off, because speech input can trigger single keys. */
+/**
+ * Keyboard shortcuts and the dialog that lists them. They can be turned off, because speech input can trigger single
+ * keys.
+ */
 export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
   const [on, setOn] = useState(loadEnabled)
   const dialog = useRef<HTMLDialogElement>(null)

@@ -1,6 +1,9 @@
 import { type ComponentChildren, options, type VNode } from 'preact'
 
-/** Control characters, and characters that change the order in which text is shown: they could make a name look like another. */
+/**
+ * Control characters, and characters that change the order in which text is shown: they could make a name look like
+ * another.
+ */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: matching them is the purpose
 const UNSAFE_CHARS = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g
 
