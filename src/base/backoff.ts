@@ -1,16 +1,16 @@
-/** Options of {@link Backoff}. Times are in milliseconds. */
+/** Options for {@link Backoff}. Times are in milliseconds. */
 export interface BackoffOptions {
-  /** The limit of the first delay. Default 500. */
+  /** The upper bound of the first delay. Default 500. */
   readonly min?: number
-  /** The limit of the last delays. Default 5000. */
+  /** The maximum delay. Default 5000. */
   readonly max?: number
   /** Returns random numbers in [0, 1). Default `Math.random`. */
   readonly random?: () => number
 }
 
 /**
- * Exponential backoff with full jitter: each delay is a random part of a limit that doubles from `min` to `max`. This
- * keeps nodes that lost the same peer from all reconnecting at the same moment. Source: "Exponential Backoff And
+ * Exponential backoff with full jitter: each delay is a random fraction of a ceiling that doubles from `min` to `max`.
+ * This keeps nodes that lost the same peer from all reconnecting at the same moment. Source: "Exponential Backoff And
  * Jitter", AWS Architecture Blog, 2015.
  */
 export class Backoff {

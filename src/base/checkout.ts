@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** The folder of the Git repository or worktree that contains `folder`. */
+/** Returns the root of the Git repository or worktree that contains `folder`. */
 export function checkoutOf(folder: string): string | undefined {
   for (let at = folder; ; at = dirname(at)) {
     if (existsSync(join(at, '.git'))) return at

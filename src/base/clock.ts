@@ -1,13 +1,13 @@
 import { monotonicNow, setImmediate, timeouts } from './timers.ts'
 
-/** A timer that can be cancelled. */
+/** A timer that can be canceled. */
 export interface Timer {
   cancel(): void
 }
 
 /** The source of time. It is injected everywhere, so that tests can control it. */
 export interface Clock {
-  /** Milliseconds on a clock that never goes back. */
+  /** The current monotonic time, in milliseconds. */
   now(): number
   /**
    * Calls `callback` once after `ms` milliseconds. The timer does not keep the process alive unless `keepAlive` is
@@ -25,12 +25,12 @@ export const systemClock: Clock = {
 }
 
 /**
- * Node.js runs timers before it reads sockets. So this gives data that arrived in time another turn to be read before
- * the timer fires, even if the process was busy or suspended. It's a class because every call creates a timer, and a
- * class needs less memory than closures.
+ * Node.js runs timers before it polls sockets. This timer therefore fires one turn later, so that data that arrived in
+ * time is read first, even if the process was busy or suspended. It's a class because every call creates a timer, and
+ * an instance uses less memory than closures.
  */
 class SystemTimer implements Timer {
-  /** Undefined once the timer is cancelled. */
+  /** Undefined once the timer is canceled. */
   #callback: (() => void) | undefined
   readonly #timeout: unknown
 
@@ -54,7 +54,7 @@ class SystemTimer implements Timer {
   }
 }
 
-/** Calls `callback` every `ms` milliseconds until it is cancelled. Takes the options of {@link Clock.after}. */
+/** Calls `callback` every `ms` milliseconds until it is canceled. Takes the same options as {@link Clock.after}. */
 export function every(ms: number, clock: Clock, callback: () => void, options?: { keepAlive?: boolean }): Timer {
   const tick = (): void => {
     timer = clock.after(ms, tick, options)

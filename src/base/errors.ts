@@ -79,17 +79,17 @@ export type ErrorCode =
   | 'ERR_UNSUPPORTED'
   | 'ERR_VERSION'
 
-/** Options of an error. */
+/** Options for constructing an error. */
 export interface ErrorInit {
   readonly cause?: unknown
 }
 
 /**
  * The base class of all errors that Tsunagi throws or reports. The only exception is an aborted operation, which
- * rejects with its signal's reason. Check `code`: messages are for people and may change.
+ * rejects with its signal's reason. Check `code`: messages are meant for humans and may change.
  */
 export class TsunagiError extends Error {
-  /** What happened. Codes do not change between releases. */
+  /** Identifies the kind of error. Codes are stable across releases. */
   readonly code: ErrorCode
 
   constructor(code: ErrorCode, message: string, init?: ErrorInit) {
@@ -103,9 +103,9 @@ export class TsunagiError extends Error {
 }
 
 /**
- * Returns a function for `catch` that replaces the stack of errors of class `kind` by that of the functions that await
- * the promise. Otherwise the stack would show only the event that rejected it. V8 knows the awaiting functions only
- * during the rejection.
+ * Returns a `catch` handler that replaces the stack trace of `kind` errors with the async stack of the functions
+ * awaiting the promise. Otherwise the trace would show only the event that rejected it. V8 knows the awaiting functions
+ * only while the rejection is being handled.
  */
 export function withStackOfCaller(kind: abstract new (...args: never[]) => Error): (error: unknown) => never {
   return function rethrow(error) {
@@ -135,15 +135,15 @@ export class OptionError extends TsunagiError {
   }
 }
 
-/** The message of an error, or the text of any other value that was thrown. */
+/** Returns an error's message, or any other thrown value as a string. */
 export function messageOf(error: unknown): string {
   if (!(error instanceof Error)) return textOf(error)
   const { code, errors, message } = error as NodeJS.ErrnoException & { readonly errors?: readonly unknown[] }
-  // An error for several addresses has no message.
+  // The AggregateError from connecting to several addresses has an empty message.
   return textOf(message) || (Array.isArray(errors) ? errors.map(messageOf).join('; ') : '') || code || error.name
 }
 
-/** The same, with the name of the error: `TypeError: …`. */
+/** Like {@link messageOf}, but prefixed with the error's name: `TypeError: …`. */
 export function namedMessageOf(error: unknown): string {
   return error instanceof Error ? `${error.name}: ${messageOf(error)}` : textOf(error)
 }
@@ -152,12 +152,12 @@ function textOf(thrown: unknown): string {
   try {
     return String(thrown)
   } catch {
-    // Such as an object without a prototype.
+    // `String` throws for some values, such as an object without a prototype.
     return describe(thrown)
   }
 }
 
-/** Whether this is an error of Tsunagi with this code. */
+/** Whether a value is a `TsunagiError` with the given code. */
 export function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof TsunagiError && error.code === code
 }

@@ -28,7 +28,7 @@ export function emit<Events extends EventMap<Events>, K extends keyof Events & s
   }
 }
 
-/** An object with events, of any type. */
+/** Any event emitter, regardless of its event types. */
 interface Emitter {
   on(event: never, listener: never): unknown
   off(event: never, listener: never): unknown
@@ -46,7 +46,7 @@ export function follow<Events extends EventMap<Events>>(
   }
 }
 
-/** Emits the events of an object to its listeners and to loops over `events()`. */
+/** Dispatches an object's events both to its listeners and to its `events()` iterators. */
 export class EventHub<Events extends EventMap<Events>, Event extends { readonly type: keyof Events }> {
   readonly #emitter: EventEmitter<Events>
   readonly #streams = new Set<AsyncQueue<Event>>()
@@ -56,7 +56,7 @@ export class EventHub<Events extends EventMap<Events>, Event extends { readonly 
     this.#emitter = emitter
   }
 
-  /** Returns all events from now on as an async iterator. It holds up to 1,000 events for a slow reader. */
+  /** Returns all events from now on as an async iterator. It buffers up to 1,000 events for a slow reader. */
   events(signal?: AbortSignal): AsyncQueue<Event> {
     const stream = new AsyncQueue<Event>({ signal, onClose: () => void this.#streams.delete(stream) })
     if (this.#closed) stream.close()
@@ -65,8 +65,8 @@ export class EventHub<Events extends EventMap<Events>, Event extends { readonly 
   }
 
   /**
-   * @param event the event for loops over `events()`
-   * @param args the arguments of its listeners
+   * @param event the value that `events()` iterators yield
+   * @param args the arguments passed to listeners
    */
   emit<K extends Event['type'] & string>(event: Extract<Event, { readonly type: K }>, ...args: Events[K]): void {
     if (this.#closed) return
@@ -74,7 +74,7 @@ export class EventHub<Events extends EventMap<Events>, Event extends { readonly 
     emit<Events, K>(this.#emitter, event.type as K, ...args)
   }
 
-  /** Stops emitting. Loops end after they have read the queued events. */
+  /** Stops emitting. Iterators finish once they have yielded their queued events. */
   close(): void {
     this.#closed = true
     for (const stream of [...this.#streams]) stream.close()

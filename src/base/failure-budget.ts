@@ -1,16 +1,14 @@
 import type { Clock } from './clock.ts'
 import { plainAddress } from './node-name.ts'
 
-/** Options of {@link FailureBudget}. */
+/** Options for {@link FailureBudget}. */
 export interface FailureBudgetOptions {
   readonly clock: Clock
-  /** The number of failures that an address may have in a row. `Infinity` sets no limit. */
+  /** The burst size: how many consecutive failures an address is allowed. `Infinity` disables the limit. */
   readonly most: number
-  /** Milliseconds until that many failures are allowed again. They are restored one by one. */
+  /** How long an empty budget takes to refill completely, in milliseconds. It refills gradually. */
   readonly per: number
-  /**
-   * How many addresses are remembered. Above it, the address with the oldest last failure is forgotten. Default 10,000.
-   */
+  /** The maximum number of addresses to track. The least recently failed address is evicted first. Default 10,000. */
   readonly addresses?: number
 }
 
@@ -20,9 +18,9 @@ interface Account {
 }
 
 /**
- * Limits how often each address may fail, to slow down guessing. IPv6 addresses are counted by /64, which may be a
- * whole network with many machines. So an address that has succeeded is only charged for its own failures, and its
- * neighbours cannot lock it out.
+ * A per-address token bucket for failures, which slows down brute-force guessing. IPv6 addresses are grouped by /64,
+ * which may be a whole network with many machines. An address that has succeeded before is therefore limited only by
+ * its own failures, so that its neighbors cannot lock it out.
  */
 export class FailureBudget {
   readonly #clock: Clock
@@ -50,7 +48,7 @@ export class FailureBudget {
     return left >= 1 ? 0 : ((1 - left) * this.#per) / this.#most
   }
 
-  /** Counts a failure. Returns how many more the address may have. */
+  /** Records a failure. Returns the address's remaining budget. */
   charge(address: string): number {
     if (this.#most === Number.POSITIVE_INFINITY) return this.#most
     const plain = plainOf(address)
@@ -59,7 +57,7 @@ export class FailureBudget {
     return block !== plain && this.#proven.has(plain) ? this.#charge(plain) : left
   }
 
-  /** Notes that an address has succeeded. */
+  /** Records that an address has succeeded. */
   prove(address: string): void {
     const plain = plainOf(address)
     if (plain === blockOf(plain)) return
@@ -88,8 +86,8 @@ function plainOf(address: string): string {
 }
 
 /**
- * Returns the addresses that are counted together. The owner of one IPv6 address usually has its whole /64. Link-local
- * addresses are counted separately, because all machines of a network share their /64.
+ * Returns the address block that shares a budget. The owner of one IPv6 address usually controls its whole /64.
+ * Link-local addresses are tracked individually, because all machines on a network share that /64.
  */
 export function blockOf(address: string): string {
   const plain = plainOf(address)

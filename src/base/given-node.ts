@@ -1,16 +1,16 @@
-// Programs give a node, or the promise of one: `startNode()` without `await`. What they open on it then waits until the
-// node has started.
+// Applications may pass either a node or a promise of one (`startNode()` without `await`). Anything opened on a promise
+// waits until the node has started.
 import { messageOf } from './errors.ts'
 import { type Logger, stderrLogger } from './logger.ts'
 import { instance } from './options.ts'
 import { isPromiseLike } from './promise-like.ts'
 
-/** What all kinds of nodes have. */
+/** The members common to all kinds of nodes. */
 interface AnyNode {
   readonly serviceHost: { readonly logger: Logger }
 }
 
-/** The failures that were logged. Several things can wait for the same node. */
+/** Failures that have already been logged. Several components can be waiting for the same node. */
 const logged = new WeakSet<object>()
 
 /** @throws OptionError if it is neither a node nor a promise */
@@ -23,13 +23,14 @@ function nodeOf<N extends AnyNode>(given: unknown): N {
 }
 
 /**
- * Calls `open` with the node: at once, or when it has started if a program has given its promise. Then errors are not
- * thrown, but logged once. They reject the returned promise, which need not be awaited.
+ * Calls `open` with the node: immediately, or once it has started if `given` is a promise. In the latter case, errors
+ * are logged once instead of thrown. They also reject the returned promise, which doesn't have to be awaited.
  *
- * @throws OptionError if it is neither a node nor a promise; what `open` throws
+ * @throws OptionError if it is neither a node nor a promise; whatever `open` throws
  */
 export function onNode<N extends AnyNode, T>(given: N | Promise<N>, open: (node: N) => T | Promise<T>): Promise<T> {
   if (!isPromiseLike(given)) return Promise.resolve(open(nodeOf(given)))
+
   let logger = stderrLogger
   let what = 'the node did not start, so what needs it fails'
   const opened = Promise.resolve(given).then((started) => {
@@ -38,6 +39,7 @@ export function onNode<N extends AnyNode, T>(given: N | Promise<N>, open: (node:
     what = 'what waited for this node could not be opened'
     return open(node)
   })
+
   opened.catch((err: unknown) => {
     const failure = err instanceof Error ? err : given
     if (!logged.has(failure)) logger.error({ err }, `${what}: ${messageOf(err)}`)

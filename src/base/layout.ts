@@ -1,11 +1,11 @@
-/** A part of a binary message, described once for writing and reading. Integers are big-endian. */
+/** A codec for one part of a binary message, used for both writing and reading. Integers are big-endian. */
 export interface Layout<T> {
   write(value: T): Uint8Array
-  /** Reads the part that starts at `at`. Returns undefined if the bytes end before it does. */
+  /** Reads the part that starts at `at`. Returns undefined if the input is truncated. */
   read(bytes: Buffer, at: number): readonly [value: T, end: number] | undefined
 }
 
-/** The bytes as a Buffer, without copying them. */
+/** Views the bytes as a Buffer without copying them. */
 export function bufferOf(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }
@@ -46,7 +46,7 @@ export const u64: Layout<bigint> = fixed(
   (from, at) => from.readBigUInt64BE(at),
 )
 
-/** Exactly this many bytes. */
+/** A byte string of fixed size. */
 export function bytes(size: number): Layout<Uint8Array> {
   return fixed(
     size,
@@ -61,7 +61,7 @@ export const rest: Layout<Uint8Array> = {
   read: (from, at) => [from.subarray(at), from.length],
 }
 
-/** Any bytes after their number, which is a u16. */
+/** A byte string with a u16 length prefix. */
 export const sized: Layout<Uint8Array> = {
   write: (value) => Buffer.concat([u16.write(value.length), value]),
   read(from, at) {
@@ -72,7 +72,7 @@ export const sized: Layout<Uint8Array> = {
   },
 }
 
-/** The same bytes for another type of value. */
+/** Adapts a layout to another value type without changing its encoding. */
 export function mapped<A, B>(layout: Layout<A>, write: (value: B) => A, read: (value: A) => B): Layout<B> {
   return {
     write: (value) => layout.write(write(value)),
@@ -83,10 +83,10 @@ export function mapped<A, B>(layout: Layout<A>, write: (value: B) => A, read: (v
   }
 }
 
-/** Text in UTF-8, after its number of bytes. */
+/** A UTF-8 string with a u16 length prefix. */
 export const text: Layout<string> = mapped(sized, (it: string) => Buffer.from(it), String)
 
-/** An object: its properties, in the order in which they are given here. */
+/** An object whose properties are encoded in the order in which they appear in `layouts`. */
 export function fields<T extends object>(layouts: { readonly [K in keyof T]-?: Layout<T[K]> }): Layout<T> {
   const all = Object.entries(layouts) as [keyof T, Layout<unknown>][]
   return {

@@ -3,7 +3,8 @@ import { onRejection } from './promise-like.ts'
 import { printableLines } from './terminal-text.ts'
 
 /**
- * The logger interface, which pino and compatible loggers implement. The first argument is data, the second a sentence.
+ * The logger interface, which pino and compatible loggers implement. The first argument is structured data, and the
+ * second is the message.
  */
 export interface Logger {
   debug(data: object, message: string): void
@@ -38,7 +39,7 @@ export function loggerBy(log: (level: keyof Logger, data: object, message: strin
   }
 }
 
-/** The logger of one thing, which adds `data` to each entry and puts `name` before its sentence. */
+/** Creates a child logger that adds `data` to each entry and prefixes each message with `name`. */
 export function loggerOf(logger: Logger, name: string, data: object): Logger {
   return loggerBy((level, more, message) => logger[level]({ ...data, ...more }, `${name}: ${message}`))
 }

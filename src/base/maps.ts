@@ -1,4 +1,4 @@
-/** Returns the value of a key. If there is none, it adds the one that `make` returns. */
+/** Returns the value for a key, first inserting the result of `make` if the key is missing. */
 export function getOrAdd<K, V>(
   map: { get(key: K): V | undefined; set(key: K, value: V): unknown },
   key: K,
@@ -12,7 +12,7 @@ export function getOrAdd<K, V>(
   return value
 }
 
-/** Sets a value, which is then the latest of the map. If there are more than `most`, it removes the oldest. */
+/** Sets a value and makes it the newest entry. Evicts the oldest entry if the map exceeds `maxSize`. */
 export function setLatest<K, V>(map: Map<K, V>, key: K, value: V, most: number): void {
   map.delete(key)
   map.set(key, value)

@@ -18,7 +18,7 @@ export interface NodeName {
 export function splitNodeName(text: string): NodeName | undefined {
   const at = text.indexOf('@')
   if (at <= 0 || at === text.length - 1 || text.indexOf('@', at + 1) !== -1 || [...text].length > 255) return undefined
-  // Control characters could change the terminal. An atom cannot contain half of a surrogate pair.
+  // Control characters could be interpreted by a terminal, and an atom cannot contain a lone surrogate.
   if (/[\s/\p{Cc}\p{Cs}]/u.test(text)) return undefined
   return { full: text, alive: text.slice(0, at), host: text.slice(at + 1) }
 }
@@ -35,7 +35,7 @@ export function hostOf(name: string): string {
   return name.slice(name.indexOf('@') + 1)
 }
 
-/** Sorts names as people expect: `big2` before `big10`. */
+/** Compares names in natural order: `big2` before `big10`. */
 export const compareNames: (a: string, b: string) => number = new Intl.Collator('en', { numeric: true }).compare
 
 /**
@@ -58,20 +58,19 @@ export function isLoopbackHost(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^(::ffff:)?127\.\d+\.\d+\.\d+$/.test(host)
 }
 
-/**
- * Returns an IPv4 address in its usual form if a socket shows it as an IPv6 address, and an IPv6 address without its
- * zone.
- */
+/** Normalizes an address: unwraps an IPv4-mapped IPv6 address, and strips the zone from an IPv6 address. */
 export function plainAddress(address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/i, '').replace(/%.*$/, '')
 }
 
-/** The name of a visit of the command `tsunagi`, without its host. Observatories neither show nor count visits. */
+/**
+ * Generates a name (without the host) for a temporary `tsunagi` CLI node. Observatories don't show or count CLI nodes.
+ */
 export function visitorName(): string {
   return `tsunagi-${randomBytes(6).toString('hex')}`
 }
 
-/** Whether a node is a visit of the command `tsunagi`, of any version. */
+/** Whether a name belongs to a temporary `tsunagi` CLI node of any version. */
 export function isVisitor(name: string): boolean {
   return /^tsunagi-[0-9a-f]{12}@/.test(name)
 }

@@ -5,17 +5,19 @@ import { TsunagiError } from './errors.ts'
 /** The versions of an optional package that work with Tsunagi. */
 interface Supported {
   readonly oldest: string
-  /** The newest major version that is tested. Later ones are tried. */
+  /** The newest major version that is tested. Later versions are allowed but untested. */
   readonly newest: number
-  /** An export that is used while a module loads. */
+  /** An export that must exist because it is used at module load time. */
   readonly uses?: string
-  /** The newest major version needs this version of Node.js. On older ones, its import ends the process. */
+  /**
+   * The Node.js version that the newest major version requires. Importing it on an older Node.js crashes the process.
+   */
   readonly node?: string
 }
 
 /**
- * `package.json` allows any version of these packages. Otherwise npm would refuse to install Tsunagi beside other
- * versions, which a project may have for something else.
+ * `package.json` allows any version of these packages. Otherwise npm would refuse to install Tsunagi in a project that
+ * already uses a different version for another purpose.
  */
 export const OPTIONAL_PACKAGES: Readonly<Record<string, Supported>> = {
   '@kubernetes/client-node': { oldest: '1.0.0', newest: 2, node: '22.19.0' },
@@ -51,18 +53,20 @@ export async function loadOptional<T>(name: string, what: string, load: () => Pr
 }
 
 /**
- * Like {@link loadOptional}, for a package that a module needs while it loads, because it extends a class of it. `load`
- * is `() => require('the-package')`, with a `require` of `createRequire(import.meta.url)`.
+ * Like {@link loadOptional}, but synchronous, for a module that extends one of the package's classes at load time.
+ * `load` is `() => require('the-package')`, where `require` comes from `createRequire(import.meta.url)`.
  */
 export function requireOptional<T extends object>(name: string, what: string, load: () => T): T {
   const versions = installedVersions(name).slice(0, 1)
   checkVersion(name, what, versions)
+
   let loaded: T
   try {
     loaded = load()
   } catch (error) {
     throw missing(name, what, error)
   }
+
   const { newest, uses } = OPTIONAL_PACKAGES[name] ?? {}
   if (uses === undefined || uses in loaded) return loaded
   throw packageError(name, `${what} needs ${name} ${newest}, but ${versions[0] ?? 'another version'} is installed`)
@@ -77,11 +81,12 @@ export function checkPackage(name: string, adapter: string): void {
   checkVersion(name, adapter, installedVersions(name))
 }
 
-/** @param versions those of the copies that could be used. Without any, there is nothing to check */
+/** @param versions the versions of the installed copies that could be used. If empty, nothing is checked */
 function checkVersion(name: string, what: string, versions: readonly string[]): void {
   const supported = OPTIONAL_PACKAGES[name]
   const [version] = versions
   if (supported === undefined || version === undefined) return
+
   const { newest, oldest } = supported
   if (versions.every((version) => isOlder(version, oldest))) {
     throw packageError(name, `${what} needs ${name} ${oldest} or newer, but ${version} is installed`)
@@ -115,8 +120,8 @@ function isOlder(version: string, other: string): boolean {
 }
 
 /**
- * The versions of a package that this program can load: first the one that Tsunagi gets, then those for the program's
- * main file and its working directory. Empty if there is none, as for a bundle.
+ * Returns the installed versions of a package, as resolved from Tsunagi itself, the application's main file, and the
+ * working directory, in that order. Empty if none is found, as in a bundle.
  */
 function installedVersions(name: string): string[] {
   const files = [

@@ -27,7 +27,7 @@ export function processState(other: string): 'running' | 'exited' | undefined {
     if ((error as NodeJS.ErrnoException).code === 'ESRCH') return 'exited'
   }
 
-  // A zombie runs no more code, and another start time means that the pid was reused.
+  // A zombie runs no more code, and a different start time means that the pid was reused.
   const fields = statFields(Number(pid))
   return fields !== undefined && (fields[0] === 'Z' || fields[19] !== started) ? 'exited' : 'running'
 }
@@ -37,7 +37,7 @@ export function startTime(pid: number): string | undefined {
   return statFields(pid)?.[19]
 }
 
-/** Identifies the boot of the host, and the namespace to which pids belong. Linux only. */
+/** Identifies the host's current boot and the pid namespace. Linux only. */
 export function systemId(): string | undefined {
   const boot = readIfPresent('/proc/sys/kernel/random/boot_id')?.trim()
   if (boot === undefined) return undefined

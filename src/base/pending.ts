@@ -2,8 +2,8 @@ import type { Clock, Timer } from './clock.ts'
 import { ignoreAbort, listenToAbort } from './wait.ts'
 
 /**
- * What a caller waits for. It has one outcome: the first of a result, an error, the end of its time, and the abort of a
- * signal. A class, because many calls create one, and closures need more memory.
+ * A pending operation. It settles exactly once, with whichever comes first: a result, an error, a timeout or an abort.
+ * It's a class because many calls create one, and closures would use more memory.
  */
 export class Pending<T> {
   isSettled = false
@@ -13,13 +13,13 @@ export class Pending<T> {
   #signal: AbortSignal | undefined
   #onAbort: (() => void) | undefined
 
-  /** The functions of the caller's promise. */
+  /** Takes the `resolve` and `reject` functions of the caller's promise. */
   constructor(resolve: (value: T) => void, reject: (error: unknown) => void) {
     this.#resolve = resolve
     this.#reject = reject
   }
 
-  /** Calls `onTime` after `ms` milliseconds, in place of an earlier timer. */
+  /** Calls `onTimeout` after `ms` milliseconds. Replaces any earlier timer. */
   expireAfter(ms: number, clock: Clock, onTime: () => void, options?: { keepAlive?: boolean }): void {
     this.#timer?.cancel()
     this.#timer = ms === Number.POSITIVE_INFINITY || this.isSettled ? undefined : clock.after(ms, onTime, options)
@@ -29,7 +29,7 @@ export class Pending<T> {
     this.#timer?.cancel()
   }
 
-  /** Gives up when the signal aborts. */
+  /** Calls {@link giveUp} when the signal aborts. */
   follow(signal: AbortSignal | undefined): void {
     if (signal === undefined) return
     this.#signal = signal
@@ -45,7 +45,7 @@ export class Pending<T> {
     if (this.#settle()) this.#reject(error)
   }
 
-  /** Rejects because the caller does not wait any longer. */
+  /** Rejects because the caller is no longer waiting. */
   giveUp(reason: unknown): void {
     this.reject(reason)
   }

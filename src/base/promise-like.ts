@@ -24,7 +24,7 @@ export function onCompletion<T>(run: () => T, completed: (failure?: { readonly e
   return result
 }
 
-/** Handles a rejection of a promise that a user's function returned and that is never awaited. */
+/** Attaches a rejection handler to a user callback's result, in case it is a promise that is never awaited. */
 export function onRejection(result: unknown, failed: (error: unknown) => void): void {
   if (isPromiseLike(result)) Promise.resolve(result).catch(failed)
 }

@@ -1,10 +1,10 @@
 import { ignoreAbort, listenToAbort } from './wait.ts'
 
-/** Options of {@link AsyncQueue}. */
+/** Options for {@link AsyncQueue}. */
 export interface QueueOptions {
-  /** The most items held for a slow reader. Above it, the oldest is dropped. Default 1000. */
+  /** The maximum number of items buffered for a slow reader. When full, the oldest item is dropped. Default 1000. */
   readonly capacity?: number
-  /** Ends the iteration. */
+  /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
   /** Called once when the queue closes: by `close`, by the signal, or because its reader left the loop. */
   readonly onClose?: () => void
@@ -63,7 +63,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     return Promise.resolve({ value: undefined, done: true })
   }
 
-  /** Accepts no more items. The reader still gets those in the queue. */
+  /** Stops accepting items. The reader still receives the items that are already queued. */
   close(): void {
     if (this.#closed) return
     this.#closed = true

@@ -11,7 +11,8 @@ export function printable(text: string): string {
 }
 
 /**
- * The same for several lines. All lines after the first are indented, so that they can't look like separate messages.
+ * Like {@link printable}, for multi-line text. Continuation lines are indented, so that they cannot pass for separate
+ * messages.
  */
 export function printableLines(text: string): string {
   return text.split('\n').map(printable).join('\n  ')
@@ -20,7 +21,7 @@ export function printableLines(text: string): string {
 // biome-ignore lint/suspicious/noControlCharactersInRegex: colours start with one
 const LAYOUT = /(\u001b\[(?:[0-47]|2[2-47]|[39]\d)m|\t|\r?\n)/
 
-/** Makes text safe to print but keeps line breaks, tabs and colours. */
+/** Makes text safe to print but keeps line breaks, tabs and colors. */
 export function harmless(text: string): string {
   return text
     .split(LAYOUT)

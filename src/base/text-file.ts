@@ -1,4 +1,4 @@
-/** Encodings by their byte order marks, which editors and shells on Windows write. */
+/** Byte order marks and their encodings. Windows editors and shells often write them. */
 const MARKS: readonly (readonly [encoding: string, mark: string])[] = [
   ['utf-8', '\u00ef\u00bb\u00bf'],
   ['utf-16le', '\u00ff\u00fe'],
@@ -6,9 +6,9 @@ const MARKS: readonly (readonly [encoding: string, mark: string])[] = [
 ]
 
 /**
- * Decodes a text file that people edit. A byte order mark overrides `encoding`.
+ * Decodes a hand-edited text file. A byte order mark overrides `encoding`.
  *
- * @throws TypeError if the file has another encoding
+ * @throws TypeError if the file is not valid in the expected encoding
  */
 export function decodeFile(bytes: Buffer, encoding: 'utf-8' | 'latin1' = 'utf-8'): string {
   const start = bytes.toString('latin1', 0, 3)
@@ -26,7 +26,7 @@ export function decodeFile(bytes: Buffer, encoding: 'utf-8' | 'latin1' = 'utf-8'
  * Decodes a file of Erlang terms. A comment in its first two lines can set the encoding: `%% coding: latin-1`. Source:
  * OTP's `epp:read_encoding/1`.
  *
- * @throws TypeError as {@link decodeFile}
+ * @throws TypeError like {@link decodeFile}
  */
 export function decodeErlangFile(bytes: Buffer): string {
   const [first = '', second = ''] = bytes.toString('latin1', 0, 512).split('\n', 2)

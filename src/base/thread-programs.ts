@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
 
 /**
- * The JavaScript code of the worker threads, as text: a bundler may move this module, so that paths to other files
- * would break. The build replaces this file by one that contains the texts (`scripts/bundle.mjs`). When run from
- * source, they are read from `dist`.
+ * The worker threads' JavaScript source, as strings, because file paths would break if a bundler moved this module. The
+ * build replaces this file with one that embeds the strings (`scripts/bundle.mjs`). When running from source, they are
+ * read from `dist`.
  */
 export const threadPrograms = {
   get epmd(): string {

@@ -67,7 +67,7 @@ export const timeouts: Timeouts = isFake(setTimeout) || isFake(clearTimeout) ? s
 /** Sinon fakes `performance.now` on the instance only. Not every runtime has the method on the prototype. */
 const { now = performance.now } = Object.getPrototypeOf(performance) as Partial<typeof performance>
 
-/** Milliseconds since the process started, on a clock that never goes back. */
+/** Monotonic milliseconds since the process started. */
 export const monotonicNow: () => number = now.bind(performance)
 
 /** When the process started, in milliseconds since 1970. */

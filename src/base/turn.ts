@@ -1,14 +1,13 @@
 /**
- * Keeps processes from blocking the event loop. Promises settle before Node.js reads any socket again, so two processes
- * that only exchange messages would stop the node's links, timers and ticks. OTP's scheduler preempts a process after a
- * number of reductions. Here, a mailbox calls {@link takeTurn} before it delivers a message. After `turnTime`
- * milliseconds of deliveries, the rest waits until the event loop has run once.
+ * Keeps processes from blocking the event loop. Microtasks run before Node.js polls sockets again, so two processes
+ * that only exchange messages would starve the node's connections, timers and ticks. OTP's scheduler preempts a process
+ * after a number of reductions. Here, a mailbox calls {@link takeTurn} before it delivers a message. After
+ * `TURN_BUDGET_MS` of deliveries, the remaining messages wait until the event loop has run once.
  *
- * The event loop belongs to the thread, so this state is global too and uses the real time instead of an injected
- * clock.
+ * There is one event loop per thread, so this state is global and uses real time instead of an injected clock.
  *
- * When the time is used up, links stop reading until the next turn, too. Otherwise, they would only move messages from
- * the kernel, which can slow down the sender, to mailboxes, which can't.
+ * When the budget is spent, connections also stop reading until the next turn. Otherwise, they would only move messages
+ * from kernel buffers, which apply backpressure to the sender, into mailboxes, which don't.
  */
 
 import { callSafely } from './events.ts'
@@ -16,7 +15,8 @@ import { monotonicNow, setImmediate } from './timers.ts'
 
 const turnTime = 20
 /**
- * Maximum number of messages between two looks at the clock. Starts at 1 and doubles while messages are handled fast.
+ * The maximum number of messages between two clock reads. The interval starts at 1 and doubles as long as messages are
+ * handled quickly.
  */
 const messagesPerLook = 256
 const fast = 1
@@ -24,10 +24,10 @@ const fast = 1
 let left = 0
 let perLook = 1
 let running = false
-/** The time for this turn is used up. */
+/** Whether this turn's time budget is spent. */
 let over = false
 let looked = 0
-/** 0 until the first look in this turn. */
+/** 0 until the first clock read in this turn. */
 let deadline = 0
 let waiting: (() => void)[] = []
 
@@ -37,6 +37,7 @@ export function takeTurn(): boolean {
     left--
     return true
   }
+
   const now = monotonicNow()
   if (!running) start()
   if (deadline === 0) {
@@ -46,6 +47,7 @@ export function takeTurn(): boolean {
   } else if (perLook < messagesPerLook) {
     perLook *= 2
   }
+
   looked = now
   over = now >= deadline
   if (over) return false
@@ -53,14 +55,14 @@ export function takeTurn(): boolean {
   return true
 }
 
-/** Whether processes wait for the next turn to get their messages. */
+/** Whether this turn's time budget is spent, so that message delivery is waiting for the next turn. */
 export function isTurnOver(): boolean {
   return over
 }
 
 /**
- * Calls `callback` at the end of this turn of the event loop, together with all others of the turn. What it throws is
- * an uncaught exception, and the others are called even so.
+ * Calls `callback` at the end of this event loop turn, in one batch with the other queued callbacks. If it throws, the
+ * error becomes an uncaught exception and the remaining callbacks still run.
  */
 export function nextTurn(callback: () => void): void {
   waiting.push(callback)

@@ -1,9 +1,12 @@
 import type { Clock, Timer } from './clock.ts'
 import { OptionError, TsunagiError } from './errors.ts'
 
-/** Options of every function that waits for something. */
+/** Options accepted by every function that waits. */
 export interface WaitOptions {
-  /** Milliseconds until it rejects with `ERR_TIMEOUT`. Default 5000; `Infinity` sets no limit. */
+  /**
+   * How long to wait, in milliseconds, before rejecting with `ERR_TIMEOUT`. Default 5000; `Infinity` disables the
+   * timeout.
+   */
   readonly timeout?: number
   /** Stops the wait, which rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
@@ -12,12 +15,13 @@ export interface WaitOptions {
 /** The names of {@link WaitOptions}, for `knownOnly`. */
 export const WAIT_OPTIONS = ['timeout', 'signal'] as const
 
-/** What to call when a signal aborts. */
+/** The abort callbacks registered for each signal. */
 const abortCallbacks = new WeakMap<AbortSignal, Set<() => void>>()
 
 /**
- * Calls `callback` when the signal aborts, until {@link ignoreAbort}. All callbacks of a signal share one listener:
- * Node.js warns of a memory leak if a signal has more than ten, and a program may give one signal to many calls.
+ * Calls `callback` when the signal aborts, unless it is removed with {@link ignoreAbort}. All of a signal's callbacks
+ * share one listener: Node.js warns of a memory leak if a signal has more than ten, and an application may pass one
+ * signal to many calls.
  */
 export function listenToAbort(signal: AbortSignal | undefined, callback: () => void): void {
   if (signal === undefined || signal.aborted) return
@@ -26,6 +30,7 @@ export function listenToAbort(signal: AbortSignal | undefined, callback: () => v
     known.add(callback)
     return
   }
+
   const callbacks = new Set([callback])
   abortCallbacks.set(signal, callbacks)
   const run = (): void => {
@@ -46,7 +51,7 @@ export interface Deferred<T> {
   reject(reason: unknown): void
 }
 
-/** As `Promise.withResolvers` of newer versions of Node.js. */
+/** Equivalent to `Promise.withResolvers`, which older Node.js versions lack. */
 export function deferred<T = void>(): Deferred<T> {
   let resolve!: Deferred<T>['resolve']
   let reject!: Deferred<T>['reject']
@@ -64,8 +69,8 @@ type Work<T> = Promise<T> | ((signal: AbortSignal) => Promise<T>)
  * Settles as `work` does, or rejects when `timeout` ms have passed or the signal aborts. The signal that `work` gets
  * aborts in both cases. The timer keeps the process alive.
  *
- * @param late the error after `timeout` ms, or the start of its message: `'no answer'` makes an `ERR_TIMEOUT` that says
- *   "no answer within 5000 ms"
+ * @param onTimeout a function that creates the timeout error, or a message prefix: `'no answer'` produces an
+ *   `ERR_TIMEOUT` with the message "no answer within 5000 ms"
  * @throws OptionError if `timeout` is not a number of milliseconds
  */
 export async function withTimeout<T>(
@@ -78,12 +83,14 @@ export async function withTimeout<T>(
   const onTime = (): void => {
     limit.abort(typeof late === 'function' ? late() : new TsunagiError('ERR_TIMEOUT', `${late} within ${timeout} ms`))
   }
+
   let timer: Timer | undefined
   if (signal?.aborted) onAbort()
   else if (typeof timeout !== 'number' || !(timeout >= 0)) {
     limit.abort(new OptionError('timeout', timeout, 'milliseconds'))
   } else if (timeout !== Number.POSITIVE_INFINITY) timer = clock.after(timeout, onTime, { keepAlive: true })
   listenToAbort(signal, onAbort)
+
   try {
     return await abortable(work, limit.signal)
   } finally {
@@ -99,11 +106,13 @@ export async function abortable<T>(work: Work<T>, signal: AbortSignal): Promise<
     if (typeof work !== 'function') work.catch(() => {})
     throw signal.reason
   }
+
   let onAbort = (): void => {}
   const aborted = new Promise<never>((_, reject) => {
     onAbort = () => reject(signal.reason)
   })
   listenToAbort(signal, onAbort)
+
   try {
     return await Promise.race([typeof work === 'function' ? work(signal) : work, aborted])
   } finally {
@@ -112,10 +121,10 @@ export async function abortable<T>(work: Work<T>, signal: AbortSignal): Promise<
 }
 
 /**
- * Resolves when `test` returns true. It is called now, and each time `follow` reports a change. Rejects with what
- * `test` throws, or with the signal's reason.
+ * Resolves when `test` returns true. `test` is called immediately and whenever `subscribe` reports a change. Rejects if
+ * `test` throws or the signal aborts.
  *
- * @param follow calls its argument after each change, until the function that it returns is called
+ * @param subscribe registers a change listener and returns a function that removes it
  */
 export async function until(
   test: () => boolean,
@@ -134,6 +143,7 @@ export async function until(
     stop = follow(check)
     check()
   })
+
   try {
     await abortable(isTrue, signal)
   } finally {

@@ -8,11 +8,11 @@ import type { Logger } from '../base/logger.ts'
 import { checkNodeName, isLoopbackHost } from '../base/node-name.ts'
 import { syncResult } from '../base/promise-like.ts'
 
-/** Which nodes may connect to this one, in either direction. Their cookie is checked as well. */
+/** The nodes that may be connected to this node, in either direction. The cookie is checked in addition. */
 export class AllowList {
   readonly #logger: Logger
   readonly #test: ((name: string) => boolean) | undefined
-  /** Undefined: every node, unless there is a function. */
+  /** The allowed names. If undefined, the predicate decides; if there is no predicate either, every node is allowed. */
   #names: Set<string> | undefined
 
   constructor(option: readonly string[] | ((name: string) => boolean) | undefined, logger: Logger) {
@@ -22,14 +22,17 @@ export class AllowList {
   }
 
   /**
-   * Allows these nodes as well. If every node was allowed before, only these are from now on, as with
-   * `net_kernel:allow/1`. OTP ignores an empty list; here it allows no node. Links that are up stay.
+   * Adds nodes to the allow list. If every node was allowed before, only the listed nodes are allowed from now on, as
+   * with `net_kernel:allow/1`. Unlike in OTP, which ignores an empty list, an empty list allows no nodes. Existing
+   * connections are not affected.
    */
   add(names: readonly string[]): void {
     this.#names = new Set([...(this.#names ?? []), ...checkNodeNames(names, 'names')])
   }
 
-  /** The function allows a node by returning `true`. Anything else, such as a promise or an error, refuses it. */
+  /**
+   * The predicate must return `true` to allow a node. Anything else, including a promise or an exception, rejects it.
+   */
   allows(name: string): boolean {
     if (this.#names?.has(name) === true) return true
     if (this.#test === undefined) return this.#names === undefined
@@ -55,7 +58,7 @@ export interface Cookie {
   readonly source: 'option' | 'environment' | 'file' | 'random'
 }
 
-/** The cookies of a node: its own, and those set for single peers. */
+/** A node's cookies: its own cookie and any per-peer overrides. */
 export class Cookies {
   /** Where the node's own cookie came from when it started. */
   readonly source: Cookie['source']
@@ -80,8 +83,8 @@ export class Cookies {
   }
 
   /**
-   * Applies from the next handshake on; links that are up stay. With the node's own name it sets the node's own cookie,
-   * as `erlang:set_cookie/2` does.
+   * Sets a peer's cookie for future handshakes; existing connections are not affected. Passing this node's name sets
+   * its own cookie, as `erlang:set_cookie/2` does.
    */
   set(node: string, cookie: string): void {
     if (node === this.#node) this.#own = cookie
@@ -90,9 +93,10 @@ export class Cookies {
 }
 
 /**
- * The cookie of a node: the option, else `TSUNAGI_COOKIE`, else the cookie file, else a random one.
+ * Resolves a node's cookie from the first available source: the option, `TSUNAGI_COOKIE`, the cookie file, or a random
+ * value.
  *
- * @param shares whether to write a random cookie to a file, as `erl` does, for other nodes of this user
+ * @param persist whether to write a random cookie to a file, as `erl` does, so that this user's other nodes can use it
  * @throws OptionError for an unusable `TSUNAGI_COOKIE`
  * @throws TsunagiError `ERR_COOKIE_FILE` when the file exists but cannot be used
  */
@@ -102,22 +106,24 @@ export async function findCookie(option: string | undefined, shares = false): Pr
   if (environment !== undefined && environment !== '') {
     return { value: checkCookie(environment, 'TSUNAGI_COOKIE'), source: 'environment' }
   }
+
   let temporary: string | undefined
   for (const path of cookieFiles()) {
     const value = await readCookieFile(path)
     if (value === undefined) continue
     if (!shares || path !== temporaryCookieFile()) return { value, source: 'file' }
-    // The system deletes temporary files after some days. Nodes that start later must find the same cookie.
+    // The OS eventually deletes temporary files. Try to persist this cookie, so that nodes started later still find it.
     temporary = value
   }
+
   const created = shares ? await createCookieFile(temporary) : undefined
   return created === undefined ? { value: randomCookie(), source: 'random' } : { value: created.cookie, source: 'file' }
 }
 
 /**
- * Writes a cookie to a file that other nodes of the same user read: in the home directory, or else in the
- * directory for temporary files. If another process was faster, its cookie is returned. Returns undefined when no file
- * can be written.
+ * Writes a cookie file for the user's other nodes to read, in the home directory or, failing that, the temp directory.
+ * If another process created the file first, returns that process's cookie. Returns undefined if no file can be
+ * written.
  */
 export async function createCookieFile(
   value = randomCookie(),
@@ -149,12 +155,15 @@ function temporaryCookieFile(): string {
   return join(tmpdir(), `${COOKIE_FILE}-${process.getuid?.() ?? process.env.USERNAME ?? ''}`)
 }
 
-/** 39 random bytes in base64url, as Livebook and KantanCluster make them. */
+/** Generates a cookie from 39 random bytes in base64url, as Livebook and KantanCluster do. */
 export function randomCookie(): string {
   return `c_${randomBytes(39).toString('base64url')}`
 }
 
-/** `~/.erlang.cookie`, then `$XDG_CONFIG_HOME/erlang/.erlang.cookie`, as in OTP's `auth`, then our own. */
+/**
+ * The cookie files in lookup order: `~/.erlang.cookie` and `$XDG_CONFIG_HOME/erlang/.erlang.cookie`, as in OTP's
+ * `auth`, then Tsunagi's fallback in the temp directory.
+ */
 function cookieFiles(): string[] {
   const config = process.env.XDG_CONFIG_HOME || homeFile('.config')
   const files = [homeFile(COOKIE_FILE), config && join(config, 'erlang', COOKIE_FILE), temporaryCookieFile()]
@@ -162,36 +171,39 @@ function cookieFiles(): string[] {
 }
 
 /**
- * Reads a cookie file as OTP's `auth` does: printable ASCII with any blanks around it, followed only by blanks and line
- * ends. Both sides of a link compute their digests from this text, so they must read the same.
+ * Reads a cookie file the way OTP's `auth` does: printable ASCII, including surrounding spaces, followed only by spaces
+ * and line breaks. Both nodes compute their handshake digests from this string, so they must parse it identically.
  */
 async function readCookieFile(path: string): Promise<string | undefined> {
   let text: string
   let mode: number
   try {
     const file = await stat(path)
-    // Any user can create files in the directory for temporary files.
+    // Any user can create files in the temp directory, so only trust a file there if this user owns it.
     const isForeign = process.getuid !== undefined && file.uid !== process.getuid()
     if (isForeign && path === temporaryCookieFile()) return undefined
     mode = file.mode
     text = await readFile(path, 'latin1')
   } catch (cause) {
     const { code, syscall } = cause as NodeJS.ErrnoException
-    // A program that runs as another user than the one who started it may still have that user's HOME.
+    // A process that has switched users may still have the original user's HOME.
     const isElsewhere = code === 'EACCES' && syscall === 'stat'
     if (code === 'ENOENT' || code === 'ENOTDIR' || isElsewhere) return undefined
     throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} cannot be read`, { cause })
   }
+
   if (process.platform !== 'win32' && (mode & 0o077) !== 0) {
     const reason = 'can be read by other users; Erlang refuses such a file. Run chmod 400 on it'
     throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} ${reason}`)
   }
+
   const cookie = /^[ -~]*/.exec(text)?.[0] ?? ''
   if (/[^ \r\n]/.test(text.slice(cookie.length))) {
     const reason = 'is not one line of printable ASCII characters without a byte order mark; Erlang refuses it'
     throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} ${reason}`)
   }
   if (cookie.trim() === '') throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} is empty`)
+
   try {
     return checkCookie(cookie, 'cookie')
   } catch (cause) {
@@ -199,7 +211,7 @@ async function readCookieFile(path: string): Promise<string | undefined> {
   }
 }
 
-/** Accepts the cookies that OTP can use: 1 to 255 characters of ISO 8859-1. Errors do not show the cookie. */
+/** Validates that OTP can use a cookie: 1 to 255 ISO 8859-1 characters. Error messages never include the cookie. */
 export function checkCookie(value: unknown, option: string): string {
   const flaw = typeof value === 'string' ? flawOf(value) : `a ${typeof value}`
   if (flaw === undefined) return value as string
@@ -218,29 +230,31 @@ function flawOf(cookie: string): string | undefined {
 /** How a node can be reached. */
 export interface Exposure {
   readonly listening: { readonly host: string; readonly port: number } | undefined
-  /** Whether its links are encrypted. */
+  /** Whether connections are encrypted. */
   readonly tls: boolean
-  /** All cookies that open a connection to it. */
+  /** Every cookie that the node accepts. */
   readonly cookies: Iterable<string>
 }
 
-/** Random cookies of this length or more cannot be guessed: 16 letters have 75 bits. Erlang makes 20. */
+/** A random cookie of at least this length cannot be guessed: 16 letters carry 75 bits. Erlang generates 20. */
 const SHORT = 16
 /** Words that every password list contains. */
 const WORDS =
   /changeme|chocolate|cluster|cookie|default|elixir|erlang|kubernetes|monster|node|passw(?:or)?d|phoenix|production|secret|super|tsunagi/g
 
 /**
- * Warns when a node starts that other machines can reach without TLS, or with a cookie that can be guessed. On loopback
- * neither is a risk.
+ * Warns at startup if other machines can reach the node without TLS or with a guessable cookie. Neither is a risk on
+ * loopback.
  */
 export function warnOfExposure(logger: Logger, { listening, tls, cookies }: Exposure): void {
   if (listening === undefined || isLoopbackHost(listening.host)) return
   const where = `${listening.host} port ${listening.port}`
+
   if (!tls) {
     const text = `listens on ${where} without TLS: anyone on the network path can read and change the traffic. Use a network you trust, or the option tls`
     logger.warn({ ...listening }, text)
   }
+
   for (const cookie of cookies) {
     if (!isWeak(cookie)) continue
     const text = `listens on ${where} with a cookie that can be guessed: use a random one of ${SHORT} characters or more`
@@ -248,7 +262,7 @@ export function warnOfExposure(logger: Logger, { listening, tls, cookies }: Expo
   }
 }
 
-/** Whether a cookie is short, not counting common words, or has few different characters. */
+/** Whether a cookie is too short once common words are removed, or has too few distinct characters. */
 export function isWeak(cookie: string): boolean {
   return cookie.toLowerCase().replace(WORDS, '').length < SHORT || new Set(cookie).size < 6
 }

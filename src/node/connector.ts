@@ -9,17 +9,17 @@ import { type Atom, atom } from '../term/index.ts'
 import type { Dial, DialGate, Dialled, OnReached, Turn } from './dial.ts'
 import type { Nameless } from './nameless.ts'
 
-/** After a link that was up this long, in milliseconds, the backoff starts from the beginning. */
+/** If a link stays up this long, the reconnect backoff is reset. */
 const STABLE = 1000
 
-/** Abort reason of a dial that gave way to the peer's own. */
+/** The abort reason for a dial that yielded to the peer's incoming dial. */
 const YIELD = Symbol('yield')
 /** Abort reason of a dial that is no longer needed. */
 const GIVEN_UP = Symbol('given up')
 
 /**
- * `learned`: only other nodes reported the name. `firm`: the user or a topology named it. `once`: the same, but it is
- * not dialled again.
+ * `learned`: the name was only reported by other nodes. `firm`: the user or a topology asked for the peer. `once`: like
+ * `firm`, but without automatic reconnects.
  */
 type InterestKind = 'firm' | 'learned' | 'once'
 
@@ -31,12 +31,12 @@ interface Interest {
 const NONE: readonly Interest[] = []
 
 /**
- * The connection to one peer: its link, the dial under way, when the next dial is due, and why the last one failed.
- * Topologies, `connectTo` and the mesh register an interest in the peer, and withdraw it later. While there is an
- * interest, a lost link is dialled again, however often that takes.
+ * Manages the connection to one peer: its link, the dial in progress, the next retry, and the last error. Topologies,
+ * `connectTo` and the mesh register an interest in the peer and withdraw it later. As long as there is an interest, the
+ * connector keeps trying to restore a lost link.
  *
- * A node that knows thousands of names has a connector for each, and most of them wait for their turn to dial. Parts
- * that few connectors need are therefore created on first use.
+ * A node may know thousands of names and has a connector for each, most of them waiting for their turn to dial. Rarely
+ * needed state is therefore created lazily.
  */
 export class Connector implements Turn {
   readonly peer: Atom
@@ -44,37 +44,39 @@ export class Connector implements Turn {
   port: number | undefined
   /** Whether the peer is known to be a Tsunagi node. */
   ours = false
-  /** The peer's process, if the peer has no name of its own. */
+  /** Information about the peer's OS process, if the peer's name was generated automatically. */
   nameless: Nameless | undefined
   /**
-   * The peer has announced that it will close the link: `now`, or `soon`, when its running calls have ended. Kept after
-   * the link is gone, until there is a new one.
+   * Set when the peer has announced that it will disconnect: `now`, or `soon` (once its running calls have finished).
+   * The value is kept until a new link is established.
    */
   leaving: 'soon' | 'now' | undefined
   /** Why the last dial failed; undefined after a success. */
   lastError: ConnectError | undefined
-  /** The kinds of failure since the last link that were logged. Each is a warning only once. */
+  /** The kinds of failure logged since the last link. Each kind is logged as a warning only once. */
   failures: readonly string[] | undefined
-  /** How many links there have been. */
+  /** The number of links established so far. */
   ups = 0
-  /** Why and when, by the clock, the last link was lost; undefined while there is one, and before the first. */
+  /** Why and when (in clock time) the last link was lost. Undefined while connected and before the first link. */
   lost: { readonly reason: LinkDownReason; readonly at: number } | undefined
   readonly #options: ConnectorOptions
   #interests = NONE
   #link: Link | undefined
   #upSince = 0
-  /** The queue in which it waits for its turn to dial. */
+  /** The gate queue in which this connector is waiting to dial. */
   #queued: 'firm' | 'learned' | undefined
-  /** The dial under way. */
+  /** The dial in progress. */
   #dial: AbortController | undefined
-  /** Whether the peer has got this node's name by our dial. */
+  /** Whether the current dial has reached the peer, which then learns this node's name. */
   #isNamed = false
-  /** Runs while it waits for the peer's own dial. */
+  /** A timer that runs while waiting for the peer's incoming dial. */
   #yielded: Timer | undefined
-  /** The peer's own dial brought no link, so that ours does not give way again. */
+  /** Set after the peer's incoming dial failed to produce a link, so that our next dial doesn't yield again. */
   #insists = false
   #redial: Redial | undefined
-  /** In our last dial the host accepted the connection, but the node did not answer: it hangs, or is very busy. */
+  /**
+   * Whether the last dial timed out after the host accepted the connection, which suggests a hung or overloaded node.
+   */
   #isSilent = false
   /** Like `#isSilent`, but kept while the next dial is in progress. */
   #wasSilent = false
@@ -91,7 +93,7 @@ export class Connector implements Turn {
     return this.#link
   }
 
-  /** When the link came up, by the clock; undefined without a link. */
+  /** When the link came up, in clock time. Undefined if there is no link. */
   get upSince(): number | undefined {
     return this.#link === undefined ? undefined : this.#upSince
   }
@@ -112,19 +114,19 @@ export class Connector implements Turn {
   }
 
   /**
-   * Whether the peer may know of a dial of ours. One that has not reached it does not count: if the peer's dial were
-   * refused because of it, the peer would wait for nothing.
+   * Whether the peer may have seen our dial. A dial that has not reached the peer is ignored: if we rejected the peer's
+   * dial because of it, the peer could wait for a connection that never arrives.
    */
   get dialling(): boolean {
     return this.#dial !== undefined && (this.#isNamed || this.#insists)
   }
 
-  /** Whether a dial of ours is queued or under way, or the peer's own dial took precedence over it. */
+  /** Whether our dial is queued or in progress, or has yielded to the peer's incoming dial. */
   get pending(): boolean {
     return this.#queued !== undefined || this.#dial !== undefined || this.#yielded !== undefined
   }
 
-  /** Whether it is the first dial that is pending. */
+  /** Whether the first connection attempt is still pending. */
   get isNew(): boolean {
     return this.pending && this.ups === 0 && this.lastError === undefined
   }
@@ -143,7 +145,7 @@ export class Connector implements Turn {
     return this.#link === undefined && this.wanted && !this.#barred && this.leaving === undefined
   }
 
-  /** Whether `disconnect` has stopped automatic redialling. `connect` and a new link resume it. */
+  /** Whether `disconnect` has stopped automatic reconnects. `connect` and a new link re-enable them. */
   get barred(): boolean {
     return this.#barred
   }
@@ -161,9 +163,9 @@ export class Connector implements Turn {
   }
 
   /**
-   * Keeps the peer connected on behalf of `interest`. Does not undo `disconnect`. With a `firm` interest, dialling
-   * never stops; with a `learned` one, it stops after a permanent failure (cookie, not allowed). With `once`, there is
-   * one dial for each call.
+   * Keeps the peer connected on behalf of `interest`. Does not undo `disconnect`. A `firm` interest retries forever. A
+   * `learned` interest stops retrying after a permanent failure (wrong cookie, not allowed). A `once` interest makes
+   * one attempt per call.
    */
   want(interest: string, kind: InterestKind = 'firm'): void {
     if (!this.#interests.some((it) => it.name === interest && it.kind === kind)) {
@@ -172,7 +174,7 @@ export class Connector implements Turn {
     if (this.#link === undefined && this.retryIn === undefined && !this.#barred) this.#seek()
   }
 
-  /** Withdraws an interest. A link that is up stays; a dial is aborted unless something else waits for it. */
+  /** Withdraws an interest. An existing link stays up; a pending dial is aborted unless something else needs it. */
   unwant(interest: string): void {
     this.#interests = this.#without(interest)
     if (this.wanted) return
@@ -186,7 +188,7 @@ export class Connector implements Turn {
     for (const interest of this.interests) this.unwant(interest)
   }
 
-  /** Connects now, and undoes `disconnect`. Resolves at once if there is a link; joins a dial that is under way. */
+  /** Connects now, undoing `disconnect`. Resolves immediately if there is a link, and joins any dial in progress. */
   connect(): Promise<Link> {
     this.#barred = false
     if (this.#link !== undefined) return Promise.resolve(this.#link)
@@ -196,7 +198,7 @@ export class Connector implements Turn {
     return connected
   }
 
-  /** Closes the link, if any, and stops automatic redialling. */
+  /** Closes the link, if any, and stops automatic reconnects. */
   disconnect(): void {
     this.#barred = true
     this.#redial?.cancel()
@@ -205,21 +207,22 @@ export class Connector implements Turn {
     this.#settle()
   }
 
-  /** Discovery has found the peer again: dials now instead of at the end of the backoff. */
+  /** Dials immediately instead of waiting out the backoff. Called when discovery finds the peer again. */
   retryNow(): void {
     this.#redial?.reset()
     if (this.#link === undefined && this.wanted && !this.#barred) this.#seek()
   }
 
   /**
-   * Keeps a signal until there is a link, and dials. Returns false if too many signals wait already. With `must` the
-   * signal is always kept: the caller relies on its effect, as with a link or a monitor.
+   * Queues a signal until there is a link, and dials. Returns false if the queue is full. With `force`, the signal is
+   * always queued because the caller relies on its effect, as with a process link or a monitor.
    */
   hold(signal: Held, must = false): boolean {
     if (this.#link !== undefined) {
       signal(this.#link)
       return true
     }
+
     if (!must && (this.#waiters?.held ?? 0) >= this.#options.dialQueue) return false
     this.#waiters ??= new LinkWaiters()
     this.#waiters.hold(signal)
@@ -238,7 +241,7 @@ export class Connector implements Turn {
     void this.#run(new AbortController(), dial)
   }
 
-  /** Aborts our own dial in favour of the peer's. Callers that wait for it get the peer's link. */
+  /** Aborts our dial in favor of the peer's. Callers waiting for our dial get the resulting link instead. */
   yieldDial(): void {
     const dial = this.#dial
     if (dial === undefined || this.#insists) return
@@ -247,24 +250,26 @@ export class Connector implements Turn {
     this.#awaitPeer()
   }
 
-  /** The peer's own dial has ended without a link. */
+  /** Called when the peer's incoming dial has failed to produce a link. */
   peerGaveUp(): void {
     if (this.#yielded !== undefined && !this.#isAccepting) this.#insist()
   }
 
-  /** Takes over a connection after its handshake, whichever side dialled. It replaces an existing link. */
+  /** Adopts a connection after its handshake, whichever side initiated it. Replaces any existing link. */
   take(dialled: Dialled): Link {
-    // If our own dial went on, it could only bring a second link.
+    // Letting our own dial continue could only produce a duplicate link.
     this.#stopDial()
     this.#yielded?.cancel()
     this.#yielded = undefined
     this.#insists = false
     this.#link?.close('replaced')
+
     // The name may now belong to another kind of node.
     this.ours = dialled.ours
     this.nameless = undefined
     this.leaving = undefined
     const link = this.#options.createLink(dialled, this)
+
     this.#link = link
     this.#upSince = this.#options.clock.now()
     this.#barred = false
@@ -273,6 +278,7 @@ export class Connector implements Turn {
     this.ups++
     this.lost = undefined
     this.#redial?.cancel()
+
     const waiters = this.#waiters
     this.#waiters = undefined
     waiters?.send(link, (error) => this.#options.onUnsent(this, error))
@@ -301,25 +307,28 @@ export class Connector implements Turn {
     this.#link?.close('disconnect')
   }
 
-  /** Queues a dial at the gate, unless one is queued or under way. */
+  /** Queues a dial at the gate, unless one is queued or in progress. */
   #seek(): void {
-    // Peers that hang are dialled last: several of them would hold up all others.
+    // Dial unresponsive peers last, since a few of them could delay every other dial.
     const canWait = this.onlyLearned || this.#isSilent
     const kind = this.#waiters !== undefined || !canWait ? 'firm' : 'learned'
     const isPromoted = this.#queued === 'learned' && kind === 'firm'
     if (this.pending && !isPromoted) return
+
     const { gate } = this.#options
     if (isPromoted) gate.leave(this)
     this.#queued = undefined
     this.#redial?.cancel()
+
     const refusal = this.#options.refusal(this)
     if (refusal !== undefined) return this.#refuse(refusal)
     if (this.#isAccepting) return this.#awaitPeer()
+
     this.#queued = kind
     gate.enter(this, kind === 'learned')
   }
 
-  /** Fails like a dial, but only after the caller has its promise or monitor. */
+  /** Fails the dial asynchronously, so that the caller has its promise or monitor before the failure arrives. */
   #refuse(refusal: ConnectError): void {
     const dial = new AbortController()
     this.#dial = dial
@@ -330,12 +339,14 @@ export class Connector implements Turn {
     this.#dial = dial
     this.#isNamed = false
     this.#isSilent = false
+
     let isReached = false
     const onReached: OnReached = (by) => {
       isReached = by !== undefined
       if (this.#dial === dial) this.#isNamed = by === 'peer'
       reached(isReached)
     }
+
     let dialled: Dialled
     try {
       dialled = await this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached)
@@ -345,6 +356,7 @@ export class Connector implements Turn {
       if (!dial.signal.aborted) this.#wasSilent = this.#isSilent
       return this.#dialFailed(dial, error)
     }
+
     done()
     if (dial.signal.aborted) {
       dialled.established.carrier.destroy()
@@ -355,7 +367,7 @@ export class Connector implements Turn {
   }
 
   #dialFailed(dial: AbortController, error: unknown): void {
-    // A dial that was aborted has been reported already.
+    // An aborted dial has already been reported.
     if (this.#dial !== dial) return
     this.#dial = undefined
     if (isSimultaneous(error) && !this.#insists) return this.#awaitPeer()
@@ -363,17 +375,20 @@ export class Connector implements Turn {
     this.#failed(asConnectError(error, this.peer.name))
   }
 
-  /** Whether the peer's own dial is to be awaited. Two connections at once would end each other. */
+  /** Whether to wait for the peer's incoming dial. Two simultaneous connections would replace each other. */
   get #isAccepting(): boolean {
     return !this.#insists && this.#options.dialler.isAccepting(this.peer.name)
   }
 
-  /** Waits for the link that the peer's own dial is about to make. */
+  /** Waits for the link that the peer's incoming dial is about to establish. */
   #awaitPeer(): void {
     this.#yielded = this.#options.clock.after(this.#options.patience, () => this.#insist())
   }
 
-  /** Dials after the peer's own dial has brought no link. Anybody could hold up ours, if it gave way each time. */
+  /**
+   * Dials without yielding, after the peer's incoming dial has failed. If we always yielded, any client that claimed
+   * the peer's name could block our dial indefinitely.
+   */
   #insist(): void {
     this.#yielded?.cancel()
     this.#yielded = undefined
@@ -382,7 +397,7 @@ export class Connector implements Turn {
     this.#seek()
   }
 
-  /** Aborts the dial and rejects the callers that wait for it. A later `connect` dials again. */
+  /** Aborts the dial and rejects the callers waiting for it. A later `connect` dials again. */
   #giveUp(): void {
     if (!this.pending) return
     const error = dialAborted(this.peer.name)
@@ -424,7 +439,7 @@ export class Connector implements Turn {
     return this.#interests.filter(({ name }) => name !== interest)
   }
 
-  /** Lets the node drop this connector when it has nothing left to remember. A `disconnect` is remembered. */
+  /** Lets the node discard this connector once it has no state worth keeping. It is kept after a `disconnect`. */
   #settle(): void {
     const isBusy = this.#link !== undefined || this.pending || this.#waiters !== undefined
     if (!isBusy && !this.wanted && !this.#barred) this.#options.onIdle(this)
@@ -432,18 +447,18 @@ export class Connector implements Turn {
 }
 
 /**
- * `connecting`: a dial is under way, or about to start. `waiting`: the next dial is due later. `barred`: `disconnect`
- * was called. `idle`: it is not dialled.
+ * `connecting`: a connection attempt is in progress or about to start. `waiting`: the next attempt is scheduled.
+ * `barred`: `disconnect` was called. `idle`: no attempt is planned.
  */
 export type ConnectorState = 'connected' | 'connecting' | 'waiting' | 'barred' | 'idle'
 
-/** Makes connections to the nodes of these names. */
+/** Opens connections to nodes by name. */
 export interface Dialler {
   /** Finds a node, connects, and runs the handshake. Rejects with a ConnectError, or the signal's reason. */
   dial(name: string, port: number | undefined, signal: AbortSignal, reached: OnReached): Promise<Dialled>
-  /** Whether a node has dialled this one and was let in, but has not connected yet. */
+  /** Whether an incoming handshake from the node has been admitted but has not completed yet. */
   isAccepting(name: string): boolean
-  /** Ends such dials. */
+  /** Aborts the node's incomplete incoming handshakes. */
   dismiss(name: string): void
 }
 
@@ -451,35 +466,35 @@ export interface Dialler {
 export interface ConnectorEvents {
   onUp(connector: Connector, link: Link): void
   onDown(connector: Connector, link: Link, reason: LinkDownReason, error: Error | undefined): void
-  /** A dial failed, and `dropped` signals that waited for it are lost. */
+  /** Called when a dial fails. `dropped` is the number of queued signals that were lost. */
   onFailed(connector: Connector, error: ConnectError, dropped: number): void
-  /** A signal that waited for the link could not be sent and is lost. */
+  /** Called when a queued signal could not be sent over the new link and was lost. */
   onUnsent(connector: Connector, error: unknown): void
 }
 
-/** What all connectors of a node share. `onUp` opens the link. */
+/** Options shared by all of a node's connectors. `onUp` opens the link. */
 export interface ConnectorOptions extends ConnectorEvents {
   readonly dialler: Dialler
   readonly clock: Clock
   /** Dials wait here for their turn. */
   readonly gate: DialGate
-  /** How many signals may wait for one peer while it is dialled. */
+  /** The maximum number of signals queued for a peer while connecting. */
   readonly dialQueue: number
-  /** How long to wait for a peer's own dial that took precedence over ours, in milliseconds. */
+  /** How long to wait for a peer's incoming dial after yielding to it, in milliseconds. */
   readonly patience: number
-  /** Returns why the peer may not be dialled at all. */
+  /** Returns an error if dialing the peer is not allowed. */
   refusal(connector: Connector): ConnectError | undefined
   createLink(dialled: Dialled, connector: Connector): Link
-  /** The connector is no longer needed. */
+  /** Called when the connector is no longer needed. */
   onIdle(connector: Connector): void
 }
 
-/** Whether the peer refused our dial because its own dial takes precedence. */
+/** Whether the peer rejected our dial because its own dial takes precedence. */
 export function isSimultaneous(error: unknown): boolean {
   return error instanceof ConnectError && error.code === 'ERR_CONNECT_SIMULTANEOUS'
 }
 
-/** Whether the peer, or the EPMD of its host, did not answer in time. */
+/** Whether the peer or its host's EPMD timed out. */
 export function isTimeout(error: unknown): boolean {
   if (!(error instanceof ConnectError)) return false
   return (
@@ -487,7 +502,7 @@ export function isTimeout(error: unknown): boolean {
   )
 }
 
-/** This node has aborted its dial. */
+/** Creates the error for a dial that this node aborted. */
 export function dialAborted(name: string): ConnectError {
   return new ConnectError('ERR_CONNECT_CLOSED', name, `${name}: the dial was aborted because this node disconnects`)
 }
@@ -499,7 +514,7 @@ export function asConnectError(error: unknown, name: string): ConnectError {
   return new ConnectError('ERR_CONNECT_CLOSED', name, reason, { cause: error })
 }
 
-/** Schedules the next dial to a peer, after growing delays. */
+/** Schedules reconnect attempts with exponential backoff. */
 export class Redial {
   readonly #clock: Clock
   readonly #backoff = new Backoff()
@@ -515,7 +530,7 @@ export class Redial {
     return this.#timer === undefined ? undefined : Math.max(0, this.#at - this.#clock.now())
   }
 
-  /** Calls `dial` after the next delay, unless a dial is scheduled already. */
+  /** Calls `dial` after the next delay, unless a dial is already scheduled. */
   schedule(dial: () => void): void {
     if (this.#timer !== undefined) return
     const delay = this.#backoff.next()
@@ -532,21 +547,21 @@ export class Redial {
     this.#timer = undefined
   }
 
-  /** Starts again with short delays. */
+  /** Resets the backoff. */
   reset(): void {
     this.#backoff.reset()
   }
 }
 
-/** A signal that waits for a link, and is then sent over it. */
+/** A queued signal: a function that sends it once the link is up. */
 export type Held = (link: Link) => void
 
-/** The signals and callers that wait for the link to a peer. */
+/** The signals and callers waiting for the link to a peer. */
 export class LinkWaiters {
   readonly #held: Held[] = []
   #connected: Deferred<Link> | undefined
 
-  /** How many signals wait. */
+  /** The number of queued signals. */
   get held(): number {
     return this.#held.length
   }
@@ -561,7 +576,7 @@ export class LinkWaiters {
     this.#held.push(signal)
   }
 
-  /** Sends the waiting signals in order. If one cannot be sent, the others still are. */
+  /** Sends the queued signals in order. A signal that fails does not prevent the rest from being sent. */
   send(link: Link, onUnsent: (error: unknown) => void): void {
     for (const signal of this.#held.splice(0)) {
       try {

@@ -12,12 +12,14 @@ import { listenTcp, type TcpListener } from '../link/tcp.ts'
 import type { TlsTransport } from '../link/tls.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 
-/** Receives the connections that come in. */
+/** Receives incoming connections. */
 export type ConnectionHandler = Pick<Listener, 'accept' | 'admits'>
 
 /** Makes a node reachable: its listener, and its registration with EPMD. A node that does not listen has neither. */
 export class Endpoint {
-  /** This incarnation of the node, u32: assigned by EPMD, or else random. */
+  /**
+   * The u32 that identifies this incarnation of the node. Assigned by EPMD, or random if the node is not registered.
+   */
   readonly creation: number
   readonly #tcp: TcpListener | undefined
   readonly #registration: Registration | undefined
@@ -25,7 +27,7 @@ export class Endpoint {
   /**
    * Listens and registers. `handler` may get connections before this resolves.
    *
-   * @throws TsunagiError `ERR_LISTEN`, `ERR_NAME_TAKEN`, `ERR_EPMD_…`; the port and the name are free again then
+   * @throws TsunagiError `ERR_LISTEN`, `ERR_NAME_TAKEN`, `ERR_EPMD_…`, after releasing the port and the name
    */
   static async open(options: ResolvedNodeOptions, handler: ConnectionHandler, tls?: TlsTransport): Promise<Endpoint> {
     const tcp = await listen(options, handler, tls)
@@ -55,19 +57,19 @@ export class Endpoint {
     return this.#registration?.serving !== undefined
   }
 
-  /** Frees port and name. Idempotent. */
+  /** Releases the port and the name. Idempotent. */
   async close(): Promise<void> {
     await Promise.all([this.#tcp?.close(), this.#registration?.close()])
   }
 }
 
-/** The name of a peer on `host` that asked for one, in OTP's form: twelve characters. */
+/** Generates an identity for a peer on `host` that requested a dynamic name: twelve characters, as in OTP. */
 export function randomIdentity(host: string): Identity {
   const alive = Array.from({ length: 12 }, () => randomInt(36).toString(36).toUpperCase()).join('')
   return { name: `${alive}@${host}`, creation: randomCreation() }
 }
 
-/** Not 0 to 3: older nodes use these numbers for their own creations. */
+/** Excludes 0 to 3, which older nodes use as creations. */
 function randomCreation(): number {
   return randomInt(4, 2 ** 32)
 }
@@ -79,15 +81,17 @@ async function listen(
   tls: TlsTransport | undefined,
 ): Promise<TcpListener | undefined> {
   if (where === false) return undefined
+
   const host = where.host ?? (await addressOfHost(name.host))
   const onError = (error: Error): void => logger.warn({ err: error }, `cannot accept connections: ${error.message}`)
   const onCarrier = (carrier: Carrier): void => handler.accept(carrier)
   const admits = (address: string): boolean => handler.admits(address)
   const carry = tls && { carry: (socket: Socket) => tls.accept(socket) }
+
   const [first, last] = where.ports
   let taken: unknown
   for (let port = first; port <= last; port++) {
-    // A range can include the EPMD's port, so that one rule of a firewall is enough for both.
+    // The range may include EPMD's port, so that a single firewall rule can cover both.
     if (port === resolvedEpmd?.port && first < last) continue
     try {
       return await listenTcp({ host, port, admits, onCarrier, onError, clock, ...carry })
@@ -96,10 +100,11 @@ async function listen(
       taken = error.cause
     }
   }
+
   throw new TsunagiError('ERR_LISTEN', await reasonOf(host, where.ports), { cause: taken })
 }
 
-/** Names the processes that have the ports: one of them may have been forgotten. */
+/** Builds the error message for ports in use. It lists the owning pids, since one of them may be a leftover process. */
 async function reasonOf(host: string, [first, last]: PortRange): Promise<string> {
   const pids = await listeningProcesses(first, last)
   const by = pids.length === 0 ? 'other programs' : `process${pids.length === 1 ? '' : 'es'} ${pids.join(', ')}`

@@ -1,17 +1,17 @@
 /**
- * A process whose node has no name of its own: it was made for this process, so that it never returns after a crash.
- * Another process of the program replaces it.
+ * An OS process whose node name was generated for it. The name never comes back after a crash; another process of the
+ * same program takes its place under a new name.
  */
 export interface Nameless {
   readonly program: string
-  /** By the clock of this node, also for a process of another machine. */
+  /** The start time on this node's clock, even if the process runs on another machine. */
   readonly startedAt: number
 }
 
-/** A feature with a value: the age of the process in milliseconds, and its program. */
+/** Matches the link feature that carries the process's age in milliseconds and its program name. */
 const FEATURE = /^program:(\d{1,15}):(.+)$/s
 
-/** The feature by which a process introduces itself to other nodes. */
+/** Builds the link feature with which a process announces its program and age to peers. */
 export function namelessFeature({ program, startedAt }: Nameless, now: number): string {
   return `program:${Math.round(now - startedAt)}:${program}`
 }

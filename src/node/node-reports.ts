@@ -12,31 +12,34 @@ import type { OwnCertificate } from '../link/tls-credentials.ts'
 import type { Atom } from '../term/index.ts'
 import type { Connector } from './connector.ts'
 
-/** Events of a `LocalNode` with their arguments. */
+/** The events that a `LocalNode` emits, and their arguments. */
 export interface LocalNodeEvents {
-  /** A node connected, whichever side dialled. */
+  /** A node connected, regardless of which side initiated the connection. */
   nodeup: [name: string, info: NodeInfo]
-  /** A node disconnected. Links and monitors over the connection have fired already. */
+  /** A node disconnected. Links and monitors over the connection have already fired. */
   nodedown: [name: string, info: NodeInfo & { readonly reason: NodeDownReason }]
-  /** A dial failed. `error.reason` says why. The next dial is due in `retryIn` ms; undefined: there is none. */
+  /**
+   * A connection attempt failed, for the reason in `error.reason`. The next attempt is in `retryIn` ms, or never if
+   * `retryIn` is undefined.
+   */
   'connect-failed': [name: string, error: ConnectError, retryIn: number | undefined]
-  /** Messages that waited for a connection were dropped. */
+  /** Messages that were queued for a connection were dropped. */
   'send-failed': [name: string, dropped: number, error: unknown]
   /**
-   * A certificate of this node, or of an authority that issued it, expires in `daysLeft` days. Emitted when 30, 7, 1
-   * and 0 days are left, and when the node starts with fewer than 30.
+   * This node's certificate, or an issuing CA's certificate, expires in `daysLeft` days. Emitted when 30, 7, 1 and 0
+   * days are left, and when the node starts with fewer than 30.
    */
   'certificate-expiring': [certificate: OwnCertificate, daysLeft: number]
   /**
-   * An incoming connection failed. `error.code` says how, `error.node` which name the peer gave, if it gave one.
-   * `address` is the peer's address.
+   * An incoming connection failed. `error.code` identifies the failure, and `error.node` is the name that the peer
+   * claimed, if any. `address` is the peer's address.
    */
   'accept-failed': [address: string | undefined, error: ConnectError]
   /** The node has closed. */
   close: []
 }
 
-/** What the messages on the diagnostics channels for links have in common. */
+/** The fields common to all messages on the connection diagnostics channels. */
 export interface LinkMessage {
   /** The name of this node. */
   readonly self: string
@@ -55,9 +58,9 @@ type Follower = (name?: string) => void
 
 /** Recorded instead of an error code for the first failure of a node that only other nodes reported. */
 const FIRST_LEARNED = 'learned'
-/** Recorded when a node is lost whose name never returns. */
+/** Recorded when a node with a generated name is lost. That name will never come back. */
 const GONE = 'gone'
-/** Failures to be expected then. All others come from a node that runs. */
+/** The errors that are expected when dialing a node that is gone. Any other error means that the node is running. */
 const ABSENT: ReadonlySet<string> = new Set<ErrorCode>([
   'ERR_CONNECT_CLOSED',
   'ERR_CONNECT_EPMD',
@@ -68,18 +71,18 @@ const ABSENT: ReadonlySet<string> = new Set<ErrorCode>([
   'ERR_CONNECT_TIMEOUT',
 ])
 
-/** How many nodes' failures are remembered after their connectors are gone. */
+/** The maximum number of nodes whose failures are remembered after their connectors are discarded. */
 const MAX_PAST = 1000
 const NONE: readonly string[] = []
 
-/** Reports what happens to a node's links: in its log, to its listeners, on diagnostics channels, and to iterators. */
+/** Reports connection events to the log, event listeners, diagnostics channels and `monitorNodes` iterators. */
 export class NodeReports {
   readonly monitors = new NodeMonitors()
   readonly #self: string
   readonly #node: EventEmitter<LocalNodeEvents>
   readonly #logger: Logger
   readonly #connectionIds = new WeakMap<Link, number>()
-  /** The kinds of failure of the nodes that failed last, by name. They outlive the connectors of these nodes. */
+  /** The kinds of failure seen for recently failing nodes, by name. Entries outlive the nodes' connectors. */
   readonly #past = new Map<string, readonly string[]>()
   readonly #followers = new Callbacks<[name?: string]>()
   #connections = 0
@@ -96,6 +99,7 @@ export class NodeReports {
     const info = this.#infoOf(link)
     connector.failures = undefined
     this.#past.delete(peer.name)
+
     this.#logger.info({ node: peer.name, ...info }, `connected to ${peer.name}`)
     this.#followers.call(peer.name)
     nodeUp.publish({ ...this.#message(peer), ...info })
@@ -103,12 +107,13 @@ export class NodeReports {
     this.monitors.emit({ type: 'nodeup', node: peer.name, info })
   }
 
-  /** When a node leaves in good order, that is logged as information and not as a warning. */
+  /** Reports a lost link. A graceful disconnect is logged at info level rather than as a warning. */
   down(connector: Connector, link: Link, reason: LinkDownReason, error: Error | undefined): void {
     const { leaving, nameless, peer, wanted } = connector
     const info = { ...this.#infoOf(link), reason }
     const log = { node: peer.name, reason, ...(error === undefined ? {} : { err: error }) }
     const text = `lost the connection to ${peer.name}: ${reason}${error === undefined ? '' : ` (${error.message})`}`
+
     const isClosed = reason === 'connection_closed'
     if (isClosed && leaving === undefined && nameless !== undefined) {
       this.#logger.warn(log, `${peer.name} is gone: it was killed or crashed`)
@@ -119,15 +124,16 @@ export class NodeReports {
       const level = isOrderly || reason === 'disconnect' || reason === 'replaced' ? 'info' : 'warn'
       this.#logger[level](log, text)
     }
+
     nodeDown.publish({ ...this.#message(peer), ...info, error })
     this.#emit('nodedown', peer.name, info)
     this.monitors.emit({ type: 'nodedown', node: peer.name, info })
   }
 
   /**
-   * The first failure of each kind is logged as a warning, its repetitions and all failures after a leave as debug. If
-   * only other nodes reported the name, the first failure is debug as well: they may be about to notice that the node
-   * is gone. So are all failures of a node that is known to be gone.
+   * Reports a failed dial. The first failure of each kind is logged as a warning. The following are logged at debug
+   * level: repeats, failures after the peer has left or is known to be gone, and the first failure for a learned name
+   * (the nodes that reported it may not have noticed yet that it is gone).
    */
   failed(connector: Connector, error: ConnectError, dropped: number): void {
     const { leaving, onlyLearned, peer, retryIn } = connector
@@ -136,6 +142,7 @@ export class NodeReports {
     const isExpected = leaving !== undefined || (known.includes(GONE) && ABSENT.has(error.code))
     const level = isExpected || isDoubtful || known.includes(error.code) ? 'debug' : 'warn'
     this.#logger[level]({ node: peer.name, code: error.code, retryIn, err: error }, error.reason)
+
     const kind = isDoubtful ? FIRST_LEARNED : error.code
     this.#remember(connector, known.includes(kind) ? known : [...known, kind])
     dialError.publish({ ...this.#message(peer), error, retryIn })
@@ -143,7 +150,7 @@ export class NodeReports {
     if (dropped > 0) this.unsent(peer, dropped, error, level)
   }
 
-  /** An incoming connection failed. The listener has logged it already. */
+  /** Reports a failed incoming connection, which the listener has already logged. */
   notAccepted(address: string | undefined, error: ConnectError): void {
     acceptError.publish({ self: this.#self, address, error })
     this.#emit('accept-failed', address, error)
@@ -166,7 +173,7 @@ export class NodeReports {
     emit(this.#node, 'close')
   }
 
-  /** Keeps events until {@link release}, because a program cannot listen before `startNode` resolves. */
+  /** Buffers events until {@link release}, because the application cannot add listeners before `startNode` resolves. */
   hold(): void {
     this.#held ??= []
   }
@@ -182,7 +189,10 @@ export class NodeReports {
     else this.#held.push(() => emit<LocalNodeEvents, K>(this.#node, event, ...args))
   }
 
-  /** For waits inside the node. An emitter would warn about many listeners, and users could remove them. */
+  /**
+   * Subscribes internal code to node-up events. An EventEmitter would warn about too many listeners, and users could
+   * remove them.
+   */
   follow(follower: Follower): () => void {
     return this.#followers.add(follower)
   }
@@ -211,14 +221,14 @@ export class NodeReports {
 export interface NodeInfo {
   /** Whether the node is a visible member of the cluster. */
   readonly nodeType: 'visible' | 'hidden'
-  /** Tells connections to the same node apart. */
+  /** Distinguishes successive connections to the same node. */
   readonly connectionId: number
 }
 
 /**
  * Why a node disconnected: one of OTP's reasons (`connection_closed`, `disconnect`, `net_tick_timeout`),
  * `protocol_error` (it sent an invalid distribution message) or `replaced` (it connected again before this node noticed
- * that the old link was dead).
+ * that the old connection was dead).
  */
 export type NodeDownReason = 'connection_closed' | 'disconnect' | 'net_tick_timeout' | 'protocol_error' | 'replaced'
 
@@ -227,14 +237,14 @@ export type NodeEvent =
   | { readonly type: 'nodeup'; readonly node: string; readonly info: NodeInfo }
   | { readonly type: 'nodedown'; readonly node: string; readonly info: NodeInfo & { readonly reason: NodeDownReason } }
 
-/** Options of `node.monitorNodes`. */
+/** Options for `node.monitorNodes`. */
 export interface MonitorNodesOptions {
   /**
-   * Which nodes. Default `'all'`, unlike on the BEAM, because most Tsunagi nodes are hidden.
-   * Source: `net_kernel:monitor_nodes/2`.
+   * The type of nodes to monitor, as in `net_kernel:monitor_nodes/2`. Unlike on the BEAM, the default is `'all'`,
+   * because most Tsunagi nodes are hidden.
    */
   readonly nodeType?: 'visible' | 'hidden' | 'all'
-  /** Ends the iteration. */
+  /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal
 }
 

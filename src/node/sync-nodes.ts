@@ -3,7 +3,7 @@ import { withTimeout } from '../base/wait.ts'
 import type { NodeCore } from './node-core.ts'
 import type { PeerAddress, ResolvedSyncNodes } from './node-options.ts'
 
-/** Not all mandatory nodes of `syncNodes` connected in time. `code` is `ERR_SYNC_NODES`. */
+/** Some of the mandatory `syncNodes` did not connect in time. `code` is `ERR_SYNC_NODES`. */
 export class SyncNodesError extends TsunagiError {
   /** The mandatory nodes that did not connect. */
   readonly missing: readonly string[]
@@ -18,12 +18,12 @@ export class SyncNodesError extends TsunagiError {
   }
 }
 
-/** The interest of a node that waits for others. */
+/** The name of the interest that is registered while waiting for the nodes. */
 const SYNC = 'syncNodes'
 
 /**
- * Dials the nodes listed until each has been connected once, or the time is over. Afterwards they are not kept
- * connected on behalf of this wait. As in OTP, the node itself counts as connected if it is listed.
+ * Dials the listed nodes until each has connected once or the timeout expires. It does not keep them connected
+ * afterward. As in OTP, the local node is treated as connected if it is listed.
  *
  * @throws SyncNodesError naming the mandatory nodes that did not connect
  */
@@ -35,6 +35,7 @@ export async function syncNodes(core: NodeCore, { mandatory, optional, timeout }
     if (connector.link === undefined) connector.want(SYNC)
     else missing.delete(connector.peer.name)
   }
+
   let stop = (): void => {}
   const connected = new Promise<void>((resolve) => {
     if (missing.size === 0) return resolve()
@@ -45,12 +46,14 @@ export async function syncNodes(core: NodeCore, { mandatory, optional, timeout }
   // The error below names the missing nodes.
   await withTimeout({ clock: core.options.clock, timeout }, 'nodes are missing', connected).catch(() => {})
   stop()
+
   const absent = connectors.filter(
     ({ peer }, i) => missing.has(peer.name) && mandatory.includes(peers[i] as PeerAddress),
   )
   const reasons = absent.map(({ peer, lastError }) => lastError?.reason ?? `${peer.name}: no answer yet`)
   for (const connector of connectors) connector.unwant(SYNC)
   if (absent.length === 0) return
+
   const names = absent.map(({ peer }) => peer.name)
   const text = `mandatory nodes did not come within ${timeout} ms: ${names.join(', ')} (${reasons.join('; ')})`
   throw new SyncNodesError(names, text)

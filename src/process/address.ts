@@ -20,10 +20,10 @@ export interface HasPid {
  */
 export type Destination = Pid | Reference | string | Atom | NamedAddress | HasPid
 
-/** What can be monitored. */
+/** A process that can be monitored, identified by its pid or registered name. */
 export type MonitorTarget = Pid | string | Atom | NamedAddress
 
-/** A destination in the form that signals use. */
+/** A normalized destination, as used in signals. */
 export type Address = Pid | Reference | RegisteredName
 
 /** A registered name and its node, both as atoms. */
@@ -32,7 +32,7 @@ export interface RegisteredName {
   readonly node: Atom
 }
 
-/** Converts a destination to an address. `here` is the name of this node. @throws OptionError */
+/** Converts a destination to an address. `localNode` is the name of this node. @throws OptionError */
 export function addressOf(to: Destination, here: Atom): Address {
   if (to instanceof Pid || to instanceof Reference) return to
   if (typeof to === 'string' && to !== '') return { name: atom(to), node: here }
@@ -44,17 +44,17 @@ export function addressOf(to: Destination, here: Atom): Address {
   throw new OptionError('to', to, 'a pid, a reference, a name, or { name, node }')
 }
 
-/** The node of an address. */
+/** Returns the node that an address belongs to. */
 export function nodeOf(address: Address): Atom {
   return 'nodeAtom' in address ? address.nodeAtom : address.node
 }
 
-/** A process, as signals to its node name it. */
+/** Returns the pid or registered name that identifies the process in signals sent to its node. */
 export function targetOf(address: Pid | RegisteredName): Pid | Atom {
   return address instanceof Pid ? address : address.name
 }
 
-/** The last name on another node. Programs often send many messages to the same one. */
+/** Caches the last `{ name, node }` address, since applications often send many messages to the same one. */
 let last: { readonly name: string | Atom; readonly node: string | Atom; readonly address: RegisteredName } | undefined
 
 function named(name: string | Atom, node: string | Atom): RegisteredName {
@@ -69,7 +69,7 @@ function asAtom(name: string | Atom): Atom {
 }
 
 /**
- * Checks a name for a process. OTP refuses the name `undefined` too, because there it means "no name".
+ * Validates a process name. Like OTP, it rejects `undefined`, which means "no name" in Erlang.
  *
  * @throws OptionError
  */
@@ -80,28 +80,29 @@ export function checkName(name: unknown): Atom {
   return atom(name)
 }
 
-/** Options of a call. */
+/** Options for a call. */
 export interface CallOptions {
   /**
-   * Milliseconds to wait for the reply before the call rejects with `ERR_TIMEOUT`. Default 5000; `Infinity`: no limit.
+   * How long to wait for the reply, in milliseconds, before rejecting with `ERR_TIMEOUT`. Default 5000; `Infinity`
+   * disables the timeout.
    */
   readonly timeout?: number
   /** Cancels the call, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
-  /** How the reply is decoded. Default: like the caller's messages. */
+  /** Decoding options for the reply. Defaults to the caller's options. */
   readonly terms?: DecodeOptions
 }
 
-/** A destination that does not say what it replies: everything except the `ServerRef` that `node.start` returns. */
+/** A destination without request and reply types: anything except the `ServerRef` that `node.start` returns. */
 export type UntypedDestination = Pid | Reference | string | Atom | NamedAddress
 
-/** The requests that a destination accepts: those of its `ServerRef`, or any term. */
+/** The request type of a destination: the type declared by its `ServerRef`, or any term. */
 export type RequestOf<To> = To extends { call(request: infer Request extends Sendable, options?: CallOptions): unknown }
   ? Request
   : Sendable
 
-/** The replies that a destination sends. */
+/** The reply type of a destination. */
 export type ReplyOf<To> = To extends { call(request: never): Promise<infer Reply> } ? Reply : Term
 
-/** The casts that a destination accepts. */
+/** The type of the casts that a destination accepts. */
 export type CastOf<To> = To extends { cast(message: infer Cast extends Sendable): unknown } ? Cast : Sendable

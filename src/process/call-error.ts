@@ -15,11 +15,11 @@ export type CallErrorCode = Extract<ErrorCode, 'ERR_CALL_EXIT' | 'ERR_NOCONNECTI
  * - `ERR_TIMEOUT`: no reply arrived in time. The server may still be working on the call; a late reply is dropped.
  * - `ERR_NOPROC`: there is no such process.
  * - `ERR_NOCONNECTION`: the process's node cannot be reached, or the connection was lost.
- * - `ERR_CALL_EXIT`: the process ended before it replied. `reason` is its exit reason.
+ * - `ERR_CALL_EXIT`: the process exited before it replied. `reason` is its exit reason.
  */
 export class CallError extends TsunagiError {
   declare readonly code: CallErrorCode
-  // Private fields, because Node.js prints own properties in full below the stack trace.
+  // These fields are private because Node.js prints an error's own properties in full below the stack trace.
   readonly #target: Address
   readonly #reason: Term
 

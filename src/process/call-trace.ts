@@ -4,13 +4,13 @@ import { monotonicNow } from '../base/timers.ts'
 import { atom } from '../term/atom.ts'
 import { isTuple, type Term, tuple } from '../term/term.ts'
 
-/** A call, described by the caller's or the server's node. */
+/** A call, as reported by the caller's node or the server's node. */
 export interface TracedCall {
-  /** A call to a GenServer, or to a function by `rpc`. */
+  /** `call` for a GenServer call, `rpc` for a remote function call. */
   readonly kind: 'call' | 'rpc'
   /** The node that reports this call. */
   readonly self: string
-  /** The other node, or the same one for a local call. */
+  /** The remote node, or this node for a local call. */
   readonly node: string
   /** The called server's name or pid, or `module:function/arity`. */
   readonly target: string
@@ -20,19 +20,19 @@ export interface TracedCall {
 export interface CallSpan {
   /** The trace context that is sent with the call to another Tsunagi node. */
   readonly carrier: TraceCarrier | undefined
-  /** Called at the end of the call, with an error if it failed. */
+  /** Called when the call completes, with the error if it failed. */
   end(failure?: { readonly error: unknown }): void
 }
 
-/** Traces calls from node to node. Its methods must not throw. */
+/** Traces calls across nodes. Its methods must not throw. */
 export interface CallTracer {
   /** Called when this node makes a call. */
   call(call: TracedCall): CallSpan
-  /** Runs the function that answers a call, within the trace context that came with it. */
+  /** Runs a call's handler in the trace context that arrived with the call. */
   serve<T>(call: TracedCall, carrier: TraceCarrier | undefined, run: () => T): T
 }
 
-/** Traces the calls of a node; the value of the option `tracing` of `startNode`. */
+/** Traces a node's calls. Pass it to `startNode` as the `tracing` option. */
 export interface Tracing {
   /** Called once when a node starts. If it rejects, `startNode` rejects with the same error. */
   open(): Promise<CallTracer>
@@ -40,9 +40,9 @@ export interface Tracing {
 
 /** The message published on the diagnostics channels for calls. */
 export interface CallMessage extends TracedCall {
-  /** Duration in milliseconds. Only on the channels `ok` and `error`. */
+  /** Duration in milliseconds. Set only on the `ok` and `error` channels. */
   readonly duration?: number
-  /** The error. Only on the channel `error`. */
+  /** The error. Set only on the `error` channel. */
   readonly error?: unknown
 }
 
@@ -54,8 +54,8 @@ const channelsOf = (what: string) => ({
 type Channels = ReturnType<typeof channelsOf>
 
 /**
- * Calls a function at the end of each call that a node of this process makes (`call`) or answers (`serve`), until the
- * returned function is called. That slows down calls a little.
+ * Invokes `listener` for every completed call that a node in this Node.js process makes (`call`) or handles (`serve`).
+ * Returns a function that unsubscribes. Subscribing adds a small overhead to each call.
  */
 export function followCalls(what: 'call' | 'serve', listener: (call: CallMessage) => void): () => void {
   const channels = [`tsunagi:${what}:ok`, `tsunagi:${what}:error`]
@@ -108,7 +108,7 @@ export function tracesIncoming(tracer: CallTracer | undefined): boolean {
   return tracer !== undefined || hasSubscribers(served)
 }
 
-/** Runs the function that answers a call, and reports it. `carrier` is the trace context that came with the call. */
+/** Runs a call's handler and reports the call. `carrier` is the trace context that arrived with it. */
 export function serveCall<T>(
   tracer: CallTracer | undefined,
   call: TracedCall,
@@ -138,39 +138,41 @@ function hasSubscribers({ start, ok, error }: Channels): boolean {
   return start.hasSubscribers || ok.hasSubscribers || error.hasSubscribers
 }
 
-/** A trace context as it is sent between nodes: the headers of W3C Trace Context, such as `traceparent`. */
+/** A trace context as it is sent between nodes: the W3C Trace Context headers, such as `traceparent`. */
 export type TraceCarrier = Readonly<Record<string, string>>
 
 const TAG = atom('tsunagi_trace')
 
-/** The part of a context that is read. W3C allows up to 8 KiB of baggage. */
+/** Size limits for a trace context. W3C allows up to 8 KiB of baggage. */
 const LIMITS = { entries: 32, length: 16 * 1024 }
 
 /**
  * Encodes a trace context as a trace token, `{tsunagi_trace, [Name, Value, …]}`. It is sent with `SEND_TT` and similar
- * signals, where BEAM nodes put the token of Erlang's `seq_trace`. Only Tsunagi nodes get it.
+ * signals, where BEAM nodes put the token of Erlang's `seq_trace`. It is only sent to Tsunagi nodes.
  */
 export function traceToken(carrier: TraceCarrier | undefined): Term {
   if (carrier === undefined) return undefined
-  // Shortest first: the trace ids are short, so only baggage is left out if there is too little room.
+  // Sort by length: trace ids are short, so only baggage is dropped when the size limit is reached.
   const entries = Object.entries(carrier).sort(([, a], [, b]) => a.length - b.length)
   return tuple(TAG, fitting(entries).flat())
 }
 
 /**
- * Decodes a trace token. Returns undefined for any other token, such as those of BEAM nodes. Leaves out entries over
- * the limit.
+ * Decodes a trace token, dropping entries that exceed the limits. Returns undefined for any other kind of token, such
+ * as a BEAM node's `seq_trace` token.
  */
 export function readTraceToken(token: Term): TraceCarrier | undefined {
   if (!isTuple(token) || token.length !== 2 || token[0] !== TAG) return undefined
   const fields = token[1]
   if (!Array.isArray(fields) || fields.length % 2 !== 0) return undefined
+
   const entries: [string, string][] = []
   for (let i = 0; i < Math.min(fields.length, 2 * LIMITS.entries); i += 2) {
     const [name, value] = [textOf(fields[i]), textOf(fields[i + 1])]
     if (name === undefined || value === undefined) return undefined
     entries.push([name, value])
   }
+
   const carrier: Record<string, string> = Object.create(null)
   for (const [name, value] of fitting(entries)) carrier[name] = value
   return carrier
@@ -186,13 +188,13 @@ function fitting(entries: readonly [string, string][]): [string, string][] {
   })
 }
 
-/** Reads a binary, for any setting of the `binaries` option. */
+/** Converts a binary to a string, regardless of the `binaries` option. */
 function textOf(field: Term): string | undefined {
   if (typeof field === 'string') return field
   return field instanceof Uint8Array ? Buffer.from(field).toString('utf8') : undefined
 }
 
-/** The trace contexts of messages in local mailboxes. The key is the message. */
+/** The trace contexts of messages in local mailboxes, keyed by message. */
 const carriers = new WeakMap<object, TraceCarrier>()
 
 /** Stores the trace context of a message until its receiver reads it. */

@@ -28,7 +28,7 @@ import type { Watchable, Watcher, Watchers } from './watchers.ts'
 const CALL_OPTIONS = ['timeout', 'signal', 'terms']
 const CALLING_SELF = atom('calling_self')
 
-/** A process that makes calls, and keeps a list of those without a reply. */
+/** A process that makes calls and tracks the pending ones. */
 export interface Caller extends Sender, Pick<MessageReceiver, 'terms' | 'receiveExit'> {
   addCall(pending: PendingCall): void
   forgetCall(pending: PendingCall): void
@@ -36,8 +36,8 @@ export interface Caller extends Sender, Pick<MessageReceiver, 'terms' | 'receive
 
 /**
  * Calls a server, like OTP's `gen:call`. One reference serves both as a monitor on the server and as the alias that the
- * reply is sent to. The call ends with the reply, the monitor's `DOWN`, the timeout or the abort, whichever comes
- * first. This removes the monitor and the alias, so a late reply is dropped.
+ * reply is sent to. The call is settled by the reply, the monitor's `DOWN`, the timeout or the abort, whichever comes
+ * first. Settling removes the monitor and the alias, so a late reply is dropped.
  */
 export function call(
   caller: Caller,
@@ -48,6 +48,7 @@ export function call(
 ): Promise<Term> {
   const { table } = caller
   const { timeout = 5000, signal } = options
+
   try {
     warnOfUnknown(options, CALL_OPTIONS, 'call')
     warnOfUnknown(options.terms, TERM_OPTIONS, 'terms')
@@ -55,6 +56,7 @@ export function call(
     signal?.throwIfAborted()
     const target = addressOf(to, table.router.nodeAtom)
     if (target instanceof Reference) throw new OptionError('to', to, 'a pid or a name: an alias cannot be monitored')
+
     const pending = new PendingCall(table, caller, target, options.terms ?? caller.terms)
     pending.expireAfter(timeout, table.clock, () => pending.fail(timeoutError(target, timeout)))
     pending.follow(signal)
@@ -67,25 +69,25 @@ export function call(
 
 const rethrow = withStackOfCaller(CallError)
 
-/** A call that has no reply yet. */
+/** A call that is waiting for its reply. */
 export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse, MessageReceiver {
   list: Watchers | undefined = undefined
   previous: Watcher | undefined = undefined
   next: Watcher | undefined = undefined
   readonly ref: Reference
-  /** Its index in the caller's list of calls. */
+  /** This call's index in the caller's list of pending calls. */
   place = -1
   readonly #table: ProcessTable
   readonly #caller: Caller
   readonly #to: Pid | RegisteredName
   readonly reply: Promise<Term>
-  /** How the reply is decoded. */
+  /** Decoding options for the reply. */
   readonly terms: DecodeOptions | undefined
-  /** Undefined: there is no monitor, or it has fired. */
+  /** The monitored process or peer. Undefined if there is no monitor, or if it has already fired. */
   #target: Watchable | undefined
-  /** The server's node holds a monitor that this side has to remove. */
+  /** Whether the server's node holds a monitor that this node must remove. */
   #remote = false
-  /** The node that removes its monitor by itself when it replies, because the request carried the monitor. */
+  /** Set if the monitor was piggybacked on the request. That node removes the monitor automatically when it replies. */
   #carrier: Atom | undefined
   #outgoing: OutgoingCall | undefined
 
@@ -125,6 +127,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
         node: node.name,
         target: to instanceof Pid ? String(to) : to.name.name,
       }))
+
       const message = callMessage(label, this.#caller.pid, this.ref, request)
       if (node === router.nodeAtom) this.#askLocal(message)
       else this.#askRemote(node, message)
@@ -137,9 +140,10 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     const process = this.#table.lookUp(this.#to)
     if (process === undefined) return this.down(NOPROC)
     if (process.pid.equals(this.#caller.pid)) {
-      // As in OTP: the process would wait for itself.
+      // As in OTP, a process cannot call itself, because it would deadlock.
       throw new CallError('ERR_CALL_EXIT', `${process.pid} calls itself`, this.#to, CALLING_SELF)
     }
+
     this.#target = process
     process.watch(this)
     attachCarrier(message, this.#outgoing?.carrier)
@@ -153,6 +157,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     const peer = this.#table.peer(node)
     this.#target = peer
     peer.watch(this)
+
     const target = targetOf(to)
     const token = this.#outgoing?.token
     if (token === undefined && router.call(pid, node, target, this.ref, message)) {
@@ -160,6 +165,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
       this.#carrier = node
       return
     }
+
     router.monitor(pid, node, target, this.ref)
     this.#remote = true
     // The monitor may have fired already because the node cannot be reached.
@@ -168,7 +174,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     else router.sendToName(pid, node, to.name, message, token, this)
   }
 
-  /** Receives the reply. It is sent to the alias, or to the caller's pid by servers that don't know aliases. */
+  /** Receives the reply. It is sent to the alias, or to the caller's pid by servers that don't support aliases. */
   deliver(message: Term, _bytes?: number, peer?: Atom): void {
     if (!isReply(message)) return
     if (peer !== undefined && peer === this.#carrier) this.#remote = false
@@ -196,7 +202,10 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     this.fail(reason)
   }
 
-  /** The caller has ended. Its code may no longer handle the rejection, and that must not crash the program. */
+  /**
+   * Called when the caller has exited. Its code may no longer be awaiting the call, so suppress the unhandled
+   * rejection.
+   */
   callerEnded(error: Error): void {
     this.reply.catch(() => {})
     this.fail(error)
@@ -217,7 +226,9 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 export interface MultiCallResult<Reply extends Sendable = Term> {
   /** The replies by node. */
   readonly replies: Map<string, Reply>
-  /** The nodes without a reply: not connected, no such server, the server ended, or a timeout. */
+  /**
+   * The nodes that did not reply: the node is unreachable, the server doesn't exist or exited, or the call timed out.
+   */
   readonly badNodes: string[]
 }
 
@@ -235,6 +246,7 @@ export async function multiCall(
   checkName(name)
   const asked = [...new Set(nodes)]
   const calls = asked.map((node) => call(caller, { name, node }, request, options))
+
   const replies = new Map<string, Term>()
   const badNodes: string[] = []
   for (const [index, outcome] of (await Promise.allSettled(calls)).entries()) {
@@ -248,11 +260,12 @@ export async function multiCall(
 
 /**
  * Casts to the servers registered under one name on several nodes, like OTP's `gen_server:abcast/3`. Returns false if a
- * link is over its high-water mark, or so full that it refused the message.
+ * connection is over its high-water mark, or so full that it rejected the message.
  */
 export function abcast(from: Sender, nodes: readonly string[], name: string, message: Term): boolean {
   checkName(name)
   const cast = castMessage(message)
+
   let free = true
   for (const node of new Set(nodes)) {
     try {

@@ -6,8 +6,8 @@ import { charlist, isTuple, type Term, type Tuple, tuple } from '../term/term.ts
 import { reasonText } from './reason-text.ts'
 
 /**
- * Signals that a process ends or has ended. Thrown by `self.exit(reason)`, and by methods such as `receive` after their
- * process has ended. It is also the `reason` of `self.signal`. `code` is `ERR_EXIT`.
+ * Indicates that a process is exiting or has exited. Thrown by `self.exit(reason)`, and by methods such as `receive`
+ * after their process has exited. It is also the `reason` of `self.signal`. `code` is `ERR_EXIT`.
  */
 export class ExitError extends TsunagiError {
   readonly #reason: Term
@@ -59,7 +59,7 @@ export class ErlangError extends TsunagiError {
  * Converts a thrown value to the exit reason of its process.
  *
  * - An {@link ExitError} contains the reason.
- * - Another error becomes `{Reason, Stack}`. Reason is `{Name, Message}`, such as `{'TypeError', <<"x is not a
+ * - Any other error becomes `{Reason, Stack}`. Reason is `{Name, Message}`, such as `{'TypeError', <<"x is not a
  *   function">>}`. Stack is Erlang's list of `{Module, Function, Arity, [{file, File}, {line, Line}]}`. The arity is
  *   always 0, because JavaScript's stack trace doesn't contain it.
  * - Any other value becomes `{{nocatch, Value}, []}`, as in Erlang.
@@ -74,8 +74,8 @@ export function exitReasonOf(thrown: unknown): Term {
 const framesKept = 8
 
 /**
- * Converts V8's stack trace to Erlang's form. Contains file names without directories, which are private to this
- * machine.
+ * Converts a V8 stack trace to Erlang's format. Directories are stripped from file names so that local paths don't leak
+ * to peers.
  */
 function stackOf(error: Error): Tuple[] {
   const frames: Tuple[] = []
@@ -120,7 +120,7 @@ function termOf(value: unknown): Term {
   }
 }
 
-/** The labels of the messages that tell the end of a linked and of a monitored process. */
+/** The tags of the messages that report the exit of a linked process and a monitored process, respectively. */
 export const EXIT = atom('EXIT')
 export const DOWN = atom('DOWN')
 
@@ -134,13 +134,15 @@ export const SHUTDOWN = atom('shutdown')
 /** The cause of an exit signal: a broken link, or a call of `exit(pid, reason)`. */
 export type ExitSource = 'link' | 'exit'
 
-/** The effect of an exit signal: nothing, a message `{'EXIT', From, Reason}`, or the end of the receiver. */
+/**
+ * The effect of an exit signal: it is ignored, becomes an `{'EXIT', From, Reason}` message, or terminates the receiver.
+ */
 export type ExitEffect = 'ignore' | 'message' | 'exit' | 'kill'
 
 /**
- * OTP's rules ("Processes", section "Receiving Exit Signals"). `kill` cannot be trapped and becomes `killed`, but only
- * if it was sent by `exit(pid, kill)`. From a broken link, it is an ordinary reason. `normal` only ends a process that
- * sends it to itself.
+ * Applies OTP's rules ("Processes", section "Receiving Exit Signals"). `kill` cannot be trapped and becomes `killed`,
+ * but only if it was sent by `exit(pid, kill)`. From a broken link, it is an ordinary reason. `normal` only terminates
+ * a process that sends it to itself.
  */
 export function exitEffect(source: ExitSource, reason: Term, trapping: boolean, fromItself: boolean): ExitEffect {
   if (source === 'exit' && reason === KILL) return 'kill'
@@ -149,14 +151,14 @@ export function exitEffect(source: ExitSource, reason: Term, trapping: boolean, 
   return 'exit'
 }
 
-/** Whether a reason is a normal end that needs no log entry: `normal`, `shutdown`, `{shutdown, _}`. */
+/** Whether a reason indicates a clean exit, which is not logged: `normal`, `shutdown` or `{shutdown, _}`. */
 export function isOrderly(reason: Term): boolean {
   return reason === NORMAL || reason === SHUTDOWN || (isTuple(reason) && reason[0] === SHUTDOWN && reason.length === 2)
 }
 
 /**
  * Sends a signal that contains an exit reason. Links and monitors must fire even if the reason is a JavaScript value
- * that cannot be encoded. Then `replacement` provides the reason, by default {@link unencodableReason}.
+ * that cannot be encoded. In that case, `replacement` (default: {@link unencodableReason}) provides a substitute.
  */
 export function sendReason(reason: Term, send: (reason: Term) => void, replacement = unencodableReason): void {
   try {

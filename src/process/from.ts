@@ -26,25 +26,26 @@ export class From {
   }
 
   /**
-   * Sends the reply. If the caller has ended or no longer waits, the reply is dropped. A server that has ended sends
-   * nothing.
+   * Sends the reply. The reply is dropped if the caller has exited or is no longer waiting, or if the server has
+   * exited.
    *
-   * @returns false if the link to the caller is over its high-water mark, or the reply cannot be sent to this caller:
-   *   the link is full, the caller's node would get more atoms than allowed, or the caller's tag cannot be encoded. In
-   *   the latter cases the caller waits until its timeout. Other callers are not affected.
+   * @returns false if the connection to the caller is over its high-water mark, or the reply cannot be sent to this
+   *   caller: the send buffer is full, the caller's node would exceed its atom limit, or the caller's tag cannot be
+   *   encoded. In the latter cases the caller waits until its timeout. Other callers are not affected.
    * @throws TsunagiError `ERR_ENCODE` if the value cannot be encoded.
    */
   reply(value: Sendable): boolean {
     if (this.#server.ended) return false
     if (!this.#answered) this.#server.callAnswered()
     this.#answered = true
+
     try {
       // The alias is the reply address, and is removed with the call. Callers before OTP 24 have none.
       const reply = tuple(this.tag, sent(value, this.#server.valueOptions))
       return sendMessage(this.#server, aliasOf(this.tag) ?? this.pid, reply, this.pid)
     } catch (error) {
       if (!(error instanceof TsunagiError) || !this.#isCallers(error)) throw EncodeError.of(error, 1)
-      // Only at debug level, because a peer can cause this as often as it likes.
+      // Log at debug level, because a peer could otherwise flood the log.
       const { pid, table } = this.#server
       table.logger.debug(
         { pid: pid.toString(), err: error },
@@ -55,8 +56,8 @@ export class From {
   }
 
   /**
-   * Handles a reply that could not be sent. If only the caller's node can't hold the value, ends the call with an exit
-   * reason that says so. The server continues to run: otherwise any caller could end it.
+   * Handles a reply that could not be sent. If the value is valid but the caller's node cannot represent it, fails the
+   * call with an exit reason that explains why. The server keeps running, since otherwise any caller could crash it.
    *
    * @returns false if the value cannot be encoded at all
    */
@@ -70,7 +71,7 @@ export class From {
     return true
   }
 
-  /** Whether the caller is the cause of a failed reply, not the value. */
+  /** Whether a reply failed because of the caller rather than because of the value. */
   #isCallers({ code }: TsunagiError): boolean {
     if (code === 'ERR_LINK_FULL' || code === 'ERR_ATOM_LIMIT') return true
     try {

@@ -10,7 +10,7 @@ import type { Process } from './process.ts'
 /** Returned by `handleCall` to reply later with `from.reply(value)`. */
 export const noReply: unique symbol = Symbol('tsunagi.noReply')
 
-/** The process of a server. Extends {@link Process} with methods to stop and continue. */
+/** A server's process. Extends {@link Process} with server-specific methods. */
 export interface ServerProcess extends Process {
   /**
    * Stops the server after the running handler has finished and its reply was sent. Runs `terminate`. Can be called
@@ -33,7 +33,7 @@ type Awaitable<T> = T | PromiseLike<T>
 
 /**
  * The callbacks of a GenServer. All of them can be async. The server handles one message at a time, and waits for an
- * async handler to finish before it handles the next one. If a handler throws, the server runs `terminate` and ends.
+ * async handler to finish before it handles the next one. If a handler throws, the server runs `terminate` and exits.
  */
 export interface ServerHandlers<
   Request extends Sendable = Term,
@@ -42,22 +42,22 @@ export interface ServerHandlers<
 > {
   /** Runs before the first message. `start` resolves after it, or rejects with its error. */
   init?(self: ServerProcess): Awaitable<void>
-  /** Handles a call. Returns the reply, or {@link noReply}. Default: the server ends with `{bad_call, Request}`. */
+  /** Handles a call. Returns the reply, or {@link noReply}. Default: the server exits with `{bad_call, Request}`. */
   handleCall?(request: Request, from: From, self: ServerProcess): Awaitable<Reply | typeof noReply>
-  /** Handles a cast. Default: the server ends with `{bad_cast, Message}`. */
+  /** Handles a cast. Default: the server exits with `{bad_cast, Message}`. */
   handleCast?(message: Cast, self: ServerProcess): Awaitable<void>
   /** Handles all other messages. Default: they are logged and dropped. */
   handleInfo?(message: Term, self: ServerProcess): Awaitable<void>
   /** Handles the argument of {@link ServerProcess.continue}. */
   handleContinue?(argument: Term, self: ServerProcess): Awaitable<void>
   /**
-   * Runs last: when the server stops, when a handler threw an error, and when the supervisor ends a server that traps
+   * Runs last: when the server stops, when a handler throws, or when the supervisor shuts down a server that traps
    * exits. As in OTP, it doesn't run after an exit signal that the server didn't trap.
    */
   terminate?(reason: Term, self: ServerProcess): Awaitable<void>
   /**
    * Returns the state for OTP's `sys:get_state` and `sys:get_status`. Default: the server's enumerable fields, without
-   * functions; values that cannot be encoded are described. `#private` fields are never shown.
+   * functions; values that cannot be encoded are replaced with a description. `#private` fields are never shown.
    */
   formatStatus?(): Term
 }
@@ -71,15 +71,15 @@ export interface ServerRef<Request extends Sendable = Term, Reply extends Sendab
   /** Casts to the server. */
   cast(message: Cast): boolean
   /**
-   * Stops the server: waits for the running handler, then runs `terminate`. Resolves when the server has ended,
-   * whatever the reason.
+   * Stops the server: waits for the running handler, then runs `terminate`. Resolves when the server has exited,
+   * regardless of the reason.
    *
    * @param reason default `shutdown`.
    */
   close(reason?: Term): Promise<void>
 }
 
-/** Sets the process of a server instance. Throws if the instance was started before. */
+/** Binds a server instance to its process. Throws if the instance has already been started. */
 let bind: (server: GenServer, self: ServerProcess) => void
 
 /**
@@ -112,7 +112,7 @@ export abstract class GenServer<
     }
   }
 
-  /** The server's process. Available from `init` on. */
+  /** The server's process. Available once `init` has been called. */
   protected get self(): ServerProcess {
     if (this.#self === undefined) throw new TypeError('a GenServer has no process before it is started')
     return this.#self
@@ -151,7 +151,7 @@ export abstract class GenServer<
 }
 
 /**
- * What `node.start` accepts: a class that extends {@link GenServer}, a function that returns a server, an object of
+ * The argument of `node.start`: a class that extends {@link GenServer}, a function that returns a server, an object of
  * handlers, or an instance of such a class. An instance can be started only once.
  */
 export type ServerSource<Request extends Sendable = Term, Reply extends Sendable = Term, Cast extends Sendable = Term> =
@@ -159,7 +159,7 @@ export type ServerSource<Request extends Sendable = Term, Reply extends Sendable
   | (() => ServerHandlers<Request, Reply, Cast>)
   | ServerHandlers<Request, Reply, Cast>
 
-/** Creates the handlers from a source, and sets their process. */
+/** Creates the handlers from a source and binds them to their process. */
 export function makeServer(source: ServerSource, self: ServerProcess): ServerHandlers {
   const handlers = typeof source === 'function' ? construct(source) : source
   if (typeof handlers !== 'object' || handlers === null) {

@@ -2,7 +2,8 @@ import { type Atom, atom } from '../term/atom.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
 import { ImproperList, isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 
-// The messages of OTP's `gen` (lib/stdlib/src/gen.erl). GenServer, gen_statem and other behaviours use them.
+// The message formats of OTP's `gen` module (lib/stdlib/src/gen.erl), used by GenServer, gen_statem and other
+// behaviors.
 
 export const GEN_CALL = atom('$gen_call')
 export const GEN_CAST = atom('$gen_cast')
@@ -10,7 +11,7 @@ export const SYSTEM = atom('system')
 const ALIAS = atom('alias')
 const aliasHead: readonly Term[] = [ALIAS]
 
-/** `{Label, {Pid, [alias | Ref]}, Request}`, the form since OTP 24. */
+/** Builds `{Label, {Pid, [alias | Ref]}, Request}`, the call format since OTP 24. */
 export function callMessage(label: Atom, from: Pid, ref: Reference, request: Term): Tuple {
   return tuple(label, tuple(from, new ImproperList(aliasHead, ref)), request)
 }
@@ -19,7 +20,7 @@ export function castMessage(message: Term): Tuple {
   return tuple(GEN_CAST, message)
 }
 
-/** The content of a cast; any other message as it is. */
+/** Unwraps a cast. Any other message is returned unchanged. */
 export function contentOf(message: Term): Term {
   return isTuple(message) && message.length === 2 && message[0] === GEN_CAST ? message[1] : message
 }
@@ -30,8 +31,8 @@ export function isFromTuple(term: Term): term is Tuple {
 }
 
 /**
- * The alias that the reply to a call is sent to: the reference in `[alias | Ref]`, or in a list that begins with it.
- * Returns undefined for callers before OTP 24, which get the reply at their pid.
+ * Returns the alias that a call's reply is sent to: the reference in `[alias | Ref]`, or in a list that starts with
+ * that pair. Returns undefined for callers older than OTP 24, whose replies are sent to their pid.
  */
 export function aliasOf(tag: Term): Reference | undefined {
   if (tag instanceof ImproperList) {

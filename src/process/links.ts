@@ -5,21 +5,23 @@ import { NOPROC, sendReason } from './exit-reason.ts'
 import { type LinkEnd, type Peer, PeerLink, type ProcessEntry } from './peer.ts'
 import type { ProcessTable } from './process-table.ts'
 
-// Links between processes: requests of local processes first, then the signals of peers.
+// Links between processes. Operations requested by local processes come first, followed by handlers for peer signals.
 
 /** @throws TsunagiError `ERR_NOPROC` if the local process `pid` doesn't exist and `process` doesn't trap exits. */
 export function link(table: ProcessTable, process: ProcessEntry, pid: Pid): void {
   if (pid.equals(process.pid)) return
   const { router } = table
   if (pid.nodeAtom === router.nodeAtom) return linkLocal(table, process, pid)
+
   const known = process.linkTo(pid)
   if (known instanceof PeerLink) {
     if (known.active) return
-    // Active again, so the UNLINK_ID_ACK that is still on its way is ignored.
+    // Reactivate the link, so that the in-flight UNLINK_ID_ACK is ignored.
     known.unlinking = 0
     router.link(process.pid, pid)
     return
   }
+
   const made = add(process, table.peer(pid.nodeAtom), pid)
   try {
     router.link(process.pid, pid)
@@ -53,7 +55,7 @@ export function unlink(table: ProcessTable, process: ProcessEntry, pid: Pid): vo
   }
 }
 
-/** Breaks all links of a local process that has ended. */
+/** Breaks all links of a local process that has exited. */
 export function breakLinks(table: ProcessTable, process: ProcessEntry, ends: Iterable<LinkEnd>, reason: Term): void {
   for (const end of ends) {
     if (end instanceof PeerLink) {
@@ -66,12 +68,12 @@ export function breakLinks(table: ProcessTable, process: ProcessEntry, ends: Ite
   }
 }
 
-/** Handles LINK. Ignored if there is a link already, even one that waits for its UNLINK_ID_ACK. */
+/** Handles LINK. Ignored if a link already exists, even one that is waiting for its UNLINK_ID_ACK. */
 export function handleLink(process: ProcessEntry, peer: Peer, from: Pid): void {
   if (process.linkTo(from) === undefined) add(process, peer, from)
 }
 
-/** Handles UNLINK_ID and UNLINK. A link that this side is removing too stays until its own UNLINK_ID_ACK. */
+/** Handles UNLINK_ID and UNLINK. If this node is also unlinking, the link is kept until its UNLINK_ID_ACK arrives. */
 export function handleUnlink(process: ProcessEntry, from: Pid): void {
   const end = process.linkTo(from)
   if (end instanceof PeerLink && end.active) remove(end)
@@ -83,7 +85,7 @@ export function handleUnlinkAck(process: ProcessEntry, from: Pid, id: number | b
   if (end instanceof PeerLink && !end.active && Number(id) === end.unlinking) remove(end)
 }
 
-/** Handles EXIT: the other process has ended. A link that is being removed no longer delivers the exit signal. */
+/** Handles EXIT: the linked process has exited. A link that is being removed no longer delivers the exit signal. */
 export function handleExit(process: ProcessEntry, from: Pid, reason: Term, bytes?: number): void {
   const end = process.linkTo(from)
   if (!(end instanceof PeerLink)) return

@@ -44,11 +44,12 @@ const MAILBOX_OVERFLOW = atom('mailbox_overflow')
 const crashed = channel('tsunagi:process:crash')
 
 /**
- * A process of this node. Its own code sees it as a {@link Process}, the rest of this folder as a {@link ProcessEntry}.
+ * A process on this node. User code sees it as a {@link Process}; the rest of this folder sees it as a {@link
+ * ProcessEntry}.
  *
- * A node can have very many processes, so each takes as little memory as possible. The process is its own mailbox and
- * message iterator. Links, monitors, aliases, calls and the abort signal, which few processes have, are created on
- * first use.
+ * A node can run a very large number of processes, so each one uses as little memory as possible. The process is its
+ * own mailbox and message iterator. Links, monitors, aliases, calls and the abort signal, which few processes have, are
+ * created on first use.
  */
 export class LocalProcess extends Mailbox implements Process, ProcessEntry, MonitorOwner, Caller, Receiver {
   readonly pid: Pid
@@ -57,7 +58,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   readonly terms: OwnTermOptions | undefined
   /** When the process started, in whole seconds. V8 stores a small integer like this without extra memory. */
   readonly #born: number
-  /** Number of dropped messages, or undefined if the process ends instead of dropping messages. */
+  /** Number of dropped messages, or undefined if the process exits instead of dropping messages. */
   #dropped: number | undefined
   #exited: { readonly reason: Term } | undefined
   #ties: Ties | undefined
@@ -120,6 +121,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     const calls = this.#ties?.calls
     if (calls !== undefined && calls.length > 0 && this.takeReply(message)) return
     if (this.push(this.unpacked(message), bytes)) return
+
     if (this.#dropped !== undefined) {
       if (this.#dropped++ === 0) this.log('warn', 'drops messages: its mailbox is full')
     } else {
@@ -128,12 +130,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     }
   }
 
-  /** The message as the process's own code gets it. */
+  /** Converts a message to the form that user code receives. */
   protected unpacked(message: Term): Term {
     return received(message, this.valueOptions)
   }
 
-  /** How the values that its code sends and receives are converted. */
+  /** Conversion options for the values that user code sends and receives. */
   get valueOptions(): TermOptions {
     return this.terms ?? this.table.terms
   }
@@ -164,13 +166,14 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     }
   }
 
-  /** Ends the process because its code threw something. */
+  /** Terminates the process because its code threw. */
   crash(thrown: unknown): void {
     if (this.ended) return
     const reason = exitReasonOf(thrown)
     if (crashed.hasSubscribers) {
       crashed.publish({ self: this.table.router.nodeAtom.name, pid: this.pid, name: this.name, reason, error: thrown })
     }
+
     if (thrown instanceof Error && !(thrown instanceof ExitError)) {
       this.log('error', `ended by ${thrown.name}: ${thrown.message}`, { err: thrown })
     } else if (!(thrown instanceof Error)) {
@@ -193,6 +196,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     const { aliases, calls, links, monitors, watchers } = ties
     ties.links = undefined
     ties.watchers = undefined
+
     for (const pending of [...(calls ?? [])]) pending.callerEnded(this.endError())
     for (const alias of aliases ?? []) this.table.references.drop(alias.ref)
     for (const held of monitors ?? []) cancelMonitor(this.table, held)
@@ -259,7 +263,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     calls.pop()
   }
 
-  /** Logs a sentence that begins with the pid and name of this process. */
+  /** Logs a message prefixed with this process's pid and name. */
   log(level: 'warn' | 'error', what: string, data: object = {}): void {
     const { pid, name } = this
     const subject = name === undefined ? String(pid) : `${pid} (${name})`
@@ -400,31 +404,31 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 }
 
-/** A rejected promise that doesn't crash the program if nothing handles it. */
+/** Returns a rejected promise that never triggers an unhandled rejection. */
 function handledRejection(error: Error): Promise<never> {
   const rejected = Promise.reject(error)
   rejected.catch(() => {})
   return rejected
 }
 
-/** The connections of a process with others. Many processes have none, so each part is created on first use. */
+/** A process's relationships with other processes. Many processes have none, so each field is created lazily. */
 class Ties {
   /** The registered name. */
   name: Atom | undefined
-  /** The other ends of its links, by `Pid.key`. */
+  /** The other end of each link, keyed by `Pid.key`. */
   links: Map<string, LinkEnd> | undefined
   /** Monitors on this process, and calls waiting for its reply. */
   watchers: Watchers | undefined
   /** Monitors held by this process. */
   monitors: Set<Monitor> | undefined
   aliases: Set<Alias> | undefined
-  /** Its calls that have no reply yet. */
+  /** Outgoing calls that are waiting for a reply. */
   calls: PendingCall[] | undefined
   /** The source of `self.signal`. */
   controller: AbortController | undefined
 }
 
-/** A reference to which others can send messages for a process. */
+/** A process alias: a reference that can be used as a destination for messages to the process. */
 class Alias implements ReferenceUse, MessageReceiver {
   readonly ref: Reference
   readonly owner: LocalProcess

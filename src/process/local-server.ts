@@ -38,28 +38,29 @@ const TIMEOUT = atom('timeout')
 export class LocalServer extends LocalProcess implements ServerProcess, SystemTarget {
   #handlers: ServerHandlers = {}
   #parent: Pid | undefined
-  /** A handler is running or about to run. New messages wait. */
+  /** True while a handler is running or scheduled. New messages are queued. */
   #busy = true
   /**
-   * Number of calls without a reply. Grows if the server never replies to some calls; nothing else is stored for them.
+   * Number of unanswered calls. If the server never replies to some calls, only this counter grows; no memory is
+   * leaked.
    */
   #unanswered = 0
   #stopping: { readonly reason: Term } | undefined
-  /** The message that a handler has, for the log if it throws. */
+  /** The message being handled, which is logged if the handler throws. */
   #handling: Term
   #continues: Term[] | undefined
   #timeout: IdleTimeout | undefined
   /**
-   * Messages that are handled even while the server is suspended. Exists from `suspend` until it has been emptied after
-   * `resume`.
+   * Messages that are handled even while the server is suspended. Created on `suspend`, and discarded once it has been
+   * drained after `resume`.
    */
   #urgent: Term[] | undefined
   #suspended = false
-  /** Rejects the promise of `begin`. Set while `init` is running. */
+  /** Rejects the promise returned by `begin`. Set while `init` is running. */
   #startFailed: ((error: Error) => void) | undefined
 
   /**
-   * Creates the server and runs `init`. If either fails, the promise rejects and the process ends.
+   * Creates the server and runs `init`. If either fails, the promise rejects and the process exits.
    *
    * @param parent an exit signal from this process stops a server that traps exits. Default: the server itself, as in
    *   OTP.
@@ -132,7 +133,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.#unanswered--
   }
 
-  // For `answerSystem`.
+  // The `SystemTarget` interface, used by `answerSystem`.
 
   get parent(): Pid {
     return this.#parent ?? this.pid
@@ -163,7 +164,9 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.wake()
   }
 
-  /** Its handlers get the content of a message, without the envelope. */
+  /**
+   * Messages are queued unconverted. The payload is converted later, once its call or cast envelope has been removed.
+   */
   protected override unpacked(message: Term): Term {
     return message
   }
@@ -179,17 +182,18 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.#startFailed = undefined
   }
 
-  /** Called when there is something to do. */
+  /** Schedules the message loop, unless it is already running. */
   override wake(): void {
     if (this.#busy) return
     this.#busy = true
     soon(() => this.#run())
   }
 
-  /** Handles what is waiting, until a handler returns a promise. */
+  /** Processes pending work until there is none left or a handler returns a promise. */
   #run(): void {
     while (!this.ended) {
       if (this.#stopping !== undefined) return this.#finish(this.#stopping.reason)
+
       let handled: PromiseLike<void> | undefined
       try {
         if (this.#continues !== undefined && this.#continues.length > 0) {
@@ -211,6 +215,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
       } catch (thrown) {
         return this.crash(thrown)
       }
+
       if (handled !== undefined) {
         handled.then(
           () => this.#run(),
@@ -234,7 +239,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     return message
   }
 
-  /** Whether a suspended server still handles a message: requests of `sys`, and the exit signal of its parent. */
+  /** Whether a message is handled even while suspended: a `sys` request, or the parent's exit signal. */
   #isUrgent(message: Term): boolean {
     if (!isTuple(message) || message.length !== 3) return false
     return message[0] === SYSTEM ? isFromTuple(message[1]) : message[0] === EXIT && this.#isParent(message[1])
@@ -257,6 +262,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   #handle(message: Term): PromiseLike<void> | undefined {
     this.#handling = message
     if (this.#timeout !== undefined && !this.#isUrgent(message)) this.#takeTimeout()
+
     if (isTuple(message)) {
       const label = message[0]
       if (message.length === 3 && label === GEN_CALL && isFromTuple(message[1])) {
@@ -268,6 +274,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
         return undefined
       }
     }
+
     return this.#handleInfo(message)
   }
 
@@ -281,6 +288,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   #handleCall(from: From, message: Tuple): PromiseLike<void> | undefined {
     const request = received(message[2], this.valueOptions)
     if (this.#handlers.handleCall === undefined) throw new ExitError(tuple(atom('bad_call'), request))
+
     const reply = tracesIncoming(this.table.tracer)
       ? this.#handleTraced(from, request, carrierOf(message))
       : this.#handlers.handleCall(request, from, this)
@@ -302,7 +310,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     return ifPromise(this.#handlers.handleCast(message, this))
   }
 
-  /** Runs `terminate` and ends. `thrown` is the error of a handler, if that is the cause. */
+  /** Runs `terminate` and exits. `thrown` is the handler's error, if that caused the exit. */
   #finish(reason: Term, thrown?: unknown): void {
     if (this.ended) return
     this.#busy = true
@@ -380,7 +388,7 @@ export class IdleTimeout {
 
 /**
  * Returns a server's state as a term: the result of `formatStatus` if it exists, otherwise the enumerable fields.
- * Getters are not called, functions are left out, and values that cannot be encoded are described.
+ * Getters are not called, functions are skipped, and values that cannot be encoded are replaced with a description.
  *
  * @throws whatever `formatStatus` throws.
  */

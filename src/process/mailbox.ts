@@ -18,22 +18,22 @@ export interface MailboxLimits {
   readonly mailboxBytes: number
 }
 
-/** A receiver that waits for a message, in a linked list. */
+/** A receiver waiting for a message. Waiters form a linked list. */
 interface Waiter {
   next: Waiter | undefined
-  /** Which messages it accepts. Undefined: all. */
+  /** Selects the messages to accept. Undefined accepts every message. */
   readonly match: Match | undefined
   resolve(message: Term): void
-  /** `match` threw. */
+  /** Called if `match` throws. */
   reject(error: unknown): void
-  /** The mailbox was closed. */
+  /** Called when the mailbox is closed. */
   end(): void
 }
 
 /** Resolves the promise that a `for await` loop is waiting for. */
 type Resolve = (result: IteratorResult<Term, undefined>) => void
 
-/** A waiting `for await` loop, if there are other receivers too. */
+/** A waiting `for await` loop. Only needed when other receivers are waiting too. */
 class NextWaiter implements Waiter {
   next: Waiter | undefined = undefined
   readonly match = undefined
@@ -57,27 +57,26 @@ class NextWaiter implements Waiter {
 const anything: Match = () => true
 
 /**
- * The messages of one process, in order of arrival, and the receivers that wait for messages. An idle mailbox takes
- * little memory: the queue is created for the first message that has to wait, and the list of receivers for the second
- * receiver.
+ * A process's messages, in arrival order, and the receivers waiting for them. An idle mailbox uses little memory: the
+ * queue is allocated only when a message has to be buffered, and a lone `for await` loop needs no waiter list.
  */
 export abstract class Mailbox implements AsyncIterator<Term, undefined> {
   #queue: MessageQueue | undefined
   /** The only waiting receiver, if it is a `for await` loop. This is the usual case and needs no list. */
   #loop: Resolve | undefined
   #first: Waiter | undefined
-  /** The time for this turn is used up. Delivery continues in the next turn; see `turn.ts`. */
+  /** True if this turn's time budget is spent. Delivery resumes in the next event loop turn; see `turn.ts`. */
   #deferred = false
   #closed = false
 
   protected abstract get limits(): MailboxLimits
 
-  /** Number of waiting messages. */
+  /** Number of queued messages. */
   get length(): number {
     return this.#queue === undefined ? 0 : this.#queue.length
   }
 
-  /** Their size on the wire. Messages from local processes count as 0. */
+  /** Total wire size of the queued messages. Messages from local processes count as 0. */
   get bytes(): number {
     return this.#queue === undefined ? 0 : this.#queue.bytes
   }
@@ -96,10 +95,12 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
       if (!takeTurn()) this.#defer()
       else if (this.#offer(message)) return true
     }
+
     this.#queue ??= new MessageQueue()
     const queue = this.#queue
     const { mailboxMessages, mailboxBytes } = this.limits
     if (queue.length > 0 && (queue.length >= mailboxMessages || queue.bytes + bytes > mailboxBytes)) return false
+
     queue.push(message, bytes)
     this.wake()
     return true
@@ -150,7 +151,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
     }
   }
 
-  /** Drops all messages, ends all receivers, and ignores new messages. */
+  /** Drops all messages, releases all waiting receivers, and ignores any further messages. */
   close(): void {
     if (this.#closed) return
     this.#closed = true
@@ -197,6 +198,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
       loop({ value: message, done: false })
       return true
     }
+
     let before: Waiter | undefined
     for (let at = this.#first; at !== undefined; ) {
       const next = at.next
@@ -240,6 +242,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
       if (!takeTurn()) return this.#defer()
       this.#takeLoop()?.({ value: this.shift(), done: false })
     }
+
     let before: Waiter | undefined
     for (let at = this.#first; at !== undefined && this.length > 0; ) {
       if (!takeTurn()) return this.#defer()
@@ -252,10 +255,10 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
 }
 
 const firstCapacity = 8
-/** A queue with more slots than this releases its memory when it becomes empty. */
+/** A queue that has grown beyond this capacity shrinks again once it is empty. */
 const keptCapacity = 1024
 
-/** A queue of messages and their sizes: a ring buffer from which messages can also be removed in the middle. */
+/** A queue of messages and their sizes: a ring buffer that also supports removal from the middle. */
 class MessageQueue {
   #items: Term[] = new Array(firstCapacity)
   /** The size of each item, at the same index. */
@@ -300,16 +303,18 @@ class MessageQueue {
     return -1
   }
 
-  /** Removes one message. Moves the messages before it back by one slot. */
+  /** Removes the message at `offset` by shifting the older messages one slot toward the tail. */
   removeAt(offset: number): Term {
     const mask = this.#items.length - 1
     const slot = (this.#head + offset) & mask
     const message = this.#items[slot]
     const bytes = this.#sizes[slot] as number
+
     for (let to = offset; to > 0; to--) {
       this.#items[(this.#head + to) & mask] = this.#items[(this.#head + to - 1) & mask]
       this.#sizes[(this.#head + to) & mask] = this.#sizes[(this.#head + to - 1) & mask] as number
     }
+
     this.#sizes[this.#head] = bytes
     this.shift()
     return message
@@ -323,17 +328,18 @@ class MessageQueue {
       items[offset] = this.#items[slot]
       sizes[offset] = this.#sizes[slot] as number
     }
+
     this.#items = items
     this.#sizes = sizes
     this.#head = 0
   }
 }
 
-/** Options of `self.receive`. */
+/** Options for `self.receive`. */
 export interface ReceiveOptions {
   /**
-   * Milliseconds to wait before it rejects with `ERR_TIMEOUT`. 0 checks only the messages already there. Default: no
-   * limit.
+   * How long to wait, in milliseconds, before rejecting with `ERR_TIMEOUT`. 0 checks only the messages that are already
+   * queued. Default: no timeout.
    */
   readonly timeout?: number
   /** Cancels the wait, which then rejects with the signal's reason. */
@@ -346,7 +352,7 @@ const RECEIVE_OPTIONS = ['timeout', 'signal']
 export interface Receiver {
   readonly mailbox: Mailbox
   readonly clock: Clock
-  /** The error for receivers that are waiting when the process ends. */
+  /** Creates the error that pending receives reject with when the process exits. */
   endError(): Error
 }
 
@@ -360,7 +366,9 @@ export function receive(from: Receiver, match: Match | undefined, options: Recei
   } catch (error) {
     return Promise.reject(error)
   }
+
   if (timeout === 0) return poll(from, match)
+
   const waiter = new ReceiveWaiter(from, match)
   from.mailbox.wait(waiter)
   if (!waiter.isSettled) {
@@ -370,7 +378,9 @@ export function receive(from: Receiver, match: Match | undefined, options: Recei
   return waiter.message
 }
 
-/** Checks the waiting messages only. Takes a turn even so: a loop that only polls must not block the event loop. */
+/**
+ * Checks only the queued messages. It still uses up the turn budget, so that a polling loop can't block the event loop.
+ */
 async function poll(from: Receiver, match: Match | undefined): Promise<Term> {
   if (!takeTurn()) await new Promise<void>(nextTurn)
   if (from.mailbox.closed) throw from.endError()
@@ -397,7 +407,10 @@ class ReceiveWaiter extends Pending<Term> implements Waiter {
     this.#from = from
   }
 
-  /** The process has ended. Its code may no longer handle the rejection, and that must not crash the program. */
+  /**
+   * Called when the process has exited. Its code may no longer be awaiting the message, so suppress the unhandled
+   * rejection.
+   */
   end(): void {
     this.message.catch(() => {})
     this.reject(this.#from.endError())

@@ -10,7 +10,8 @@ import type { ProcessTable } from './process-table.ts'
 import type { References, ReferenceUse } from './references.ts'
 import { type Watchable, Watcher } from './watchers.ts'
 
-// Monitors between processes: requests of local processes first, then the signals of peers.
+// Monitors between processes. Operations requested by local processes come first, followed by handlers for peer
+// signals.
 
 const PROCESS = atom('process')
 
@@ -24,7 +25,7 @@ export interface MonitorOwner extends ProcessEntry {
 export class Monitor extends Watcher implements ReferenceUse {
   readonly ref: Reference
   readonly owner: MonitorOwner
-  /** The monitored process, as the `DOWN` message names it. */
+  /** The monitored process, as it is identified in the `DOWN` message. */
   readonly of: Pid | RegisteredName
   readonly target: Watchable
 
@@ -64,6 +65,7 @@ export function monitor(table: ProcessTable, owner: MonitorOwner, target: Monito
   const { references, router } = table
   const of = addressOf(target, router.nodeAtom)
   if (of instanceof Reference) throw new OptionError('target', target, 'a pid, a name, or { name, node }')
+
   const node = nodeOf(of)
   const remote = node !== router.nodeAtom
   const watched = remote ? table.peer(node) : table.lookUp(of)
@@ -72,11 +74,13 @@ export function monitor(table: ProcessTable, owner: MonitorOwner, target: Monito
     owner.deliver(downMessage(ref, of, NOPROC), 0)
     return ref
   }
+
   const made = new Monitor(references, owner, of, watched)
   const { ref } = made
   owner.addMonitor(made)
   watched.watch(made)
   if (!remote) return ref
+
   try {
     router.monitor(owner.pid, node, targetOf(of), ref)
   } catch (error) {
@@ -102,7 +106,7 @@ export function cancelMonitor(table: ProcessTable, monitor: Monitor): void {
   if (node !== router.nodeAtom) router.demonitor(owner.pid, node, targetOf(of), ref)
 }
 
-/** Handles MONITOR_P. Every monitor is answered: immediately if there is no such process, otherwise when it ends. */
+/** Handles MONITOR_P. Every monitor is answered: immediately if there is no such process, otherwise when it exits. */
 export function handleMonitor(
   table: ProcessTable,
   node: Atom,
@@ -114,6 +118,7 @@ export function handleMonitor(
   const peer = table.peer(node)
   // References are unique in the cluster, so this is a duplicate. The answer to the first monitor covers it.
   if (peer.monitors.get(ref) !== undefined) return
+
   const byPid = target instanceof Pid
   const process = byPid ? table.find(target) : table.names.find(target)
   if (process === undefined) return peer.answerMonitor(target, from, ref, NOPROC)
@@ -141,9 +146,9 @@ export function handleMonitorExit(table: ProcessTable, node: Atom, ref: Referenc
 }
 
 /**
- * Ends the call of a process on another node with an exit reason that says why there is no reply.
+ * Fails a remote process's call with an exit reason that explains why no reply will be sent.
  *
- * @param server only if this process was called; undefined: any
+ * @param server if set, the call is failed only if it was made to this process
  */
 export function endCall(table: ProcessTable, [caller, tag]: Tuple, why: unknown, server?: Watchable): void {
   const ref = aliasOf(tag) ?? tag
@@ -154,7 +159,7 @@ export function endCall(table: ProcessTable, [caller, tag]: Tuple, why: unknown,
   monitor.down(unencodableReason(why))
 }
 
-/** Removes the monitor that came with a request, now that the reply was sent to its reference. */
+/** Removes the monitor that was piggybacked on a request, once the reply has been sent to its reference. */
 export function endRequestMonitor(table: ProcessTable, ref: Reference): void {
   const monitors = table.peers.get(ref.nodeAtom)?.monitors
   const found = monitors?.get(ref)

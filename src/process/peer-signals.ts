@@ -14,10 +14,10 @@ import type { MessageReceiver, UnlinkId } from './router.ts'
 const UNTIL_REPLY: MonitorHooks = { untilReply: true }
 
 /**
- * Applies the signals of one peer to the local processes, in their order. The link has checked that each sender belongs
- * to the peer and that each receiving pid belongs to this node. Signals to receivers that don't exist are answered if
- * the protocol requires it, otherwise ignored. `bytes` is the size on the wire of an exit signal. It counts towards the
- * limit of the receiver's mailbox.
+ * Applies one peer's signals to the local processes, in order. The connection has already verified that each sender
+ * belongs to the peer and that each receiving pid belongs to this node. Signals to nonexistent receivers are answered
+ * if the protocol requires it, and ignored otherwise. `bytes` is an exit signal's wire size, which counts toward the
+ * receiver's mailbox limit.
  */
 export class PeerSignals<Request> {
   readonly #table: ProcessTable
@@ -90,14 +90,14 @@ export class PeerSignals<Request> {
     handleMonitorExit(this.#table, this.#peer, ref, reason)
   }
 
-  /** A message was discarded. If it was a request, its first two elements end the call with the reason `why`. */
+  /** Called when a message was discarded. If its first two elements identify a call, fails that call with the error. */
   refused([label, from]: readonly Term[], why: Error): void {
     const peer = this.#peer
     this.#table.logger.warn({ node: peer.name, err: why }, `refused from ${peer.name}: ${why.message}`)
     if (label === GEN_CALL && isFromTuple(from) && (from[0] as Pid).nodeAtom === peer) endCall(this.#table, from, why)
   }
 
-  /** How the reason of a MONITOR_P_EXIT is decoded. Undefined: like other terms of the node. */
+  /** Returns the decoding options for a MONITOR_P_EXIT reason, or undefined to use the node's defaults. */
   termsOfMonitor(ref: Reference): DecodeOptions | undefined {
     return this.#table.references.find(ref)?.watcher?.terms
   }
@@ -114,12 +114,13 @@ export class PeerSignals<Request> {
       if (spawn.target === this.#table.peers.get(peer)) spawn.answered(flags, result)
       return
     }
+
     // The request was abandoned, but the process is running and monitored.
     if (!references.isOwn(id) || !(result instanceof Pid) || result.nodeAtom !== peer) return
     if ((flags & SPAWN_MONITORED) !== 0) router.demonitor(to, peer, result, id)
   }
 
-  /** Links between processes of this node and the peer, and the peer's monitors on local processes. */
+  /** The number of links between local processes and the peer, plus the peer's monitors on local processes. */
   get ties(): number {
     const known = this.#table.peers.get(this.#peer)
     return known === undefined ? 0 : known.links.size + known.monitors.size

@@ -8,12 +8,12 @@ import { ReferenceMap } from './references.ts'
 import type { MessageReceiver, Router } from './router.ts'
 import { type Watchable, Watcher, Watchers } from './watchers.ts'
 
-/** A local process as the process table, links and monitors use it. `LocalProcess` implements it. */
+/** The view of a local process that the process table, links and monitors use. Implemented by `LocalProcess`. */
 export interface ProcessEntry extends MessageReceiver, Watchable {
   readonly pid: Pid
   readonly info: ProcessInfo
   readonly trapExit: boolean
-  /** What a process of Tsunagi is part of, such as `a store`. */
+  /** For internal processes, the component that owns the process, such as `a store`. Used in error messages. */
   readonly about?: string | undefined
   nameAtom: Atom | undefined
   readonly mailbox: Mailbox
@@ -22,9 +22,9 @@ export interface ProcessEntry extends MessageReceiver, Watchable {
   linkTo(pid: Pid): LinkEnd | undefined
   setLink(pid: Pid, end: LinkEnd): void
   forgetLink(pid: Pid): void
-  /** Ends the process. */
+  /** Terminates the process. */
   end(reason: Term): void
-  /** After the end: breaks its links, fires the monitors on it, and cancels its calls. */
+  /** Called after the process has exited. Breaks its links, fires the monitors on it, and cancels its calls. */
   notifyEnd(): void
 }
 
@@ -55,9 +55,9 @@ export class PeerLink {
 
 /** Lets code that spawns a process for a peer react to that peer's monitor on it. */
 export interface MonitorHooks {
-  /** The monitor came with a request and ends with the reply. */
+  /** The monitor was piggybacked on a request and is removed when the reply is sent. */
   readonly untilReply?: boolean
-  /** Called if the monitor is removed, or the link to the peer is lost, while the process is still running. */
+  /** Called if the monitor is removed, or the connection to the peer is lost, while the process is still running. */
   readonly abandoned?: () => void
   /** Returns the reason to send if the process's exit reason cannot be encoded. */
   readonly unencodable?: (error: unknown) => Term
@@ -72,7 +72,7 @@ export class PeerMonitor extends Watcher {
   readonly target: ProcessEntry
   readonly #hooks: MonitorHooks | undefined
 
-  /** `name` is set if the monitor was requested by name. The answer then contains it. */
+  /** `name` is set if the monitor was requested by name. The exit signal then carries the name instead of the pid. */
   constructor(
     ref: Reference,
     peer: Peer,
@@ -100,14 +100,14 @@ export class PeerMonitor extends Watcher {
     this.#peer.answerMonitor(this.#name ?? pid, this.from, this.ref, reason, pid, this.#hooks?.unencodable)
   }
 
-  /** The peer removed the monitor, or the connection to it is lost. */
+  /** Called when the peer removes the monitor, or when the connection to the peer is lost. */
   cancel(): void {
     this.target.unwatch(this)
     this.#hooks?.abandoned?.()
   }
 }
 
-/** The links, monitors and calls between local processes and those of one other node. They end with the connection. */
+/** The links, monitors and calls between local processes and one remote node. None of them outlives the connection. */
 export class Peer implements Watchable {
   readonly node: Atom
   readonly #router: Router
@@ -115,9 +115,9 @@ export class Peer implements Watchable {
   readonly links = new Set<PeerLink>()
   /** The id of the last UNLINK_ID sent to the peer. */
   lastUnlinkId = 0
-  /** Monitors that the peer's processes hold on local ones. */
+  /** Monitors that the peer's processes hold on local processes. */
   readonly monitors = new ReferenceMap<PeerMonitor>()
-  /** Monitors that local processes hold on the peer's, and calls to them. */
+  /** Monitors and pending calls from local processes to the peer's processes. */
   readonly #watchers = new Watchers()
 
   constructor(node: Atom, router: Router) {
@@ -134,7 +134,7 @@ export class Peer implements Watchable {
   }
 
   /**
-   * Tells the peer that a monitored process has ended.
+   * Tells the peer that a monitored process has exited.
    *
    * @param process undefined if there was no such process
    * @param unencodable returns the reason to send if `reason` cannot be encoded
@@ -151,13 +151,14 @@ export class Peer implements Watchable {
   }
 
   /**
-   * Breaks all links and fires all monitors with `noconnection`. Removes them all before it notifies anyone: a process
-   * that ends as a result must not send a signal to the lost node, because that would dial the node again.
+   * Breaks all links and fires all monitors with `noconnection`. Everything is removed before any process is notified:
+   * a process that exits as a result must not signal the lost node, because that would trigger a reconnect.
    */
   down(): void {
     const links = [...this.links]
     this.links.clear()
     const watchers = this.#watchers.clear()
+
     for (const link of links) link.process.forgetLink(link.pid)
     for (const monitor of this.monitors.values()) monitor.cancel()
     for (const watcher of watchers) watcher.down(NOCONNECTION)

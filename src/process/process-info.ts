@@ -12,12 +12,12 @@ export interface ProcessInfo {
   readonly kind: ProcessKind
   /** Number of messages waiting in the mailbox. */
   readonly mailboxLength: number
-  /** Their size on the wire, in bytes. Messages from local processes count as 0. */
+  /** Total wire size of the queued messages, in bytes. Messages from local processes count as 0. */
   readonly mailboxBytes: number
   /** Number of messages dropped because the mailbox was full. Only counted with `overflow: 'drop'`. */
   readonly dropped: number
   readonly trapExit: boolean
-  /** Number of processes it is linked with. */
+  /** Number of linked processes. */
   readonly links: number
   /** Number of monitors held by this process. */
   readonly monitors: number
@@ -27,23 +27,23 @@ export interface ProcessInfo {
   readonly age: number
 }
 
-/** The parts of a process that a survey compares. */
+/** The fields by which a survey ranks processes. */
 export interface InspectedProcess {
   readonly nameAtom: Atom | undefined
   readonly mailbox: { readonly length: number }
 }
 
-/** The result of looking through a node's processes. */
+/** The result of scanning a node's processes. */
 export interface ProcessSurvey {
   /** Number of messages in the mailboxes of the scanned processes. */
   readonly messages: number
   /** Whether all processes were scanned. */
   readonly whole: boolean
-  /** The processes with the longest mailboxes first, then those with a name. */
+  /** The top processes, ordered by mailbox length. Named processes come first among equals. */
   readonly top: readonly ProcessInfo[]
 }
 
-/** Options of a survey. */
+/** Options for a survey. */
 export interface SurveyOptions {
   /** Number of processes to return. */
   readonly top: number
@@ -52,7 +52,8 @@ export interface SurveyOptions {
 }
 
 /**
- * Scans processes and returns the most interesting ones. Skips `outside`, which only stands for code outside processes.
+ * Scans processes and returns the top ones by mailbox length. Skips `outside`, the pseudo-process that represents code
+ * running outside any process.
  */
 export function survey<Process extends InspectedProcess>(
   processes: Iterable<Process>,
@@ -64,6 +65,7 @@ export function survey<Process extends InspectedProcess>(
   let seen = 0
   let whole = true
   const first = new First<Process>(top)
+
   for (const process of processes) {
     if (process === outside) continue
     if (++seen > scan) {
@@ -73,14 +75,15 @@ export function survey<Process extends InspectedProcess>(
     messages += process.mailbox.length
     first.offer(process)
   }
+
   return { messages, whole, top: first.sorted().map(infoOf) }
 }
 
-/** Keeps the first `size` of many processes, in the order of a survey. Rejects most candidates with one comparison. */
+/** Keeps the top `size` processes in survey order. Most candidates are rejected with a single comparison. */
 class First<Process extends InspectedProcess> {
   readonly #size: number
   #kept: Process[] = []
-  /** The last of the kept processes after the latest sort. Anything behind it can be skipped. */
+  /** The lowest-ranked process kept by the last sort. Candidates that don't outrank it are skipped. */
   #last: Process | undefined
 
   constructor(size: number) {

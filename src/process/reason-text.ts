@@ -40,10 +40,10 @@ const ERRORS_WITH_VALUE: Readonly<Record<string, (value: string) => string>> = {
 const WRAPPERS: ReadonlySet<string> = new Set(['badrpc', 'erpc', 'shutdown', 'signal'])
 
 /**
- * Formats an exit reason or the reason of an exception for people: `RuntimeError: out of stock`.
+ * Formats an exit reason or the reason of an exception as human-readable text: `RuntimeError: out of stock`.
  *
- * Explains crashes with a stack trace (exceptions of Elixir, errors of Erlang and JavaScript), failed calls, and the
- * forms in which `erpc`, `rpc` and supervisors pass them on. Any other reason is printed as a term.
+ * Explains crashes with a stack trace (Elixir exceptions, Erlang errors and JavaScript errors), failed calls, and the
+ * wrappers that `erpc`, `rpc` and supervisors put around them. Any other reason is printed as a term.
  *
  * @param stack the stack trace, if `reason` doesn't contain it
  */
@@ -72,6 +72,7 @@ function explainTuple(reason: Tuple, depth: number): string | undefined {
     const call = callText(value)
     if (call !== undefined) return `${explain(tag, [], depth)}, in ${call}`
   }
+
   if (!isAtom(tag)) return undefined
   const { name } = tag
   if (name === 'EXIT') return explain(reason.at(-1), [], depth)
@@ -86,18 +87,20 @@ function explainTuple(reason: Tuple, depth: number): string | undefined {
 }
 
 /**
- * Returns undefined if `term` is not an Elixir exception. Some exceptions compute their message from their fields.
- * Their fields are shown instead.
+ * Formats an Elixir exception, or returns undefined if `term` is not one. For exceptions that compute their message
+ * from their fields, the fields are shown instead.
  */
 function exceptionText(term: Term, depth: number): string | undefined {
   if (!isMapLike(term) || field(term, '__exception__') !== true) return undefined
   const struct = field(term, '__struct__')
   if (!isAtom(struct)) return undefined
+
   const name = struct.name.replace(/^Elixir\./, '')
   const message = field(term, 'message')
   if (typeof message === 'string' && message !== '') return `${name}: ${message}`
   if (message instanceof Uint8Array) return `${name}: ${Buffer.from(message).toString()}`
   if (name === 'ErlangError') return explain(field(term, 'original'), [], depth)
+
   const fields: string[] = []
   for (const [key, value] of entries(term)) {
     if (!String(key).startsWith('__') && value !== null && value !== '')
@@ -106,7 +109,7 @@ function exceptionText(term: Term, depth: number): string | undefined {
   return fields.length === 0 ? name : `${name}: ${fields.join(', ')}`
 }
 
-/** Reads a field of a struct, for any setting of the `maps` option. */
+/** Reads a field of a struct, regardless of the `maps` option. */
 function field(struct: MapLike, name: string): Term {
   return struct instanceof Map ? (struct.get(atom(name)) ?? struct.get(name)) : (struct as Record<string, Term>)[name]
 }
@@ -139,7 +142,7 @@ function functionText([module, name, args]: Tuple): string | undefined {
   return `${qualified(module.name, name.name)}/${isList(args) ? args.length : termText(args)}`
 }
 
-/** `{Module, Function, Arguments}`: the call that failed because another process ended. */
+/** Formats `{Module, Function, Arguments}`, a call that failed because another process exited. */
 function callText(term: Term): string | undefined {
   if (!isTuple(term) || term.length !== 3) return undefined
   const [module, name, args] = term

@@ -4,7 +4,7 @@ import { Reference } from '../term/identifiers.ts'
 import type { MessageReceiver } from './router.ts'
 import type { Watcher } from './watchers.ts'
 
-/** What a reference created by this node is used for: a monitor, an alias, or a call, which is both. */
+/** The purpose of a reference created by this node: a monitor, an alias, or a call (which is both). */
 export interface ReferenceUse {
   readonly ref: Reference
   /** The object itself, if it watches a process. */
@@ -18,15 +18,14 @@ export interface ReferenceUse {
 const low = 2 ** 18
 
 /**
- * Creates references and stores what they are used for. The lowest bits of a reference's counter are its index in the
- * table; counters whose place is taken are skipped. Not a `Map`, because that would keep finished calls in memory; see
- * `Watchers`.
+ * Creates references and tracks what each is used for. The low bits of a reference's counter are its index in the
+ * table; counters whose slot is taken are skipped. A `Map` would keep finished calls in memory; see `Watchers`.
  */
 export class References {
   readonly #node: Atom
   readonly #creation: number
   readonly #secret: number
-  /** The length is a power of two. At most half of the places are taken. */
+  /** The length is a power of two. At most half of the slots are taken. */
   #uses: (ReferenceUse | undefined)[] = new Array(64).fill(undefined)
   #counter = 0
   #size = 0
@@ -87,7 +86,7 @@ export class References {
     return counter & (this.#uses.length - 1)
   }
 
-  /** Counters that have different places still have different places after doubling. */
+  /** Doubles the table. Counters in distinct slots remain in distinct slots, so there are no collisions to resolve. */
   #grow(): void {
     const uses = this.#uses
     this.#uses = new Array(uses.length * 2).fill(undefined)
@@ -106,17 +105,17 @@ interface Entry<Value> {
 }
 
 /**
- * Random odd factors, one for each word of a reference. Peers don't know them, so they can't create references that
- * collide.
+ * Random odd multipliers, one for each word of a reference. Peers don't know them, so they can't craft references whose
+ * hashes collide.
  */
 const FACTORS = Array.from({ length: 5 }, () => randomInt(2 ** 31) * 2 + 1)
 
 /**
- * A map with references as keys, for references created by peers. It creates no strings. Not a `Map`, because every
- * incoming call is added and removed; see `Watchers`.
+ * A hash map keyed by references that peers created. It allocates no key strings. Every incoming call is added and
+ * removed, which makes a `Map` unsuitable; see `Watchers`.
  */
 export class ReferenceMap<Value> {
-  /** Hash buckets, as linked lists. Their number is a power of two, and they contain one entry or less on average. */
+  /** Hash buckets, as linked lists. The bucket count is a power of two, and the load factor is at most 1. */
   #lists: (Entry<Value> | undefined)[] = new Array(16).fill(undefined)
   size = 0
 
@@ -142,6 +141,7 @@ export class ReferenceMap<Value> {
       entry = entry.next
     }
     if (entry === undefined) return undefined
+
     if (previous === undefined) this.#lists[at] = entry.next
     else previous.next = entry.next
     entry.next = undefined

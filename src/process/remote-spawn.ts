@@ -10,35 +10,36 @@ import { Watcher } from './watchers.ts'
 export const SPAWN_LINKED = 1
 export const SPAWN_MONITORED = 2
 
-/** The link and monitor requested by the peer for which a process is spawned. They exist before the process runs. */
+/** The link and monitor that a peer requested when spawning a process. Both are set up before the process runs. */
 export interface SpawnTies extends MonitorHooks {
   readonly link: boolean
   /** The request's id, if it asked for a monitor. */
   readonly monitor: Reference | undefined
-  /** Called when the process has ended. */
+  /** Called when the process has exited. */
   readonly ended?: () => void
 }
 
 /**
- * The body of a process that is spawned for a peer. `end` ends it with any reason, without creating an error object.
+ * The body of a process that is spawned for a peer. `end` terminates it with any reason, without creating an error
+ * object.
  */
 export type SpawnedBody = (self: Process, end: (reason: Term) => void) => unknown
 
 /** Callbacks of a {@link RemoteSpawn}. Either `refused` or `down` is called at most once, and always last. */
 export interface SpawnListener {
-  /** How the exit reason is decoded. Undefined: like other terms of the node. */
+  /** Decoding options for the exit reason. Undefined selects the node's defaults. */
   readonly terms: DecodeOptions | undefined
-  /** The process was spawned. */
+  /** Called when the process has been spawned. */
   spawned?(pid: Pid): void
-  /** The other node refused. `reason` is an atom such as `notsup` or `system_limit`. */
+  /** Called if the remote node rejects the request. `reason` is an atom such as `notsup` or `system_limit`. */
   refused(reason: Term): void
-  /** The process has ended, or the connection to its node is lost (`noconnection`). */
+  /** Called when the process exits, or when the connection to its node is lost (`noconnection`). */
   down(reason: Term): void
 }
 
 /**
- * A process that another node is asked to spawn: SPAWN_REQUEST with the option `monitor`. One reference is both the id
- * of the request and the monitor. The caller of the constructor sends the request.
+ * A request to spawn a process on another node: SPAWN_REQUEST with the `monitor` option. One reference serves as both
+ * the request id and the monitor. The code that creates this object sends the request.
  */
 export class RemoteSpawn extends Watcher implements ReferenceUse {
   readonly ref: Reference
@@ -65,7 +66,7 @@ export class RemoteSpawn extends Watcher implements ReferenceUse {
     return this
   }
 
-  /** Handles SPAWN_REPLY. A second one is ignored. */
+  /** Handles SPAWN_REPLY. Duplicates are ignored. */
   answered(flags: number, result: Term): void {
     if (this.#pid !== undefined) return
     if (!(result instanceof Pid) || result.nodeAtom !== this.target.node) {

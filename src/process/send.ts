@@ -15,8 +15,8 @@ export interface Sender {
 }
 
 /**
- * Sends a message. A local receiver gets the same object, not a copy, so neither side may change it afterwards. Returns
- * false if the link to a remote receiver is over its high-water mark.
+ * Sends a message. A local receiver gets the same object, not a copy, so neither side may mutate it afterward. Returns
+ * false if the connection to a remote receiver is over its high-water mark.
  *
  * @param owner if `to` is an alias: the process that created it, if known
  * @throws TsunagiError `ERR_NOPROC` for a bare name that is not registered, like Erlang's `Name ! Message`. As in
@@ -26,11 +26,13 @@ export function sendMessage(from: Sender, to: Destination, message: Term, owner?
   const { table } = from
   const { router } = table
   const address = addressOf(to, router.nodeAtom)
+
   if (address instanceof Pid) {
     if (address.nodeAtom !== router.nodeAtom) return router.sendToPid(from.pid, address, message)
     table.find(address)?.deliver(message, 0)
     return true
   }
+
   if (address instanceof Reference) {
     if (address.nodeAtom !== router.nodeAtom) {
       const hasRoom = router.sendToAlias(from.pid, address, message, owner)
@@ -40,6 +42,7 @@ export function sendMessage(from: Sender, to: Destination, message: Term, owner?
     table.references.find(address)?.receiver?.deliver(message, 0)
     return true
   }
+
   if (address.node !== router.nodeAtom) return router.sendToName(from.pid, address.node, address.name, message)
   const process = table.names.find(address.name)
   if (process !== undefined) process.deliver(message, 0)

@@ -13,8 +13,8 @@ const refusal = tuple(atom('error'), atom('not_supported'))
 /**
  * Handles a message to a {@link ServiceProcess}.
  *
- * @param peer the node that sent the message over a link, whatever the message itself claims; undefined for local
- *   messages such as `DOWN`
+ * @param peer the node that sent the message according to the connection, regardless of what the message claims;
+ *   undefined for local messages such as `DOWN`
  * @param bytes size of the message on the wire
  * @param as decodes a peer's message again with other options. Works only until the handler returns.
  */
@@ -29,14 +29,14 @@ export type ServiceHandler = (
 export type ServiceCallHandler = (request: Term, from: From, peer: Atom | undefined) => Term | typeof noReply
 
 /**
- * An internal process of the node. It has no queue that could overflow: each message is handled immediately when it
- * arrives, so always before the loss of the link that it came from. Exit signals are ignored. If the handler throws,
- * the error is logged and only that message is lost.
+ * An internal process of the node. It has no queue that could overflow: each message is handled synchronously on
+ * arrival, and therefore always before the loss of the connection it arrived on is reported. Exit signals are ignored.
+ * If the handler throws, the error is logged and only that message is lost.
  */
 export class ServiceProcess extends LocalProcess {
-  /** Set it before any message can arrive. */
+  /** Must be set before any message can arrive. */
   handler: ServiceHandler = () => {}
-  /** Handles calls. Without it, every call is refused. */
+  /** Handles calls. If unset, every call is rejected. */
   callHandler: ServiceCallHandler | undefined
   about: string | undefined
 
@@ -55,7 +55,7 @@ export class ServiceProcess extends LocalProcess {
     super.end(reason)
   }
 
-  /** Its protocol is made of terms. */
+  /** Internal protocols use raw terms, so the node's value conversion options don't apply. */
   override get valueOptions(): TermOptions {
     return {}
   }
@@ -64,18 +64,19 @@ export class ServiceProcess extends LocalProcess {
     return 'service'
   }
 
-  /** Answers calls. Calls that the service doesn't support are refused immediately, so that no caller has to wait. */
+  /** Replies to the message if it is a call, and returns whether it was. Unsupported calls are rejected immediately. */
   #answers(message: Term, peer: Atom | undefined): boolean {
     if (!isTuple(message) || message.length !== 3) return false
     const [label, from] = message
     if ((label !== GEN_CALL && label !== SYSTEM) || !isFromTuple(from)) return false
+
     const caller = new From(this, from)
     const serve = label === GEN_CALL ? this.callHandler : undefined
     const reply = serve === undefined ? refusal : serve(message[2], caller, peer)
     try {
       if (reply !== noReply) caller.reply(reply)
     } catch (error) {
-      // The caller's tag cannot be encoded, so it could never recognise a reply.
+      // The caller's tag cannot be encoded, so it could never recognize a reply.
       if (!(error instanceof TsunagiError)) throw error
     }
     return true

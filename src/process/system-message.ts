@@ -30,10 +30,10 @@ export interface SystemTarget {
 }
 
 /**
- * Handles `{system, From, Request}`, a request of OTP's `sys` module. Never throws.
+ * Handles `{system, From, Request}`, a request from OTP's `sys` module. Never throws.
  *
- * The state is sent as `{ok, State}`, the form since OTP 27. `sys:get_state` of OTP 25 returns this tuple unchanged, as
- * it does for a server on OTP 27.
+ * The state is sent as `{ok, State}`, the format since OTP 27. `sys:get_state` of OTP 25 returns this tuple unchanged,
+ * as it does for a server on OTP 27.
  *
  * Requests that would run code here (`replace_state`, `change_code`) and unknown requests get the reply that `sys`
  * gives to unknown requests. `debug` gets the reply for an unknown debug command. The caller gets an error or a result

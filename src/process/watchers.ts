@@ -1,17 +1,17 @@
 import type { DecodeOptions, Term } from '../term/term.ts'
 
-/** Something that is notified when a process ends: a monitor, or a call to the process. */
+/** Something that is notified when a process exits: a monitor, or a call to the process. */
 export abstract class Watcher {
-  /** The list that contains this watcher, and its neighbours there; see {@link Watchers}. */
+  /** The list that contains this watcher, and its neighbors in that list; see {@link Watchers}. */
   list: Watchers | undefined = undefined
   previous: Watcher | undefined = undefined
   next: Watcher | undefined = undefined
 
-  /** The process it watches, or that process's node. Undefined before it starts. */
+  /** The watched process or, for a remote process, its peer. Undefined until watching starts. */
   abstract readonly target: Watchable | undefined
-  /** How the exit reason of a remote process is decoded. Undefined: like other terms of the node. */
+  /** Decoding options for a remote process's exit reason. Undefined selects the node's defaults. */
   readonly terms?: DecodeOptions | undefined
-  /** Called when the process has ended. The watcher was already removed from its target. */
+  /** Called when the process has exited. The watcher has already been removed from its target. */
   abstract down(reason: Term): void
 }
 
@@ -22,8 +22,8 @@ export interface Watchable {
 }
 
 /**
- * Calls a function when a process has ended. Use it instead of further classes: the lists of watchers are on the way of
- * each call, and are slower with more than four.
+ * Calls a function when a process exits. Use this instead of adding watcher classes: the watcher lists are on the hot
+ * path of every call, and V8's inline caches become megamorphic with more than four classes.
  */
 export class EndListener extends Watcher {
   readonly target: Watchable | undefined
@@ -36,7 +36,7 @@ export class EndListener extends Watcher {
   }
 }
 
-/** Resolves when a process has ended. */
+/** Resolves when a process has exited. */
 export function whenEnded(process: Watchable & { readonly ended: boolean }): Promise<void> {
   if (process.ended) return Promise.resolve()
   return new Promise((resolve) => process.watch(new EndListener(process, resolve)))
@@ -45,7 +45,7 @@ export function whenEnded(process: Watchable & { readonly ended: boolean }): Pro
 /**
  * The watchers of one target, in the order they were added. This is a linked list because every call is added and
  * removed. A busy `Set` replaces its internal table repeatedly, and each old table points to the next one. That chain
- * would keep thousands of finished calls alive through every collection of young objects.
+ * would keep thousands of finished calls alive through every young-generation garbage collection.
  */
 export class Watchers {
   #first: Watcher | undefined

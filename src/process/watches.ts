@@ -5,7 +5,7 @@ import { isTuple, type Term } from '../term/term.ts'
 import { DOWN } from './exit-reason.ts'
 import type { Process } from './process.ts'
 
-/** A monitor that calls a function. */
+/** A monitor that invokes a callback. */
 export interface Watch {
   cancel(): void
 }
@@ -15,11 +15,11 @@ interface Entry {
   readonly onDown: () => void
 }
 
-/** The monitors of an internal process, which passes its messages to {@link Watches.receive}. */
+/** Callback-based monitors for an internal process, which must pass its messages to {@link Watches.receive}. */
 export class Watches {
   readonly #process: Process
   readonly #entries = new Map<string, Entry>()
-  /** The monitor that fired while it was being set. */
+  /** The key of a monitor that fired synchronously, before `add` could record it. */
   #early: string | undefined
 
   constructor(process: Process) {
@@ -30,7 +30,7 @@ export class Watches {
     return this.#entries.size
   }
 
-  /** Calls `onDown`, but never before this returns, when the process ends, does not exist, or cannot be reached. */
+  /** Calls `onDown` when the process exits, does not exist, or cannot be reached. It is never called synchronously. */
   add(pid: Pid, onDown: () => void): Watch {
     this.#early = undefined
     const ref = this.#process.monitor(pid)
@@ -61,7 +61,7 @@ export class Watches {
     entry?.onDown()
   }
 
-  /** Acts as if all processes of a node had ended. */
+  /** Fires the callbacks as if every process on `node` had exited. */
   dropNode(node: Atom): void {
     for (const { node: of, onDown } of [...this.#entries.values()]) {
       // `onDown` cancels the monitor, or finds that there is nothing left to do.

@@ -1,7 +1,7 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { Term } from '../../term/term.ts'
 
-/** Why a supervisor refused a request about a child. The names are OTP's. */
+/** Why a supervisor rejected a request about a child. The names match OTP's. */
 export type ChildErrorReason = 'already_present' | 'already_started' | 'not_found' | 'restarting' | 'running'
 
 const texts: Readonly<Record<ChildErrorReason, string>> = {

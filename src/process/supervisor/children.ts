@@ -4,14 +4,14 @@ import type { Term } from '../../term/term.ts'
 import type { LocalProcess } from '../local-process.ts'
 import { keyOf, type ResolvedChild } from './options.ts'
 
-/** A child of a supervisor. Exists from its specification until that is deleted. */
+/** A supervisor's child. It exists, running or not, until its specification is deleted. */
 export class Child {
   readonly spec: ResolvedChild
-  /** Its process. Undefined while it doesn't run. */
+  /** The child's process, or undefined while the child is not running. */
   process: LocalProcess | undefined
   /** The last restart failed, and the next attempt is scheduled. */
   restarting = false
-  /** How often it has ended although it should run, and why the last time. */
+  /** The number of unexpected exits. `lastReason` describes the most recent one. */
   crashes = 0
   lastReason: string | undefined
 
@@ -34,7 +34,7 @@ export class Children implements Iterable<Child> {
   readonly #byId = new Map<string, Child>()
   readonly #byPid = new Map<string, Child>()
 
-  /** The child `first` and those after it. Without an argument, all children. */
+  /** Returns `first` and all later children, or all children if `first` is omitted. */
   from(first?: Child): Child[] {
     const all = [...this.#all]
     return first === undefined ? all : all.slice(all.indexOf(first))
@@ -72,7 +72,7 @@ export class Children implements Iterable<Child> {
     return this.#byPid.get(pid.key)
   }
 
-  /** Updates a child's process after it was created or has ended. */
+  /** Updates a child's process after it has started or exited. */
   setProcess(child: Child, process: LocalProcess | undefined): void {
     if (child.process !== undefined) this.#byPid.delete(child.process.pid.key)
     child.process = process

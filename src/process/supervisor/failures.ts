@@ -1,37 +1,33 @@
 import { setLatest } from '../../base/maps.ts'
 
-/**
- * A child that its supervisor restarts again and again, or on which the supervisor gave up. Times are by the node's
- * clock.
- */
+/** A child that its supervisor keeps restarting, or has given up on. Timestamps use the node's clock. */
 export interface ChildFailure {
-  /** The name of the supervisor, or else its pid. */
+  /** The supervisor's name, or its pid if it has no name. */
   readonly supervisor: string
   /** The id or name of the child; empty if it has neither. */
   readonly child: string
-  /** Why the child ended the last time. */
+  /** The child's most recent exit reason. */
   readonly reason: string
-  /** How often it has ended since `firstAt`, never more than {@link CALM} apart. */
+  /** The number of crashes since `firstAt`, each within {@link RECOVERY_PERIOD_MS} of the previous one. */
   readonly crashes: number
   readonly firstAt: number
   readonly lastAt: number
-  /** The supervisor has ended, and nothing has started it again. */
+  /** Whether the supervisor has exited and has not been restarted. */
   readonly gaveUp: boolean
 }
 
-/** A child that has run for this many milliseconds has recovered. */
+/** A child that runs this long without crashing is considered recovered. */
 const CALM = 60_000
 const MAX_FAILURES = 200
 
 /**
- * The failures of supervised processes, kept from the start of the node, so that someone who looks later still finds
- * them.
+ * Records the failures of supervised processes from the moment the node starts, so that they can be inspected later.
  */
 export class Failures {
-  /** By supervisor and child; the latest comes last. */
+  /** Keyed by supervisor and child, ordered from oldest to most recent. */
   readonly #all = new Map<string, ChildFailure>()
 
-  /** A child has ended although it should run. */
+  /** Records an unexpected exit of a child. */
   crashed(supervisor: string, child: string, reason: string, now: number): void {
     const key = JSON.stringify([supervisor, child])
     const before = this.#all.get(key)
@@ -41,14 +37,17 @@ export class Failures {
     setLatest(this.#all, key, failure, MAX_FAILURES)
   }
 
-  /** The supervisor ends because of this child. */
+  /** Records that the supervisor is shutting down because of this child. */
   gaveUp(supervisor: string, child: string): void {
     const key = JSON.stringify([supervisor, child])
     const failure = this.#all.get(key)
     if (failure !== undefined) this.#all.set(key, { ...failure, gaveUp: true })
   }
 
-  /** A supervisor has started, or its end is somebody else's matter. Returns why it had given up, if it had. */
+  /**
+   * Clears a supervisor's `gaveUp` entry, because the supervisor has started again or its parent is handling the exit.
+   * Returns the entry's reason, if there was one.
+   */
   resolve(supervisor: string): string | undefined {
     for (const [key, failure] of this.#all) {
       if (!failure.gaveUp || failure.supervisor !== supervisor) continue
@@ -62,7 +61,7 @@ export class Failures {
     this.#all.clear()
   }
 
-  /** Those that matter at this moment, the latest first. */
+  /** Returns the unresolved failures, most recent first. */
   current(now: number): ChildFailure[] {
     for (const [key, { gaveUp, lastAt }] of this.#all) if (!gaveUp && now - lastAt >= CALM) this.#all.delete(key)
     return [...this.#all.values()].reverse()

@@ -27,23 +27,24 @@ export type Restart = 'permanent' | 'transient' | 'temporary'
 export interface ChildOptions extends SpawnOptions {
   /**
    * Identifies the child in requests to its supervisor. `'a'` and `atom('a')` are the same id. The BEAM sees a string
-   * as a binary. A child without an id is identified by its pid, and removed when it ends for good. Use this for
-   * children that come and go, as with Elixir's `DynamicSupervisor`.
+   * as a binary. A child without an id is identified by its pid, and removed when it exits and is not restarted. Use
+   * this for dynamic children, as with Elixir's `DynamicSupervisor`.
    */
   readonly id?: string | Atom
   /**
-   * When the child is restarted. `'permanent'` (default): always; `'transient'`: unless it ended with `normal`,
+   * When the child is restarted. `'permanent'` (default): always; `'transient'`: unless it exited with `normal`,
    * `shutdown` or `{shutdown, _}`; `'temporary'`: never, and the supervisor removes it.
    */
   readonly restart?: Restart
   /**
-   * How the supervisor ends the child. A number: with an exit signal `shutdown`, followed by `kill` after this many
-   * milliseconds; `'brutal_kill'`: with `kill` immediately. Default 5000, for a supervisor `Infinity`.
+   * How the supervisor stops the child. A number is a timeout in milliseconds: the child is sent a `shutdown` exit
+   * signal, and is killed if it is still running after the timeout. `'brutal_kill'` kills it immediately. Default 5000,
+   * or `Infinity` for a nested supervisor.
    */
   readonly shutdown?: number | 'brutal_kill'
   /**
-   * Whether its end counts for {@link SupervisorOptions.autoShutdown}. Not allowed for permanent children. Default
-   * false.
+   * Whether the child's exit can trigger {@link SupervisorOptions.autoShutdown}. Not allowed for permanent children.
+   * Default false.
    */
   readonly significant?: boolean
 }
@@ -64,41 +65,41 @@ export interface SupervisorChild extends Omit<ChildOptions, 'name' | 'trapExit' 
 }
 
 /**
- * Any other resource that is started and closed, such as a topology, a store or an HTTP server. A process represents
- * it: it calls `start` when it begins and `close` when it ends.
+ * Any other resource that is started and closed, such as a topology, a store or an HTTP server. A wrapper process calls
+ * `start` on startup and `close` on exit.
  */
 export interface ResourceChild extends Omit<ChildOptions, 'trapExit'> {
   readonly start: ResourceStart
 }
 
 /**
- * How a supervisor starts, restarts and ends a child. Contains exactly one of `server`, `process`, `supervisor` and
+ * How a supervisor starts, restarts and stops a child. Contains exactly one of `server`, `process`, `supervisor` and
  * `start`.
  */
 export type ChildSpec = ServerChild | ProcessChild | SupervisorChild | ResourceChild
 
-/** Options of `node.supervise`. */
+/** Options for `node.supervise`. */
 export interface SupervisorOptions {
   /** The supervisor's registered name. */
   readonly name?: string
   /**
-   * Which children are restarted when one ends. `'one_for_one'` (default): only that child; `'one_for_all'`: all
+   * Which children are restarted when a child exits. `'one_for_one'` (default): only that child; `'one_for_all'`: all
    * children; `'rest_for_one'`: that child and those that were started after it.
    */
   readonly strategy?: 'one_for_one' | 'one_for_all' | 'rest_for_one'
   /**
-   * If there are more restarts than this within `maxSeconds`, the supervisor ends with `shutdown`. Default 3, as in
+   * If there are more restarts than this within `maxSeconds`, the supervisor exits with `shutdown`. Default 3, as in
    * Elixir.
    */
   readonly maxRestarts?: number
-  /** Default 5. */
+  /** The time window for `maxRestarts`, in seconds. Default 5. */
   readonly maxSeconds?: number
   /**
-   * Whether the supervisor ends with `shutdown` when significant children have ended for good. `'never'` (default);
-   * `'any_significant'`: when one has ended; `'all_significant'`: when all have ended.
+   * Whether the supervisor exits with `shutdown` when significant children exit and are not restarted. `'never'`
+   * (default); `'any_significant'`: when any of them has exited; `'all_significant'`: when all of them have.
    */
   readonly autoShutdown?: 'never' | 'any_significant' | 'all_significant'
-  /** Started in this order, ended in reverse order. */
+  /** The children, which are started in this order and stopped in reverse order. */
   readonly children?: readonly ChildSpec[]
 }
 
@@ -144,6 +145,7 @@ export function resolveSupervisor(options: SupervisorOptions): ResolvedSuperviso
   const { name } = options
   const spawn = { name, trapExit: true, terms: {} }
   checkSpawnOptions(spawn)
+
   const children = resolved.children.map((child) => resolveChild(child, resolved.autoShutdown))
   const keys = new Set<string>()
   for (const { id } of children) {
@@ -151,6 +153,7 @@ export function resolveSupervisor(options: SupervisorOptions): ResolvedSuperviso
     if (keys.has(keyOf(id))) throw new OptionError('id', id, 'an id that no other child has')
     keys.add(keyOf(id))
   }
+
   return { ...resolved, spawn, children }
 }
 
@@ -158,11 +161,13 @@ export function resolveSupervisor(options: SupervisorOptions): ResolvedSuperviso
 export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor['autoShutdown']): ResolvedChild {
   if (typeof child !== 'object' || child === null) throw new OptionError('child', child, 'a child specification')
   knownOnly(child, ['id', 'restart', 'shutdown', 'significant', ...spawnOptions, ...kinds], 'child.')
+
   const { server, process, supervisor, start } = child as Partial<
     ServerChild & ProcessChild & SupervisorChild & ResourceChild
   >
   const given = [server, process, supervisor, start].filter((kind) => kind !== undefined)
   if (given.length !== 1) throw new OptionError('child', child, `exactly one of ${kinds.join(', ')}`)
+
   const type = supervisor === undefined ? 'worker' : 'supervisor'
   const { id, restart = 'permanent', significant = false } = child
   const { shutdown = type === 'worker' ? 5000 : Number.POSITIVE_INFINITY } = child
@@ -179,6 +184,7 @@ export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor[
       'true only for a child that is not permanent, with autoShutdown set',
     )
   }
+
   const common = { id, type, restart, shutdown, significant } as const
   const spawn = Object.fromEntries(Object.entries(child).filter(([name]) => spawnOptions.includes(name as 'name')))
   if (supervisor !== undefined) {
@@ -188,10 +194,11 @@ export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor[
     const resolved = resolveSupervisor(supervisor)
     return { ...common, supervisor: resolved, spawn: resolved.spawn }
   }
+
   checkSpawnOptions(spawn)
   if (server !== undefined) return { ...common, server: checkServer(server), spawn }
   if (process !== undefined) return { ...common, process: fn(process, 'process'), spawn }
-  // It must trap exits, because otherwise the resource would not be closed.
+  // The wrapper process must trap exits, or the resource would not be closed.
   return { ...common, start: fn(start, 'start'), spawn: { ...spawn, trapExit: true } }
 }
 

@@ -21,13 +21,13 @@ export class Reports {
     this.#log('debug', child, 'started', {})
   }
 
-  /** The child ended and is being restarted: restart number `count` of at most `max` within `seconds`. */
+  /** Logs that a child exited and is being restarted. This is restart `count` of at most `max` within `seconds`. */
   restarts(child: Child, reason: Term, count: number, max: number, seconds: number): void {
     const how = `restarting it (${count} of ${max} restarts allowed in ${seconds} s)`
     this.#log('error', child, `ended: ${reasonText(reason)}; ${how}`, { reason: wholeReason(reason), restarts: count })
   }
 
-  /** The child ended with an error and is not restarted. */
+  /** Logs that a child exited abnormally and will not be restarted. */
   ended(child: Child, reason: Term): void {
     this.#log('error', child, `ended: ${reasonText(reason)}`, { reason: wholeReason(reason) })
   }
@@ -36,7 +36,7 @@ export class Reports {
     this.#log('error', child, `could not be started: ${errorText(error)}`, { err: error })
   }
 
-  /** The supervisor ended the child, but it ended with an unexpected reason. */
+  /** Logs that a child exited with an unexpected reason while the supervisor was stopping it. */
   shutdownFailed(child: Child, pid: Pid, reason: Term): void {
     this.#log('error', child, `did not shut down cleanly: ${reasonText(reason)}`, { reason: wholeReason(reason) }, pid)
   }
@@ -60,7 +60,7 @@ export class Reports {
   }
 }
 
-/** The reason including the stack trace. */
+/** Formats the reason, including its stack trace. */
 function wholeReason(reason: Term): string {
   return print(reason, { length: 4000 })
 }

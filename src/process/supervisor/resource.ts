@@ -8,7 +8,8 @@ import type { Process } from '../process.ts'
 /** A resource that a supervisor can manage: an object that can be closed. */
 export type Resource = (Closable | AsyncDisposable) & {
   /**
-   * Optional. Resolves if the resource ends by itself, and rejects if it fails. Its child then ends and is restarted.
+   * Optional. Resolves if the resource stops on its own, and rejects if it fails. The child then exits and is
+   * restarted.
    */
   readonly ended?: PromiseLike<unknown> | undefined
 }
@@ -21,7 +22,7 @@ export interface Closable {
 /** Starts the resource. `self` is the process that represents it. `self.signal` aborts if that process is killed. */
 export type ResourceStart = (self: Process) => Resource | PromiseLike<Resource>
 
-/** The process that represents a resource. It traps exits, so that it can close the resource before it ends. */
+/** The process that represents a resource. It traps exits, so that it can close the resource before exiting. */
 export class ResourceServer implements ServerHandlers {
   readonly #start: ResourceStart
   #resource: Resource | undefined
@@ -36,9 +37,11 @@ export class ResourceServer implements ServerHandlers {
     if (!isResource(this.#resource)) {
       throw new OptionError('start', this.#resource, 'a function that returns an object with close()')
     }
+
     // `terminate` doesn't run if the process is killed.
     listenToAbort(self.signal, () => void this.#closeQuietly())
     if (self.signal.aborted) return void (await this.#closeQuietly())
+
     this.#resource.ended?.then(
       () => self.stop(),
       (error: unknown) => {
@@ -64,7 +67,7 @@ export class ResourceServer implements ServerHandlers {
     else await resource[Symbol.asyncDispose]()
   }
 
-  /** Used after the process has ended, when an error can no longer be reported. */
+  /** Used after the process has exited, when an error can no longer be reported. */
   async #closeQuietly(): Promise<void> {
     await this.terminate().catch(() => {})
   }

@@ -21,8 +21,8 @@ import { Reports } from './report.ts'
 import { ResourceServer } from './resource.ts'
 
 /**
- * What a supervisor is to do next. The local {@link Supervisor} object sends it as a call, so that requests are handled
- * in order, and the supervisor to itself as a message.
+ * An operation for a supervisor to run. The local {@link Supervisor} object sends commands as calls, so that they are
+ * handled in order. The supervisor also sends commands to itself as plain messages.
  */
 export class Command {
   readonly run: (supervisor: SupervisorServer) => Promise<void>
@@ -37,7 +37,7 @@ export interface SupervisorInfo {
   readonly pid: Pid
   readonly name: string | undefined
   readonly strategy: ResolvedSupervisor['strategy']
-  /** Restarts in the last `maxSeconds`, of at most `maxRestarts`. */
+  /** The number of restarts in the last `maxSeconds`. The limit is `maxRestarts`. */
   readonly restarts: number
   readonly maxRestarts: number
   readonly maxSeconds: number
@@ -51,7 +51,7 @@ export class SupervisorServer implements ServerHandlers {
   readonly #options: ResolvedSupervisor
   readonly #intensity: RestartIntensity
   readonly #reports: Reports
-  /** Its name, or else its pid. */
+  /** The supervisor's name, or its pid if it has no name. */
   readonly #label: string
 
   constructor(self: LocalServer, options: ResolvedSupervisor) {
@@ -87,7 +87,7 @@ export class SupervisorServer implements ServerHandlers {
     if (command instanceof Command) await command.run(this)
     else if (isTuple(message) && message.length === 3 && message[0] === EXIT && message[1] instanceof Pid) {
       const child = this.children.byPid(message[1])
-      // Anyone can send this message, so check that the child has really ended.
+      // Any process can send this message, so check that the child really has exited.
       if (child?.process?.ended === true) await this.#ended(child, child.process.endError().reason)
     } else {
       this.#reports.unexpected(message)
@@ -103,18 +103,19 @@ export class SupervisorServer implements ServerHandlers {
     return { strategy: atom(strategy), intensity: maxRestarts, period: maxSeconds }
   }
 
-  /** For people who look at the node. */
+  /** A snapshot of the supervisor for diagnostics. */
   get info(): SupervisorInfo {
     const { maxRestarts, maxSeconds, strategy } = this.#options
     const { name, pid } = this.#self
     return { pid, name, strategy, restarts: this.#intensity.recent, maxRestarts, maxSeconds, children: this.children }
   }
 
-  /** Adds a child and starts it. @throws ChildError if it already exists; otherwise the error of its start. */
+  /** Adds a child and starts it. @throws ChildError if it already exists; or the child's startup error. */
   async start(spec: ResolvedChild): Promise<Pid> {
     const known = spec.id === undefined ? undefined : this.children.byId(spec.id)
     if (known !== undefined)
       throw new ChildError(known.pid === undefined ? 'already_present' : 'already_started', nameOf(known))
+
     const child = new Child(spec)
     this.children.add(child)
     try {
@@ -130,14 +131,14 @@ export class SupervisorServer implements ServerHandlers {
     return this.#options.autoShutdown
   }
 
-  /** Ends a child without restarting it. @throws ChildError `not_found` */
+  /** Stops a child without restarting it. @throws ChildError `not_found` */
   async end(which: Term): Promise<void> {
     const child = this.#find(which)
     await this.#end(child)
     this.#settle(child)
   }
 
-  /** Starts a child that is not running. @throws ChildError; otherwise the error of its start. */
+  /** Starts a child that is not running. @throws ChildError; or the child's startup error. */
   async restart(which: Term): Promise<Pid> {
     const child = this.#findIdle(which)
     await this.#start(child)
@@ -167,13 +168,16 @@ export class SupervisorServer implements ServerHandlers {
     if (restart === 'permanent' || (restart === 'transient' && !isOrderly(reason))) {
       return this.#restart(child, reason)
     }
+
     if (!isOrderly(reason)) this.#reports.ended(child, reason)
     this.children.setProcess(child, undefined)
     this.#settle(child)
     if (this.#endsWith(child)) this.#self.stop(SHUTDOWN)
   }
 
-  /** After a child has ended for good: keeps it only if it can be restarted by its id. */
+  /**
+   * Cleans up after a child that won't be restarted automatically. The child is kept only if it can be restarted by id.
+   */
   #settle(child: Child): void {
     child.restarting = false
     if (child.isTemporary || child.spec.id === undefined) this.children.delete(child)
@@ -192,6 +196,7 @@ export class SupervisorServer implements ServerHandlers {
   async #restart(child: Child, reason?: Term): Promise<void> {
     const { maxRestarts, maxSeconds, strategy } = this.#options
     const { failures } = this.#self.table
+
     const allowed = this.#intensity.add()
     if (reason !== undefined) this.#crashed(child, reason)
     if (!allowed) {
@@ -201,9 +206,11 @@ export class SupervisorServer implements ServerHandlers {
     } else if (reason !== undefined) {
       this.#reports.restarts(child, reason, this.#intensity.recent, maxRestarts, maxSeconds)
     }
+
     this.children.setProcess(child, undefined)
     child.restarting = false
     if (!allowed) return this.#self.stop(SHUTDOWN)
+
     let group = [child]
     if (strategy !== 'one_for_one') {
       group = this.children.from(strategy === 'rest_for_one' ? child : undefined)
@@ -211,11 +218,12 @@ export class SupervisorServer implements ServerHandlers {
     }
     const failed = await this.#startAll(group.filter((one) => this.children.has(one)))
     if (failed === undefined) return
+
     const next = failed.child
     next.restarting = true
     this.#crashed(next, exitReasonOf(failed.error))
-    // In a later turn, so that other messages are handled first and a child that always fails doesn't block the event
-    // loop.
+    // Retry in a later turn, so that other messages are handled first and a child that always fails doesn't block the
+    // event loop.
     const retry = new Command(async () => {
       if (next.restarting && this.children.has(next)) await this.#restart(next)
     })
@@ -225,7 +233,7 @@ export class SupervisorServer implements ServerHandlers {
   #crashed(child: Child, reason: Term): void {
     const { clock, table } = this.#self
     const { spawn, supervisor } = child.spec
-    // If the child is a supervisor that gave up, what counts is why.
+    // If the child is a supervisor that gave up, report the underlying failure instead of `shutdown`.
     const inner = supervisor && table.failures.resolve(spawn.name ?? String(child.pid))
     child.crashes++
     child.lastReason = inner ?? reasonText(reason)
@@ -238,7 +246,7 @@ export class SupervisorServer implements ServerHandlers {
       try {
         await this.#start(child)
       } catch (error) {
-        // If the supervisor was killed in the meantime, the failure is only a consequence.
+        // Don't report the failure if it was caused by the supervisor being killed during startup.
         if (!this.#self.ended) this.#reports.startFailed(child, error)
         return { child, error }
       }
@@ -247,8 +255,8 @@ export class SupervisorServer implements ServerHandlers {
   }
 
   /**
-   * Starts a child and waits for its `init`. The child is linked with its supervisor from the beginning, so that
-   * neither can outlive the other. If the start fails, it leaves nothing behind.
+   * Starts a child and waits for its `init`. The child is linked to its supervisor before it runs, so that neither can
+   * outlive the other. If the start fails, it leaves nothing behind.
    *
    * @throws whatever `init` threw, like `node.start`; TsunagiError `ERR_NAME_TAKEN`.
    */
@@ -256,9 +264,11 @@ export class SupervisorServer implements ServerHandlers {
     const self = this.#self
     const { process: body, server, spawn, start, supervisor } = child.spec
     if (self.ended) throw self.endError()
+
     const process = makeProcess(self.table, body === undefined ? LocalServer : LocalProcess, spawn)
     this.children.setProcess(child, process)
     link(self.table, self, process.pid)
+
     if (process instanceof LocalServer) {
       try {
         const source = start === undefined ? (server as ServerSource) : new ResourceServer(start)
@@ -271,26 +281,32 @@ export class SupervisorServer implements ServerHandlers {
     this.#reports.started(child)
   }
 
-  /** Ends children in reverse order, and removes temporary ones. Adjacent children without an id end in parallel. */
+  /**
+   * Stops children in reverse order and removes temporary ones. Adjacent children without an id are stopped in
+   * parallel.
+   */
   async #endAll(children: Child[]): Promise<void> {
     const together: Child[] = []
     const endTogether = async (): Promise<void> => {
       await Promise.all(together.splice(0).map((child) => this.#end(child)))
     }
+
     for (const child of children.toReversed()) {
       if (child.spec.id !== undefined) await endTogether()
       together.push(child)
       if (child.spec.id !== undefined) await endTogether()
     }
     await endTogether()
+
     for (const child of children) if (child.isTemporary) this.children.delete(child)
   }
 
-  /** Ends a child as its specification says, if it is running. */
+  /** Stops a running child according to its `shutdown` setting. */
   async #end(child: Child): Promise<void> {
     child.restarting = false
     const { process } = child
     if (process === undefined) return
+
     const { restart, shutdown } = child.spec
     const isBrutal = shutdown === 'brutal_kill'
     if (!process.ended) {
@@ -302,13 +318,14 @@ export class SupervisorServer implements ServerHandlers {
       await ended
       timer?.cancel()
     }
+
     this.#forget(child, process.pid)
     const { reason } = process.endError()
     const isExpected = reason === (isBrutal ? KILLED : SHUTDOWN) || (restart !== 'permanent' && isOrderly(reason))
     if (!isExpected) this.#reports.shutdownFailed(child, process.pid, reason)
   }
 
-  /** The end of a child's process has been handled: its exit signal need not be. */
+  /** Detaches a child's process once its exit has been handled, and discards the queued `EXIT` message. */
   #forget(child: Child, pid: Pid): void {
     this.#self.mailbox.take((message) => isTuple(message) && message[0] === EXIT && pid.equals(message[1]))
     this.children.setProcess(child, undefined)
@@ -320,7 +337,7 @@ function failureName({ spec: { id, spawn } }: Child): string {
   return id === undefined ? (spawn.name ?? '') : keyOf(id)
 }
 
-/** How error messages name a child. */
+/** Returns the id or pid that identifies a child in error messages. */
 function nameOf(child: Child): Term {
   return child.spec.id ?? child.pid
 }
@@ -349,8 +366,8 @@ export interface ChildCounts {
 }
 
 /**
- * Answers the requests of OTP's and Elixir's `Supervisor` functions, which can come from any node. Refuses
- * `start_child`, because it would run code chosen by a peer. No request can end the supervisor.
+ * Handles requests from OTP's and Elixir's `Supervisor` functions, which can come from any node. Rejects `start_child`,
+ * because it would run code chosen by a peer. No request can terminate the supervisor.
  */
 async function answerRequest(supervisor: SupervisorServer, request: Term, from: From): Promise<void> {
   try {
@@ -370,6 +387,7 @@ async function answerTo(supervisor: SupervisorServer, request: Term): Promise<Te
   if (request === COUNT_CHILDREN) {
     return Object.entries(countChildren(children)).map(([what, count]) => tuple(atom(what), count))
   }
+
   if (isTuple(request) && request.length === 2) {
     const [what, which] = request
     switch (what) {
@@ -402,7 +420,7 @@ export function countChildren(children: Iterable<Child>): ChildCounts {
   return { specs, active, supervisors, workers: specs - supervisors }
 }
 
-/** `{Id, Child, Type, Modules}` */
+/** Describes a child as `{Id, Child, Type, Modules}`, the format of `supervisor:which_children/1`. */
 function describeChild(child: Child): Tuple {
   const { server, start, supervisor, type, id } = child.spec
   const modules =

@@ -20,10 +20,10 @@ export interface ChildInfo {
 }
 
 /**
- * A running supervisor, returned by `node.supervise`. Requests and the ends of children are handled one at a time. If
- * the supervisor has ended, all methods reject with `CallError` (`ERR_NOPROC`, `ERR_CALL_EXIT`).
+ * A running supervisor, returned by `node.supervise`. Requests and child exits are handled one at a time. If the
+ * supervisor has exited, all methods reject with `CallError` (`ERR_NOPROC`, `ERR_CALL_EXIT`).
  *
- * Behaves like OTP's `supervisor`. Children without an id behave like those of Elixir's `DynamicSupervisor`.
+ * Behaves like OTP's `supervisor`. Children without an id behave as they do under Elixir's `DynamicSupervisor`.
  */
 export class Supervisor implements AsyncDisposable {
   readonly #process: LocalServer
@@ -41,9 +41,9 @@ export class Supervisor implements AsyncDisposable {
 
   /**
    * Adds a child and starts it. Resolves when its `init` has finished. A child's `init` must not await this method: the
-   * supervisor is waiting for that `init`, so both would block.
+   * supervisor is waiting for that `init`, so the two would deadlock.
    *
-   * @throws ChildError `already_started`, `already_present`; OptionError; or the error of its `init`, like
+   * @throws ChildError `already_started`, `already_present`; OptionError; or the error thrown by its `init`, like
    *   `node.start`. The child is not added in these cases.
    */
   startChild(child: ChildSpec): Promise<Pid> {
@@ -51,8 +51,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Ends a child without restarting it. Resolves when it has ended. A child with an id that is not temporary is kept
-   * for {@link Supervisor.restartChild}.
+   * Stops a child without restarting it, and resolves when it has exited. A non-temporary child with an id is kept, so
+   * that {@link Supervisor.restartChild} can start it again.
    *
    * @throws ChildError `not_found`
    */
@@ -63,7 +63,7 @@ export class Supervisor implements AsyncDisposable {
   /**
    * Starts a child that is not running.
    *
-   * @throws ChildError `not_found`, `running`, `restarting`; or the error of its `init`
+   * @throws ChildError `not_found`, `running`, `restarting`; or the error thrown by its `init`
    */
   restartChild(id: string | Atom): Promise<Pid> {
     return this.#ask((supervisor) => supervisor.restart(id))
@@ -74,7 +74,7 @@ export class Supervisor implements AsyncDisposable {
     return this.#ask(async (supervisor) => supervisor.delete(id))
   }
 
-  /** All children. The one added last comes first. */
+  /** Returns all children, most recently added first. */
   whichChildren(): Promise<ChildInfo[]> {
     return this.#ask(async ({ children }) => {
       return Array.from(children, ({ pid, restarting, spec: { id, type } }) => ({
@@ -91,8 +91,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Ends the supervisor. Its children end first, in reverse order of their start. Resolves when the supervisor has
-   * ended, whatever the reason.
+   * Stops the children in reverse start order, then the supervisor. Resolves when the supervisor has exited, regardless
+   * of the reason.
    *
    * @param reason default `shutdown`.
    */
