@@ -137,18 +137,18 @@ export class OptionError extends TsunagiError {
 
 /** Returns an error's message, or any other thrown value as a string. */
 export function messageOf(error: unknown): string {
-  if (!(error instanceof Error)) return textOf(error)
+  if (!(error instanceof Error)) return safeString(error)
   const { code, errors, message } = error as NodeJS.ErrnoException & { readonly errors?: readonly unknown[] }
   // The AggregateError from connecting to several addresses has an empty message.
-  return textOf(message) || (Array.isArray(errors) ? errors.map(messageOf).join('; ') : '') || code || error.name
+  return safeString(message) || (Array.isArray(errors) ? errors.map(messageOf).join('; ') : '') || code || error.name
 }
 
 /** Like {@link messageOf}, but prefixed with the error's name: `TypeError: …`. */
 export function namedMessageOf(error: unknown): string {
-  return error instanceof Error ? `${error.name}: ${messageOf(error)}` : textOf(error)
+  return error instanceof Error ? `${error.name}: ${messageOf(error)}` : safeString(error)
 }
 
-function textOf(thrown: unknown): string {
+function safeString(thrown: unknown): string {
   try {
     return String(thrown)
   } catch {

@@ -12,7 +12,7 @@ export interface FailureBudgetOptions {
   readonly addresses?: number
 }
 
-interface Account {
+interface Bucket {
   left: number
   at: number
 }
@@ -24,64 +24,65 @@ interface Account {
  */
 export class FailureBudget {
   readonly #clock: Clock
-  readonly #most: number
-  readonly #per: number
-  readonly #addresses: number
+  readonly #capacity: number
+  readonly #refillMs: number
+  readonly #maxAddresses: number
   /** Ordered by their last failure. */
-  readonly #accounts = new Map<string, Account>()
+  readonly #buckets = new Map<string, Bucket>()
   /** Addresses that have succeeded, ordered by their last success. */
-  readonly #proven = new Set<string>()
+  readonly #succeeded = new Set<string>()
 
   constructor({ clock, most, per, addresses = 10_000 }: FailureBudgetOptions) {
     this.#clock = clock
-    this.#most = most
-    this.#per = per
-    this.#addresses = addresses
+    this.#capacity = most
+    this.#refillMs = per
+    this.#maxAddresses = addresses
   }
 
   /** Returns the milliseconds until an address may try again. 0 means now. */
   wait(address: string): number {
-    const plain = plainOf(address)
-    const account = this.#accounts.get(this.#proven.has(plain) ? plain : blockOf(plain))
-    if (account === undefined) return 0
-    const left = this.#left(account)
-    return left >= 1 ? 0 : ((1 - left) * this.#per) / this.#most
+    const plain = normalizeAddress(address)
+    const bucket = this.#buckets.get(this.#succeeded.has(plain) ? plain : blockOf(plain))
+    if (bucket === undefined) return 0
+    const left = this.#remaining(bucket)
+    return left >= 1 ? 0 : ((1 - left) * this.#refillMs) / this.#capacity
   }
 
   /** Records a failure. Returns the address's remaining budget. */
   charge(address: string): number {
-    if (this.#most === Number.POSITIVE_INFINITY) return this.#most
-    const plain = plainOf(address)
+    if (this.#capacity === Number.POSITIVE_INFINITY) return this.#capacity
+    const plain = normalizeAddress(address)
     const block = blockOf(plain)
     const left = this.#charge(block)
-    return block !== plain && this.#proven.has(plain) ? this.#charge(plain) : left
+    return block !== plain && this.#succeeded.has(plain) ? this.#charge(plain) : left
   }
 
   /** Records that an address has succeeded. */
   prove(address: string): void {
-    const plain = plainOf(address)
+    const plain = normalizeAddress(address)
     if (plain === blockOf(plain)) return
-    this.#proven.delete(plain)
-    this.#proven.add(plain)
-    if (this.#proven.size > this.#addresses) this.#proven.delete(this.#proven.values().next().value as string)
+    this.#succeeded.delete(plain)
+    this.#succeeded.add(plain)
+    if (this.#succeeded.size > this.#maxAddresses)
+      this.#succeeded.delete(this.#succeeded.values().next().value as string)
   }
 
   #charge(key: string): number {
-    const account = this.#accounts.get(key) ?? { left: this.#most, at: this.#clock.now() }
-    account.left = Math.max(0, this.#left(account) - 1)
-    account.at = this.#clock.now()
-    this.#accounts.delete(key)
-    this.#accounts.set(key, account)
-    if (this.#accounts.size > this.#addresses) this.#accounts.delete(this.#accounts.keys().next().value as string)
-    return Math.floor(account.left)
+    const bucket = this.#buckets.get(key) ?? { left: this.#capacity, at: this.#clock.now() }
+    bucket.left = Math.max(0, this.#remaining(bucket) - 1)
+    bucket.at = this.#clock.now()
+    this.#buckets.delete(key)
+    this.#buckets.set(key, bucket)
+    if (this.#buckets.size > this.#maxAddresses) this.#buckets.delete(this.#buckets.keys().next().value as string)
+    return Math.floor(bucket.left)
   }
 
-  #left({ left, at }: Account): number {
-    return Math.min(this.#most, left + ((this.#clock.now() - at) * this.#most) / this.#per)
+  #remaining({ left, at }: Bucket): number {
+    return Math.min(this.#capacity, left + ((this.#clock.now() - at) * this.#capacity) / this.#refillMs)
   }
 }
 
-function plainOf(address: string): string {
+function normalizeAddress(address: string): string {
   return plainAddress(address).toLowerCase()
 }
 
@@ -90,7 +91,7 @@ function plainOf(address: string): string {
  * Link-local addresses are tracked individually, because all machines on a network share that /64.
  */
 export function blockOf(address: string): string {
-  const plain = plainOf(address)
+  const plain = normalizeAddress(address)
   if (!plain.includes(':') || /^fe[89ab]/.test(plain)) return plain
   const [head = '', tail] = plain.split('::')
   const left = head === '' ? [] : head.split(':')

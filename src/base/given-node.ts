@@ -15,10 +15,10 @@ const logged = new WeakSet<object>()
 
 /** @throws OptionError if it is neither a node nor a promise */
 export function checkNode(given: unknown): void {
-  if (!isPromiseLike(given)) nodeOf(given)
+  if (!isPromiseLike(given)) requireNode(given)
 }
 
-function nodeOf<N extends AnyNode>(given: unknown): N {
+function requireNode<N extends AnyNode>(given: unknown): N {
   return instance(given, 'node', 'a node, as `startNode()` returns it', (it) => 'serviceHost' in it)
 }
 
@@ -29,20 +29,20 @@ function nodeOf<N extends AnyNode>(given: unknown): N {
  * @throws OptionError if it is neither a node nor a promise; whatever `open` throws
  */
 export function onNode<N extends AnyNode, T>(given: N | Promise<N>, open: (node: N) => T | Promise<T>): Promise<T> {
-  if (!isPromiseLike(given)) return Promise.resolve(open(nodeOf(given)))
+  if (!isPromiseLike(given)) return Promise.resolve(open(requireNode(given)))
 
   let logger = stderrLogger
-  let what = 'the node did not start, so what needs it fails'
+  let summary = 'the node did not start, so what needs it fails'
   const opened = Promise.resolve(given).then((started) => {
-    const node = nodeOf<N>(started)
+    const node = requireNode<N>(started)
     logger = node.serviceHost.logger
-    what = 'what waited for this node could not be opened'
+    summary = 'what waited for this node could not be opened'
     return open(node)
   })
 
   opened.catch((err: unknown) => {
     const failure = err instanceof Error ? err : given
-    if (!logged.has(failure)) logger.error({ err }, `${what}: ${messageOf(err)}`)
+    if (!logged.has(failure)) logger.error({ err }, `${summary}: ${messageOf(err)}`)
     logged.add(failure)
   })
   return opened

@@ -13,8 +13,8 @@ export function getOrAdd<K, V>(
 }
 
 /** Sets a value and makes it the newest entry. Evicts the oldest entry if the map exceeds `maxSize`. */
-export function setLatest<K, V>(map: Map<K, V>, key: K, value: V, most: number): void {
+export function setLatest<K, V>(map: Map<K, V>, key: K, value: V, maxSize: number): void {
   map.delete(key)
   map.set(key, value)
-  if (map.size > most) map.delete(map.keys().next().value as K)
+  if (map.size > maxSize) map.delete(map.keys().next().value as K)
 }

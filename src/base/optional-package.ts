@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path'
 import { TsunagiError } from './errors.ts'
 
 /** The versions of an optional package that work with Tsunagi. */
-interface Supported {
+interface SupportedVersions {
   readonly oldest: string
   /** The newest major version that is tested. Later versions are allowed but untested. */
   readonly newest: number
@@ -19,7 +19,7 @@ interface Supported {
  * `package.json` allows any version of these packages. Otherwise npm would refuse to install Tsunagi in a project that
  * already uses a different version for another purpose.
  */
-export const OPTIONAL_PACKAGES: Readonly<Record<string, Supported>> = {
+export const OPTIONAL_PACKAGES: Readonly<Record<string, SupportedVersions>> = {
   '@kubernetes/client-node': { oldest: '1.0.0', newest: 2, node: '22.19.0' },
   '@nats-io/jetstream': { oldest: '3.0.0', newest: 3 },
   '@nats-io/kv': { oldest: '3.0.0', newest: 3 },
@@ -43,12 +43,12 @@ export const OPTIONAL_PACKAGES: Readonly<Record<string, Supported>> = {
  *
  * @throws TsunagiError `ERR_PACKAGE_MISSING` with the command to install it
  */
-export async function loadOptional<T>(name: string, what: string, load: () => Promise<T>): Promise<T> {
-  checkVersion(name, what, installedVersions(name).slice(0, 1))
+export async function loadOptional<T>(name: string, feature: string, load: () => Promise<T>): Promise<T> {
+  checkVersion(name, feature, installedVersions(name).slice(0, 1))
   try {
     return await load()
   } catch (error) {
-    throw missing(name, what, error)
+    throw toMissingPackageError(name, feature, error)
   }
 }
 
@@ -56,20 +56,20 @@ export async function loadOptional<T>(name: string, what: string, load: () => Pr
  * Like {@link loadOptional}, but synchronous, for a module that extends one of the package's classes at load time.
  * `load` is `() => require('the-package')`, where `require` comes from `createRequire(import.meta.url)`.
  */
-export function requireOptional<T extends object>(name: string, what: string, load: () => T): T {
+export function requireOptional<T extends object>(name: string, feature: string, load: () => T): T {
   const versions = installedVersions(name).slice(0, 1)
-  checkVersion(name, what, versions)
+  checkVersion(name, feature, versions)
 
   let loaded: T
   try {
     loaded = load()
   } catch (error) {
-    throw missing(name, what, error)
+    throw toMissingPackageError(name, feature, error)
   }
 
   const { newest, uses } = OPTIONAL_PACKAGES[name] ?? {}
   if (uses === undefined || uses in loaded) return loaded
-  throw packageError(name, `${what} needs ${name} ${newest}, but ${versions[0] ?? 'another version'} is installed`)
+  throw packageError(name, `${feature} needs ${name} ${newest}, but ${versions[0] ?? 'another version'} is installed`)
 }
 
 /**
@@ -82,26 +82,26 @@ export function checkPackage(name: string, adapter: string): void {
 }
 
 /** @param versions the versions of the installed copies that could be used. If empty, nothing is checked */
-function checkVersion(name: string, what: string, versions: readonly string[]): void {
+function checkVersion(name: string, feature: string, versions: readonly string[]): void {
   const supported = OPTIONAL_PACKAGES[name]
   const [version] = versions
   if (supported === undefined || version === undefined) return
 
   const { newest, oldest } = supported
   if (versions.every((version) => isOlder(version, oldest))) {
-    throw packageError(name, `${what} needs ${name} ${oldest} or newer, but ${version} is installed`)
+    throw packageError(name, `${feature} needs ${name} ${oldest} or newer, but ${version} is installed`)
   }
   if (isNodeTooOld(supported) && !isOlder(version, `${newest}`)) {
     const node = `Node.js ${supported.node} or newer, and this is ${process.version}`
-    throw packageError(name, `${what} found ${name} ${version}, which needs ${node}`)
+    throw packageError(name, `${feature} found ${name} ${version}, which needs ${node}`)
   }
 }
 
 /** Returns `cause` itself if the package is installed, but one of its own dependencies is missing. */
-function missing(name: string, what: string, cause: unknown): unknown {
+function toMissingPackageError(name: string, feature: string, cause: unknown): unknown {
   const { code, message } = cause as NodeJS.ErrnoException
   const isMissing = (code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND') && message.includes(`'${name}'`)
-  return isMissing ? packageError(name, `${what} needs the package ${name}, which is not installed`, cause) : cause
+  return isMissing ? packageError(name, `${feature} needs the package ${name}, which is not installed`, cause) : cause
 }
 
 function packageError(name: string, text: string, cause?: unknown): TsunagiError {
@@ -111,7 +111,7 @@ function packageError(name: string, text: string, cause?: unknown): TsunagiError
   return new TsunagiError('ERR_PACKAGE_MISSING', `${text}: ${command}`, { cause })
 }
 
-function isNodeTooOld({ node }: Supported): boolean {
+function isNodeTooOld({ node }: SupportedVersions): boolean {
   return node !== undefined && isOlder(process.versions.node, node)
 }
 
@@ -131,7 +131,7 @@ function installedVersions(name: string): string[] {
   ]
   return files.flatMap((file) => {
     try {
-      return versionNear(file(), name)
+      return findInstalledVersion(file(), name)
     } catch {
       // An ES module has no `__filename`, and a program can run without a file.
       return []
@@ -139,12 +139,12 @@ function installedVersions(name: string): string[] {
   })
 }
 
-function versionNear(file: string, name: string): string {
+function findInstalledVersion(file: string, name: string): string {
   const folder = dirname(file)
   try {
     return JSON.parse(readFileSync(join(folder, 'node_modules', name, 'package.json'), 'utf8')).version
   } catch (error) {
     if (folder === file) throw error
-    return versionNear(folder, name)
+    return findInstalledVersion(folder, name)
   }
 }

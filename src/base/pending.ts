@@ -20,9 +20,9 @@ export class Pending<T> {
   }
 
   /** Calls `onTimeout` after `ms` milliseconds. Replaces any earlier timer. */
-  expireAfter(ms: number, clock: Clock, onTime: () => void, options?: { keepAlive?: boolean }): void {
+  expireAfter(ms: number, clock: Clock, onTimeout: () => void, options?: { keepAlive?: boolean }): void {
     this.#timer?.cancel()
-    this.#timer = ms === Number.POSITIVE_INFINITY || this.isSettled ? undefined : clock.after(ms, onTime, options)
+    this.#timer = ms === Number.POSITIVE_INFINITY || this.isSettled ? undefined : clock.after(ms, onTimeout, options)
   }
 
   stopTimer(): void {

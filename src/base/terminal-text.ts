@@ -3,11 +3,11 @@
  * separators, and directional overrides. Directional marks are kept, because right-to-left text needs them.
  */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: matching them is the purpose
-const COMMANDS = /[\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]/g
+const UNSAFE_CHARACTERS = /[\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]/g
 
 /** Makes untrusted text safe to print on one line. Characters that a terminal would interpret become dots. */
 export function printable(text: string): string {
-  return text.replace(COMMANDS, '·')
+  return text.replace(UNSAFE_CHARACTERS, '·')
 }
 
 /**
@@ -19,12 +19,12 @@ export function printableLines(text: string): string {
 }
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: colours start with one
-const LAYOUT = /(\u001b\[(?:[0-47]|2[2-47]|[39]\d)m|\t|\r?\n)/
+const ALLOWED_FORMATTING = /(\u001b\[(?:[0-47]|2[2-47]|[39]\d)m|\t|\r?\n)/
 
 /** Makes text safe to print but keeps line breaks, tabs and colors. */
 export function harmless(text: string): string {
   return text
-    .split(LAYOUT)
+    .split(ALLOWED_FORMATTING)
     .map((part, at) => (at % 2 === 1 ? part : printable(part)))
     .join('')
 }

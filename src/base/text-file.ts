@@ -1,5 +1,5 @@
 /** Byte order marks and their encodings. Windows editors and shells often write them. */
-const MARKS: readonly (readonly [encoding: string, mark: string])[] = [
+const BYTE_ORDER_MARKS: readonly (readonly [encoding: string, mark: string])[] = [
   ['utf-8', '\u00ef\u00bb\u00bf'],
   ['utf-16le', '\u00ff\u00fe'],
   ['utf-16be', '\u00fe\u00ff'],
@@ -12,7 +12,7 @@ const MARKS: readonly (readonly [encoding: string, mark: string])[] = [
  */
 export function decodeFile(bytes: Buffer, encoding: 'utf-8' | 'latin1' = 'utf-8'): string {
   const start = bytes.toString('latin1', 0, 3)
-  const marked = MARKS.find(([, mark]) => start.startsWith(mark))?.[0]
+  const marked = BYTE_ORDER_MARKS.find(([, mark]) => start.startsWith(mark))?.[0]
   // `TextDecoder` treats Latin-1 as Windows-1252.
   if (marked === undefined && encoding === 'latin1') return bytes.toString('latin1')
   try {

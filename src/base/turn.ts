@@ -13,51 +13,51 @@
 import { callSafely } from './events.ts'
 import { monotonicNow, setImmediate } from './timers.ts'
 
-const turnTime = 20
+const TURN_BUDGET_MS = 20
 /**
  * The maximum number of messages between two clock reads. The interval starts at 1 and doubles as long as messages are
  * handled quickly.
  */
-const messagesPerLook = 256
-const fast = 1
+const MAX_MESSAGES_PER_CHECK = 256
+const FAST_BATCH_MS = 1
 
-let left = 0
-let perLook = 1
+let messagesUntilCheck = 0
+let messagesPerCheck = 1
 let running = false
 /** Whether this turn's time budget is spent. */
-let over = false
-let looked = 0
+let isBudgetSpent = false
+let lastCheckAt = 0
 /** 0 until the first clock read in this turn. */
 let deadline = 0
 let waiting: (() => void)[] = []
 
 /** Whether another message may be delivered in this turn. If not, wait for {@link nextTurn}. */
 export function takeTurn(): boolean {
-  if (left > 0) {
-    left--
+  if (messagesUntilCheck > 0) {
+    messagesUntilCheck--
     return true
   }
 
   const now = monotonicNow()
-  if (!running) start()
+  if (!running) startTurn()
   if (deadline === 0) {
-    deadline = now + turnTime
-  } else if (now - looked > fast) {
-    perLook = 1
-  } else if (perLook < messagesPerLook) {
-    perLook *= 2
+    deadline = now + TURN_BUDGET_MS
+  } else if (now - lastCheckAt > FAST_BATCH_MS) {
+    messagesPerCheck = 1
+  } else if (messagesPerCheck < MAX_MESSAGES_PER_CHECK) {
+    messagesPerCheck *= 2
   }
 
-  looked = now
-  over = now >= deadline
-  if (over) return false
-  left = perLook - 1
+  lastCheckAt = now
+  isBudgetSpent = now >= deadline
+  if (isBudgetSpent) return false
+  messagesUntilCheck = messagesPerCheck - 1
   return true
 }
 
 /** Whether this turn's time budget is spent, so that message delivery is waiting for the next turn. */
 export function isTurnOver(): boolean {
-  return over
+  return isBudgetSpent
 }
 
 /**
@@ -66,7 +66,7 @@ export function isTurnOver(): boolean {
  */
 export function nextTurn(callback: () => void): void {
   waiting.push(callback)
-  if (!running) start()
+  if (!running) startTurn()
 }
 
 const settled = Promise.resolve()
@@ -79,17 +79,17 @@ export function soon(callback: () => void): void {
   void settled.then(callback)
 }
 
-function start(): void {
+function startTurn(): void {
   running = true
   deadline = 0
-  perLook = 1
-  setImmediate(end)
+  messagesPerCheck = 1
+  setImmediate(endTurn)
 }
 
-function end(): void {
+function endTurn(): void {
   running = false
-  over = false
-  left = 0
+  isBudgetSpent = false
+  messagesUntilCheck = 0
   const callbacks = waiting
   waiting = []
   for (const callback of callbacks) callSafely(callback)

@@ -12,7 +12,7 @@ export interface WaitOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** The names of {@link WaitOptions}, for `knownOnly`. */
+/** The names of {@link WaitOptions}, for `rejectUnknownOptions`. */
 export const WAIT_OPTIONS = ['timeout', 'signal'] as const
 
 /** The abort callbacks registered for each signal. */
@@ -75,20 +75,24 @@ type Work<T> = Promise<T> | ((signal: AbortSignal) => Promise<T>)
  */
 export async function withTimeout<T>(
   { clock, timeout = 5000, signal }: WaitOptions & { readonly clock: Clock },
-  late: string | (() => Error),
+  onTimeout: string | (() => Error),
   work: Work<T>,
 ): Promise<T> {
   const limit = new AbortController()
   const onAbort = (): void => limit.abort(signal?.reason)
-  const onTime = (): void => {
-    limit.abort(typeof late === 'function' ? late() : new TsunagiError('ERR_TIMEOUT', `${late} within ${timeout} ms`))
+  const expire = (): void => {
+    limit.abort(
+      typeof onTimeout === 'function'
+        ? onTimeout()
+        : new TsunagiError('ERR_TIMEOUT', `${onTimeout} within ${timeout} ms`),
+    )
   }
 
   let timer: Timer | undefined
   if (signal?.aborted) onAbort()
   else if (typeof timeout !== 'number' || !(timeout >= 0)) {
     limit.abort(new OptionError('timeout', timeout, 'milliseconds'))
-  } else if (timeout !== Number.POSITIVE_INFINITY) timer = clock.after(timeout, onTime, { keepAlive: true })
+  } else if (timeout !== Number.POSITIVE_INFINITY) timer = clock.after(timeout, expire, { keepAlive: true })
   listenToAbort(signal, onAbort)
 
   try {
@@ -128,7 +132,7 @@ export async function abortable<T>(work: Work<T>, signal: AbortSignal): Promise<
  */
 export async function until(
   test: () => boolean,
-  follow: (changed: () => void) => () => void,
+  subscribe: (changed: () => void) => () => void,
   signal: AbortSignal,
 ): Promise<void> {
   let stop = (): void => {}
@@ -140,7 +144,7 @@ export async function until(
         reject(error)
       }
     }
-    stop = follow(check)
+    stop = subscribe(check)
     check()
   })
 

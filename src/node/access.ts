@@ -11,13 +11,13 @@ import { syncResult } from '../base/promise-like.ts'
 /** The nodes that may be connected to this node, in either direction. The cookie is checked in addition. */
 export class AllowList {
   readonly #logger: Logger
-  readonly #test: ((name: string) => boolean) | undefined
+  readonly #predicate: ((name: string) => boolean) | undefined
   /** The allowed names. If undefined, the predicate decides; if there is no predicate either, every node is allowed. */
   #names: Set<string> | undefined
 
   constructor(option: readonly string[] | ((name: string) => boolean) | undefined, logger: Logger) {
     this.#logger = logger
-    if (typeof option === 'function') this.#test = option
+    if (typeof option === 'function') this.#predicate = option
     else if (option !== undefined) this.#names = new Set(option)
   }
 
@@ -35,9 +35,9 @@ export class AllowList {
    */
   allows(name: string): boolean {
     if (this.#names?.has(name) === true) return true
-    if (this.#test === undefined) return this.#names === undefined
+    if (this.#predicate === undefined) return this.#names === undefined
     try {
-      return syncResult(this.#test(name)) === true
+      return syncResult(this.#predicate(name)) === true
     } catch (error) {
       const reason = `the option allow threw an error for ${name}, so the node is refused`
       this.#logger.warn({ node: name, err: error }, reason)
@@ -100,7 +100,7 @@ export class Cookies {
  * @throws OptionError for an unusable `TSUNAGI_COOKIE`
  * @throws TsunagiError `ERR_COOKIE_FILE` when the file exists but cannot be used
  */
-export async function findCookie(option: string | undefined, shares = false): Promise<Cookie> {
+export async function findCookie(option: string | undefined, persist = false): Promise<Cookie> {
   if (option !== undefined) return { value: option, source: 'option' }
   const environment = process.env.TSUNAGI_COOKIE
   if (environment !== undefined && environment !== '') {
@@ -111,12 +111,12 @@ export async function findCookie(option: string | undefined, shares = false): Pr
   for (const path of cookieFiles()) {
     const value = await readCookieFile(path)
     if (value === undefined) continue
-    if (!shares || path !== temporaryCookieFile()) return { value, source: 'file' }
+    if (!persist || path !== temporaryCookieFile()) return { value, source: 'file' }
     // The OS eventually deletes temporary files. Try to persist this cookie, so that nodes started later still find it.
     temporary = value
   }
 
-  const created = shares ? await createCookieFile(temporary) : undefined
+  const created = persist ? await createCookieFile(temporary) : undefined
   return created === undefined ? { value: randomCookie(), source: 'random' } : { value: created.cookie, source: 'file' }
 }
 
@@ -130,11 +130,11 @@ export async function createCookieFile(
 ): Promise<{ readonly cookie: string; readonly path: string } | undefined> {
   for (const path of [homeFile(COOKIE_FILE), temporaryCookieFile()]) {
     if (path === undefined) continue
-    const draft = `${path}.${process.pid}.${randomBytes(4).toString('hex')}`
+    const tempPath = `${path}.${process.pid}.${randomBytes(4).toString('hex')}`
     try {
-      await writeFile(draft, value, { mode: 0o400, flag: 'wx' })
+      await writeFile(tempPath, value, { mode: 0o400, flag: 'wx' })
       // Linking is atomic: the file is always complete, and only one of two processes creates it.
-      await link(draft, path).catch((error: NodeJS.ErrnoException) => {
+      await link(tempPath, path).catch((error: NodeJS.ErrnoException) => {
         if (error.code !== 'EEXIST') throw error
       })
       const cookie = await readCookieFile(path)
@@ -142,7 +142,7 @@ export async function createCookieFile(
     } catch (error) {
       if (error instanceof TsunagiError) throw error
     } finally {
-      await rm(draft, { force: true }).catch(() => {})
+      await rm(tempPath, { force: true }).catch(() => {})
     }
   }
   return undefined
@@ -187,8 +187,8 @@ async function readCookieFile(path: string): Promise<string | undefined> {
   } catch (cause) {
     const { code, syscall } = cause as NodeJS.ErrnoException
     // A process that has switched users may still have the original user's HOME.
-    const isElsewhere = code === 'EACCES' && syscall === 'stat'
-    if (code === 'ENOENT' || code === 'ENOTDIR' || isElsewhere) return undefined
+    const isOtherUsersHome = code === 'EACCES' && syscall === 'stat'
+    if (code === 'ENOENT' || code === 'ENOTDIR' || isOtherUsersHome) return undefined
     throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} cannot be read`, { cause })
   }
 
@@ -213,13 +213,18 @@ async function readCookieFile(path: string): Promise<string | undefined> {
 
 /** Validates that OTP can use a cookie: 1 to 255 ISO 8859-1 characters. Error messages never include the cookie. */
 export function checkCookie(value: unknown, option: string): string {
-  const flaw = typeof value === 'string' ? flawOf(value) : `a ${typeof value}`
-  if (flaw === undefined) return value as string
+  const problem = typeof value === 'string' ? describeCookieProblem(value) : `a ${typeof value}`
+  if (problem === undefined) return value as string
   const expected = 'a string of 1 to 255 printable characters of ISO 8859-1'
-  throw new OptionError(option, undefined, expected, `${option}: expected ${expected}, got ${flaw} (it is not shown)`)
+  throw new OptionError(
+    option,
+    undefined,
+    expected,
+    `${option}: expected ${expected}, got ${problem} (it is not shown)`,
+  )
 }
 
-function flawOf(cookie: string): string | undefined {
+function describeCookieProblem(cookie: string): string | undefined {
   if (cookie === '') return 'an empty one'
   if (cookie.length > 255) return `one of ${cookie.length} characters`
   if (/[\r\n]/.test(cookie)) return 'one with a newline'
@@ -237,9 +242,9 @@ export interface Exposure {
 }
 
 /** A random cookie of at least this length cannot be guessed: 16 letters carry 75 bits. Erlang generates 20. */
-const SHORT = 16
+const MIN_COOKIE_LENGTH = 16
 /** Words that every password list contains. */
-const WORDS =
+const COMMON_WORDS =
   /changeme|chocolate|cluster|cookie|default|elixir|erlang|kubernetes|monster|node|passw(?:or)?d|phoenix|production|secret|super|tsunagi/g
 
 /**
@@ -257,12 +262,12 @@ export function warnOfExposure(logger: Logger, { listening, tls, cookies }: Expo
 
   for (const cookie of cookies) {
     if (!isWeak(cookie)) continue
-    const text = `listens on ${where} with a cookie that can be guessed: use a random one of ${SHORT} characters or more`
+    const text = `listens on ${where} with a cookie that can be guessed: use a random one of ${MIN_COOKIE_LENGTH} characters or more`
     return logger.warn({ ...listening }, text)
   }
 }
 
 /** Whether a cookie is too short once common words are removed, or has too few distinct characters. */
 export function isWeak(cookie: string): boolean {
-  return cookie.toLowerCase().replace(WORDS, '').length < SHORT || new Set(cookie).size < 6
+  return cookie.toLowerCase().replace(COMMON_WORDS, '').length < MIN_COOKIE_LENGTH || new Set(cookie).size < 6
 }

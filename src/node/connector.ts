@@ -10,12 +10,12 @@ import type { Dial, DialGate, Dialled, OnReached, Turn } from './dial.ts'
 import type { Nameless } from './nameless.ts'
 
 /** If a link stays up this long, the reconnect backoff is reset. */
-const STABLE = 1000
+const STABLE_LINK_MS = 1000
 
 /** The abort reason for a dial that yielded to the peer's incoming dial. */
-const YIELD = Symbol('yield')
+const YIELDED = Symbol('yield')
 /** Abort reason of a dial that is no longer needed. */
-const GIVEN_UP = Symbol('given up')
+const CANCELED = Symbol('given up')
 
 /**
  * `learned`: the name was only reported by other nodes. `firm`: the user or a topology asked for the peer. `once`: like
@@ -28,7 +28,7 @@ interface Interest {
   readonly kind: InterestKind
 }
 
-const NONE: readonly Interest[] = []
+const NO_INTERESTS: readonly Interest[] = []
 
 /**
  * Manages the connection to one peer: its link, the dial in progress, the next retry, and the last error. Topologies,
@@ -60,7 +60,7 @@ export class Connector implements Turn {
   /** Why and when (in clock time) the last link was lost. Undefined while connected and before the first link. */
   lost: { readonly reason: LinkDownReason; readonly at: number } | undefined
   readonly #options: ConnectorOptions
-  #interests = NONE
+  #interests = NO_INTERESTS
   #link: Link | undefined
   #upSince = 0
   /** The gate queue in which this connector is waiting to dial. */
@@ -68,18 +68,18 @@ export class Connector implements Turn {
   /** The dial in progress. */
   #dial: AbortController | undefined
   /** Whether the current dial has reached the peer, which then learns this node's name. */
-  #isNamed = false
+  #hasReachedPeer = false
   /** A timer that runs while waiting for the peer's incoming dial. */
-  #yielded: Timer | undefined
+  #yieldTimer: Timer | undefined
   /** Set after the peer's incoming dial failed to produce a link, so that our next dial doesn't yield again. */
-  #insists = false
+  #refusesToYield = false
   #redial: Redial | undefined
   /**
    * Whether the last dial timed out after the host accepted the connection, which suggests a hung or overloaded node.
    */
-  #isSilent = false
+  #lastDialHung = false
   /** Like `#isSilent`, but kept while the next dial is in progress. */
-  #wasSilent = false
+  #appearsHung = false
   #barred = false
   #waiters: LinkWaiters | undefined
   #closed = false
@@ -118,12 +118,12 @@ export class Connector implements Turn {
    * dial because of it, the peer could wait for a connection that never arrives.
    */
   get dialling(): boolean {
-    return this.#dial !== undefined && (this.#isNamed || this.#insists)
+    return this.#dial !== undefined && (this.#hasReachedPeer || this.#refusesToYield)
   }
 
   /** Whether our dial is queued or in progress, or has yielded to the peer's incoming dial. */
   get pending(): boolean {
-    return this.#queued !== undefined || this.#dial !== undefined || this.#yielded !== undefined
+    return this.#queued !== undefined || this.#dial !== undefined || this.#yieldTimer !== undefined
   }
 
   /** Whether the first connection attempt is still pending. */
@@ -133,15 +133,15 @@ export class Connector implements Turn {
 
   /** Whether a wanted peer appears to be running: it accepts connections but does not complete the handshake. */
   get isUnresponsive(): boolean {
-    return this.#isSought && (this.#wasSilent || (this.#dial !== undefined && this.#isNamed))
+    return this.#needsLink && (this.#appearsHung || (this.#dial !== undefined && this.#hasReachedPeer))
   }
 
   /** Whether a peer is wanted and no dial has failed since it was found or its connection was lost. */
   get isUntried(): boolean {
-    return this.#isSought && this.lastError === undefined
+    return this.#needsLink && this.lastError === undefined
   }
 
-  get #isSought(): boolean {
+  get #needsLink(): boolean {
     return this.#link === undefined && this.wanted && !this.#barred && this.leaving === undefined
   }
 
@@ -171,7 +171,7 @@ export class Connector implements Turn {
     if (!this.#interests.some((it) => it.name === interest && it.kind === kind)) {
       this.#interests = [...this.#without(interest), { name: interest, kind }]
     }
-    if (this.#link === undefined && this.retryIn === undefined && !this.#barred) this.#seek()
+    if (this.#link === undefined && this.retryIn === undefined && !this.#barred) this.#requestDial()
   }
 
   /** Withdraws an interest. An existing link stays up; a pending dial is aborted unless something else needs it. */
@@ -180,7 +180,7 @@ export class Connector implements Turn {
     if (this.wanted) return
     this.#redial?.cancel()
     if (this.#waiters === undefined) this.#stopDial()
-    this.#settle()
+    this.#releaseIfIdle()
   }
 
   /** Withdraws all interests. */
@@ -194,7 +194,7 @@ export class Connector implements Turn {
     if (this.#link !== undefined) return Promise.resolve(this.#link)
     this.#waiters ??= new LinkWaiters()
     const { connected } = this.#waiters
-    this.#seek()
+    this.#requestDial()
     return connected
   }
 
@@ -202,31 +202,31 @@ export class Connector implements Turn {
   disconnect(): void {
     this.#barred = true
     this.#redial?.cancel()
-    this.#giveUp()
+    this.#abortPendingDial()
     this.#link?.close('disconnect')
-    this.#settle()
+    this.#releaseIfIdle()
   }
 
   /** Dials immediately instead of waiting out the backoff. Called when discovery finds the peer again. */
   retryNow(): void {
     this.#redial?.reset()
-    if (this.#link === undefined && this.wanted && !this.#barred) this.#seek()
+    if (this.#link === undefined && this.wanted && !this.#barred) this.#requestDial()
   }
 
   /**
    * Queues a signal until there is a link, and dials. Returns false if the queue is full. With `force`, the signal is
    * always queued because the caller relies on its effect, as with a process link or a monitor.
    */
-  hold(signal: Held, must = false): boolean {
+  hold(signal: Held, force = false): boolean {
     if (this.#link !== undefined) {
       signal(this.#link)
       return true
     }
 
-    if (!must && (this.#waiters?.held ?? 0) >= this.#options.dialQueue) return false
+    if (!force && (this.#waiters?.held ?? 0) >= this.#options.dialQueue) return false
     this.#waiters ??= new LinkWaiters()
     this.#waiters.hold(signal)
-    this.#seek()
+    this.#requestDial()
     return true
   }
 
@@ -237,44 +237,44 @@ export class Connector implements Turn {
       dial.done()
       return this.#awaitPeer()
     }
-    if (this.#insists) this.#options.dialler.dismiss(this.peer.name)
+    if (this.#refusesToYield) this.#options.dialler.dismiss(this.peer.name)
     void this.#run(new AbortController(), dial)
   }
 
   /** Aborts our dial in favor of the peer's. Callers waiting for our dial get the resulting link instead. */
   yieldDial(): void {
     const dial = this.#dial
-    if (dial === undefined || this.#insists) return
+    if (dial === undefined || this.#refusesToYield) return
     this.#dial = undefined
-    dial.abort(YIELD)
+    dial.abort(YIELDED)
     this.#awaitPeer()
   }
 
   /** Called when the peer's incoming dial has failed to produce a link. */
   peerGaveUp(): void {
-    if (this.#yielded !== undefined && !this.#isAccepting) this.#insist()
+    if (this.#yieldTimer !== undefined && !this.#isAccepting) this.#dialWithoutYielding()
   }
 
   /** Adopts a connection after its handshake, whichever side initiated it. Replaces any existing link. */
-  take(dialled: Dialled): Link {
+  take(connection: Dialled): Link {
     // Letting our own dial continue could only produce a duplicate link.
     this.#stopDial()
-    this.#yielded?.cancel()
-    this.#yielded = undefined
-    this.#insists = false
+    this.#yieldTimer?.cancel()
+    this.#yieldTimer = undefined
+    this.#refusesToYield = false
     this.#link?.close('replaced')
 
     // The name may now belong to another kind of node.
-    this.ours = dialled.ours
+    this.ours = connection.ours
     this.nameless = undefined
     this.leaving = undefined
-    const link = this.#options.createLink(dialled, this)
+    const link = this.#options.createLink(connection, this)
 
     this.#link = link
     this.#upSince = this.#options.clock.now()
     this.#barred = false
     this.lastError = undefined
-    this.#wasSilent = false
+    this.#appearsHung = false
     this.ups++
     this.lost = undefined
     this.#redial?.cancel()
@@ -294,23 +294,23 @@ export class Connector implements Turn {
     this.lost = { reason, at: this.#options.clock.now() }
     this.#options.onDown(this, link, reason, error)
     if (reason === 'replaced') return
-    if (this.#options.clock.now() - this.#upSince >= STABLE) this.#redial?.reset()
+    if (this.#options.clock.now() - this.#upSince >= STABLE_LINK_MS) this.#redial?.reset()
     this.#scheduleRedial()
-    this.#settle()
+    this.#releaseIfIdle()
   }
 
   close(): void {
     this.#closed = true
-    this.#interests = NONE
+    this.#interests = NO_INTERESTS
     this.#redial?.cancel()
-    this.#giveUp()
+    this.#abortPendingDial()
     this.#link?.close('disconnect')
   }
 
   /** Queues a dial at the gate, unless one is queued or in progress. */
-  #seek(): void {
+  #requestDial(): void {
     // Dial unresponsive peers last, since a few of them could delay every other dial.
-    const canWait = this.onlyLearned || this.#isSilent
+    const canWait = this.onlyLearned || this.#lastDialHung
     const kind = this.#waiters !== undefined || !canWait ? 'firm' : 'learned'
     const isPromoted = this.#queued === 'learned' && kind === 'firm'
     if (this.pending && !isPromoted) return
@@ -321,7 +321,7 @@ export class Connector implements Turn {
     this.#redial?.cancel()
 
     const refusal = this.#options.refusal(this)
-    if (refusal !== undefined) return this.#refuse(refusal)
+    if (refusal !== undefined) return this.#failAsync(refusal)
     if (this.#isAccepting) return this.#awaitPeer()
 
     this.#queued = kind
@@ -329,7 +329,7 @@ export class Connector implements Turn {
   }
 
   /** Fails the dial asynchronously, so that the caller has its promise or monitor before the failure arrives. */
-  #refuse(refusal: ConnectError): void {
+  #failAsync(refusal: ConnectError): void {
     const dial = new AbortController()
     this.#dial = dial
     queueMicrotask(() => this.#dialFailed(dial, refusal))
@@ -337,73 +337,73 @@ export class Connector implements Turn {
 
   async #run(dial: AbortController, { done, reached }: Dial): Promise<void> {
     this.#dial = dial
-    this.#isNamed = false
-    this.#isSilent = false
+    this.#hasReachedPeer = false
+    this.#lastDialHung = false
 
     let isReached = false
     const onReached: OnReached = (by) => {
       isReached = by !== undefined
-      if (this.#dial === dial) this.#isNamed = by === 'peer'
+      if (this.#dial === dial) this.#hasReachedPeer = by === 'peer'
       reached(isReached)
     }
 
-    let dialled: Dialled
+    let connection: Dialled
     try {
-      dialled = await this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached)
+      connection = await this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached)
     } catch (error) {
       done()
-      this.#isSilent = isReached && isTimeout(error)
-      if (!dial.signal.aborted) this.#wasSilent = this.#isSilent
+      this.#lastDialHung = isReached && isTimeout(error)
+      if (!dial.signal.aborted) this.#appearsHung = this.#lastDialHung
       return this.#dialFailed(dial, error)
     }
 
     done()
     if (dial.signal.aborted) {
-      dialled.established.carrier.destroy()
+      connection.established.carrier.destroy()
       return this.#dialFailed(dial, dial.signal.reason)
     }
     this.#dial = undefined
-    this.take(dialled)
+    this.take(connection)
   }
 
   #dialFailed(dial: AbortController, error: unknown): void {
     // An aborted dial has already been reported.
     if (this.#dial !== dial) return
     this.#dial = undefined
-    if (isSimultaneous(error) && !this.#insists) return this.#awaitPeer()
-    this.#insists = false
+    if (isSimultaneous(error) && !this.#refusesToYield) return this.#awaitPeer()
+    this.#refusesToYield = false
     this.#failed(asConnectError(error, this.peer.name))
   }
 
   /** Whether to wait for the peer's incoming dial. Two simultaneous connections would replace each other. */
   get #isAccepting(): boolean {
-    return !this.#insists && this.#options.dialler.isAccepting(this.peer.name)
+    return !this.#refusesToYield && this.#options.dialler.isAccepting(this.peer.name)
   }
 
   /** Waits for the link that the peer's incoming dial is about to establish. */
   #awaitPeer(): void {
-    this.#yielded = this.#options.clock.after(this.#options.patience, () => this.#insist())
+    this.#yieldTimer = this.#options.clock.after(this.#options.patience, () => this.#dialWithoutYielding())
   }
 
   /**
    * Dials without yielding, after the peer's incoming dial has failed. If we always yielded, any client that claimed
    * the peer's name could block our dial indefinitely.
    */
-  #insist(): void {
-    this.#yielded?.cancel()
-    this.#yielded = undefined
-    if (!this.wanted && this.#waiters === undefined) return this.#settle()
-    this.#insists = true
-    this.#seek()
+  #dialWithoutYielding(): void {
+    this.#yieldTimer?.cancel()
+    this.#yieldTimer = undefined
+    if (!this.wanted && this.#waiters === undefined) return this.#releaseIfIdle()
+    this.#refusesToYield = true
+    this.#requestDial()
   }
 
   /** Aborts the dial and rejects the callers waiting for it. A later `connect` dials again. */
-  #giveUp(): void {
+  #abortPendingDial(): void {
     if (!this.pending) return
     const error = dialAborted(this.peer.name)
     this.#stopDial()
-    this.#yielded?.cancel()
-    this.#yielded = undefined
+    this.#yieldTimer?.cancel()
+    this.#yieldTimer = undefined
     this.#failed(error)
   }
 
@@ -412,7 +412,7 @@ export class Connector implements Turn {
     this.#queued = undefined
     const dial = this.#dial
     this.#dial = undefined
-    dial?.abort(GIVEN_UP)
+    dial?.abort(CANCELED)
   }
 
   #failed(error: ConnectError): void {
@@ -422,17 +422,17 @@ export class Connector implements Turn {
     if (!this.#closed) {
       this.#scheduleRedial()
       this.#options.onFailed(this, error, waiters?.held ?? 0)
-      this.#settle()
+      this.#releaseIfIdle()
     }
     waiters?.reject(error)
   }
 
   #scheduleRedial(): void {
     const isFinal = this.lastError?.permanent === true && this.onlyLearned
-    const isLasting = this.#interests.some(({ kind }) => kind !== 'once')
-    if (isFinal || !isLasting || this.#barred || this.#closed || this.pending) return
+    const shouldRetry = this.#interests.some(({ kind }) => kind !== 'once')
+    if (isFinal || !shouldRetry || this.#barred || this.#closed || this.pending) return
     this.#redial ??= new Redial(this.#options.clock)
-    this.#redial.schedule(() => this.#seek())
+    this.#redial.schedule(() => this.#requestDial())
   }
 
   #without(interest: string): readonly Interest[] {
@@ -440,7 +440,7 @@ export class Connector implements Turn {
   }
 
   /** Lets the node discard this connector once it has no state worth keeping. It is kept after a `disconnect`. */
-  #settle(): void {
+  #releaseIfIdle(): void {
     const isBusy = this.#link !== undefined || this.pending || this.#waiters !== undefined
     if (!isBusy && !this.wanted && !this.#barred) this.#options.onIdle(this)
   }
@@ -484,7 +484,7 @@ export interface ConnectorOptions extends ConnectorEvents {
   readonly patience: number
   /** Returns an error if dialing the peer is not allowed. */
   refusal(connector: Connector): ConnectError | undefined
-  createLink(dialled: Dialled, connector: Connector): Link
+  createLink(connection: Dialled, connector: Connector): Link
   /** Called when the connector is no longer needed. */
   onIdle(connector: Connector): void
 }
@@ -519,7 +519,7 @@ export class Redial {
   readonly #clock: Clock
   readonly #backoff = new Backoff()
   #timer: Timer | undefined
-  #at = 0
+  #dueAt = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -527,14 +527,14 @@ export class Redial {
 
   /** Milliseconds until the next dial; undefined when none is scheduled. */
   get dueIn(): number | undefined {
-    return this.#timer === undefined ? undefined : Math.max(0, this.#at - this.#clock.now())
+    return this.#timer === undefined ? undefined : Math.max(0, this.#dueAt - this.#clock.now())
   }
 
   /** Calls `dial` after the next delay, unless a dial is already scheduled. */
   schedule(dial: () => void): void {
     if (this.#timer !== undefined) return
     const delay = this.#backoff.next()
-    this.#at = this.#clock.now() + delay
+    this.#dueAt = this.#clock.now() + delay
     const due = (): void => {
       this.#timer = undefined
       dial()

@@ -32,7 +32,7 @@ export class Endpoint {
   static async open(options: ResolvedNodeOptions, handler: ConnectionHandler, tls?: TlsTransport): Promise<Endpoint> {
     const tcp = await listen(options, handler, tls)
     try {
-      const registration = tcp === undefined ? undefined : registrationOf(options, tcp.port)
+      const registration = tcp === undefined ? undefined : createRegistration(options, tcp.port)
       const registered = await registration?.start()
       return new Endpoint(registered?.creation ?? randomCreation(), tcp, registration)
     } catch (error) {
@@ -82,7 +82,7 @@ async function listen(
 ): Promise<TcpListener | undefined> {
   if (where === false) return undefined
 
-  const host = where.host ?? (await addressOfHost(name.host))
+  const host = where.host ?? (await resolveListenAddress(name.host))
   const onError = (error: Error): void => logger.warn({ err: error }, `cannot accept connections: ${error.message}`)
   const onCarrier = (carrier: Carrier): void => handler.accept(carrier)
   const admits = (address: string): boolean => handler.admits(address)
@@ -96,31 +96,31 @@ async function listen(
     try {
       return await listenTcp({ host, port, admits, onCarrier, onError, clock, ...carry })
     } catch (error) {
-      if (!isTaken(error)) throw error
+      if (!isAddressInUse(error)) throw error
       taken = error.cause
     }
   }
 
-  throw new TsunagiError('ERR_LISTEN', await reasonOf(host, where.ports), { cause: taken })
+  throw new TsunagiError('ERR_LISTEN', await describePortConflict(host, where.ports), { cause: taken })
 }
 
 /** Builds the error message for ports in use. It lists the owning pids, since one of them may be a leftover process. */
-async function reasonOf(host: string, [first, last]: PortRange): Promise<string> {
+async function describePortConflict(host: string, [first, last]: PortRange): Promise<string> {
   const pids = await listeningProcesses(first, last)
   const by = pids.length === 0 ? 'other programs' : `process${pids.length === 1 ? '' : 'es'} ${pids.join(', ')}`
-  const own = 'Each node of a machine needs a port of its own'
+  const hint = 'Each node of a machine needs a port of its own'
   if (first < last) {
-    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use by ${by}. ${own}: allow more of them`
+    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use by ${by}. ${hint}: allow more of them`
   }
   const range = `${first}-${Math.min(first + 9, 65535)}`
-  return `cannot listen on ${host}, port ${first}: it is in use by ${by}. ${own}: allow a range, such as ${range}`
+  return `cannot listen on ${host}, port ${first}: it is in use by ${by}. ${hint}: allow a range, such as ${range}`
 }
 
-function isTaken(error: unknown): error is TsunagiError {
+function isAddressInUse(error: unknown): error is TsunagiError {
   return error instanceof TsunagiError && (error.cause as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
 }
 
-async function addressOfHost(host: string): Promise<string> {
+async function resolveListenAddress(host: string): Promise<string> {
   try {
     const { address } = await resolveHost(host)
     return address
@@ -130,7 +130,7 @@ async function addressOfHost(host: string): Promise<string> {
   }
 }
 
-function registrationOf(options: ResolvedNodeOptions, port: number): Registration | undefined {
+function createRegistration(options: ResolvedNodeOptions, port: number): Registration | undefined {
   const { cluster, epmd, name, visible, clock, logger, limits } = options
   if (epmd === false) return undefined
   const { alive, host } = name

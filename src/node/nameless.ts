@@ -9,7 +9,7 @@ export interface Nameless {
 }
 
 /** Matches the link feature that carries the process's age in milliseconds and its program name. */
-const FEATURE = /^program:(\d{1,15}):(.+)$/s
+const FEATURE_PATTERN = /^program:(\d{1,15}):(.+)$/s
 
 /** Builds the link feature with which a process announces its program and age to peers. */
 export function namelessFeature({ program, startedAt }: Nameless, now: number): string {
@@ -18,7 +18,7 @@ export function namelessFeature({ program, startedAt }: Nameless, now: number): 
 
 export function namelessOf(features: readonly string[], now: number): Nameless | undefined {
   for (const feature of features) {
-    const [, age, program] = FEATURE.exec(feature) ?? []
+    const [, age, program] = FEATURE_PATTERN.exec(feature) ?? []
     if (program !== undefined) return { program, startedAt: now - Number(age) }
   }
   return undefined

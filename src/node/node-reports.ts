@@ -54,14 +54,14 @@ const sendError = channel('tsunagi:send:error')
 const acceptError = channel('tsunagi:accept:error')
 
 /** Called with the name of each node that connects, and once without a name when this node has closed. */
-type Follower = (name?: string) => void
+type NodeUpListener = (name?: string) => void
 
 /** Recorded instead of an error code for the first failure of a node that only other nodes reported. */
 const FIRST_LEARNED = 'learned'
 /** Recorded when a node with a generated name is lost. That name will never come back. */
 const GONE = 'gone'
 /** The errors that are expected when dialing a node that is gone. Any other error means that the node is running. */
-const ABSENT: ReadonlySet<string> = new Set<ErrorCode>([
+const NODE_ABSENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'ERR_CONNECT_CLOSED',
   'ERR_CONNECT_EPMD',
   'ERR_CONNECT_HOST',
@@ -72,8 +72,8 @@ const ABSENT: ReadonlySet<string> = new Set<ErrorCode>([
 ])
 
 /** The maximum number of nodes whose failures are remembered after their connectors are discarded. */
-const MAX_PAST = 1000
-const NONE: readonly string[] = []
+const MAX_FAILURE_HISTORY = 1000
+const NO_FAILURES: readonly string[] = []
 
 /** Reports connection events to the log, event listeners, diagnostics channels and `monitorNodes` iterators. */
 export class NodeReports {
@@ -83,10 +83,10 @@ export class NodeReports {
   readonly #logger: Logger
   readonly #connectionIds = new WeakMap<Link, number>()
   /** The kinds of failure seen for recently failing nodes, by name. Entries outlive the nodes' connectors. */
-  readonly #past = new Map<string, readonly string[]>()
-  readonly #followers = new Callbacks<[name?: string]>()
+  readonly #failureHistory = new Map<string, readonly string[]>()
+  readonly #nodeUpListeners = new Callbacks<[name?: string]>()
   #connections = 0
-  #held: (() => void)[] | undefined
+  #bufferedEvents: (() => void)[] | undefined
 
   constructor(self: string, node: EventEmitter<LocalNodeEvents>, logger: Logger) {
     this.#self = self
@@ -96,12 +96,12 @@ export class NodeReports {
 
   up(connector: Connector, link: Link): void {
     const { peer } = connector
-    const info = this.#infoOf(link)
+    const info = this.#describeLink(link)
     connector.failures = undefined
-    this.#past.delete(peer.name)
+    this.#failureHistory.delete(peer.name)
 
     this.#logger.info({ node: peer.name, ...info }, `connected to ${peer.name}`)
-    this.#followers.call(peer.name)
+    this.#nodeUpListeners.call(peer.name)
     nodeUp.publish({ ...this.#message(peer), ...info })
     this.#emit('nodeup', peer.name, info)
     this.monitors.emit({ type: 'nodeup', node: peer.name, info })
@@ -110,7 +110,7 @@ export class NodeReports {
   /** Reports a lost link. A graceful disconnect is logged at info level rather than as a warning. */
   down(connector: Connector, link: Link, reason: LinkDownReason, error: Error | undefined): void {
     const { leaving, nameless, peer, wanted } = connector
-    const info = { ...this.#infoOf(link), reason }
+    const info = { ...this.#describeLink(link), reason }
     const log = { node: peer.name, reason, ...(error === undefined ? {} : { err: error }) }
     const text = `lost the connection to ${peer.name}: ${reason}${error === undefined ? '' : ` (${error.message})`}`
 
@@ -120,8 +120,8 @@ export class NodeReports {
       this.#remember(connector, [GONE])
     } else {
       // A node that closes before it has read everything resets the connection.
-      const isOrderly = isClosed && (leaving !== undefined || (error === undefined && !wanted))
-      const level = isOrderly || reason === 'disconnect' || reason === 'replaced' ? 'info' : 'warn'
+      const isGraceful = isClosed && (leaving !== undefined || (error === undefined && !wanted))
+      const level = isGraceful || reason === 'disconnect' || reason === 'replaced' ? 'info' : 'warn'
       this.#logger[level](log, text)
     }
 
@@ -137,13 +137,13 @@ export class NodeReports {
    */
   failed(connector: Connector, error: ConnectError, dropped: number): void {
     const { leaving, onlyLearned, peer, retryIn } = connector
-    const known = connector.failures ?? this.#past.get(peer.name) ?? NONE
-    const isDoubtful = onlyLearned && dropped === 0 && !known.includes(FIRST_LEARNED)
-    const isExpected = leaving !== undefined || (known.includes(GONE) && ABSENT.has(error.code))
-    const level = isExpected || isDoubtful || known.includes(error.code) ? 'debug' : 'warn'
+    const known = connector.failures ?? this.#failureHistory.get(peer.name) ?? NO_FAILURES
+    const isFirstLearnedFailure = onlyLearned && dropped === 0 && !known.includes(FIRST_LEARNED)
+    const isExpected = leaving !== undefined || (known.includes(GONE) && NODE_ABSENT_CODES.has(error.code))
+    const level = isExpected || isFirstLearnedFailure || known.includes(error.code) ? 'debug' : 'warn'
     this.#logger[level]({ node: peer.name, code: error.code, retryIn, err: error }, error.reason)
 
-    const kind = isDoubtful ? FIRST_LEARNED : error.code
+    const kind = isFirstLearnedFailure ? FIRST_LEARNED : error.code
     this.#remember(connector, known.includes(kind) ? known : [...known, kind])
     dialError.publish({ ...this.#message(peer), error, retryIn })
     this.#emit('connect-failed', peer.name, error, retryIn)
@@ -168,46 +168,46 @@ export class NodeReports {
   }
 
   closed(): void {
-    this.#followers.call()
+    this.#nodeUpListeners.call()
     this.release()
     emit(this.#node, 'close')
   }
 
   /** Buffers events until {@link release}, because the application cannot add listeners before `startNode` resolves. */
   hold(): void {
-    this.#held ??= []
+    this.#bufferedEvents ??= []
   }
 
   release(): void {
-    const held = this.#held ?? []
-    this.#held = undefined
+    const held = this.#bufferedEvents ?? []
+    this.#bufferedEvents = undefined
     for (const emitHeld of held) emitHeld()
   }
 
   #emit<K extends keyof LocalNodeEvents>(event: K, ...args: LocalNodeEvents[K]): void {
-    if (this.#held === undefined) emit<LocalNodeEvents, K>(this.#node, event, ...args)
-    else this.#held.push(() => emit<LocalNodeEvents, K>(this.#node, event, ...args))
+    if (this.#bufferedEvents === undefined) emit<LocalNodeEvents, K>(this.#node, event, ...args)
+    else this.#bufferedEvents.push(() => emit<LocalNodeEvents, K>(this.#node, event, ...args))
   }
 
   /**
    * Subscribes internal code to node-up events. An EventEmitter would warn about too many listeners, and users could
    * remove them.
    */
-  follow(follower: Follower): () => void {
-    return this.#followers.add(follower)
+  follow(listener: NodeUpListener): () => void {
+    return this.#nodeUpListeners.add(listener)
   }
 
   #remember(connector: Connector, failures: readonly string[]): void {
     const { name } = connector.peer
     connector.failures = failures
-    setLatest(this.#past, name, failures, MAX_PAST)
+    setLatest(this.#failureHistory, name, failures, MAX_FAILURE_HISTORY)
   }
 
   #message(peer: Atom): LinkMessage {
     return { self: this.#self, node: peer.name }
   }
 
-  #infoOf(link: Link): NodeInfo {
+  #describeLink(link: Link): NodeInfo {
     let connectionId = this.#connectionIds.get(link)
     if (connectionId === undefined) {
       connectionId = ++this.#connections

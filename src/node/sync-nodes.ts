@@ -19,7 +19,7 @@ export class SyncNodesError extends TsunagiError {
 }
 
 /** The name of the interest that is registered while waiting for the nodes. */
-const SYNC = 'syncNodes'
+const SYNC_INTEREST = 'syncNodes'
 
 /**
  * Dials the listed nodes until each has connected once or the timeout expires. It does not keep them connected
@@ -32,7 +32,7 @@ export async function syncNodes(core: NodeCore, { mandatory, optional, timeout }
   const missing = new Set(peers.map(({ name }) => name))
   const connectors = peers.map(({ name, port }) => core.peers.connector(name, port))
   for (const connector of connectors) {
-    if (connector.link === undefined) connector.want(SYNC)
+    if (connector.link === undefined) connector.want(SYNC_INTEREST)
     else missing.delete(connector.peer.name)
   }
 
@@ -51,7 +51,7 @@ export async function syncNodes(core: NodeCore, { mandatory, optional, timeout }
     ({ peer }, i) => missing.has(peer.name) && mandatory.includes(peers[i] as PeerAddress),
   )
   const reasons = absent.map(({ peer, lastError }) => lastError?.reason ?? `${peer.name}: no answer yet`)
-  for (const connector of connectors) connector.unwant(SYNC)
+  for (const connector of connectors) connector.unwant(SYNC_INTEREST)
   if (absent.length === 0) return
 
   const names = absent.map(({ peer }) => peer.name)

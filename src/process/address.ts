@@ -33,13 +33,14 @@ export interface RegisteredName {
 }
 
 /** Converts a destination to an address. `localNode` is the name of this node. @throws OptionError */
-export function addressOf(to: Destination, here: Atom): Address {
+export function addressOf(to: Destination, localNode: Atom): Address {
   if (to instanceof Pid || to instanceof Reference) return to
-  if (typeof to === 'string' && to !== '') return { name: atom(to), node: here }
-  if (isAtom(to)) return { name: to, node: here }
+  if (typeof to === 'string' && to !== '') return { name: atom(to), node: localNode }
+  if (isAtom(to)) return { name: to, node: localNode }
   if (typeof to === 'object' && to !== null) {
     if ('pid' in to && to.pid instanceof Pid) return to.pid
-    if ('name' in to) return to.node === undefined ? { name: asAtom(to.name), node: here } : named(to.name, to.node)
+    if ('name' in to)
+      return to.node === undefined ? { name: asAtom(to.name), node: localNode } : cachedAddress(to.name, to.node)
   }
   throw new OptionError('to', to, 'a pid, a reference, a name, or { name, node }')
 }
@@ -55,12 +56,14 @@ export function targetOf(address: Pid | RegisteredName): Pid | Atom {
 }
 
 /** Caches the last `{ name, node }` address, since applications often send many messages to the same one. */
-let last: { readonly name: string | Atom; readonly node: string | Atom; readonly address: RegisteredName } | undefined
+let lastAddress:
+  | { readonly name: string | Atom; readonly node: string | Atom; readonly address: RegisteredName }
+  | undefined
 
-function named(name: string | Atom, node: string | Atom): RegisteredName {
-  if (last?.name === name && last.node === node) return last.address
+function cachedAddress(name: string | Atom, node: string | Atom): RegisteredName {
+  if (lastAddress?.name === name && lastAddress.node === node) return lastAddress.address
   const address = { name: asAtom(name), node: asAtom(node) }
-  last = { name, node, address }
+  lastAddress = { name, node, address }
   return address
 }
 

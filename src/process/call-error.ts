@@ -56,27 +56,27 @@ export class CallError extends TsunagiError {
 
 /** Creates the error for a call whose monitor fired with `reason`. */
 export function callErrorOf(target: Address, reason: Term): CallError {
-  const to = textOf(target)
+  const to = formatTarget(target)
   if (reason === NOPROC) return new CallError('ERR_NOPROC', `call to ${to}: no such process`, target, reason)
   if (reason === NOCONNECTION) {
     const node = nodeOf(target)
     const nodedown = tuple(atom('nodedown'), node)
     return new CallError('ERR_NOCONNECTION', `call to ${to}: no connection to ${node.name}`, target, nodedown)
   }
-  const how = `it exited with reason ${reasonText(reason)}`
-  return new CallError('ERR_CALL_EXIT', `call to ${to}: ${how}`, target, reason)
+  const cause = `it exited with reason ${reasonText(reason)}`
+  return new CallError('ERR_CALL_EXIT', `call to ${to}: ${cause}`, target, reason)
 }
 
 export function timeoutError(target: Address, timeout: number): CallError {
   return new CallError(
     'ERR_TIMEOUT',
-    `call to ${textOf(target)}: no reply within ${timeout} ms`,
+    `call to ${formatTarget(target)}: no reply within ${timeout} ms`,
     target,
     atom('timeout'),
   )
 }
 
-function textOf(target: Address): string {
+function formatTarget(target: Address): string {
   if (target instanceof Pid || target instanceof Reference) return target.toString()
   return `${target.name.name} on ${target.node.name}`
 }

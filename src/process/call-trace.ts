@@ -46,33 +46,33 @@ export interface CallMessage extends TracedCall {
   readonly error?: unknown
 }
 
-const channelsOf = (what: string) => ({
-  start: channel(`tsunagi:${what}:start`),
-  ok: channel(`tsunagi:${what}:ok`),
-  error: channel(`tsunagi:${what}:error`),
+const createChannels = (kind: string) => ({
+  start: channel(`tsunagi:${kind}:start`),
+  ok: channel(`tsunagi:${kind}:ok`),
+  error: channel(`tsunagi:${kind}:error`),
 })
-type Channels = ReturnType<typeof channelsOf>
+type Channels = ReturnType<typeof createChannels>
 
 /**
  * Invokes `listener` for every completed call that a node in this Node.js process makes (`call`) or handles (`serve`).
  * Returns a function that unsubscribes. Subscribing adds a small overhead to each call.
  */
-export function followCalls(what: 'call' | 'serve', listener: (call: CallMessage) => void): () => void {
-  const channels = [`tsunagi:${what}:ok`, `tsunagi:${what}:error`]
+export function followCalls(kind: 'call' | 'serve', listener: (call: CallMessage) => void): () => void {
+  const channels = [`tsunagi:${kind}:ok`, `tsunagi:${kind}:error`]
   for (const channel of channels) subscribe(channel, listener as (message: unknown) => void)
   return () => {
     for (const channel of channels) unsubscribe(channel, listener as (message: unknown) => void)
   }
 }
 
-const made = channelsOf('call')
-const served = channelsOf('serve')
+const outgoingChannels = createChannels('call')
+const incomingChannels = createChannels('serve')
 
 /** An outgoing call that is reported to a tracer, to the diagnostics channels, or both. */
 export class OutgoingCall {
   readonly #call: TracedCall
   readonly #span: CallSpan | undefined
-  readonly #began = monotonicNow()
+  readonly #startedAt = monotonicNow()
 
   private constructor(call: TracedCall, span: CallSpan | undefined) {
     this.#call = call
@@ -81,9 +81,9 @@ export class OutgoingCall {
 
   /** Returns undefined if there is no tracer and no channel subscriber. That check is cheap. */
   static begin(tracer: CallTracer | undefined, describe: () => TracedCall): OutgoingCall | undefined {
-    if (tracer === undefined && !hasSubscribers(made)) return undefined
+    if (tracer === undefined && !hasSubscribers(outgoingChannels)) return undefined
     const call = describe()
-    made.start.publish(call)
+    outgoingChannels.start.publish(call)
     return new OutgoingCall(call, tracer?.call(call))
   }
 
@@ -99,13 +99,13 @@ export class OutgoingCall {
 
   end(failure?: { readonly error: unknown }): void {
     this.#span?.end(failure)
-    publishEnd(made, this.#call, this.#began, failure)
+    publishEnd(outgoingChannels, this.#call, this.#startedAt, failure)
   }
 }
 
 /** Whether incoming calls have to be reported. If not, skip {@link serveCall}. */
 export function tracesIncoming(tracer: CallTracer | undefined): boolean {
-  return tracer !== undefined || hasSubscribers(served)
+  return tracer !== undefined || hasSubscribers(incomingChannels)
 }
 
 /** Runs a call's handler and reports the call. `carrier` is the trace context that arrived with it. */
@@ -115,21 +115,21 @@ export function serveCall<T>(
   carrier: TraceCarrier | undefined,
   run: () => T,
 ): T {
-  const began = monotonicNow()
-  served.start.publish(call)
+  const startedAt = monotonicNow()
+  incomingChannels.start.publish(call)
   return onCompletion(
     () => (tracer === undefined ? run() : tracer.serve(call, carrier, run)),
-    (failure) => publishEnd(served, call, began, failure),
+    (failure) => publishEnd(incomingChannels, call, startedAt, failure),
   )
 }
 
 function publishEnd(
   { ok, error }: Channels,
   call: TracedCall,
-  began: number,
+  startedAt: number,
   failure: { readonly error: unknown } | undefined,
 ): void {
-  const duration = monotonicNow() - began
+  const duration = monotonicNow() - startedAt
   if (failure === undefined) ok.publish({ ...call, duration })
   else error.publish({ ...call, duration, error: failure.error })
 }
@@ -141,10 +141,10 @@ function hasSubscribers({ start, ok, error }: Channels): boolean {
 /** A trace context as it is sent between nodes: the W3C Trace Context headers, such as `traceparent`. */
 export type TraceCarrier = Readonly<Record<string, string>>
 
-const TAG = atom('tsunagi_trace')
+const TRACE_TAG = atom('tsunagi_trace')
 
 /** Size limits for a trace context. W3C allows up to 8 KiB of baggage. */
-const LIMITS = { entries: 32, length: 16 * 1024 }
+const CARRIER_LIMITS = { entries: 32, length: 16 * 1024 }
 
 /**
  * Encodes a trace context as a trace token, `{tsunagi_trace, [Name, Value, …]}`. It is sent with `SEND_TT` and similar
@@ -154,7 +154,7 @@ export function traceToken(carrier: TraceCarrier | undefined): Term {
   if (carrier === undefined) return undefined
   // Sort by length: trace ids are short, so only baggage is dropped when the size limit is reached.
   const entries = Object.entries(carrier).sort(([, a], [, b]) => a.length - b.length)
-  return tuple(TAG, fitting(entries).flat())
+  return tuple(TRACE_TAG, withinLimits(entries).flat())
 }
 
 /**
@@ -162,34 +162,34 @@ export function traceToken(carrier: TraceCarrier | undefined): Term {
  * as a BEAM node's `seq_trace` token.
  */
 export function readTraceToken(token: Term): TraceCarrier | undefined {
-  if (!isTuple(token) || token.length !== 2 || token[0] !== TAG) return undefined
+  if (!isTuple(token) || token.length !== 2 || token[0] !== TRACE_TAG) return undefined
   const fields = token[1]
   if (!Array.isArray(fields) || fields.length % 2 !== 0) return undefined
 
   const entries: [string, string][] = []
-  for (let i = 0; i < Math.min(fields.length, 2 * LIMITS.entries); i += 2) {
-    const [name, value] = [textOf(fields[i]), textOf(fields[i + 1])]
+  for (let i = 0; i < Math.min(fields.length, 2 * CARRIER_LIMITS.entries); i += 2) {
+    const [name, value] = [decodeField(fields[i]), decodeField(fields[i + 1])]
     if (name === undefined || value === undefined) return undefined
     entries.push([name, value])
   }
 
   const carrier: Record<string, string> = Object.create(null)
-  for (const [name, value] of fitting(entries)) carrier[name] = value
+  for (const [name, value] of withinLimits(entries)) carrier[name] = value
   return carrier
 }
 
-function fitting(entries: readonly [string, string][]): [string, string][] {
-  let left = LIMITS.length
-  return entries.slice(0, LIMITS.entries).filter(([name, value]) => {
+function withinLimits(entries: readonly [string, string][]): [string, string][] {
+  let remaining = CARRIER_LIMITS.length
+  return entries.slice(0, CARRIER_LIMITS.entries).filter(([name, value]) => {
     const { length } = name + value
-    if (length > left) return false
-    left -= length
+    if (length > remaining) return false
+    remaining -= length
     return true
   })
 }
 
 /** Converts a binary to a string, regardless of the `binaries` option. */
-function textOf(field: Term): string | undefined {
+function decodeField(field: Term): string | undefined {
   if (typeof field === 'string') return field
   return field instanceof Uint8Array ? Buffer.from(field).toString('utf8') : undefined
 }

@@ -86,9 +86,9 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   /** The monitored process or peer. Undefined if there is no monitor, or if it has already fired. */
   #target: Watchable | undefined
   /** Whether the server's node holds a monitor that this node must remove. */
-  #remote = false
+  #hasRemoteMonitor = false
   /** Set if the monitor was piggybacked on the request. That node removes the monitor automatically when it replies. */
-  #carrier: Atom | undefined
+  #piggybackNode: Atom | undefined
   #outgoing: OutgoingCall | undefined
 
   constructor(table: ProcessTable, caller: Caller, to: Pid | RegisteredName, terms: DecodeOptions | undefined) {
@@ -129,14 +129,14 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
       }))
 
       const message = callMessage(label, this.#caller.pid, this.ref, request)
-      if (node === router.nodeAtom) this.#askLocal(message)
-      else this.#askRemote(node, message)
+      if (node === router.nodeAtom) this.#sendLocal(message)
+      else this.#sendRemote(node, message)
     } catch (error) {
       this.fail(EncodeError.of(error, 2))
     }
   }
 
-  #askLocal(message: Term): void {
+  #sendLocal(message: Term): void {
     const process = this.#table.lookUp(this.#to)
     if (process === undefined) return this.down(NOPROC)
     if (process.pid.equals(this.#caller.pid)) {
@@ -150,7 +150,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     process.deliver(message, 0)
   }
 
-  #askRemote(node: Atom, message: Term): void {
+  #sendRemote(node: Atom, message: Term): void {
     const { router } = this.#table
     const to = this.#to
     const { pid } = this.#caller
@@ -161,13 +161,13 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     const target = targetOf(to)
     const token = this.#outgoing?.token
     if (token === undefined && router.call(pid, node, target, this.ref, message)) {
-      this.#remote = true
-      this.#carrier = node
+      this.#hasRemoteMonitor = true
+      this.#piggybackNode = node
       return
     }
 
     router.monitor(pid, node, target, this.ref)
-    this.#remote = true
+    this.#hasRemoteMonitor = true
     // The monitor may have fired already because the node cannot be reached.
     if (this.isSettled) return
     if (to instanceof Pid) router.sendToPid(pid, to, message, token, this)
@@ -177,7 +177,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   /** Receives the reply. It is sent to the alias, or to the caller's pid by servers that don't support aliases. */
   deliver(message: Term, _bytes?: number, peer?: Atom): void {
     if (!isReply(message)) return
-    if (peer !== undefined && peer === this.#carrier) this.#remote = false
+    if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
     this.#outgoing?.end()
     this.resolve(message[1])
   }
@@ -217,7 +217,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     references.drop(this.ref)
     this.#caller.forgetCall(this)
     this.#target?.unwatch(this)
-    if (this.#target === undefined || !this.#remote) return
+    if (this.#target === undefined || !this.#hasRemoteMonitor) return
     router.demonitor(this.#caller.pid, nodeOf(this.#to), targetOf(this.#to), this.ref)
   }
 }
@@ -244,15 +244,15 @@ export async function multiCall(
   options?: CallOptions,
 ): Promise<MultiCallResult> {
   checkName(name)
-  const asked = [...new Set(nodes)]
-  const calls = asked.map((node) => call(caller, { name, node }, request, options))
+  const uniqueNodes = [...new Set(nodes)]
+  const calls = uniqueNodes.map((node) => call(caller, { name, node }, request, options))
 
   const replies = new Map<string, Term>()
   const badNodes: string[] = []
   for (const [index, outcome] of (await Promise.allSettled(calls)).entries()) {
-    const node = asked[index] as string
+    const node = uniqueNodes[index] as string
     if (outcome.status === 'fulfilled') replies.set(node, outcome.value)
-    else if (isOfNode(outcome.reason)) badNodes.push(node)
+    else if (isNodeFailure(outcome.reason)) badNodes.push(node)
     else throw outcome.reason
   }
   return { replies, badNodes }
@@ -266,19 +266,19 @@ export function abcast(from: Sender, nodes: readonly string[], name: string, mes
   checkName(name)
   const cast = castMessage(message)
 
-  let free = true
+  let hasCapacity = true
   for (const node of new Set(nodes)) {
     try {
-      free = sendMessage(from, { name, node }, cast) && free
+      hasCapacity = sendMessage(from, { name, node }, cast) && hasCapacity
     } catch (error) {
       if (!hasCode(error, 'ERR_LINK_FULL')) throw error
-      free = false
+      hasCapacity = false
     }
   }
-  return free
+  return hasCapacity
 }
 
 /** Whether a call failed because of the node it was sent to. */
-function isOfNode(error: unknown): boolean {
+function isNodeFailure(error: unknown): boolean {
   return error instanceof CallError || hasCode(error, 'ERR_LINK_FULL')
 }

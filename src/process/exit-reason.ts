@@ -67,34 +67,35 @@ export class ErlangError extends TsunagiError {
 export function exitReasonOf(thrown: unknown): Term {
   if (thrown instanceof ExitError) return thrown.reason
   if (thrown instanceof TsunagiError && 'exitReason' in thrown) return thrown.exitReason as Term
-  if (thrown instanceof Error) return tuple(tuple(nameOf(thrown), wellFormed(thrown.message)), stackOf(thrown))
-  return tuple(tuple(atom('nocatch'), termOf(thrown)), [])
+  if (thrown instanceof Error)
+    return tuple(tuple(errorNameAtom(thrown), wellFormed(thrown.message)), toErlangStack(thrown))
+  return tuple(tuple(atom('nocatch'), toSafeTerm(thrown)), [])
 }
 
-const framesKept = 8
+const MAX_STACK_FRAMES = 8
 
 /**
  * Converts a V8 stack trace to Erlang's format. Directories are stripped from file names so that local paths don't leak
  * to peers.
  */
-function stackOf(error: Error): Tuple[] {
+function toErlangStack(error: Error): Tuple[] {
   const frames: Tuple[] = []
   for (const line of String(error.stack ?? '').split('\n')) {
     const match = /^\s+at (?:(?:async )?(.*?) \()?(?:file:\/\/)?([^()]+?):(\d+):\d+\)?$/.exec(line)
     if (match === null || match[2]?.startsWith('node:')) continue
     const file = basename(match[2] as string)
     const location = [tuple(atom('file'), charlist(file)), tuple(atom('line'), Number(match[3]))]
-    frames.push(tuple(atomOf(file), atomOf(match[1] ?? 'anonymous'), 0, location))
-    if (frames.length === framesKept) break
+    frames.push(tuple(toAtom(file), toAtom(match[1] ?? 'anonymous'), 0, location))
+    if (frames.length === MAX_STACK_FRAMES) break
   }
   return frames
 }
 
-function nameOf(error: Error): Term {
-  return atomOf(typeof error.name === 'string' && error.name !== '' ? error.name : 'Error')
+function errorNameAtom(error: Error): Term {
+  return toAtom(typeof error.name === 'string' && error.name !== '' ? error.name : 'Error')
 }
 
-function atomOf(text: string): Term {
+function toAtom(text: string): Term {
   return atom(Array.from(wellFormed(text)).slice(0, 255).join(''))
 }
 
@@ -103,7 +104,7 @@ function wellFormed(text: unknown): string {
 }
 
 /** Keeps simple terms as they are, and replaces other values with a description. */
-function termOf(value: unknown): Term {
+function toSafeTerm(value: unknown): Term {
   switch (typeof value) {
     case 'string':
       return wellFormed(value)

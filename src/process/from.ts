@@ -44,7 +44,7 @@ export class From {
       const reply = tuple(this.tag, sent(value, this.#server.valueOptions))
       return sendMessage(this.#server, aliasOf(this.tag) ?? this.pid, reply, this.pid)
     } catch (error) {
-      if (!(error instanceof TsunagiError) || !this.#isCallers(error)) throw EncodeError.of(error, 1)
+      if (!(error instanceof TsunagiError) || !this.#isCallerFault(error)) throw EncodeError.of(error, 1)
       // Log at debug level, because a peer could otherwise flood the log.
       const { pid, table } = this.#server
       table.logger.debug(
@@ -72,7 +72,7 @@ export class From {
   }
 
   /** Whether a reply failed because of the caller rather than because of the value. */
-  #isCallers({ code }: TsunagiError): boolean {
+  #isCallerFault({ code }: TsunagiError): boolean {
     if (code === 'ERR_LINK_FULL' || code === 'ERR_ATOM_LIMIT') return true
     try {
       encodeTerm(this.tag)

@@ -13,20 +13,20 @@ export function link(table: ProcessTable, process: ProcessEntry, pid: Pid): void
   const { router } = table
   if (pid.nodeAtom === router.nodeAtom) return linkLocal(table, process, pid)
 
-  const known = process.linkTo(pid)
-  if (known instanceof PeerLink) {
-    if (known.active) return
+  const existing = process.linkTo(pid)
+  if (existing instanceof PeerLink) {
+    if (existing.active) return
     // Reactivate the link, so that the in-flight UNLINK_ID_ACK is ignored.
-    known.unlinking = 0
+    existing.unlinking = 0
     router.link(process.pid, pid)
     return
   }
 
-  const made = add(process, table.peer(pid.nodeAtom), pid)
+  const created = addPeerLink(process, table.peer(pid.nodeAtom), pid)
   try {
     router.link(process.pid, pid)
   } catch (error) {
-    remove(made)
+    removePeerLink(created)
     throw error
   }
 }
@@ -70,37 +70,37 @@ export function breakLinks(table: ProcessTable, process: ProcessEntry, ends: Ite
 
 /** Handles LINK. Ignored if a link already exists, even one that is waiting for its UNLINK_ID_ACK. */
 export function handleLink(process: ProcessEntry, peer: Peer, from: Pid): void {
-  if (process.linkTo(from) === undefined) add(process, peer, from)
+  if (process.linkTo(from) === undefined) addPeerLink(process, peer, from)
 }
 
 /** Handles UNLINK_ID and UNLINK. If this node is also unlinking, the link is kept until its UNLINK_ID_ACK arrives. */
 export function handleUnlink(process: ProcessEntry, from: Pid): void {
   const end = process.linkTo(from)
-  if (end instanceof PeerLink && end.active) remove(end)
+  if (end instanceof PeerLink && end.active) removePeerLink(end)
 }
 
 /** Handles UNLINK_ID_ACK. */
 export function handleUnlinkAck(process: ProcessEntry, from: Pid, id: number | bigint): void {
   const end = process.linkTo(from)
-  if (end instanceof PeerLink && !end.active && Number(id) === end.unlinking) remove(end)
+  if (end instanceof PeerLink && !end.active && Number(id) === end.unlinking) removePeerLink(end)
 }
 
 /** Handles EXIT: the linked process has exited. A link that is being removed no longer delivers the exit signal. */
 export function handleExit(process: ProcessEntry, from: Pid, reason: Term, bytes?: number): void {
   const end = process.linkTo(from)
   if (!(end instanceof PeerLink)) return
-  remove(end)
+  removePeerLink(end)
   if (end.active) process.receiveExit('link', from, reason, bytes)
 }
 
-function add(process: ProcessEntry, peer: Peer, pid: Pid): PeerLink {
-  const made = new PeerLink(process, peer, pid)
-  process.setLink(pid, made)
-  peer.links.add(made)
-  return made
+function addPeerLink(process: ProcessEntry, peer: Peer, pid: Pid): PeerLink {
+  const created = new PeerLink(process, peer, pid)
+  process.setLink(pid, created)
+  peer.links.add(created)
+  return created
 }
 
-function remove(end: PeerLink): void {
+function removePeerLink(end: PeerLink): void {
   end.peer.links.delete(end)
   end.process.forgetLink(end.pid)
 }

@@ -41,7 +41,7 @@ import { type Watcher, Watchers } from './watchers.ts'
 const MAILBOX_OVERFLOW = atom('mailbox_overflow')
 
 /** Publishes errors that a process did not catch. */
-const crashed = channel('tsunagi:process:crash')
+const crashChannel = channel('tsunagi:process:crash')
 
 /**
  * A process on this node. User code sees it as a {@link Process}; the rest of this folder sees it as a {@link
@@ -57,11 +57,11 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   trapExit: boolean
   readonly terms: OwnTermOptions | undefined
   /** When the process started, in whole seconds. V8 stores a small integer like this without extra memory. */
-  readonly #born: number
+  readonly #startedAtSeconds: number
   /** Number of dropped messages, or undefined if the process exits instead of dropping messages. */
   #dropped: number | undefined
   #exited: { readonly reason: Term } | undefined
-  #ties: Ties | undefined
+  #relations: ProcessRelations | undefined
 
   constructor(table: ProcessTable, options: SpawnOptions) {
     super()
@@ -69,7 +69,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     this.pid = table.allocatePid()
     this.trapExit = options.trapExit ?? false
     this.terms = options.terms
-    this.#born = Math.trunc(table.clock.now() / 1000)
+    this.#startedAtSeconds = Math.trunc(table.clock.now() / 1000)
     this.#dropped = options.overflow === 'drop' ? 0 : undefined
     table.add(this)
   }
@@ -85,11 +85,11 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   get nameAtom(): Atom | undefined {
-    return this.#ties?.name
+    return this.#relations?.name
   }
 
   set nameAtom(name: Atom | undefined) {
-    this.#tied().name = name
+    this.#ensureRelations().name = name
   }
 
   get clock(): Clock {
@@ -118,7 +118,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   deliver(message: Term, bytes: number): void {
-    const calls = this.#ties?.calls
+    const calls = this.#relations?.calls
     if (calls !== undefined && calls.length > 0 && this.takeReply(message)) return
     if (this.push(this.unpacked(message), bytes)) return
 
@@ -170,8 +170,14 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   crash(thrown: unknown): void {
     if (this.ended) return
     const reason = exitReasonOf(thrown)
-    if (crashed.hasSubscribers) {
-      crashed.publish({ self: this.table.router.nodeAtom.name, pid: this.pid, name: this.name, reason, error: thrown })
+    if (crashChannel.hasSubscribers) {
+      crashChannel.publish({
+        self: this.table.router.nodeAtom.name,
+        pid: this.pid,
+        name: this.name,
+        reason,
+        error: thrown,
+      })
     }
 
     if (thrown instanceof Error && !(thrown instanceof ExitError)) {
@@ -187,15 +193,15 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     this.#exited = { reason }
     this.close()
     this.table.remove(this)
-    this.#ties?.controller?.abort(this.endError())
+    this.#relations?.controller?.abort(this.endError())
   }
 
   notifyEnd(): void {
-    const ties = this.#ties
-    if (ties === undefined) return
-    const { aliases, calls, links, monitors, watchers } = ties
-    ties.links = undefined
-    ties.watchers = undefined
+    const relations = this.#relations
+    if (relations === undefined) return
+    const { aliases, calls, links, monitors, watchers } = relations
+    relations.links = undefined
+    relations.watchers = undefined
 
     for (const pending of [...(calls ?? [])]) pending.callerEnded(this.endError())
     for (const alias of aliases ?? []) this.table.references.drop(alias.ref)
@@ -209,53 +215,53 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   watch(watcher: Watcher): void {
-    const ties = this.#tied()
-    ties.watchers ??= new Watchers()
-    ties.watchers.add(watcher)
+    const relations = this.#ensureRelations()
+    relations.watchers ??= new Watchers()
+    relations.watchers.add(watcher)
   }
 
   unwatch(watcher: Watcher): void {
-    this.#ties?.watchers?.delete(watcher)
+    this.#relations?.watchers?.delete(watcher)
   }
 
   linkTo(pid: Pid): LinkEnd | undefined {
-    return this.#ties?.links?.get(pid.key)
+    return this.#relations?.links?.get(pid.key)
   }
 
   setLink(pid: Pid, end: LinkEnd): void {
-    const ties = this.#tied()
-    ties.links ??= new Map()
-    ties.links.set(pid.key, end)
+    const relations = this.#ensureRelations()
+    relations.links ??= new Map()
+    relations.links.set(pid.key, end)
   }
 
   forgetLink(pid: Pid): void {
-    this.#ties?.links?.delete(pid.key)
+    this.#relations?.links?.delete(pid.key)
   }
 
   addMonitor(added: Monitor): void {
-    const ties = this.#tied()
-    ties.monitors ??= new Set()
-    ties.monitors.add(added)
+    const relations = this.#ensureRelations()
+    relations.monitors ??= new Set()
+    relations.monitors.add(added)
   }
 
   forgetMonitor(removed: Monitor): void {
     this.table.references.drop(removed.ref)
-    this.#ties?.monitors?.delete(removed)
+    this.#relations?.monitors?.delete(removed)
   }
 
   forgetAlias(alias: Alias): void {
     this.table.references.drop(alias.ref)
-    this.#ties?.aliases?.delete(alias)
+    this.#relations?.aliases?.delete(alias)
   }
 
   addCall(pending: PendingCall): void {
-    const ties = this.#tied()
-    ties.calls ??= []
-    pending.place = ties.calls.push(pending) - 1
+    const relations = this.#ensureRelations()
+    relations.calls ??= []
+    pending.place = relations.calls.push(pending) - 1
   }
 
   forgetCall(pending: PendingCall): void {
-    const calls = this.#ties?.calls
+    const calls = this.#relations?.calls
     const last = calls?.at(-1)
     if (calls === undefined || last === undefined || calls[pending.place] !== pending) return
     calls[pending.place] = last
@@ -264,12 +270,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   /** Logs a message prefixed with this process's pid and name. */
-  log(level: 'warn' | 'error', what: string, data: object = {}): void {
+  log(level: 'warn' | 'error', message: string, data: object = {}): void {
     const { pid, name } = this
     const subject = name === undefined ? String(pid) : `${pid} (${name})`
     this.table.logger[level](
       { pid: pid.toString(), ...(name === undefined ? {} : { name }), ...data },
-      `process ${subject} ${what}`,
+      `process ${subject} ${message}`,
     )
   }
 
@@ -289,7 +295,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
 
   get info(): ProcessInfo {
     const { bytes, dropped, kind, length, name, pid, trapExit } = this
-    const ties = this.#ties
+    const relations = this.#relations
     return {
       pid,
       name,
@@ -298,10 +304,10 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
       mailboxBytes: bytes,
       dropped,
       trapExit,
-      links: ties?.links?.size ?? 0,
-      monitors: ties?.monitors?.size ?? 0,
-      monitoredBy: ties?.watchers?.size ?? 0,
-      age: Math.trunc(this.clock.now() / 1000) - this.#born,
+      links: relations?.links?.size ?? 0,
+      monitors: relations?.monitors?.size ?? 0,
+      monitoredBy: relations?.watchers?.size ?? 0,
+      age: Math.trunc(this.clock.now() / 1000) - this.#startedAtSeconds,
     }
   }
 
@@ -320,12 +326,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   get signal(): AbortSignal {
-    const ties = this.#tied()
-    if (ties.controller === undefined) {
-      ties.controller = new AbortController()
-      if (this.ended) ties.controller.abort(this.endError())
+    const relations = this.#ensureRelations()
+    if (relations.controller === undefined) {
+      relations.controller = new AbortController()
+      if (this.ended) relations.controller.abort(this.endError())
     }
-    return ties.controller.signal
+    return relations.controller.signal
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Term, undefined> {
@@ -345,8 +351,8 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   call<To extends Destination>(to: To, request: RequestOf<To>, options?: CallOptions): Promise<ReplyOf<To>> {
     if (this.ended) return handledRejection(this.endError())
     const { valueOptions } = this
-    const ask = () => call(this, to, sent(request, valueOptions), options)
-    return receivedFrom(ask, options?.terms ?? valueOptions) as Promise<ReplyOf<To>>
+    const sendCall = () => call(this, to, sent(request, valueOptions), options)
+    return receivedFrom(sendCall, options?.terms ?? valueOptions) as Promise<ReplyOf<To>>
   }
 
   cast<To extends Destination>(to: To, message: CastOf<To>): boolean {
@@ -354,7 +360,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   link(pid: Pid): void {
-    this.#check()
+    this.#assertAlive()
     link(this.table, this, pid)
   }
 
@@ -363,7 +369,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   monitor(target: MonitorTarget): Reference {
-    this.#check()
+    this.#assertAlive()
     return monitor(this.table, this, target)
   }
 
@@ -373,12 +379,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   alias(options: { readonly once?: boolean } = {}): Reference {
-    this.#check()
+    this.#assertAlive()
     warnOfUnknown(options, ['once'], 'alias')
     const alias = new Alias(this.table.references, this, options.once === true)
-    const ties = this.#tied()
-    ties.aliases ??= new Set()
-    ties.aliases.add(alias)
+    const relations = this.#ensureRelations()
+    relations.aliases ??= new Set()
+    relations.aliases.add(alias)
     return alias.ref
   }
 
@@ -394,12 +400,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     if (!this.ended) sendExit(this, args[0], args[1])
   }
 
-  #tied(): Ties {
-    this.#ties ??= new Ties()
-    return this.#ties
+  #ensureRelations(): ProcessRelations {
+    this.#relations ??= new ProcessRelations()
+    return this.#relations
   }
 
-  #check(): void {
+  #assertAlive(): void {
     if (this.ended) throw this.endError()
   }
 }
@@ -412,7 +418,7 @@ function handledRejection(error: Error): Promise<never> {
 }
 
 /** A process's relationships with other processes. Many processes have none, so each field is created lazily. */
-class Ties {
+class ProcessRelations {
   /** The registered name. */
   name: Atom | undefined
   /** The other end of each link, keyed by `Pid.key`. */

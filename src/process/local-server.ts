@@ -47,7 +47,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   #unanswered = 0
   #stopping: { readonly reason: Term } | undefined
   /** The message being handled, which is logged if the handler throws. */
-  #handling: Term
+  #currentMessage: Term
   #continues: Term[] | undefined
   #timeout: IdleTimeout | undefined
   /**
@@ -200,13 +200,13 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
           handled = ifPromise(this.#handlers.handleContinue?.(this.#continues.shift(), this))
         } else if (this.#urgent !== undefined) {
           if (this.#urgent.length > 0) this.#handleUrgent(this.#urgent.shift())
-          else if (this.#suspended) return this.#rest()
+          else if (this.#suspended) return this.#becomeIdle()
           else this.#urgent = undefined
         } else if (this.#timeout?.due === true) {
           handled = this.#handleInfo(this.#takeTimeout())
         } else if (this.mailbox.length === 0) {
           this.#timeout?.start(this.clock, () => this.wake())
-          return this.#rest()
+          return this.#becomeIdle()
         } else if (takeTurn()) {
           handled = this.#handle(this.mailbox.shift())
         } else {
@@ -226,9 +226,9 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     }
   }
 
-  #rest(): void {
+  #becomeIdle(): void {
     this.#busy = false
-    this.#handling = undefined
+    this.#currentMessage = undefined
   }
 
   /** Removes the idle timeout and returns its message. */
@@ -260,7 +260,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   #handle(message: Term): PromiseLike<void> | undefined {
-    this.#handling = message
+    this.#currentMessage = message
     if (this.#timeout !== undefined && !this.#isUrgent(message)) this.#takeTimeout()
 
     if (isTuple(message)) {
@@ -292,8 +292,8 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     const reply = tracesIncoming(this.table.tracer)
       ? this.#handleTraced(from, request, carrierOf(message))
       : this.#handlers.handleCall(request, from, this)
-    if (isPromiseLike(reply)) return reply.then((value) => answer(from, value))
-    answer(from, reply)
+    if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
+    sendReply(from, reply)
     return undefined
   }
 
@@ -315,8 +315,8 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     if (this.ended) return
     this.#busy = true
     this.#terminate(reason).then(
-      () => this.#endWith(reason, thrown),
-      (error: unknown) => this.#endWith(exitReasonOf(error), error),
+      () => this.#logAndExit(reason, thrown),
+      (error: unknown) => this.#logAndExit(exitReasonOf(error), error),
     )
   }
 
@@ -324,14 +324,15 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     await this.#handlers.terminate?.(reason, this)
   }
 
-  #endWith(reason: Term, thrown: unknown): void {
+  #logAndExit(reason: Term, thrown: unknown): void {
     if (!this.ended && !isOrderly(reason)) {
       const error = thrown instanceof Error && !(thrown instanceof ExitError) ? thrown : undefined
       if (error === undefined) this.log('error', `ended with reason ${reasonText(reason)}`)
       else {
-        const during = this.#handling === undefined ? '' : ` (while handling ${describeMessage(this.#handling)})`
-        const cure = this.#parent === undefined ? '. To have it restarted, start it with node.supervise()' : ''
-        this.log('error', `ended by ${error.name}: ${error.message}${during}${cure}`, { err: error })
+        const during =
+          this.#currentMessage === undefined ? '' : ` (while handling ${describeMessage(this.#currentMessage)})`
+        const advice = this.#parent === undefined ? '. To have it restarted, start it with node.supervise()' : ''
+        this.log('error', `ended by ${error.name}: ${error.message}${during}${advice}`, { err: error })
       }
     }
     this.end(reason)
@@ -344,7 +345,7 @@ function describeMessage(message: Term): string {
   return `the message ${termText(message)}`
 }
 
-function answer(from: From, reply: Term | typeof noReply): void {
+function sendReply(from: From, reply: Term | typeof noReply): void {
   if (reply === noReply) return
   try {
     from.reply(reply)
@@ -427,8 +428,8 @@ export class LocalServerRef implements ServerRef {
 
   call(request: Term, options?: CallOptions): Promise<Term> {
     const { valueOptions } = this.#outside
-    const ask = () => call(this.#outside, this.pid, sent(request, valueOptions), options)
-    return receivedFrom(ask, options?.terms ?? valueOptions)
+    const sendCall = () => call(this.#outside, this.pid, sent(request, valueOptions), options)
+    return receivedFrom(sendCall, options?.terms ?? valueOptions)
   }
 
   cast(message: Term): boolean {

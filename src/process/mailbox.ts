@@ -54,7 +54,7 @@ class NextWaiter implements Waiter {
   }
 }
 
-const anything: Match = () => true
+const matchAny: Match = () => true
 
 /**
  * A process's messages, in arrival order, and the receivers waiting for them. An idle mailbox uses little memory: the
@@ -115,7 +115,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
   }
 
   /** Removes and returns the oldest matching message, if any. */
-  take(match: Match = anything): { readonly message: Term } | undefined {
+  take(match: Match = matchAny): { readonly message: Term } | undefined {
     const queue = this.#queue
     const offset = queue?.find(match) ?? -1
     return queue === undefined || offset === -1 ? undefined : { message: queue.removeAt(offset) }
@@ -143,10 +143,10 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
 
   /** Removes a receiver from the list. */
   leave(waiter: Waiter): void {
-    let before: Waiter | undefined
-    for (let at = this.#first; at !== undefined; before = at, at = at.next) {
-      if (at !== waiter) continue
-      this.#unlink(waiter, before)
+    let previous: Waiter | undefined
+    for (let current = this.#first; current !== undefined; previous = current, current = current.next) {
+      if (current !== waiter) continue
+      this.#unlink(waiter, previous)
       return
     }
   }
@@ -159,7 +159,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
     const first = this.#first
     this.#first = undefined
     this.#takeLoop()?.({ value: undefined, done: true })
-    for (let at = first; at !== undefined; at = at.next) at.end()
+    for (let current = first; current !== undefined; current = current.next) current.end()
   }
 
   #addLoop(resolve: Resolve): void {
@@ -185,9 +185,9 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
     return loop
   }
 
-  #unlink(waiter: Waiter, before: Waiter | undefined): void {
-    if (before === undefined) this.#first = waiter.next
-    else before.next = waiter.next
+  #unlink(waiter: Waiter, previous: Waiter | undefined): void {
+    if (previous === undefined) this.#first = waiter.next
+    else previous.next = waiter.next
     waiter.next = undefined
   }
 
@@ -199,21 +199,21 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
       return true
     }
 
-    let before: Waiter | undefined
-    for (let at = this.#first; at !== undefined; ) {
-      const next = at.next
+    let previous: Waiter | undefined
+    for (let current = this.#first; current !== undefined; ) {
+      const next = current.next
       try {
-        if (at.match === undefined || at.match(message)) {
-          this.#unlink(at, before)
-          at.resolve(message)
+        if (current.match === undefined || current.match(message)) {
+          this.#unlink(current, previous)
+          current.resolve(message)
           return true
         }
-        before = at
+        previous = current
       } catch (error) {
-        this.#unlink(at, before)
-        at.reject(error)
+        this.#unlink(current, previous)
+        current.reject(error)
       }
-      at = next
+      current = next
     }
     return false
   }
@@ -243,26 +243,26 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
       this.#takeLoop()?.({ value: this.shift(), done: false })
     }
 
-    let before: Waiter | undefined
-    for (let at = this.#first; at !== undefined && this.length > 0; ) {
+    let previous: Waiter | undefined
+    for (let current = this.#first; current !== undefined && this.length > 0; ) {
       if (!takeTurn()) return this.#defer()
-      const next = at.next
-      if (this.#serve(at)) this.#unlink(at, before)
-      else before = at
-      at = next
+      const next = current.next
+      if (this.#serve(current)) this.#unlink(current, previous)
+      else previous = current
+      current = next
     }
   }
 }
 
-const firstCapacity = 8
+const INITIAL_CAPACITY = 8
 /** A queue that has grown beyond this capacity shrinks again once it is empty. */
-const keptCapacity = 1024
+const MAX_IDLE_CAPACITY = 1024
 
 /** A queue of messages and their sizes: a ring buffer that also supports removal from the middle. */
 class MessageQueue {
-  #items: Term[] = new Array(firstCapacity)
+  #items: Term[] = new Array(INITIAL_CAPACITY)
   /** The size of each item, at the same index. */
-  #sizes: number[] = new Array(firstCapacity)
+  #sizes: number[] = new Array(INITIAL_CAPACITY)
   #head = 0
   #length = 0
   #bytes = 0
@@ -290,7 +290,7 @@ class MessageQueue {
     this.#items[this.#head] = undefined
     this.#bytes -= this.#sizes[this.#head] as number
     this.#head = (this.#head + 1) & (this.#items.length - 1)
-    if (--this.#length === 0 && this.#items.length > keptCapacity) this.#resize(firstCapacity)
+    if (--this.#length === 0 && this.#items.length > MAX_IDLE_CAPACITY) this.#resize(INITIAL_CAPACITY)
     return message
   }
 

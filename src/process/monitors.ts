@@ -52,7 +52,7 @@ function downMessage(ref: Reference, of: Pid | RegisteredName, reason: Term): Tu
   return tuple(DOWN, ref, PROCESS, 'name' in of ? tuple(of.name, of.node) : of, reason)
 }
 
-function isDownOf(message: Term, ref: Reference): boolean {
+function isDownMessageFor(message: Term, ref: Reference): boolean {
   return (
     isTuple(message) &&
     message.length === 5 &&
@@ -75,17 +75,17 @@ export function monitor(table: ProcessTable, owner: MonitorOwner, target: Monito
     return ref
   }
 
-  const made = new Monitor(references, owner, of, watched)
-  const { ref } = made
-  owner.addMonitor(made)
-  watched.watch(made)
+  const created = new Monitor(references, owner, of, watched)
+  const { ref } = created
+  owner.addMonitor(created)
+  watched.watch(created)
   if (!remote) return ref
 
   try {
     router.monitor(owner.pid, node, targetOf(of), ref)
   } catch (error) {
-    owner.forgetMonitor(made)
-    watched.unwatch(made)
+    owner.forgetMonitor(created)
+    watched.unwatch(created)
     throw error
   }
   return ref
@@ -94,7 +94,7 @@ export function monitor(table: ProcessTable, owner: MonitorOwner, target: Monito
 export function demonitor(table: ProcessTable, owner: MonitorOwner, ref: Reference, flush: boolean): void {
   const found = table.references.find(ref)
   if (found instanceof Monitor && found.owner === owner) cancelMonitor(table, found)
-  else if (flush) owner.mailbox.take((message) => isDownOf(message, ref))
+  else if (flush) owner.mailbox.take((message) => isDownMessageFor(message, ref))
 }
 
 export function cancelMonitor(table: ProcessTable, monitor: Monitor): void {
@@ -122,9 +122,9 @@ export function handleMonitor(
   const byPid = target instanceof Pid
   const process = byPid ? table.find(target) : table.names.find(target)
   if (process === undefined) return peer.answerMonitor(target, from, ref, NOPROC)
-  const made = new PeerMonitor(ref, peer, from, byPid ? undefined : target, process, hooks)
-  peer.monitors.add(ref, made)
-  process.watch(made)
+  const created = new PeerMonitor(ref, peer, from, byPid ? undefined : target, process, hooks)
+  peer.monitors.add(ref, created)
+  process.watch(created)
 }
 
 /** Handles DEMONITOR_P. */
@@ -150,13 +150,13 @@ export function handleMonitorExit(table: ProcessTable, node: Atom, ref: Referenc
  *
  * @param server if set, the call is failed only if it was made to this process
  */
-export function endCall(table: ProcessTable, [caller, tag]: Tuple, why: unknown, server?: Watchable): void {
+export function endCall(table: ProcessTable, [caller, tag]: Tuple, error: unknown, server?: Watchable): void {
   const ref = aliasOf(tag) ?? tag
   const node = (caller as Pid).nodeAtom
   const monitor = ref instanceof Reference ? table.peers.get(node)?.monitors.get(ref) : undefined
   if (monitor === undefined || (server !== undefined && monitor.target !== server)) return
   monitor.target.unwatch(monitor)
-  monitor.down(unencodableReason(why))
+  monitor.down(unencodableReason(error))
 }
 
 /** Removes the monitor that was piggybacked on a request, once the reply has been sent to its reference. */

@@ -43,7 +43,7 @@ export class PeerSignals<Request> {
   }
 
   link(from: Pid, to: Pid): void {
-    this.#admitTie()
+    this.#checkLinkAndMonitorLimit()
     const process = this.#table.find(to)
     if (process === undefined) this.#table.router.exit(to, from, NOPROC)
     else handleLink(process, this.#table.peer(this.#peer), from)
@@ -78,7 +78,7 @@ export class PeerSignals<Request> {
   }
 
   monitor(from: Pid, target: Pid | Atom, ref: Reference, untilReply = false): void {
-    this.#admitTie()
+    this.#checkLinkAndMonitorLimit()
     handleMonitor(this.#table, this.#peer, from, target, ref, untilReply ? UNTIL_REPLY : undefined)
   }
 
@@ -91,10 +91,10 @@ export class PeerSignals<Request> {
   }
 
   /** Called when a message was discarded. If its first two elements identify a call, fails that call with the error. */
-  refused([label, from]: readonly Term[], why: Error): void {
+  refused([label, from]: readonly Term[], error: Error): void {
     const peer = this.#peer
-    this.#table.logger.warn({ node: peer.name, err: why }, `refused from ${peer.name}: ${why.message}`)
-    if (label === GEN_CALL && isFromTuple(from) && (from[0] as Pid).nodeAtom === peer) endCall(this.#table, from, why)
+    this.#table.logger.warn({ node: peer.name, err: error }, `refused from ${peer.name}: ${error.message}`)
+    if (label === GEN_CALL && isFromTuple(from) && (from[0] as Pid).nodeAtom === peer) endCall(this.#table, from, error)
   }
 
   /** Returns the decoding options for a MONITOR_P_EXIT reason, or undefined to use the node's defaults. */
@@ -126,7 +126,7 @@ export class PeerSignals<Request> {
     return known === undefined ? 0 : known.links.size + known.monitors.size
   }
 
-  #admitTie(): void {
+  #checkLinkAndMonitorLimit(): void {
     const { peerTies } = this.#table.limits
     if (this.ties < peerTies) return
     throw new TsunagiError('ERR_PROTOCOL', `more than ${peerTies} links and monitors of its processes`)

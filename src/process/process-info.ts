@@ -58,13 +58,13 @@ export interface SurveyOptions {
 export function survey<Process extends InspectedProcess>(
   processes: Iterable<Process>,
   outside: InspectedProcess,
-  infoOf: (process: Process) => ProcessInfo,
+  getInfo: (process: Process) => ProcessInfo,
   { top, scan }: SurveyOptions,
 ): ProcessSurvey {
   let messages = 0
   let seen = 0
   let whole = true
-  const first = new First<Process>(top)
+  const ranking = new TopProcesses<Process>(top)
 
   for (const process of processes) {
     if (process === outside) continue
@@ -73,14 +73,14 @@ export function survey<Process extends InspectedProcess>(
       break
     }
     messages += process.mailbox.length
-    first.offer(process)
+    ranking.offer(process)
   }
 
-  return { messages, whole, top: first.sorted().map(infoOf) }
+  return { messages, whole, top: ranking.sorted().map(getInfo) }
 }
 
 /** Keeps the top `size` processes in survey order. Most candidates are rejected with a single comparison. */
-class First<Process extends InspectedProcess> {
+class TopProcesses<Process extends InspectedProcess> {
   readonly #size: number
   #kept: Process[] = []
   /** The lowest-ranked process kept by the last sort. Candidates that don't outrank it are skipped. */
@@ -91,18 +91,18 @@ class First<Process extends InspectedProcess> {
   }
 
   offer(process: Process): void {
-    if (this.#size === 0 || (this.#last !== undefined && order(this.#last, process) <= 0)) return
+    if (this.#size === 0 || (this.#last !== undefined && compareProcesses(this.#last, process) <= 0)) return
     this.#kept.push(process)
     if (this.#kept.length >= 2 * this.#size) this.sorted()
   }
 
   sorted(): Process[] {
-    this.#kept = this.#kept.sort(order).slice(0, this.#size)
+    this.#kept = this.#kept.sort(compareProcesses).slice(0, this.#size)
     if (this.#kept.length === this.#size) this.#last = this.#kept.at(-1)
     return this.#kept
   }
 }
 
-function order(a: InspectedProcess, b: InspectedProcess): number {
+function compareProcesses(a: InspectedProcess, b: InspectedProcess): number {
   return b.mailbox.length - a.mailbox.length || Number(b.nameAtom !== undefined) - Number(a.nameAtom !== undefined)
 }

@@ -126,7 +126,7 @@ export interface SpawnOptions {
   readonly terms?: OwnTermOptions
 }
 
-/** The names of {@link SpawnOptions}, for `knownOnly`. */
+/** The names of {@link SpawnOptions}, for `rejectUnknownOptions`. */
 export const spawnOptions = ['name', 'trapExit', 'overflow', 'terms'] as const
 
 /** @throws OptionError */

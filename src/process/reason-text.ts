@@ -4,13 +4,13 @@ import { Verbatim } from '../term/printer.ts'
 import { entries, isList, isMapLike, isTuple, type MapLike, print, type Term, type Tuple, tuple } from '../term/term.ts'
 
 /** Maximum length of the text in characters. A reason can contain large terms. */
-const SHOWN = 500
+const MAX_TEXT_LENGTH = 500
 
 /** Maximum nesting of reasons, as in `{shutdown, {failed_to_start_child, Id, {Reason, Stacktrace}}}`. */
-const DEPTH = 8
+const MAX_DEPTH = 8
 
 /** Explanations of Erlang's errors. The argument is the function at the top of the stack trace. */
-const ERRORS: Readonly<Record<string, (at: string) => string>> = {
+const ERROR_EXPLANATIONS: Readonly<Record<string, (at: string) => string>> = {
   badarg: (at) => `bad argument in a call to ${at}`,
   badarith: () => 'bad argument in an arithmetic expression',
   cond_clause: () => 'no condition in a cond is true',
@@ -49,18 +49,18 @@ const WRAPPERS: ReadonlySet<string> = new Set(['badrpc', 'erpc', 'shutdown', 'si
  */
 export function reasonText(reason: Term, stack: Term = []): string {
   // Exception messages come from a peer and can contain control characters.
-  const text = printableLines(explain(reason, stack, DEPTH))
-  return text.length > SHOWN ? `${text.slice(0, SHOWN - 1).toWellFormed()}…` : text
+  const text = printableLines(explain(reason, stack, MAX_DEPTH))
+  return text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1).toWellFormed()}…` : text
 }
 
 function explain(reason: Term, stack: Term, depth: number): string {
   if (depth === 0) return termText(reason)
   if (isAtom(reason)) {
     const frame = isStack(stack) ? functionText(stack[0]) : undefined
-    const say = Object.hasOwn(ERRORS, reason.name) ? ERRORS[reason.name] : undefined
-    return say === undefined || frame === undefined ? termText(reason) : `${reason.name}: ${say(frame)}`
+    const format = Object.hasOwn(ERROR_EXPLANATIONS, reason.name) ? ERROR_EXPLANATIONS[reason.name] : undefined
+    return format === undefined || frame === undefined ? termText(reason) : `${reason.name}: ${format(frame)}`
   }
-  if (isTuple(reason)) return explainTuple(reason, depth - 1) ?? termText(withTexts(reason, depth - 1))
+  if (isTuple(reason)) return explainTuple(reason, depth - 1) ?? termText(inlineExplanations(reason, depth - 1))
   return exceptionText(reason, depth - 1) ?? termText(reason)
 }
 
@@ -82,7 +82,7 @@ function explainTuple(reason: Tuple, depth: number): string | undefined {
   if (reason.length !== 2) return undefined
   if (WRAPPERS.has(name)) return `${name}: ${explain(value, [], depth)}`
   if (Object.hasOwn(ERRORS_WITH_VALUE, name)) return `${name}: ${ERRORS_WITH_VALUE[name]?.(termText(value))}`
-  // `{'TypeError', <<"x is not a function">>}`: a JavaScript error, see `exitReasonOf`.
+  // `{'TypeError', <<"x is not a function">>}`: a JavaScript error, see `toExitReason`.
   return typeof value === 'string' && /^[A-Z]\w*$/.test(name) ? `${name}: ${value}` : undefined
 }
 
@@ -118,13 +118,13 @@ function field(struct: MapLike, name: string): Term {
  * Replaces crashes and exceptions in a tuple with their text. Long tuples are returned unchanged, because a peer can
  * send any size.
  */
-function withTexts(reason: Tuple, depth: number): Tuple {
+function inlineExplanations(reason: Tuple, depth: number): Tuple {
   if (reason.length > 4 || depth <= 0) return reason
   const parts = Array.from(reason, (part) => {
     const isCrash = isTuple(part) && part.length === 2 && isStack(part[1])
     const text = isCrash ? explain(part, [], depth) : exceptionText(part, depth)
     if (text !== undefined) return new Verbatim(text) as unknown as Term
-    return isTuple(part) ? withTexts(part, depth - 1) : part
+    return isTuple(part) ? inlineExplanations(part, depth - 1) : part
   })
   return tuple(...parts)
 }
@@ -157,5 +157,5 @@ function qualified(module: string, name: string): string {
 
 /** Formats a term for use in a sentence. */
 export function termText(term: Term): string {
-  return print(term, { length: SHOWN })
+  return print(term, { length: MAX_TEXT_LENGTH })
 }

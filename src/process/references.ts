@@ -15,7 +15,7 @@ export interface ReferenceUse {
 
 // A reference has three words. The first holds 18 bits on every OTP release, the second 32. The third is the node's
 // secret: a peer can only know a reference that this node sent to it.
-const low = 2 ** 18
+const FIRST_WORD_RANGE = 2 ** 18
 
 /**
  * Creates references and tracks what each is used for. The low bits of a reference's counter are its index in the
@@ -45,8 +45,8 @@ export class References {
   create(use: ReferenceUse): Reference {
     if (this.#size * 2 >= this.#uses.length) this.#grow()
     do this.#counter++
-    while (this.#uses[this.#placeOf(this.#counter)] !== undefined)
-    this.#uses[this.#placeOf(this.#counter)] = use
+    while (this.#uses[this.#slotIndex(this.#counter)] !== undefined)
+    this.#uses[this.#slotIndex(this.#counter)] = use
     this.#size++
     return this.#reference(this.#counter)
   }
@@ -59,15 +59,15 @@ export class References {
   /** Releases a reference created by {@link create}. */
   drop(ref: Reference): void {
     if (this.find(ref) === undefined) return
-    this.#uses[this.#placeOf(counterOf(ref))] = undefined
+    this.#uses[this.#slotIndex(readCounter(ref))] = undefined
     this.#size--
   }
 
   find(ref: Reference): ReferenceUse | undefined {
     if (!this.isOwn(ref)) return undefined
-    const counter = counterOf(ref)
-    const use = this.#uses[this.#placeOf(counter)]
-    return use !== undefined && counterOf(use.ref) === counter ? use : undefined
+    const counter = readCounter(ref)
+    const use = this.#uses[this.#slotIndex(counter)]
+    return use !== undefined && readCounter(use.ref) === counter ? use : undefined
   }
 
   /** Whether this node created a reference, in use or not. */
@@ -78,11 +78,15 @@ export class References {
   }
 
   #reference(counter: number): Reference {
-    return new Reference(this.#node, [counter % low, Math.floor(counter / low), this.#secret], this.#creation)
+    return new Reference(
+      this.#node,
+      [counter % FIRST_WORD_RANGE, Math.floor(counter / FIRST_WORD_RANGE), this.#secret],
+      this.#creation,
+    )
   }
 
   /** Counters can exceed 32 bits. `&` uses only the lowest 32. */
-  #placeOf(counter: number): number {
+  #slotIndex(counter: number): number {
     return counter & (this.#uses.length - 1)
   }
 
@@ -90,12 +94,12 @@ export class References {
   #grow(): void {
     const uses = this.#uses
     this.#uses = new Array(uses.length * 2).fill(undefined)
-    for (const use of uses) if (use !== undefined) this.#uses[this.#placeOf(counterOf(use.ref))] = use
+    for (const use of uses) if (use !== undefined) this.#uses[this.#slotIndex(readCounter(use.ref))] = use
   }
 }
 
-function counterOf({ words }: Reference): number {
-  return (words[0] as number) + (words[1] as number) * low
+function readCounter({ words }: Reference): number {
+  return (words[0] as number) + (words[1] as number) * FIRST_WORD_RANGE
 }
 
 interface Entry<Value> {
@@ -108,7 +112,7 @@ interface Entry<Value> {
  * Random odd multipliers, one for each word of a reference. Peers don't know them, so they can't craft references whose
  * hashes collide.
  */
-const FACTORS = Array.from({ length: 5 }, () => randomInt(2 ** 31) * 2 + 1)
+const HASH_MULTIPLIERS = Array.from({ length: 5 }, () => randomInt(2 ** 31) * 2 + 1)
 
 /**
  * A hash map keyed by references that peers created. It allocates no key strings. Every incoming call is added and
@@ -116,33 +120,33 @@ const FACTORS = Array.from({ length: 5 }, () => randomInt(2 ** 31) * 2 + 1)
  */
 export class ReferenceMap<Value> {
   /** Hash buckets, as linked lists. The bucket count is a power of two, and the load factor is at most 1. */
-  #lists: (Entry<Value> | undefined)[] = new Array(16).fill(undefined)
+  #buckets: (Entry<Value> | undefined)[] = new Array(16).fill(undefined)
   size = 0
 
   get(ref: Reference): Value | undefined {
-    let entry = this.#lists[this.#listOf(ref)]
-    while (entry !== undefined && !same(entry.ref, ref)) entry = entry.next
+    let entry = this.#buckets[this.#bucketIndex(ref)]
+    while (entry !== undefined && !isSameReference(entry.ref, ref)) entry = entry.next
     return entry?.value
   }
 
   /** Adds an entry. The map must not contain the reference yet. */
   add(ref: Reference, value: Value): void {
-    if (this.size >= this.#lists.length) this.#grow()
+    if (this.size >= this.#buckets.length) this.#grow()
     this.#put({ ref, value, next: undefined })
     this.size++
   }
 
   delete(ref: Reference): Value | undefined {
-    const at = this.#listOf(ref)
+    const index = this.#bucketIndex(ref)
     let previous: Entry<Value> | undefined
-    let entry = this.#lists[at]
-    while (entry !== undefined && !same(entry.ref, ref)) {
+    let entry = this.#buckets[index]
+    while (entry !== undefined && !isSameReference(entry.ref, ref)) {
       previous = entry
       entry = entry.next
     }
     if (entry === undefined) return undefined
 
-    if (previous === undefined) this.#lists[at] = entry.next
+    if (previous === undefined) this.#buckets[index] = entry.next
     else previous.next = entry.next
     entry.next = undefined
     this.size--
@@ -152,21 +156,21 @@ export class ReferenceMap<Value> {
   /** Returns a copy, so that entries can be removed while iterating. */
   values(): Value[] {
     const values: Value[] = []
-    for (const first of this.#lists)
+    for (const first of this.#buckets)
       for (let entry = first; entry !== undefined; entry = entry.next) values.push(entry.value)
     return values
   }
 
   #put(entry: Entry<Value>): void {
-    const at = this.#listOf(entry.ref)
-    entry.next = this.#lists[at]
-    this.#lists[at] = entry
+    const index = this.#bucketIndex(entry.ref)
+    entry.next = this.#buckets[index]
+    this.#buckets[index] = entry
   }
 
   #grow(): void {
-    const lists = this.#lists
-    this.#lists = new Array(lists.length * 2).fill(undefined)
-    for (let entry of lists) {
+    const buckets = this.#buckets
+    this.#buckets = new Array(buckets.length * 2).fill(undefined)
+    for (let entry of buckets) {
       while (entry !== undefined) {
         const { next } = entry
         this.#put(entry)
@@ -176,14 +180,14 @@ export class ReferenceMap<Value> {
   }
 
   /** Uses the highest bits of the hash, because they depend on all bits of the words. */
-  #listOf({ words }: Reference): number {
+  #bucketIndex({ words }: Reference): number {
     let hash = 0
-    for (let i = 0; i < words.length; i++) hash += Math.imul(words[i] as number, FACTORS[i] as number)
-    return (hash >>> 0) >>> (Math.clz32(this.#lists.length) + 1)
+    for (let i = 0; i < words.length; i++) hash += Math.imul(words[i] as number, HASH_MULTIPLIERS[i] as number)
+    return (hash >>> 0) >>> (Math.clz32(this.#buckets.length) + 1)
   }
 }
 
-function same(a: Reference, b: Reference): boolean {
+function isSameReference(a: Reference, b: Reference): boolean {
   // Identity: a fast path before the fields are compared.
   if (a === b) return true
   if (a.nodeAtom !== b.nodeAtom || a.creation !== b.creation || a.words.length !== b.words.length) return false

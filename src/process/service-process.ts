@@ -8,7 +8,7 @@ import { noReply } from './gen-server.ts'
 import { LocalProcess } from './local-process.ts'
 import type { ProcessKind } from './process-info.ts'
 
-const refusal = tuple(atom('error'), atom('not_supported'))
+const NOT_SUPPORTED = tuple(atom('error'), atom('not_supported'))
 
 /**
  * Handles a message to a {@link ServiceProcess}.
@@ -43,7 +43,7 @@ export class ServiceProcess extends LocalProcess {
   override deliver(message: Term, bytes: number, peer?: Atom, as?: (terms: DecodeOptions) => Term): void {
     if (this.ended) return
     try {
-      if (!this.#answers(message, peer)) this.handler(message, peer, bytes, as)
+      if (!this.#tryHandleCall(message, peer)) this.handler(message, peer, bytes, as)
     } catch (error) {
       this.log('error', 'failed to handle a message', { err: error })
     }
@@ -65,14 +65,14 @@ export class ServiceProcess extends LocalProcess {
   }
 
   /** Replies to the message if it is a call, and returns whether it was. Unsupported calls are rejected immediately. */
-  #answers(message: Term, peer: Atom | undefined): boolean {
+  #tryHandleCall(message: Term, peer: Atom | undefined): boolean {
     if (!isTuple(message) || message.length !== 3) return false
     const [label, from] = message
     if ((label !== GEN_CALL && label !== SYSTEM) || !isFromTuple(from)) return false
 
     const caller = new From(this, from)
     const serve = label === GEN_CALL ? this.callHandler : undefined
-    const reply = serve === undefined ? refusal : serve(message[2], caller, peer)
+    const reply = serve === undefined ? NOT_SUPPORTED : serve(message[2], caller, peer)
     try {
       if (reply !== noReply) caller.reply(reply)
     } catch (error) {

@@ -41,7 +41,7 @@ export interface SystemTarget {
  */
 export function answerSystem(server: SystemTarget, from: From, request: Term): void {
   try {
-    from.reply(answerTo(server, request))
+    from.reply(computeReply(server, request))
   } catch (error) {
     // `formatStatus` threw, or the state cannot be encoded.
     const text = messageOf(error).toWellFormed()
@@ -50,12 +50,12 @@ export function answerSystem(server: SystemTarget, from: From, request: Term): v
   }
 }
 
-function answerTo(server: SystemTarget, request: Term): Term {
+function computeReply(server: SystemTarget, request: Term): Term {
   switch (request) {
     case GET_STATE:
       return tuple(OK, server.state())
     case GET_STATUS:
-      return statusOf(server)
+      return buildStatus(server)
     case SUSPEND:
     case RESUME:
       server.suspended = request === SUSPEND
@@ -72,7 +72,7 @@ function answerTo(server: SystemTarget, request: Term): Term {
 }
 
 /** The status in the form of `gen_server:format_status/2`, which observer and `sys:get_status/1` display. */
-function statusOf(server: SystemTarget): Term {
+function buildStatus(server: SystemTarget): Term {
   const { name, parent, pid, suspended } = server
   const running = atom(suspended ? 'suspended' : 'running')
   const title = charlist(`Status for generic server ${name ?? pid}`)

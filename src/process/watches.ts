@@ -20,7 +20,7 @@ export class Watches {
   readonly #process: Process
   readonly #entries = new Map<string, Entry>()
   /** The key of a monitor that fired synchronously, before `add` could record it. */
-  #early: string | undefined
+  #firedEarly: string | undefined
 
   constructor(process: Process) {
     this.#process = process
@@ -32,11 +32,11 @@ export class Watches {
 
   /** Calls `onDown` when the process exits, does not exist, or cannot be reached. It is never called synchronously. */
   add(pid: Pid, onDown: () => void): Watch {
-    this.#early = undefined
+    this.#firedEarly = undefined
     const ref = this.#process.monitor(pid)
     const key = ref.key
     this.#entries.set(key, { node: pid.nodeAtom, onDown })
-    if (this.#early === key) queueMicrotask(() => this.#fire(key))
+    if (this.#firedEarly === key) queueMicrotask(() => this.#fire(key))
     return {
       cancel: () => {
         if (this.#entries.delete(key)) this.#process.demonitor(ref)
@@ -50,7 +50,7 @@ export class Watches {
     const ref = message[1]
     if (ref instanceof Reference) {
       if (this.#entries.has(ref.key)) this.#fire(ref.key)
-      else this.#early = ref.key
+      else this.#firedEarly = ref.key
     }
     return true
   }

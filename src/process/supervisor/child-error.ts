@@ -4,7 +4,7 @@ import type { Term } from '../../term/term.ts'
 /** Why a supervisor rejected a request about a child. The names match OTP's. */
 export type ChildErrorReason = 'already_present' | 'already_started' | 'not_found' | 'restarting' | 'running'
 
-const texts: Readonly<Record<ChildErrorReason, string>> = {
+const MESSAGES: Readonly<Record<ChildErrorReason, string>> = {
   already_present: 'already exists, but is not running',
   already_started: 'already exists and is running',
   not_found: 'is not a child of this supervisor',
@@ -19,7 +19,7 @@ export class ChildError extends TsunagiError {
 
   /** `child` is the child's id or pid. */
   constructor(reason: ChildErrorReason, child: Term) {
-    super('ERR_CHILD', `${String(child)} ${texts[reason]}`)
+    super('ERR_CHILD', `${String(child)} ${MESSAGES[reason]}`)
     this.reason = reason
   }
 

@@ -17,7 +17,7 @@ export interface ChildFailure {
 }
 
 /** A child that runs this long without crashing is considered recovered. */
-const CALM = 60_000
+const RECOVERY_PERIOD_MS = 60_000
 const MAX_FAILURES = 200
 
 /**
@@ -31,8 +31,8 @@ export class Failures {
   crashed(supervisor: string, child: string, reason: string, now: number): void {
     const key = JSON.stringify([supervisor, child])
     const before = this.#all.get(key)
-    const goesOn = before !== undefined && now - before.lastAt < CALM
-    const { crashes, firstAt } = goesOn ? before : { crashes: 0, firstAt: now }
+    const isOngoing = before !== undefined && now - before.lastAt < RECOVERY_PERIOD_MS
+    const { crashes, firstAt } = isOngoing ? before : { crashes: 0, firstAt: now }
     const failure = { supervisor, child, reason, crashes: crashes + 1, firstAt, lastAt: now, gaveUp: false }
     setLatest(this.#all, key, failure, MAX_FAILURES)
   }
@@ -63,7 +63,8 @@ export class Failures {
 
   /** Returns the unresolved failures, most recent first. */
   current(now: number): ChildFailure[] {
-    for (const [key, { gaveUp, lastAt }] of this.#all) if (!gaveUp && now - lastAt >= CALM) this.#all.delete(key)
+    for (const [key, { gaveUp, lastAt }] of this.#all)
+      if (!gaveUp && now - lastAt >= RECOVERY_PERIOD_MS) this.#all.delete(key)
     return [...this.#all.values()].reverse()
   }
 }

@@ -136,7 +136,7 @@ export interface ResolvedSupervisor extends Omit<Resolved<typeof RULES>, 'childr
   readonly children: readonly ResolvedChild[]
 }
 
-const kinds = ['server', 'process', 'supervisor', 'start'] as const
+const CHILD_KINDS = ['server', 'process', 'supervisor', 'start'] as const
 
 /** @throws OptionError with the name and value of the invalid option */
 export function resolveSupervisor(options: SupervisorOptions): ResolvedSupervisor {
@@ -160,13 +160,13 @@ export function resolveSupervisor(options: SupervisorOptions): ResolvedSuperviso
 /** @throws OptionError with the name and value of the invalid option */
 export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor['autoShutdown']): ResolvedChild {
   if (typeof child !== 'object' || child === null) throw new OptionError('child', child, 'a child specification')
-  knownOnly(child, ['id', 'restart', 'shutdown', 'significant', ...spawnOptions, ...kinds], 'child.')
+  knownOnly(child, ['id', 'restart', 'shutdown', 'significant', ...spawnOptions, ...CHILD_KINDS], 'child.')
 
   const { server, process, supervisor, start } = child as Partial<
     ServerChild & ProcessChild & SupervisorChild & ResourceChild
   >
   const given = [server, process, supervisor, start].filter((kind) => kind !== undefined)
-  if (given.length !== 1) throw new OptionError('child', child, `exactly one of ${kinds.join(', ')}`)
+  if (given.length !== 1) throw new OptionError('child', child, `exactly one of ${CHILD_KINDS.join(', ')}`)
 
   const type = supervisor === undefined ? 'worker' : 'supervisor'
   const { id, restart = 'permanent', significant = false } = child
@@ -208,8 +208,8 @@ export function keyOf(id: string | Atom): string {
 }
 
 function checkServer(server: ServerSource): ServerSource {
-  const possible = typeof server === 'function' || (typeof server === 'object' && server !== null)
-  if (!possible || server instanceof GenServer) {
+  const isValidType = typeof server === 'function' || (typeof server === 'object' && server !== null)
+  if (!isValidType || server instanceof GenServer) {
     throw new OptionError('server', server, 'a class, a function that returns a server, or an object of handlers')
   }
   return server

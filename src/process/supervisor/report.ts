@@ -7,7 +7,7 @@ import { reasonText, termText } from '../reason-text.ts'
 import type { Child } from './children.ts'
 import { keyOf } from './options.ts'
 
-const longest = 200
+const MAX_ERROR_LENGTH = 200
 
 /** The log messages of a supervisor. They correspond to OTP's supervisor reports. */
 export class Reports {
@@ -23,13 +23,16 @@ export class Reports {
 
   /** Logs that a child exited and is being restarted. This is restart `count` of at most `max` within `seconds`. */
   restarts(child: Child, reason: Term, count: number, max: number, seconds: number): void {
-    const how = `restarting it (${count} of ${max} restarts allowed in ${seconds} s)`
-    this.#log('error', child, `ended: ${reasonText(reason)}; ${how}`, { reason: wholeReason(reason), restarts: count })
+    const action = `restarting it (${count} of ${max} restarts allowed in ${seconds} s)`
+    this.#log('error', child, `ended: ${reasonText(reason)}; ${action}`, {
+      reason: formatFullReason(reason),
+      restarts: count,
+    })
   }
 
   /** Logs that a child exited abnormally and will not be restarted. */
   ended(child: Child, reason: Term): void {
-    this.#log('error', child, `ended: ${reasonText(reason)}`, { reason: wholeReason(reason) })
+    this.#log('error', child, `ended: ${reasonText(reason)}`, { reason: formatFullReason(reason) })
   }
 
   startFailed(child: Child, error: unknown): void {
@@ -38,7 +41,13 @@ export class Reports {
 
   /** Logs that a child exited with an unexpected reason while the supervisor was stopping it. */
   shutdownFailed(child: Child, pid: Pid, reason: Term): void {
-    this.#log('error', child, `did not shut down cleanly: ${reasonText(reason)}`, { reason: wholeReason(reason) }, pid)
+    this.#log(
+      'error',
+      child,
+      `did not shut down cleanly: ${reasonText(reason)}`,
+      { reason: formatFullReason(reason) },
+      pid,
+    )
   }
 
   gaveUp(child: Child, max: number, seconds: number): void {
@@ -49,28 +58,28 @@ export class Reports {
     this.#supervisor.log('warn', `dropped an unexpected message: ${termText(message)}`)
   }
 
-  #log(level: 'debug' | 'error', child: Child, what: string, data: object, was = child.pid): void {
+  #log(level: 'debug' | 'error', child: Child, message: string, data: object, childPid = child.pid): void {
     const { logger } = this.#supervisor.table
     const supervisor = this.#supervisor.name ?? String(this.#supervisor.pid)
     const id = child.spec.id === undefined ? undefined : keyOf(child.spec.id)
-    const pid = was === undefined ? undefined : String(was)
+    const pid = childPid === undefined ? undefined : String(childPid)
     const subject = id === undefined ? `${pid}` : pid === undefined ? id : `${id} (${pid})`
-    const about = { supervisor, ...(id === undefined ? {} : { child: id }), ...(pid === undefined ? {} : { pid }) }
-    logger[level]({ ...about, ...data }, `supervisor ${supervisor}: child ${subject} ${what}`)
+    const context = { supervisor, ...(id === undefined ? {} : { child: id }), ...(pid === undefined ? {} : { pid }) }
+    logger[level]({ ...context, ...data }, `supervisor ${supervisor}: child ${subject} ${message}`)
   }
 }
 
 /** Formats the reason, including its stack trace. */
-function wholeReason(reason: Term): string {
+function formatFullReason(reason: Term): string {
   return print(reason, { length: 4000 })
 }
 
 function errorText(error: unknown): string {
   const cause = error instanceof ExitError ? (error.cause ?? error) : error
   if (cause instanceof ExitError) return reasonText(cause.reason)
-  return short(namedMessageOf(cause))
+  return truncate(namedMessageOf(cause))
 }
 
-function short(text: string): string {
-  return text.length > longest ? `${text.slice(0, longest - 1)}…` : text
+function truncate(text: string): string {
+  return text.length > MAX_ERROR_LENGTH ? `${text.slice(0, MAX_ERROR_LENGTH - 1)}…` : text
 }

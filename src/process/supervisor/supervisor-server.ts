@@ -66,7 +66,7 @@ export class SupervisorServer implements ServerHandlers {
     for (const spec of this.#options.children) this.children.add(new Child(spec))
     const failed = await this.#startAll(this.children.from())
     if (failed === undefined) return void this.#self.table.failures.resolve(this.#label)
-    await this.#endAll(this.children.from())
+    await this.#stopChildren(this.children.from())
     const reason = tuple(atom('failed_to_start_child'), failed.child.spec.id, exitReasonOf(failed.error))
     throw new ExitError(tuple(SHUTDOWN, reason), failed.error)
   }
@@ -88,14 +88,14 @@ export class SupervisorServer implements ServerHandlers {
     else if (isTuple(message) && message.length === 3 && message[0] === EXIT && message[1] instanceof Pid) {
       const child = this.children.byPid(message[1])
       // Any process can send this message, so check that the child really has exited.
-      if (child?.process?.ended === true) await this.#ended(child, child.process.endError().reason)
+      if (child?.process?.ended === true) await this.#onChildExit(child, child.process.endError().reason)
     } else {
       this.#reports.unexpected(message)
     }
   }
 
   async terminate(): Promise<void> {
-    await this.#endAll(this.children.from())
+    await this.#stopChildren(this.children.from())
   }
 
   formatStatus(): Term {
@@ -114,7 +114,7 @@ export class SupervisorServer implements ServerHandlers {
   async start(spec: ResolvedChild): Promise<Pid> {
     const known = spec.id === undefined ? undefined : this.children.byId(spec.id)
     if (known !== undefined)
-      throw new ChildError(known.pid === undefined ? 'already_present' : 'already_started', nameOf(known))
+      throw new ChildError(known.pid === undefined ? 'already_present' : 'already_started', childLabel(known))
 
     const child = new Child(spec)
     this.children.add(child)
@@ -124,7 +124,7 @@ export class SupervisorServer implements ServerHandlers {
       this.children.delete(child)
       throw error
     }
-    return pidOf(child)
+    return requirePid(child)
   }
 
   get autoShutdown(): ResolvedSupervisor['autoShutdown'] {
@@ -132,38 +132,38 @@ export class SupervisorServer implements ServerHandlers {
   }
 
   /** Stops a child without restarting it. @throws ChildError `not_found` */
-  async end(which: Term): Promise<void> {
-    const child = this.#find(which)
-    await this.#end(child)
-    this.#settle(child)
+  async end(idOrPid: Term): Promise<void> {
+    const child = this.#find(idOrPid)
+    await this.#stopChild(child)
+    this.#retire(child)
   }
 
   /** Starts a child that is not running. @throws ChildError; or the child's startup error. */
-  async restart(which: Term): Promise<Pid> {
-    const child = this.#findIdle(which)
+  async restart(idOrPid: Term): Promise<Pid> {
+    const child = this.#findIdle(idOrPid)
     await this.#start(child)
-    return pidOf(child)
+    return requirePid(child)
   }
 
   /** Removes a child that is not running. @throws ChildError */
-  delete(which: Term): void {
-    this.children.delete(this.#findIdle(which))
+  delete(idOrPid: Term): void {
+    this.children.delete(this.#findIdle(idOrPid))
   }
 
-  #find(which: Term): Child {
-    const child = this.children.find(which)
-    if (child === undefined) throw new ChildError('not_found', which)
+  #find(idOrPid: Term): Child {
+    const child = this.children.find(idOrPid)
+    if (child === undefined) throw new ChildError('not_found', idOrPid)
     return child
   }
 
-  #findIdle(which: Term): Child {
-    const child = this.#find(which)
-    if (child.restarting) throw new ChildError('restarting', nameOf(child))
-    if (child.pid !== undefined) throw new ChildError('running', nameOf(child))
+  #findIdle(idOrPid: Term): Child {
+    const child = this.#find(idOrPid)
+    if (child.restarting) throw new ChildError('restarting', childLabel(child))
+    if (child.pid !== undefined) throw new ChildError('running', childLabel(child))
     return child
   }
 
-  async #ended(child: Child, reason: Term): Promise<void> {
+  async #onChildExit(child: Child, reason: Term): Promise<void> {
     const { restart } = child.spec
     if (restart === 'permanent' || (restart === 'transient' && !isOrderly(reason))) {
       return this.#restart(child, reason)
@@ -171,19 +171,19 @@ export class SupervisorServer implements ServerHandlers {
 
     if (!isOrderly(reason)) this.#reports.ended(child, reason)
     this.children.setProcess(child, undefined)
-    this.#settle(child)
-    if (this.#endsWith(child)) this.#self.stop(SHUTDOWN)
+    this.#retire(child)
+    if (this.#triggersAutoShutdown(child)) this.#self.stop(SHUTDOWN)
   }
 
   /**
    * Cleans up after a child that won't be restarted automatically. The child is kept only if it can be restarted by id.
    */
-  #settle(child: Child): void {
+  #retire(child: Child): void {
     child.restarting = false
     if (child.isTemporary || child.spec.id === undefined) this.children.delete(child)
   }
 
-  #endsWith({ spec }: Child): boolean {
+  #triggersAutoShutdown({ spec }: Child): boolean {
     const { autoShutdown } = this.#options
     if (!spec.significant || autoShutdown === 'never') return false
     if (autoShutdown === 'any_significant') return true
@@ -198,7 +198,7 @@ export class SupervisorServer implements ServerHandlers {
     const { failures } = this.#self.table
 
     const allowed = this.#intensity.add()
-    if (reason !== undefined) this.#crashed(child, reason)
+    if (reason !== undefined) this.#recordCrash(child, reason)
     if (!allowed) {
       failures.gaveUp(this.#label, failureName(child))
       if (reason !== undefined) this.#reports.ended(child, reason)
@@ -214,14 +214,14 @@ export class SupervisorServer implements ServerHandlers {
     let group = [child]
     if (strategy !== 'one_for_one') {
       group = this.children.from(strategy === 'rest_for_one' ? child : undefined)
-      await this.#endAll(group)
+      await this.#stopChildren(group)
     }
     const failed = await this.#startAll(group.filter((one) => this.children.has(one)))
     if (failed === undefined) return
 
     const next = failed.child
     next.restarting = true
-    this.#crashed(next, exitReasonOf(failed.error))
+    this.#recordCrash(next, exitReasonOf(failed.error))
     // Retry in a later turn, so that other messages are handled first and a child that always fails doesn't block the
     // event loop.
     const retry = new Command(async () => {
@@ -230,7 +230,7 @@ export class SupervisorServer implements ServerHandlers {
     nextTurn(() => this.#self.deliver(retry as unknown as Term, 0))
   }
 
-  #crashed(child: Child, reason: Term): void {
+  #recordCrash(child: Child, reason: Term): void {
     const { clock, table } = this.#self
     const { spawn, supervisor } = child.spec
     // If the child is a supervisor that gave up, report the underlying failure instead of `shutdown`.
@@ -274,7 +274,7 @@ export class SupervisorServer implements ServerHandlers {
         const source = start === undefined ? (server as ServerSource) : new ResourceServer(start)
         await process.begin(supervisor === undefined ? source : new SupervisorServer(process, supervisor), self.pid)
       } catch (error) {
-        this.#forget(child, process.pid)
+        this.#detach(child, process.pid)
         throw error
       }
     } else soon(() => process.run(body as ProcessBody))
@@ -285,24 +285,24 @@ export class SupervisorServer implements ServerHandlers {
    * Stops children in reverse order and removes temporary ones. Adjacent children without an id are stopped in
    * parallel.
    */
-  async #endAll(children: Child[]): Promise<void> {
-    const together: Child[] = []
-    const endTogether = async (): Promise<void> => {
-      await Promise.all(together.splice(0).map((child) => this.#end(child)))
+  async #stopChildren(children: Child[]): Promise<void> {
+    const batch: Child[] = []
+    const stopBatch = async (): Promise<void> => {
+      await Promise.all(batch.splice(0).map((child) => this.#stopChild(child)))
     }
 
     for (const child of children.toReversed()) {
-      if (child.spec.id !== undefined) await endTogether()
-      together.push(child)
-      if (child.spec.id !== undefined) await endTogether()
+      if (child.spec.id !== undefined) await stopBatch()
+      batch.push(child)
+      if (child.spec.id !== undefined) await stopBatch()
     }
-    await endTogether()
+    await stopBatch()
 
     for (const child of children) if (child.isTemporary) this.children.delete(child)
   }
 
   /** Stops a running child according to its `shutdown` setting. */
-  async #end(child: Child): Promise<void> {
+  async #stopChild(child: Child): Promise<void> {
     child.restarting = false
     const { process } = child
     if (process === undefined) return
@@ -319,14 +319,14 @@ export class SupervisorServer implements ServerHandlers {
       timer?.cancel()
     }
 
-    this.#forget(child, process.pid)
+    this.#detach(child, process.pid)
     const { reason } = process.endError()
     const isExpected = reason === (isBrutal ? KILLED : SHUTDOWN) || (restart !== 'permanent' && isOrderly(reason))
     if (!isExpected) this.#reports.shutdownFailed(child, process.pid, reason)
   }
 
   /** Detaches a child's process once its exit has been handled, and discards the queued `EXIT` message. */
-  #forget(child: Child, pid: Pid): void {
+  #detach(child: Child, pid: Pid): void {
     this.#self.mailbox.take((message) => isTuple(message) && message[0] === EXIT && pid.equals(message[1]))
     this.children.setProcess(child, undefined)
   }
@@ -338,11 +338,11 @@ function failureName({ spec: { id, spawn } }: Child): string {
 }
 
 /** Returns the id or pid that identifies a child in error messages. */
-function nameOf(child: Child): Term {
+function childLabel(child: Child): Term {
   return child.spec.id ?? child.pid
 }
 
-function pidOf(child: Child): Pid {
+function requirePid(child: Child): Pid {
   if (child.pid === undefined) throw new TsunagiError('ERR_NOPROC', 'the child has already ended')
   return child.pid
 }
@@ -371,7 +371,7 @@ export interface ChildCounts {
  */
 async function answerRequest(supervisor: SupervisorServer, request: Term, from: From): Promise<void> {
   try {
-    from.reply(await answerTo(supervisor, request))
+    from.reply(await computeReply(supervisor, request))
   } catch (error) {
     try {
       from.reply(tuple(ERROR, error instanceof ChildError ? atom(error.reason) : exitReasonOf(error)))
@@ -381,7 +381,7 @@ async function answerRequest(supervisor: SupervisorServer, request: Term, from: 
   }
 }
 
-async function answerTo(supervisor: SupervisorServer, request: Term): Promise<Term> {
+async function computeReply(supervisor: SupervisorServer, request: Term): Promise<Term> {
   const { children } = supervisor
   if (request === WHICH_CHILDREN) return [...children].reverse().map(describeChild)
   if (request === COUNT_CHILDREN) {
@@ -389,19 +389,19 @@ async function answerTo(supervisor: SupervisorServer, request: Term): Promise<Te
   }
 
   if (isTuple(request) && request.length === 2) {
-    const [what, which] = request
+    const [what, idOrPid] = request
     switch (what) {
       case WHICH_CHILD: {
-        const child = children.find(which)
+        const child = children.find(idOrPid)
         return child === undefined ? tuple(ERROR, atom('not_found')) : tuple(OK, describeChild(child))
       }
       case TERMINATE_CHILD:
-        await supervisor.end(which)
+        await supervisor.end(idOrPid)
         return OK
       case RESTART_CHILD:
-        return tuple(OK, await supervisor.restart(which))
+        return tuple(OK, await supervisor.restart(idOrPid))
       case DELETE_CHILD:
-        supervisor.delete(which)
+        supervisor.delete(idOrPid)
         return OK
       case START_CHILD:
         return tuple(ERROR, atom('not_allowed'))
@@ -436,27 +436,27 @@ function describeChild(child: Child): Tuple {
 /** Checks whether there are more than `max` restarts within `period` milliseconds. */
 class RestartIntensity {
   readonly max: number
-  readonly #period: number
+  readonly #periodMs: number
   readonly #clock: Clock
   /** The times of recent restarts, oldest first. */
   #times: number[] = []
 
   constructor(max: number, period: number, clock: Clock) {
     this.max = max
-    this.#period = period
+    this.#periodMs = period
     this.#clock = clock
   }
 
   /** Number of restarts within the period. */
   get recent(): number {
-    const since = this.#clock.now() - this.#period
+    const since = this.#clock.now() - this.#periodMs
     return this.#times.filter((time) => time >= since).length
   }
 
   /** Counts a restart. Returns false if there are too many. */
   add(): boolean {
     const now = this.#clock.now()
-    this.#times = this.#times.filter((time) => now - time <= this.#period)
+    this.#times = this.#times.filter((time) => now - time <= this.#periodMs)
     this.#times.push(now)
     return this.#times.length <= this.max
   }

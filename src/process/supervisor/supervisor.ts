@@ -47,7 +47,7 @@ export class Supervisor implements AsyncDisposable {
    *   `node.start`. The child is not added in these cases.
    */
   startChild(child: ChildSpec): Promise<Pid> {
-    return this.#ask(async (supervisor) => supervisor.start(resolveChild(child, supervisor.autoShutdown)))
+    return this.#runCommand(async (supervisor) => supervisor.start(resolveChild(child, supervisor.autoShutdown)))
   }
 
   /**
@@ -57,7 +57,7 @@ export class Supervisor implements AsyncDisposable {
    * @throws ChildError `not_found`
    */
   terminateChild(child: string | Atom | Pid): Promise<void> {
-    return this.#ask((supervisor) => supervisor.end(child))
+    return this.#runCommand((supervisor) => supervisor.end(child))
   }
 
   /**
@@ -66,17 +66,17 @@ export class Supervisor implements AsyncDisposable {
    * @throws ChildError `not_found`, `running`, `restarting`; or the error thrown by its `init`
    */
   restartChild(id: string | Atom): Promise<Pid> {
-    return this.#ask((supervisor) => supervisor.restart(id))
+    return this.#runCommand((supervisor) => supervisor.restart(id))
   }
 
   /** Removes a child that is not running. @throws ChildError `not_found`, `running`, `restarting` */
   deleteChild(id: string | Atom): Promise<void> {
-    return this.#ask(async (supervisor) => supervisor.delete(id))
+    return this.#runCommand(async (supervisor) => supervisor.delete(id))
   }
 
   /** Returns all children, most recently added first. */
   whichChildren(): Promise<ChildInfo[]> {
-    return this.#ask(async ({ children }) => {
+    return this.#runCommand(async ({ children }) => {
       return Array.from(children, ({ pid, restarting, spec: { id, type } }) => ({
         id,
         pid,
@@ -87,7 +87,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   countChildren(): Promise<ChildCounts> {
-    return this.#ask(async ({ children }) => countChildren(children))
+    return this.#runCommand(async ({ children }) => countChildren(children))
   }
 
   /**
@@ -109,10 +109,10 @@ export class Supervisor implements AsyncDisposable {
     return this.pid.toString()
   }
 
-  async #ask<T>(act: (supervisor: SupervisorServer) => Promise<T>): Promise<T> {
+  async #runCommand<T>(operation: (supervisor: SupervisorServer) => Promise<T>): Promise<T> {
     let outcome: Promise<T> | undefined
     const command = new Command(async (supervisor) => {
-      outcome = act(supervisor)
+      outcome = operation(supervisor)
       await outcome.catch(() => {})
     })
     await call(this.#outside, this.pid, command as unknown as Term, { timeout: Number.POSITIVE_INFINITY })
