@@ -8,7 +8,7 @@ import { silentLogger, stderrLogger } from '../../src/base/logger.ts'
 import { checkNodeName, inDialOrder, isLongHost, isLoopbackHost, splitNodeName } from '../../src/base/node-name.ts'
 
 describe('backoff', () => {
-  it('draws delays below a limit that doubles up to its maximum, and can be reset', () => {
+  it('picks random delays below a ceiling that doubles up to its maximum, and can be reset', () => {
     const top = new Backoff({ random: () => 0.999999 })
     const ceilings = Array.from({ length: 7 }, () => top.next())
     expect(ceilings).toEqual([500, 1000, 2000, 4000, 5000, 5000, 5000])
@@ -26,7 +26,7 @@ describe('backoff', () => {
 })
 
 describe('the system clock', () => {
-  it('goes forward, and runs timers that can be cancelled', async () => {
+  it('advances, and runs timers that can be canceled', async () => {
     const before = systemClock.now()
     const never = vi.fn()
     systemClock.after(1, never).cancel()
@@ -53,7 +53,7 @@ describe('the system clock', () => {
     server.close()
   })
 
-  it('reduces durations that are too long for a timer', () => {
+  it('clamps durations that are too long for a timer', () => {
     const never = vi.fn()
     const timers = [2 ** 40, Number.POSITIVE_INFINITY].map((ms) => systemClock.after(ms, never))
     for (const timer of timers) timer.cancel()
@@ -91,7 +91,7 @@ describe('node names', () => {
     expect(() => checkNodeName(text, 'peer')).toThrow(expect.objectContaining({ option: 'peer', value: text }))
   })
 
-  it("are dialled in a ring, starting after each node's own name", () => {
+  it("are dialed in ring order, starting after each node's own name", () => {
     const nodes = ['c@h', 'a@h', 'd@h', 'b@h'].map((name) => ({ name }))
     const order = (self: string) =>
       inDialOrder(self, nodes)

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { blockOf, FailureBudget } from '../../src/base/failure-budget.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
-describe('a budget of failures', () => {
-  it('is used up by failures, and restored one by one', () => {
+describe('a failure budget', () => {
+  it('is used up by failures, and refills gradually', () => {
     const clock = new FakeClock()
     const budget = new FailureBudget({ clock, most: 3, per: 60_000 })
     expect([budget.charge('a'), budget.charge('a')]).toEqual([2, 1])
@@ -31,7 +31,7 @@ describe('a budget of failures', () => {
     expect(['a', 'b', 'c'].map((address) => budget.wait(address) > 0)).toEqual([true, false, true])
   })
 
-  it('does not lock out an address that has succeeded because of its neighbours', () => {
+  it("does not lock out a known-good address because of its neighbors' failures", () => {
     const budget = new FailureBudget({ clock: new FakeClock(), most: 3, per: 60_000, addresses: 5 })
     budget.prove('fd00::1')
     for (let i = 0; i < 10; i++) budget.charge('fd00::bad')

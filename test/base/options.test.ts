@@ -4,7 +4,7 @@ import * as check from '../../src/base/options.ts'
 
 class Thing {}
 
-describe('checks of options', () => {
+describe('option validators', () => {
   it.each<[string, check.Check<unknown>, unknown[], unknown[]]>([
     ['boolean', check.boolean, [true, false], [0, 'true', null, undefined]],
     ['string', check.string, ['a'], ['', 1, null, ['a']]],

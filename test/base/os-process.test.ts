@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { processIdentity, processState } from '../../src/base/os-process.ts'
 import { startNodeProcess } from '../support/child.ts'
 
-it('a process on this system is seen to run, and to have exited', async () => {
+it('detects whether a process on this system is running or has exited', async () => {
   const module = new URL('../../src/base/os-process.ts', import.meta.url)
   const script = `import('${module}').then((m) => console.log(m.processIdentity())); setInterval(() => {}, 1000)`
   await using child = startNodeProcess(['--import', 'tsx', '--eval', script])
@@ -14,7 +14,7 @@ it('a process on this system is seen to run, and to have exited', async () => {
   expect(processState(identity)).toBe('exited')
 }, 90_000)
 
-it('nothing is known about a process of another system, or about a malformed identity', () => {
+it('reports no state for a process on another system, or for a malformed identity', () => {
   const [system, pid, started] = processIdentity().split(':')
   const identities = [`other:${pid}:${started}`, `${system}:0:`, `${system}:-1:`, '']
   expect(identities.map(processState)).toEqual(identities.map(() => undefined))

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { AsyncQueue } from '../../src/base/queue.ts'
 
 describe('an async queue', () => {
-  it('gives items to waiting readers in order, and queues the others', async () => {
+  it('delivers items to waiting readers in order, and buffers the rest', async () => {
     const queue = new AsyncQueue<number>()
     const waiting = [queue.next(), queue.next()]
     for (const item of [1, 2, 3]) queue.push(item)

@@ -87,7 +87,7 @@ describe('the source', () => {
 })
 
 describe('every', () => {
-  it('repeats until it is cancelled, even from its own callback', () => {
+  it('repeats until it is canceled, even from its own callback', () => {
     const clock = new FakeClock()
     let calls = 0
     const timer = every(10, clock, () => void (++calls === 3 && timer.cancel()))

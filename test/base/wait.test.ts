@@ -35,7 +35,7 @@ it('pauses for a time, or until its signal aborts', async () => {
 const never = new Promise<never>(() => {})
 
 describe('a wait with a timeout', () => {
-  it('settles as its work does, and leaves no timer', async () => {
+  it('settles with the outcome of its work, and leaves no timer behind', async () => {
     const clock = new FakeClock()
     const options = { clock, timeout: 100, signal: new AbortController().signal }
     expect(await withTimeout(options, 'nothing came', Promise.resolve(1))).toBe(1)
@@ -43,7 +43,7 @@ describe('a wait with a timeout', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('ends after its time, 5 seconds by default, and never after Infinity', async () => {
+  it('times out after 5 seconds by default, and never with Infinity', async () => {
     const clock = new FakeClock()
     const outcomes: string[] = []
     const wait = (timeout?: number) =>
@@ -93,7 +93,7 @@ describe('a wait with a timeout', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it.each([Number.NaN, -1, '5', null])('rejects %j as its time', async (timeout) => {
+  it.each([Number.NaN, -1, '5', null])('rejects %j as a timeout', async (timeout) => {
     const wait = withTimeout({ clock: new FakeClock(), timeout: timeout as number }, 'nothing came', never)
     await expect(wait).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'timeout' })
   })

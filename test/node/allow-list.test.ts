@@ -7,7 +7,7 @@ const A = 'a@127.0.0.1'
 const B = 'b@127.0.0.1'
 
 describe('an allow list', () => {
-  it('allows every node until it gets a name', () => {
+  it('allows every node until a name is added', () => {
     const list = new AllowList(undefined, silentLogger)
     expect([list.allows(A), list.allows(B)]).toEqual([true, true])
     list.add([A])
@@ -22,7 +22,7 @@ describe('an allow list', () => {
     expect(list.allows(A)).toBe(false)
   })
 
-  it('adds to the names of the option, and to a function', () => {
+  it('extends both a configured list and a configured function', () => {
     const names = new AllowList([A], silentLogger)
     const test = new AllowList((name) => name === A, silentLogger)
     expect([names.allows(B), test.allows(B)]).toEqual([false, false])
@@ -55,7 +55,7 @@ describe('a node with an allow list', () => {
     expect(a.nodes().sort()).toEqual([B, c.name])
   })
 
-  it('refuses a value that is not a list of names', async () => {
+  it('rejects a value that is not a list of names', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     for (const names of [B, [5], ['b']]) {
@@ -65,7 +65,7 @@ describe('a node with an allow list', () => {
   })
 })
 
-describe('the cookie of a peer', () => {
+describe('a per-peer cookie', () => {
   it('can be set later, and applies from the next handshake on', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a', { mesh: false })
@@ -82,7 +82,7 @@ describe('the cookie of a peer', () => {
     expect(await a.ping(B, { timeout: 20_000 })).toBe('pong')
   })
 
-  it('is refused when OTP could not use it, and never shown', async () => {
+  it('is rejected if OTP could not use it, and is never shown', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     expect(() => a.setCookie('b', 'secret')).toThrow(expect.objectContaining({ option: 'name' }))

@@ -4,7 +4,7 @@ import type { LocalNode, LocalNodeEvents } from '../../src/kernel/local-node.ts'
 import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
 import { freePort } from '../support/otp.ts'
 
-/** Nodes of one test, over loopback. They are closed together. */
+/** The nodes of a single test, connected over loopback and closed together. */
 export class Cluster implements AsyncDisposable {
   readonly epmdPort: number
   readonly cookie = 'c'
@@ -41,7 +41,7 @@ export class Cluster implements AsyncDisposable {
     return this.start(alive, { connectTo: this.#nodes.map(({ name }) => name), ...options })
   }
 
-  /** The log lines at a level that contain a text. */
+  /** Returns the log lines at a level that contain a string. */
   lines(level: keyof Logger, text: string): string[] {
     return this.log.filter((line) => line.level === level && line.text.includes(text)).map((line) => line.text)
   }
@@ -51,7 +51,9 @@ export class Cluster implements AsyncDisposable {
   }
 }
 
-/** The arguments of the next event of this kind about `peer`, or any. Call it before what causes the event. */
+/**
+ * Resolves to the arguments of the next such event for `peer` (default: any peer). Call it before triggering the event.
+ */
 export async function event<E extends keyof LocalNodeEvents>(
   node: LocalNode,
   name: E,

@@ -17,16 +17,16 @@ interface Attempt {
   fail(error: unknown): void
 }
 
-/** A connector whose dials succeed or fail as the test says. */
-class Bench {
+/** A connector whose dial outcomes are controlled by the test. */
+class ConnectorHarness {
   readonly clock = new FakeClock()
   readonly gate = new DialGate(this.clock)
-  /** Why the peer may not be dialled. */
+  /** The error to return if dialing the peer is not allowed. */
   refusal: ConnectError | undefined
   readonly attempts: Attempt[] = []
   readonly events: string[] = []
   readonly sent: string[] = []
-  /** Whether the peer's own dial is under way. */
+  /** Whether the peer's incoming dial is in progress. */
   isAccepting = false
   connector: Connector
 
@@ -58,7 +58,7 @@ class Bench {
     this.connector = new Connector(PEER, options)
   }
 
-  /** Takes places at the gate. The returned function frees one. */
+  /** Occupies slots at the gate. The returned function frees one slot. */
   crowd(count: number, learned = false): () => void {
     const dials: Dial[] = []
     for (let i = 0; i < count; i++) this.gate.enter({ begin: (dial) => void dials.push(dial) }, learned)
@@ -100,15 +100,15 @@ class Bench {
   }
 }
 
-let bench: Bench
+let bench: ConnectorHarness
 let connector: Connector
 beforeEach(() => {
-  bench = new Bench()
+  bench = new ConnectorHarness()
   connector = bench.connector
 })
 
 describe('a connector', () => {
-  it('dials when the peer is wanted, and again after each failure, with growing delays', async () => {
+  it('dials when the peer is wanted, and retries with exponential backoff', async () => {
     connector.want('connectTo')
     const delays: number[] = []
     for (let i = 1; i <= 60; i++) {
@@ -123,7 +123,7 @@ describe('a connector', () => {
     expect(Math.max(...delays.slice(5))).toBeGreaterThan(1000)
   })
 
-  it('does not count as dialling before its dial has its turn', async () => {
+  it('does not report dialing while its dial is still queued', async () => {
     const leave = bench.crowd(FIRST_WINDOW)
     const asked = expect(connector.connect()).rejects.toMatchObject({ code: 'ERR_CONNECT_REFUSED' })
     expect([connector.dialling, connector.pending, bench.attempts.length]).toEqual([false, true, 0])
@@ -134,13 +134,13 @@ describe('a connector', () => {
     bench.crowd(MAX_IN_FLIGHT)
     const again = connector.connect()
     expect(connector.dialling).toBe(false)
-    // The peer's dial was first: callers get its link, and our own dial never starts.
+    // The peer dialed first: callers get its link, and our own dial never starts.
     const link = connector.take(bench.dialled())
     expect(await again).toBe(link)
     expect(bench.attempts).toHaveLength(1)
   })
 
-  it('queues behind others while the name is only learned', () => {
+  it('has low priority while the name is only learned', () => {
     bench.crowd(MAX_LEARNED, true)
     connector.want('mesh', 'learned')
     expect([connector.pending, bench.attempts.length]).toEqual([true, 0])
@@ -148,7 +148,7 @@ describe('a connector', () => {
     expect(bench.attempts).toHaveLength(1)
     for (const ask of [() => connector.hold(bench.signal('waits')), () => void connector.connect().catch(() => {})]) {
       connector.close()
-      bench = new Bench()
+      bench = new ConnectorHarness()
       connector = bench.connector
       bench.crowd(MAX_LEARNED, true)
       connector.want('mesh', 'learned')
@@ -157,7 +157,7 @@ describe('a connector', () => {
     }
   })
 
-  it('queues behind others when the peer hangs, unless a caller waits', async () => {
+  it('has low priority when the peer is unresponsive, unless a caller is waiting', async () => {
     connector.want('connectTo')
     await bench.fail('ERR_CONNECT_TIMEOUT')
     bench.crowd(MAX_LEARNED, true)
@@ -170,7 +170,7 @@ describe('a connector', () => {
     expect(bench.attempts).toHaveLength(3)
   })
 
-  it('fails without dialling when the peer is not allowed', async () => {
+  it('fails without dialing when the peer is not allowed', async () => {
     bench.refusal = new ConnectError('ERR_CONNECT_NOT_ALLOWED', PEER, 'not allowed', { permanent: true })
     connector.want('connectTo')
     expect(bench.events).toEqual([])
@@ -181,7 +181,7 @@ describe('a connector', () => {
     expect(bench.attempts).toHaveLength(1)
   })
 
-  it('starts again with short delays after a stable link, but not after a short one', async () => {
+  it('resets the backoff after a stable link, but not after a short-lived one', async () => {
     connector.want('connectTo')
     for (let i = 0; i < 20; i++) {
       await bench.fail('ERR_CONNECT_REFUSED')
@@ -219,7 +219,7 @@ describe('a connector', () => {
     expect(bench.attempts).toHaveLength(1)
   })
 
-  it('says why a dial failed, and is dropped when the peer is not wanted', async () => {
+  it('reports why a dial failed, and is discarded when the peer is not wanted', async () => {
     const refused = expect(connector.connect()).rejects.toMatchObject({ code: 'ERR_CONNECT_REFUSED', node: PEER })
     await bench.fail('ERR_CONNECT_REFUSED')
     await refused
@@ -245,7 +245,7 @@ describe('a connector', () => {
     expect(connector.retryIn).toBeDefined()
   })
 
-  it('dials at once when discovery finds the peer again, and then with short delays', async () => {
+  it('dials immediately and resets the backoff when discovery finds the peer again', async () => {
     connector.want('connectTo')
     for (let i = 0; i < 10; i++) {
       await bench.fail('ERR_CONNECT_REFUSED')
@@ -257,7 +257,7 @@ describe('a connector', () => {
     expect(connector.retryIn).toBeLessThanOrEqual(500)
   })
 
-  it('dials once for each call of want, if an interest asks for no more', async () => {
+  it('dials once per call to want for a one-shot interest', async () => {
     connector.want('topology', 'once')
     await bench.fail('ERR_CONNECT_REFUSED')
     expect([connector.wanted, connector.retryIn]).toEqual([true, undefined])
@@ -272,7 +272,7 @@ describe('a connector', () => {
     expect(connector.retryIn).toBeDefined()
   })
 
-  it('stops dialling when the last interest is withdrawn, and keeps its link', async () => {
+  it('stops dialing when the last interest is withdrawn, and keeps its link', async () => {
     connector.want('a')
     connector.want('b')
     await bench.fail('ERR_CONNECT_REFUSED')
@@ -312,7 +312,7 @@ describe('a connector', () => {
 })
 
 describe('disconnect', () => {
-  it('closes the link and stops redialling until connect is called', async () => {
+  it('closes the link and stops reconnecting until connect is called', async () => {
     connector.want('connectTo')
     bench.last.succeed()
     await settle(1)
@@ -357,7 +357,7 @@ describe('disconnect', () => {
     expect(bench.events).toEqual(['failed ERR_CONNECT_CLOSED 0'])
   })
 
-  it("and close end the wait for the peer's dial at once, and leave no timer", async () => {
+  it("and close immediately stop waiting for the peer's dial, and leave no timer behind", async () => {
     for (const end of ['disconnect', 'close'] as const) {
       const connected = connector.connect()
       connector.yieldDial()
@@ -369,7 +369,7 @@ describe('disconnect', () => {
   })
 })
 
-describe('signals that wait', () => {
+describe('queued signals', () => {
   it('start a dial, and are sent in order before anything else', async () => {
     connector.hold(bench.signal('one'))
     connector.hold(bench.signal('two'))
@@ -401,7 +401,7 @@ describe('signals that wait', () => {
     expect(bench.sent).toEqual(['three'])
   })
 
-  it('do not hold up others when they cannot be sent', async () => {
+  it('do not block later signals when they cannot be sent', async () => {
     connector.hold(() => {
       throw new Error('no term')
     })
@@ -429,7 +429,7 @@ describe('two nodes that dial each other', () => {
     expect(bench.clock.pending).toBe(0)
   })
 
-  it('also when the peer reports the collision', async () => {
+  it('do the same when the peer reports the collision', async () => {
     const connected = connector.connect()
     await bench.fail('ERR_CONNECT_SIMULTANEOUS')
     const link = connector.take(bench.dialled())
@@ -437,7 +437,7 @@ describe('two nodes that dial each other', () => {
     expect(bench.events).toEqual(['up'])
   })
 
-  it('dial again at once when the dial that took precedence fails, and do not give way again', async () => {
+  it('redial immediately when the winning dial fails, and do not yield again', async () => {
     connector.hold(bench.signal('held'))
     const connected = connector.connect()
     bench.isAccepting = true
@@ -455,7 +455,7 @@ describe('two nodes that dial each other', () => {
     expect(bench.sent).toEqual(['held'])
   })
 
-  it('dial again when the dial that took precedence never comes, and then report the failure', async () => {
+  it('redial when the winning dial never arrives, and then report the failure', async () => {
     const failed = expect(connector.connect()).rejects.toMatchObject({ code: 'ERR_CONNECT_SIMULTANEOUS' })
     await bench.fail('ERR_CONNECT_SIMULTANEOUS')
     bench.clock.advance(14_000)
@@ -465,7 +465,7 @@ describe('two nodes that dial each other', () => {
     expect(bench.events).toEqual(['dismissed', 'failed ERR_CONNECT_SIMULTANEOUS 0', 'idle'])
   })
 
-  it("use the peer's connection if it began before ours, as long as it does not hang", async () => {
+  it("use the peer's connection if it started first, unless it hangs", async () => {
     bench.isAccepting = true
     const connected = connector.connect()
     expect([connector.pending, bench.attempts.length]).toEqual([true, 0])
@@ -487,8 +487,8 @@ describe('two nodes that dial each other', () => {
   })
 })
 
-describe('a peer that connects again', () => {
-  it('replaces its link, in one step', () => {
+describe('a peer that reconnects', () => {
+  it('replaces its link atomically', () => {
     connector.want('connectTo')
     const first = connector.take(bench.dialled(true))
     const second = connector.take(bench.dialled(false))
@@ -506,13 +506,13 @@ describe('close', () => {
     await bench.fail('ERR_CONNECT_REFUSED')
     connector.close()
     expect(bench.clock.pending).toBe(0)
-    const other = new Bench()
+    const other = new ConnectorHarness()
     other.connector.want('connectTo')
     const connected = other.connector.connect()
     other.connector.close()
     await expect(connected).rejects.toMatchObject({ code: 'ERR_CONNECT_CLOSED' })
     expect(other.events).toEqual([])
-    const up = new Bench()
+    const up = new ConnectorHarness()
     up.connector.take(up.dialled())
     up.connector.close()
     expect(up.events.slice(0, 2)).toEqual(['up', 'down disconnect'])

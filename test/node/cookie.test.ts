@@ -10,7 +10,7 @@ let home: string
 beforeEach(() => {
   home = mkdtempSync(join(tmpdir(), 'tsunagi-cookie-'))
   vi.stubEnv('HOME', home)
-  // A program without a home may have left a cookie in the usual one.
+  // An application without a home directory may have left a cookie in the default temp directory.
   vi.stubEnv('TMPDIR', join(home, 'tmp'))
   vi.stubEnv('XDG_CONFIG_HOME', '')
   vi.stubEnv('TSUNAGI_COOKIE', '')
@@ -29,7 +29,7 @@ function write(text: string | Buffer, mode = 0o400, ...folders: string[]): void 
   chmodSync(path, mode)
 }
 
-describe('the cookie of a node', () => {
+describe("a node's cookie", () => {
   it('is the option, if it is set', async () => {
     vi.stubEnv('TSUNAGI_COOKIE', 'of_environment')
     write('of_file')
@@ -48,7 +48,7 @@ describe('the cookie of a node', () => {
     ['of_file\r\n', 'of_file'],
     ['of_file\n  \n', 'of_file'],
     ['  of file \n', '  of file '],
-  ])('is what OTP takes of ~/.erlang.cookie, blanks included: %j', async (text, value) => {
+  ])('is parsed from ~/.erlang.cookie as OTP does it, including spaces: %j', async (text, value) => {
     write(text)
     expect(await findCookie(undefined)).toEqual({ value, source: 'file' })
   })
@@ -64,7 +64,7 @@ describe('the cookie of a node', () => {
     expect((await findCookie(undefined)).value).toBe('of_home')
   })
 
-  it('stays the same when the system has deleted that of the directory for temporary files', async () => {
+  it('stays the same after the system deletes the cookie file in the temp directory', async () => {
     vi.stubEnv('TMPDIR', home)
     const file = join(home, `.erlang.cookie-${process.getuid?.()}`)
     writeFileSync(file, 'of_tmp', { mode: 0o400 })
@@ -80,7 +80,7 @@ describe('the cookie of a node', () => {
     expect(randomCookie()).not.toBe(value)
   })
 
-  it('is read from the directory for temporary files when neither has one, unless another user wrote it', async () => {
+  it('falls back to the temp directory, unless another user wrote the file', async () => {
     vi.stubEnv('TMPDIR', home)
     const file = join(home, `.erlang.cookie-${process.getuid?.()}`)
     writeFileSync(file, 'of_tmp', { mode: 0o400 })
@@ -104,7 +104,7 @@ describe('the cookie of a node', () => {
     '5318008\nmore',
     Buffer.from('5318008\xf6', 'latin1'),
     '\ufeff5318008',
-  ])('is refused when the file has no usable one, and never shown: %j', async (text) => {
+  ])("is rejected if the file's content is invalid, and is never shown: %j", async (text) => {
     write(text)
     const error = await findCookie(undefined).catch((it: unknown) => it)
     expect(error).toMatchObject({
@@ -114,12 +114,12 @@ describe('the cookie of a node', () => {
     expect(inspect(error)).not.toContain('5318008')
   })
 
-  it('is refused when the path is a directory', async () => {
+  it('is rejected if the path is a directory', async () => {
     mkdirSync(join(home, '.erlang.cookie'))
     await expect(findCookie(undefined)).rejects.toMatchObject({ code: 'ERR_COOKIE_FILE', cause: { code: 'EISDIR' } })
   })
 
-  it('is refused when TSUNAGI_COOKIE cannot be used, and never shown', async () => {
+  it('is rejected if TSUNAGI_COOKIE is invalid, and is never shown', async () => {
     vi.stubEnv('TSUNAGI_COOKIE', '5318008\t')
     const error = await findCookie(undefined).catch((it: unknown) => it)
     expect(error).toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'TSUNAGI_COOKIE' })

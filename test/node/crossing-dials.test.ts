@@ -17,10 +17,10 @@ import { Random } from '../support/random.ts'
 import { seed } from '../support/seed.ts'
 
 const FLAGS = ourFlags()
-/** Milliseconds that the clock advances at once. */
-const STEP = 5
+/** The clock step, in milliseconds. */
+const STEP_MS = 5
 
-/** A network between nodes, on which everything takes its time. */
+/** A simulated network with latency. */
 class Network {
   readonly clock = new FakeClock()
   readonly nodes = new Map<string, { accept(carrier: Carrier): void }>()
@@ -30,14 +30,14 @@ class Network {
     this.#random = random
   }
 
-  /** Connects to a node. Each connection has a latency of its own, because data can be lost and sent again. */
+  /** Connects to a node. Each connection has its own latency, because packets can be lost and retransmitted. */
   async connect(name: string, signal?: AbortSignal): Promise<Carrier> {
     const latency = this.#random.pick([0, 10, 50, 100, 300])
     await this.pass(latency * 2)
     signal?.throwIfAborted()
     const { a, b, cable } = memoryCarriers({ clock: this.clock })
     if (latency > 0) cable.slow(latency)
-    // What was written to a socket arrives also after it was destroyed.
+    // Data that was written to a socket still arrives after the socket is destroyed.
     for (const end of [a, b]) end.destroy = () => end.close()
     this.nodes.get(name)?.accept(b)
     return a
@@ -48,14 +48,14 @@ class Network {
   }
 
   async advance(ms: number): Promise<void> {
-    for (let passed = 0; passed < ms; passed += STEP) {
-      this.clock.advance(STEP)
+    for (let passed = 0; passed < ms; passed += STEP_MS) {
+      this.clock.advance(STEP_MS)
       await settle(2)
     }
   }
 }
 
-/** A node of either kind, and what has become of its connections. */
+/** A Tsunagi or BEAM node, and a record of its connection events. */
 interface Party {
   readonly events: string[]
   readonly isUp: boolean
@@ -63,8 +63,8 @@ interface Party {
   disconnect(): void
 }
 
-/** The parts of a Tsunagi node that connect it. */
-class Ours implements Party {
+/** The connection logic of a Tsunagi node. */
+class TsunagiModel implements Party {
   readonly events: string[] = []
   readonly #peers: Peers
   readonly #peer: string
@@ -123,15 +123,15 @@ class Ours implements Party {
   }
 }
 
-/** The entry of the other node in the table of `net_kernel`. */
+/** The other node's entry in `net_kernel`'s connection table. */
 interface Entry {
   state: 'pending' | 'up' | 'up_pending'
-  /** Ends the process that sets up the connection. */
+  /** Kills the process that sets up the connection. */
   owner: AbortController
   link?: Link
 }
 
-/** A BEAM node, as far as `net_kernel` and `dist_util` of OTP decide about its connections. */
+/** A model of the connection logic in OTP's `net_kernel` and `dist_util`. */
 class Beam implements Party {
   readonly events: string[] = []
   readonly #name: string
@@ -180,7 +180,7 @@ class Beam implements Party {
     )
   }
 
-  /** `accept_pending` of `net_kernel`. */
+  /** Models `accept_pending` in OTP's net_kernel. */
   #acceptPending(owner: AbortController): Decision {
     const entry = this.#entry
     if (entry === undefined) {
@@ -210,7 +210,7 @@ class Beam implements Party {
       const { carrier: ready } = await new Setup({ carrier, handshake, clock, signal }).result
       this.#up(owner, ready)
     } catch (error) {
-      // It waits until it is replaced by the other node's dial, or until its timer ends it.
+      // Wait until the other node's dial replaces this attempt, or until the setup timer expires.
       const isRefused = error instanceof ConnectError && error.code === 'ERR_CONNECT_SIMULTANEOUS'
       if (isRefused) await this.#network.pass(7000)
       this.#ended(owner)
@@ -245,11 +245,11 @@ const LESSER = 'a@127.0.0.1'
 const GREATER = 'b@127.0.0.1'
 
 describe.each<[string, Kind, Kind]>([
-  ['two Tsunagi nodes', Ours, Ours],
-  ['a Tsunagi node and a BEAM node with a greater name', Ours, Beam],
-  ['a Tsunagi node and a BEAM node with a lesser name', Beam, Ours],
+  ['two Tsunagi nodes', TsunagiModel, TsunagiModel],
+  ['a Tsunagi node and a BEAM node with a greater name', TsunagiModel, Beam],
+  ['a Tsunagi node and a BEAM node with a lesser name', Beam, TsunagiModel],
 ])('%s', (_, First, Second) => {
-  it('that dial each other at any time get one connection, which stays', async () => {
+  it('that dial each other end up with one stable connection, regardless of timing', async () => {
     for (let n = 0; n < 60; n++) {
       const random = new Random(seed + n)
       const network = new Network(random)

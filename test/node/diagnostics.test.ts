@@ -15,7 +15,7 @@ function hear(...names: string[]) {
   for (const name of names) subscribe(name, listener)
   return {
     heard,
-    /** The first message on a channel, now or later. */
+    /** Resolves to the first message on a channel, which may already have arrived. */
     async on(channel: string): Promise<Record<string, unknown>> {
       for (;;) {
         const found = heard.find((it) => it.channel === channel)
@@ -63,7 +63,7 @@ describe('diagnostics channels', () => {
     expect(await channels.on('tsunagi:send:error')).toMatchObject({ self: a.name, dropped: 1 })
   })
 
-  it('report calls on the calling and on the answering node', async () => {
+  it("report calls on both the caller's node and the server's node", async () => {
     const ends = ['start', 'ok', 'error']
     using channels = hear(...ends.flatMap((end) => [`tsunagi:call:${end}`, `tsunagi:serve:${end}`]))
     await a.connect(b.name)
@@ -109,7 +109,7 @@ describe('diagnostics channels', () => {
     expect(await channels.on('tsunagi:process:crash')).toMatchObject({ self: a.name, pid, error: { message: 'oops' } })
   })
 
-  it('report events of pub/subs and stores', async () => {
+  it('report pub/sub and store events', async () => {
     using channels = hear('tsunagi:pubsub:event', 'tsunagi:store:event')
     const pubsub = a.pubsub('P', { engine: mesh() })
     await pubsub.close()

@@ -11,7 +11,7 @@ import {
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { settle } from '../link/joined-links.ts'
 
-/** Resolves when the dial has its turn. The signal gives it up. */
+/** Resolves when the gate admits the dial. Aborting the signal withdraws it. */
 async function through<T>(it: DialGate, signal: AbortSignal, work: () => Promise<T>, learned = false): Promise<T> {
   signal.throwIfAborted()
   const dial = await new Promise<Dial>((begin, reject) => {
@@ -54,15 +54,15 @@ function gate(): {
 
 const ids = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, i) => from + i)
 
-describe('the gate for dials', () => {
-  it('limits how many dials are under way, and starts them in order', async () => {
+describe('the dial gate', () => {
+  it('limits the number of concurrent dials, and starts them in order', async () => {
     const { begun, finish, run } = gate()
     const all = ids(0, 40).map((id) => run(id))
     await settle(1)
     expect(begun).toEqual(ids(0, FIRST_WINDOW))
     finish.shift()?.()
     await settle(1)
-    // Its own place, and another one because it was fast.
+    // The dial frees its own slot, and widens the window by one because it was fast.
     expect(begun).toEqual(ids(0, FIRST_WINDOW + 2))
     while (finish.length > 0) {
       for (const done of finish.splice(0)) done()
@@ -71,7 +71,7 @@ describe('the gate for dials', () => {
     expect(await Promise.all(all)).toEqual(ids(0, 40))
   })
 
-  it('starts fewer at once when handshakes are slow', async () => {
+  it('reduces concurrency when handshakes are slow', async () => {
     const { begun, finish, run, clock } = gate()
     for (const id of ids(0, 100)) void run(id)
     await settle(1)
@@ -136,7 +136,7 @@ describe('the gate for dials', () => {
     expect(begun).toEqual(ids(0, 300))
   })
 
-  it('keeps the limit in every interval of one second', async () => {
+  it('enforces the rate limit over every one-second interval', async () => {
     const clock = new FakeClock()
     const it = new DialGate(clock)
     const times: number[] = []
@@ -171,7 +171,7 @@ describe('the gate for dials', () => {
     expect(begun.slice(MAX_IN_FLIGHT)).toEqual([...others.slice(-2), MAX_LEARNED])
   })
 
-  it('keeps the limit on dials under way when a second is over', async () => {
+  it('still enforces the concurrency limit after a second has passed', async () => {
     const { begun, finish, run, clock, widen } = gate()
     await widen()
     for (const id of ids(0, 100)) void run(id)
@@ -183,7 +183,7 @@ describe('the gate for dials', () => {
     expect(begun).toHaveLength(MAX_IN_FLIGHT + 1)
   })
 
-  it('gives the places of aborted dials to others', async () => {
+  it('reuses the slots of aborted dials', async () => {
     const { begun, finish, run, widen } = gate()
     await widen()
     for (const id of ids(0, MAX_IN_FLIGHT)) void run(id)
@@ -200,7 +200,7 @@ describe('the gate for dials', () => {
     await expect(run(102, abort.signal)).rejects.toThrow('no longer wanted')
   })
 
-  it('frees the place of a dial that fails, or was aborted when it got its turn', async () => {
+  it('frees the slot of a dial that fails, or that was aborted as it was admitted', async () => {
     const clock = new FakeClock()
     const it = new DialGate(clock)
     const failing = () => Promise.reject(new Error('refused'))

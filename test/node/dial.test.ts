@@ -8,7 +8,7 @@ import { type DialOptions, dial } from '../../src/node/dial.ts'
 import { entry } from '../epmd/wire-peer.ts'
 
 describe('a dial', () => {
-  it('reports when the host of the EPMD has accepted, and then when the peer has', async () => {
+  it('reports reaching the EPMD, and then reaching the peer', async () => {
     const abort = new AbortController()
     const peer = createServer().listen(0, '127.0.0.1')
     await once(peer, 'listening')

@@ -6,7 +6,7 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const NAMES = [{ name: 'a', port: 4711 }]
 
-/** A directory whose EPMDs answer from the time `from` on. */
+/** A directory whose EPMDs start responding at time `from`. */
 function directory(clock: FakeClock, from: number): EpmdDirectory {
   return acrossTakeovers(
     {
@@ -22,7 +22,7 @@ function directory(clock: FakeClock, from: number): EpmdDirectory {
   )
 }
 
-/** Lets time pass, and what waits for it go on. */
+/** Advances the clock and lets pending callbacks run. */
 async function pass(clock: FakeClock, ms: number): Promise<void> {
   for (let passed = 0; passed < ms; passed += 50) {
     await setImmediate()
@@ -30,14 +30,14 @@ async function pass(clock: FakeClock, ms: number): Promise<void> {
   }
 }
 
-it('asks the EPMD of this machine again when another process has taken it over', async () => {
+it('retries the local EPMD after another process has taken it over', async () => {
   const clock = new FakeClock()
   const names = directory(clock, clock.now() + 300).names()
   await pass(clock, 400)
   expect(await names).toEqual(NAMES)
 })
 
-it('fails if nobody takes it over', async () => {
+it('fails if no process takes over', async () => {
   const clock = new FakeClock()
   const names = directory(clock, Number.POSITIVE_INFINITY).names()
   names.catch(() => {})
@@ -45,7 +45,7 @@ it('fails if nobody takes it over', async () => {
   await expect(names).rejects.toMatchObject({ code: 'ERR_EPMD_UNREACHABLE' })
 })
 
-it('does not wait for another machine', async () => {
+it('does not retry a remote EPMD', async () => {
   const clock = new FakeClock()
   await expect(directory(clock, clock.now() + 300).names('altair')).rejects.toMatchObject({
     code: 'ERR_EPMD_UNREACHABLE',

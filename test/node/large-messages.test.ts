@@ -34,7 +34,7 @@ afterEach(() => cluster[Symbol.asyncDispose]())
 const sink = () => ({ name: 'sink', node: receiver.name })
 const limit = { code: 'ERR_LIMIT', message: expect.stringMatching(/a message of 209\d{4} bytes .* accepts 1048576/) }
 
-it('a message that is too large for the other node is refused, and nothing is sent', async () => {
+it('a message that is too large for the other node is rejected, and nothing is sent', async () => {
   await expect(sender.call(sink(), large)).rejects.toMatchObject(limit)
   expect(() => sender.cast(sink(), large)).toThrow(expect.objectContaining(limit))
   expect(() => sender.send(sink(), large)).toThrow(expect.objectContaining(limit))
@@ -52,7 +52,7 @@ it('a message that is too large for the other node is refused, and nothing is se
   expect(sender.nodes()).toContain(receiver.name)
 })
 
-it('a reply or result that is too large ends the call with the reason', async () => {
+it('an oversized reply or result fails the call with the reason', async () => {
   const [link] = [receiver.serviceHost.linkTo(atom(sender.name))]
   if (link !== undefined) link.send.largest = MiB
   const source = { name: 'source', node: receiver.name }
@@ -62,7 +62,7 @@ it('a reply or result that is too large ends the call with the reason', async ()
 })
 
 it('a message that is too large for this node is discarded, its caller is told, and the link stays up', async () => {
-  // As a node that does not know this limit.
+  // Simulate a sender that is unaware of this limit.
   const link = sender.serviceHost.linkTo(atom(receiver.name))
   if (link !== undefined) link.send.largest = Number.POSITIVE_INFINITY
   const during = sender.call(sink(), 'during')

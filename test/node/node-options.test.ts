@@ -6,7 +6,7 @@ import { defaultLimits } from '../../src/base/limits.ts'
 import { silentLogger, stderrLogger } from '../../src/base/logger.ts'
 import { type NodeOptions, resolveNodeOptions } from '../../src/node/node-options.ts'
 
-/** The error that options cause. */
+/** Returns the error that the options cause. */
 function refusal(options: unknown): OptionError {
   try {
     resolveNodeOptions(options as NodeOptions)
@@ -17,7 +17,7 @@ function refusal(options: unknown): OptionError {
   throw new Error(`taken: ${inspect(options)}`)
 }
 
-describe('the options of a node', () => {
+describe('node options', () => {
   it('have defaults', () => {
     const resolved = resolveNodeOptions({ name: 'a@127.0.0.1' })
     expect(resolved).toMatchObject({
@@ -44,13 +44,13 @@ describe('the options of a node', () => {
     expect(resolved.resolvedEpmd).toMatchObject({ host: '127.0.0.1', serve: true })
   })
 
-  it('give a node without a name a random short one', () => {
+  it('default to a random short name', () => {
     const [first, second] = [resolveNodeOptions({}), resolveNodeOptions({})]
     expect(first.name.full).toMatch(/^n_[0-9a-f]{10}@[^.]+$/)
     expect(first.name.full).not.toBe(second.name.full)
   })
 
-  it('are taken over', () => {
+  it('keep the values that are passed in', () => {
     const resolved = resolveNodeOptions({
       name: 'a@10.0.0.1',
       cookies: { 'b@host': 'secret' },
@@ -134,7 +134,7 @@ describe('the options of a node', () => {
     ['maps', { name, maps: 'plain' }, '"plain"'],
     ['floats', { name, floats: true }, 'true'],
     ['keys', { name, keys: 'symbols' }, '"symbols"'],
-  ])('name the option %s and the value at fault', (option, options, value) => {
+  ])('report option %s and its invalid value', (option, options, value) => {
     const error = refusal(options)
     expect(error).toMatchObject({ code: 'ERR_INVALID_OPTION', option })
     expect(error.message.startsWith(`${option}: `)).toBe(true)
@@ -146,7 +146,7 @@ describe('the options of a node', () => {
     ['nettickTime', 'netTickTime'],
     ['connectto', 'connectTo'],
     ['snmae', 'sname'],
-  ])('know what %s was meant to be', (typo, meant) => {
+  ])('suggest a correction for %s', (typo, meant) => {
     expect(refusal({ name, [typo]: 1 })).toMatchObject({
       option: typo,
       message: expect.stringContaining(`did you mean ${meant}?`),
@@ -175,7 +175,7 @@ describe('the options of a node', () => {
     ['in a list of cookies', { name, cookies: ['5318008'] }],
     ['under a misspelt name', { name, cokie: '5318008' }],
     ['under a misspelt name, in an object', { name, cokies: { 'b@host': '5318008' } }],
-  ])('never show a cookie that cannot be used: %s', (_what, options) => {
+  ])('never show an invalid cookie: %s', (_what, options) => {
     const error = refusal(options)
     expect(error.option).toMatch(/^coo?kie/)
     expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(/5318008|5_318_008/)

@@ -9,7 +9,7 @@ import { atom } from '../../src/term/index.ts'
 
 const peer = atom('b@h')
 
-describe('the log of a node', () => {
+describe("a node's log", () => {
   let levels: string[]
   let reports: NodeReports
   beforeEach(() => {
@@ -25,7 +25,7 @@ describe('the log of a node', () => {
     return levels.splice(0)
   }
 
-  it('warns of the first failure of each kind', () => {
+  it('warns about the first failure of each kind', () => {
     expect(failures(false, ['ERR_CONNECT_REFUSED', 'ERR_CONNECT_REFUSED', 'ERR_CONNECT_TIMEOUT'])).toEqual([
       'warn',
       'debug',
@@ -33,7 +33,7 @@ describe('the log of a node', () => {
     ])
   })
 
-  it('warns of a node that others reported only when it fails again: it may just have left', () => {
+  it('warns about a learned node only on its second failure, since it may have just left', () => {
     expect(failures(true, ['ERR_CONNECT_REFUSED', 'ERR_CONNECT_REFUSED', 'ERR_CONNECT_REFUSED'])).toEqual([
       'debug',
       'warn',
@@ -41,7 +41,7 @@ describe('the log of a node', () => {
     ])
   })
 
-  it('remembers the failures of wanted nodes, and of the last thousand others', () => {
+  it('remembers the failures of wanted nodes, and of the last 1,000 other nodes', () => {
     const fail = (connector: Connector): string[] => {
       reports.failed(connector, new ConnectError('ERR_CONNECT_REFUSED', connector.peer.name, 'refused'), 0)
       return levels.splice(0)
@@ -55,7 +55,7 @@ describe('the log of a node', () => {
     expect(fail(sought)).toEqual(['debug'])
   })
 
-  it('warns once that a process without a name of its own is gone', () => {
+  it('warns once that an auto-named node is gone', () => {
     const connector = { peer, nameless: { program: 'api', startedAt: 0 }, wanted: true } as Connector
     reports.down(connector, {} as Link, 'connection_closed', new Error('read ECONNRESET'))
     expect(levels.splice(0)).toEqual(['warn'])
@@ -63,7 +63,7 @@ describe('the log of a node', () => {
     expect(failures(false, ['ERR_CONNECT_COOKIE'])).toEqual(['warn'])
   })
 
-  it('does not warn when a node that leaves resets its connection', () => {
+  it('does not warn when a leaving node resets its connection', () => {
     const error = new Error('read ECONNRESET')
     const down = (leaving: Connector['leaving']): string[] => {
       reports.down({ leaving, peer, wanted: true } as Connector, {} as Link, 'connection_closed', error)

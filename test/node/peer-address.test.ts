@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { parsePeer } from '../../src/node/node-options.ts'
 
-describe('the address of a peer', () => {
+describe('a peer address', () => {
   it.each<[string, string, string, number | undefined]>([
     ['b@host', 'b@host', 'host', undefined],
     ['b@127.0.0.1', 'b@127.0.0.1', '127.0.0.1', undefined],
@@ -42,7 +42,7 @@ describe('the address of a peer', () => {
     null,
     undefined,
     ['b@host'],
-  ])('%j is none', (value) => {
+  ])('%j is invalid', (value) => {
     expect(() => parsePeer(value, 'connectTo')).toThrow(expect.objectContaining({ option: 'connectTo', value }))
   })
 })

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { Cluster, event } from './cluster.ts'
 
 describe('node.peers', () => {
-  it('returns the connected nodes, which side dialled, since when, and why they are wanted', async () => {
+  it('returns each connected node with its initiator, uptime and the reasons it is wanted', async () => {
     await using cluster = await Cluster.create()
     const b = await cluster.start('b')
     const a = await cluster.start('a', { connectTo: b.name })

@@ -5,7 +5,7 @@ import { startNode, type TsunagiNode } from '../../src/tsunagi.ts'
 import { LogBook } from '../process/network.ts'
 import { freePort } from '../support/otp.ts'
 
-/** The first of several ports in a row on which nothing listens. */
+/** Finds a run of consecutive free ports and returns the first. */
 async function freePorts(count: number): Promise<number> {
   let first = await freePort()
   for (let last = first; last < first + count - 1; ) {
@@ -16,7 +16,7 @@ async function freePorts(count: number): Promise<number> {
   return first
 }
 
-describe('the ports of a machine', () => {
+describe('listen ports', () => {
   const nodes: TsunagiNode[] = []
   let epmdPort = 0
 
@@ -38,7 +38,7 @@ describe('the ports of a machine', () => {
     return node.listening?.port
   }
 
-  it('are written alike in options and variables', () => {
+  it('use the same format in options and environment variables', () => {
     for (const text of ['4370-4379', ' 4370-4379 ', '"4370-4379"']) expect(ports(text, 'o')).toEqual([4370, 4379])
     expect(ports([4370, 4379], 'o')).toEqual([4370, 4379])
     for (const one of [4370, '4370']) expect(ports(one, 'o')).toEqual([4370, 4370])
@@ -47,7 +47,7 @@ describe('the ports of a machine', () => {
     }
   })
 
-  it('come from TSUNAGI_PORTS, unless an option says otherwise, and each node takes the first free one', async () => {
+  it('default to TSUNAGI_PORTS, and each node takes the first free port', async () => {
     const first = await freePorts(2)
     vi.stubEnv('TSUNAGI_PORTS', `${first}-${first + 1}`)
     expect([await start(), await start()]).toEqual([first, first + 1])
@@ -58,12 +58,12 @@ describe('the ports of a machine', () => {
     expect(await start()).toBe(first)
   })
 
-  it('can include that of the EPMD', async () => {
+  it('can include the EPMD port', async () => {
     epmdPort = await freePorts(2)
     expect(await start({ port: [epmdPort, epmdPort + 1] })).toBe(epmdPort + 1)
   })
 
-  it('are named when none is free, with the processes that have them and what to do', async () => {
+  it('are listed in the error when none is free, along with their owners and a fix', async () => {
     const first = await freePorts(2)
     const range = { port: [first, first + 1] } as const
     await start(range)

@@ -30,8 +30,8 @@ function clockWithout(ms: number): Clock & { readonly expire: () => void } {
 
 const TIMEOUT = 77_777
 
-describe('a node that waits for others', () => {
-  it('has started when all listed nodes are connected', async () => {
+describe('a node with syncNodes', () => {
+  it('finishes starting when all listed nodes are connected', async () => {
     let started = false
     const waiting = cluster.start('a', { syncNodes: { mandatory: [B], optional: [C], timeout: forEver } })
     const noted = waiting.then(() => {
@@ -45,7 +45,7 @@ describe('a node that waits for others', () => {
     expect((await waiting).nodes().sort()).toEqual([B, C])
   })
 
-  it('and one that waits for it can both start', async () => {
+  it('can start together with a node that is waiting for it', async () => {
     const [a, b] = await Promise.all([
       cluster.start('a', { syncNodes: { mandatory: [B], timeout: forEver } }),
       cluster.start('b', { syncNodes: { mandatory: [A], timeout: forEver } }),
@@ -54,7 +54,7 @@ describe('a node that waits for others', () => {
     expect([a.nodes(), b.nodes()]).toEqual([[B], [A]])
   })
 
-  it('starts without the optional ones when the time is over, and stops dialling them', async () => {
+  it('starts without the optional nodes after the timeout, and stops dialing them', async () => {
     const clock = clockWithout(TIMEOUT)
     const b = await cluster.start('b')
     const waiting = cluster.start('a', { clock, syncNodes: { mandatory: [B], optional: [C], timeout: TIMEOUT } })
@@ -64,12 +64,12 @@ describe('a node that waits for others', () => {
     clock.expire()
     const a = await waiting
     expect(a.nodes()).toEqual([B])
-    // The last dial may still be under way, but no other follows.
+    // The last dial may still be in progress, but no new dial starts.
     while (a.nodes('known').includes(C)) await event(a, 'connect-failed', C)
     expect(a.nodes('known')).toEqual([B])
   })
 
-  it('fails without a mandatory one, names it with the reason, and leaves nothing behind', async () => {
+  it('fails if a mandatory node is missing, reports the node and the reason, and cleans up', async () => {
     const clock = clockWithout(TIMEOUT)
     const b = await cluster.start('b')
     const syncNodes = { mandatory: [B, C], optional: ['d@127.0.0.1'], timeout: TIMEOUT }
@@ -89,7 +89,7 @@ describe('a node that waits for others', () => {
     expect((await cluster.start('a', options)).nodes()).toEqual([])
   })
 
-  it('dials a port that is given', async () => {
+  it('dials an explicit port', async () => {
     const b = await cluster.start('b', { epmd: false, listen: { host: '127.0.0.1' } })
     const peer = `${B}:${b.listening?.port}`
     const a = await cluster.start('a', { epmd: false, syncNodes: { mandatory: [peer], timeout: forEver } })

@@ -28,7 +28,7 @@ class Order {
 }
 const ORDER = { id: 7, at: '1970-01-01T00:00:00.000Z' }
 
-/** What a program of Elixir could send: `{:ok, %{state: :paid, tags: [:new], key: <<255>>}, nil, true}`. */
+/** A typical Elixir message: `{:ok, %{state: :paid, tags: [:new], key: <<255>>}, nil, true}`. */
 const ELIXIR = tuple(atom('ok'), { state: atom('paid'), tags: [atom('new')], key: Uint8Array.of(255) }, null, true)
 const STRINGS = tuple('ok', { state: 'paid', tags: ['new'], key: Buffer.of(255) }, null, true)
 
@@ -36,7 +36,7 @@ describe.each([
   ['a node with the same options', NPM],
   ['a node without them', {}],
 ])('values: json, binaries: buffer and atoms: strings, with %s', (_, other) => {
-  it('apply to what a program sends to a server and what it gets back, here and elsewhere', async () => {
+  it('apply to requests and replies, for both local and remote servers', async () => {
     const [npm, peer] = await pair(other)
     const asked: Term[] = []
     const handlers = {
@@ -66,7 +66,7 @@ describe.each([
     expect(await npm.call(elixir, 1, { terms: {} })).toEqual(ELIXIR)
   })
 
-  it('apply to the messages of a process, also those of its monitors', async () => {
+  it("apply to a process's messages, including DOWN messages", async () => {
     const [npm, peer] = await pair(other)
     const done = deferred<Term[]>()
     npm.spawn(
@@ -111,7 +111,7 @@ describe.each([
     expect(nodes).toEqual([atom(peer.name)])
   })
 
-  it('apply to topics, on all nodes alike, and presence works', async () => {
+  it('apply to topics consistently on all nodes, and presence still works', async () => {
     const [npm, peer] = await pair(other)
     const [ours, theirs] = [npm.pubsub('Shop'), peer.pubsub('Shop')]
     await Promise.all([ours.ready(), theirs.ready()])
@@ -142,7 +142,7 @@ describe.each([
     expect(await ours.get('order')).toEqual(ORDER)
     await expect.poll(() => theirs.peek('order')).toEqual(ORDER)
     await expect.poll(() => ours.peek('elixir')).toEqual(STRINGS)
-    // As a GenServer of Elixir would ask.
+    // Send the request the way an Elixir GenServer would.
     const answer = await peer.call({ name: 'tsunagi_store', node: npm.name }, tuple(atom('get'), 'elixir'), {
       terms: {},
     })
@@ -151,13 +151,13 @@ describe.each([
   })
 })
 
-it('atoms: strings leaves the reasons of errors as they are', async () => {
+it('atoms: strings leaves error reasons unchanged', async () => {
   const npm = await cluster.start('npm', NPM)
   const error = await npm.call({ name: 'nobody', node: npm.name }, 1).catch((thrown: unknown) => thrown)
   expect(isAtom((error as { reason: Term }).reason)).toBe(true)
 })
 
-it('values: json rejects a call with an object that contains itself', async () => {
+it('values: json rejects a call with a circular object', async () => {
   const npm = await cluster.start('npm', NPM)
   const order: { self?: unknown } = {}
   order.self = order

@@ -51,7 +51,7 @@ class Counter extends GenServer {
 }
 
 describe('a GenServer', () => {
-  it('answers calls, casts and other messages, of its own node and of others', async () => {
+  it('handles calls, casts and other messages from local and remote senders', async () => {
     const counter = new Counter()
     const server = await a.system.start(counter, { name: 'counter' })
     expect(await server.call('next')).toBe(1)
@@ -88,7 +88,7 @@ describe('a GenServer', () => {
     expect(await server.call('next')).toBe(1)
   })
 
-  it('instance can be started once only', async () => {
+  it('instance can only be started once', async () => {
     const counter = new Counter()
     await a.system.start(counter)
     await expect(a.system.start(counter)).rejects.toMatchObject({
@@ -98,12 +98,12 @@ describe('a GenServer', () => {
     expect(a.system.counts.processes).toBe(1)
   })
 
-  it.each([[5], [null], [() => 5]])('is not made of %s', async (source) => {
+  it.each([[5], [null], [() => 5]])('cannot be created from %s', async (source) => {
     await expect(a.system.start(source as never)).rejects.toMatchObject({ cause: { option: 'server' } })
     expect(a.system.counts.processes).toBe(0)
   })
 
-  it('handles one message at a time, also while a handler awaits', async () => {
+  it('handles one message at a time, even while a handler is awaiting', async () => {
     const events: Term[] = []
     const gates = [deferred(), deferred()]
     const server = await a.system.start({
@@ -130,7 +130,7 @@ describe('a GenServer', () => {
     expect(events).toEqual(['in 0', 'out 0', 'in 1', 'out 1', 'cast c'])
   })
 
-  it('does not run in the stack of the sender', async () => {
+  it("does not run on the sender's stack", async () => {
     let handled = 0
     const server = await a.system.start({ handleCast: () => void handled++ })
     for (let i = 0; i < 5; i++) server.cast(i)
@@ -204,12 +204,12 @@ describe('a GenServer', () => {
     await expect(starting).rejects.toMatchObject({ reason: atom('killed') })
   })
 
-  it('refuses a name that is taken', async () => {
+  it('rejects a name that is already taken', async () => {
     await a.system.start(Counter, { name: 'x' })
     await expect(a.system.start(Counter, { name: 'x' })).rejects.toMatchObject({ code: 'ERR_NAME_TAKEN' })
   })
 
-  it('continues before the next message', async () => {
+  it('runs handleContinue before the next message', async () => {
     const events: Term[] = []
     const server = await a.system.start({
       init: (self: ServerProcess) => self.continue('first'),
@@ -225,7 +225,7 @@ describe('a GenServer', () => {
     expect(events).toEqual(['first', 'a', 'after a', 'b', 'after b'])
   })
 
-  it('replies before it stops, runs terminate, and says why in the log once', async () => {
+  it('replies before it stops, runs terminate, and logs the reason once', async () => {
     const counter = new Counter()
     const server = await a.system.start(counter, { name: 'counter' })
     const ended = await observer(a.system)
@@ -236,7 +236,7 @@ describe('a GenServer', () => {
     expect(a.log.messages('error')).toEqual([`process ${server.pid} (counter) ended with reason ${String(BOOM)}`])
   })
 
-  it('ends with a readable reason when a handler throws, after terminate, and its caller gets that reason', async () => {
+  it('runs terminate and exits with a readable reason when a handler throws, and the caller gets that reason', async () => {
     const counter = new Counter()
     const server = await a.system.start(counter)
     await expect(b.system.call(server.pid, 'boom')).rejects.toMatchObject({
@@ -249,7 +249,7 @@ describe('a GenServer', () => {
     ])
   })
 
-  it('ends when an async handler rejects, and with the reason of terminate when that throws', async () => {
+  it("exits when an async handler rejects, and with terminate's reason if terminate throws", async () => {
     const server = await a.system.start({
       handleCast: async () => {
         throw new Error('first')
@@ -265,12 +265,12 @@ describe('a GenServer', () => {
     expect(a.log.messages('error')).toHaveLength(1)
   })
 
-  it('ends when its reply is no term, so that a remote caller does not wait', async () => {
+  it('exits if its reply is not a valid term, so that a remote caller does not hang', async () => {
     const server = await a.system.start({ handleCall: () => (() => 1) as unknown as Term })
     await expect(b.system.call(server.pid, 1)).rejects.toMatchObject({ code: 'ERR_CALL_EXIT' })
   })
 
-  it('survives a reply for which the link has no room', async () => {
+  it('survives a reply that is rejected because the send buffer is full', async () => {
     const server = await a.system.start({ handleCall: () => 1 })
     const reply = b.system.call(server.pid, 1, { timeout: 10 })
     network.full = true
@@ -292,7 +292,7 @@ describe('a GenServer', () => {
       (node: FakeNode, pid: Parameters<FakeNode['system']['cast']>[0]) => void node.system.cast(pid, 1),
       'bad_cast',
     ],
-  ])('without a handler for %s ends as in OTP', async (_title, act, reason) => {
+  ])('without a handler for %s exits as in OTP', async (_title, act, reason) => {
     for (const source of [{}, class extends GenServer {}]) {
       const server = await a.system.start(source)
       const ended = await observer(a.system)
@@ -311,7 +311,7 @@ describe('a GenServer', () => {
     ])
   })
 
-  it('gets exit signals as messages if it traps exits, otherwise ends without terminate', async () => {
+  it('gets exit signals as messages if it traps exits, and otherwise exits without terminate', async () => {
     const [plain, trapping] = [new Counter(), new Counter()]
     const one = await a.system.start(plain)
     const two = await a.system.start(trapping, { trapExit: true })
@@ -343,7 +343,7 @@ describe('a GenServer', () => {
     expect(a.log.lines).toEqual([])
   })
 
-  it('can reply after its end: the reply is dropped', async () => {
+  it('drops a reply that is sent after it has exited', async () => {
     let kept: From | undefined
     const server = await a.system.start({
       handleCall(_request, from) {
@@ -368,14 +368,14 @@ describe('a GenServer', () => {
   })
 })
 
-describe('what other nodes ask of a GenServer', () => {
+describe('a remote request to a GenServer', () => {
   const ref = new Reference('b@host', [1, 2, 3], 7)
 
   it.each([
     ['a plain reference (before OTP 24)', ref],
     ['what multi_call uses', tuple(ref, atom('b@host'))],
     ['a list of something else', [1, 2]],
-  ])('with %s as tag is answered to the pid, the tag unchanged', async (_title, tag) => {
+  ])('with %s as its tag is answered to the pid, with the tag unchanged', async (_title, tag) => {
     const server = await a.system.start({ handleCall: () => 'pong' })
     const asker = await within(b.system)
     b.system.send(server.pid, tuple(GEN_CALL, tuple(asker.pid, tag), 'ping'))
@@ -413,8 +413,8 @@ describe('what other nodes ask of a GenServer', () => {
   })
 })
 
-describe('the reference to a server', () => {
-  it('closes it, with terminate, as often as one likes', async () => {
+describe('a server reference', () => {
+  it('closes the server idempotently, running terminate', async () => {
     const counter = new Counter()
     const server = await a.system.start(counter)
     await Promise.all([server.close(), server.close(), server[Symbol.asyncDispose]()])
@@ -423,7 +423,7 @@ describe('the reference to a server', () => {
     await expect(server.call(1)).rejects.toMatchObject({ code: 'ERR_NOPROC' })
   })
 
-  it('is closed with its node; a server that does not end in time is killed', async () => {
+  it('is closed with its node; a server that does not stop in time is killed', async () => {
     const counter = new Counter()
     await a.system.start(counter)
     const stuck = await a.system.start({ terminate: () => new Promise<void>(() => {}) })

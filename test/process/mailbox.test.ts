@@ -3,7 +3,7 @@ import { Mailbox, type MailboxLimits, receive } from '../../src/process/mailbox.
 import type { Term } from '../../src/term/term.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
-const roomy = { mailboxMessages: 1_000_000, mailboxBytes: 1_000_000 }
+const LARGE_LIMITS = { mailboxMessages: 1_000_000, mailboxBytes: 1_000_000 }
 
 class TestMailbox extends Mailbox {
   readonly limits: MailboxLimits
@@ -14,7 +14,7 @@ class TestMailbox extends Mailbox {
   }
 }
 
-function make(limits: MailboxLimits = roomy) {
+function make(limits: MailboxLimits = LARGE_LIMITS) {
   const mailbox = new TestMailbox(limits)
   const clock = new FakeClock()
   const receiver = { mailbox, clock, endError: () => new Error('ended') }
@@ -33,7 +33,7 @@ async function read(mailbox: Mailbox, count: number): Promise<Term[]> {
 const numbers = (count: number) => Array.from({ length: count }, (_, i) => i)
 
 describe('a mailbox', () => {
-  it('gives messages in the order they came, whether the reader waits or not', async () => {
+  it('delivers messages in arrival order, whether or not the reader is waiting', async () => {
     const { mailbox } = make()
     for (const n of numbers(10)) mailbox.push(n, 1)
     const reading = read(mailbox, 25)
@@ -44,7 +44,7 @@ describe('a mailbox', () => {
     expect(mailbox.bytes).toBe(0)
   })
 
-  it('keeps the order over growing, draining and starting in the middle of the ring', async () => {
+  it('preserves order as the ring buffer grows, drains and wraps around', async () => {
     const { mailbox } = make()
     const got: Term[] = []
     let sent = 0
@@ -64,17 +64,17 @@ describe('a mailbox', () => {
     expect(got.length).toBe(sent)
   })
 
-  it('hands undefined and null over like every other message', async () => {
+  it('delivers undefined and null like any other message', async () => {
     const { mailbox } = make()
     mailbox.push(undefined, 1)
     mailbox.push(null, 1)
     expect(await read(mailbox, 2)).toEqual([undefined, null])
   })
 
-  it('lets the event loop go round, although messages never run out', async () => {
+  it('yields to the event loop even if messages never run out', async () => {
     const { mailbox } = make()
     let turned = false
-    // Timers run last in each round of the event loop.
+    // Timers run last in each event loop iteration.
     setTimeout(() => {
       turned = true
     }, 1)
@@ -88,7 +88,7 @@ describe('a mailbox', () => {
     expect(sent).toBeGreaterThan(1)
   })
 
-  it('lets the event loop go round, although its reader always waits', async () => {
+  it('yields to the event loop even if its reader is always waiting', async () => {
     const [ping, pong] = [make().mailbox, make().mailbox]
     let turned = false
     setTimeout(() => {
@@ -111,7 +111,7 @@ describe('a mailbox', () => {
     expect(rounds).toBeGreaterThan(1)
   })
 
-  it('keeps the order when a turn ends while the reader waits', async () => {
+  it('preserves order when a turn expires while the reader is waiting', async () => {
     const { mailbox } = make()
     const reading = read(mailbox, 5000)
     for (const n of numbers(5000)) {
@@ -135,7 +135,7 @@ describe('a mailbox', () => {
     ])
   })
 
-  it('ends all loops when it is closed', async () => {
+  it('finishes all loops when it is closed', async () => {
     const { mailbox } = make()
     const waiting = [mailbox.next(), mailbox.next(), mailbox.next()]
     mailbox.close()
@@ -143,7 +143,7 @@ describe('a mailbox', () => {
     expect(await Promise.all(waiting)).toEqual([end, end, end])
   })
 
-  it('refuses what does not fit by count and by bytes, and takes a single message of any size', () => {
+  it('enforces its count and byte limits, but accepts a single message of any size', () => {
     const byCount = make({ mailboxMessages: 2, mailboxBytes: 100 }).mailbox
     expect([byCount.push(1, 1), byCount.push(2, 1), byCount.push(3, 1)]).toEqual([true, true, false])
     const byBytes = make({ mailboxMessages: 10, mailboxBytes: 100 }).mailbox
@@ -152,7 +152,7 @@ describe('a mailbox', () => {
     expect([byBytes.push(2, 60), byBytes.push(3, 60), byBytes.push(4, 40)]).toEqual([true, false, true])
   })
 
-  it('ends its readers when it is closed, and takes nothing in any more', async () => {
+  it('releases its readers when it is closed, and accepts no more messages', async () => {
     const { mailbox, receive } = make()
     const reading = read(mailbox, 3)
     const receiving = receive(undefined, {})
@@ -178,7 +178,7 @@ describe('a selective receive', () => {
     expect(await read(mailbox, 3)).toEqual([1, 2, 3])
   })
 
-  it('waits for one that matches while others pass', async () => {
+  it('waits for a matching message, skipping other messages', async () => {
     const { mailbox, receive } = make()
     const waiting = receive(isText, {})
     mailbox.push(1, 1)
@@ -188,14 +188,14 @@ describe('a selective receive', () => {
     expect(await read(mailbox, 2)).toEqual([1, 2])
   })
 
-  it('serves several receivers in line', async () => {
+  it('serves several receivers in order', async () => {
     const { mailbox, receive } = make()
     const waiting = [receive(isText, {}), receive(undefined, {}), receive((m) => m === 3, {}), receive(undefined, {})]
     for (const message of [1, 'a', 2, 3]) mailbox.push(message, 1)
     expect(await Promise.all(waiting)).toEqual(['a', 1, 3, 2])
   })
 
-  it('rejects after its timeout without a timer left, and can look without waiting', async () => {
+  it('rejects after its timeout without leaking a timer, and can poll without waiting', async () => {
     const { mailbox, clock, receive } = make()
     mailbox.push(1, 1)
     await expect(receive(isText, { timeout: 0 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
@@ -209,7 +209,7 @@ describe('a selective receive', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('looks at what is there also when the turn is used up, and never stops the event loop', async () => {
+  it('polls queued messages even when the turn budget is spent, and never blocks the event loop', async () => {
     const { mailbox, receive } = make()
     let turned = false
     setTimeout(() => {
@@ -248,7 +248,7 @@ describe('a selective receive', () => {
     expect(mailbox.length).toBe(1)
   })
 
-  it('refuses a timeout that is none', async () => {
+  it('rejects an invalid timeout', async () => {
     await expect(make().receive(undefined, { timeout: -1 })).rejects.toMatchObject({ option: 'timeout' })
   })
 })

@@ -45,14 +45,14 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
     expect([a.system.counts.references, b.system.counts.references]).toEqual([0, 0])
   })
 
-  it('by name fires with name and node', async () => {
+  it('fires with the name and node if it was set by name', async () => {
     const ref = self.monitor({ name: 'other', node: node.name.name })
     await settled()
     node.system.exit(other.pid, BOOM)
     expect(await self.receive()).toEqual(down(ref, tuple(atom('other'), node.name), BOOM))
   })
 
-  it('stays with the process when the name goes to another', async () => {
+  it('follows the process even if its name moves to another process', async () => {
     const ref = self.monitor({ name: 'other', node: node.name })
     await settled()
     node.system.unregister('other')
@@ -64,7 +64,7 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
     expect(await self.receive()).toEqual(down(ref, tuple(atom('other'), node.name), atom('late')))
   })
 
-  it('counts each time', async () => {
+  it('fires once for each time it was set', async () => {
     const refs = [self.monitor(other.pid), self.monitor(other.pid)]
     await settled()
     node.system.exit(other.pid, BOOM)
@@ -72,7 +72,7 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
     expect(await self.receive()).toEqual(down(refs[1] as Reference, other.pid, BOOM))
   })
 
-  it('that was taken away does not fire', async () => {
+  it('does not fire after demonitor', async () => {
     const ref = self.monitor(other.pid)
     await settled()
     self.demonitor(ref)
@@ -83,7 +83,7 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
     expect(a.system.counts.references).toBe(0)
   })
 
-  it('can take the message back that came already', async () => {
+  it('can flush a DOWN message that has already arrived', async () => {
     const [kept, flushed] = [self.monitor(other.pid), self.monitor(other.pid)]
     await settled()
     node.system.exit(other.pid, BOOM)
@@ -94,7 +94,7 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
     expect(await self.receive()).toEqual(down(kept, other.pid, BOOM))
   })
 
-  it('goes with the process that set it', async () => {
+  it('is removed when its owner exits', async () => {
     self.monitor(other.pid)
     await settled()
     a.system.exit(self.pid, BOOM)
@@ -106,7 +106,7 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
     expect(node.sent).toEqual([])
   })
 
-  it('on what is not there fires with noproc', async () => {
+  it('fires with noproc if the process does not exist', async () => {
     node.system.exit(other.pid, BOOM)
     const byPid = self.monitor(other.pid)
     const byName = self.monitor({ name: 'nobody', node: node.name })
@@ -118,7 +118,7 @@ describe.each(['local', 'remote'])('a monitor on a %s process', (where) => {
 })
 
 describe('a monitor', () => {
-  it('fires with noconnection when the link goes down, and only that of its node', async () => {
+  it('fires with noconnection only when the connection to its own node is lost', async () => {
     const c = network.node('c@host')
     const [other, third] = [await within(b.system), await within(c.system)]
     const ref = self.monitor(other.pid)
@@ -143,7 +143,7 @@ describe('a monitor', () => {
     expect(a.sent).toEqual([])
   })
 
-  it('of a lost peer is removed', async () => {
+  it('held by a lost peer is removed', async () => {
     const other = await within(b.system)
     other.monitor(self.pid)
     other.monitor({ name: 'nobody', node: a.name })
@@ -157,7 +157,7 @@ describe('a monitor', () => {
     expect(a.system.counts.peers).toBe(0)
   })
 
-  it('fires only for an answer from the monitored peer', async () => {
+  it('fires only for a signal from the monitored peer', async () => {
     const other = await within(b.system)
     const ref = self.monitor(other.pid)
     const liar = atom('c@host')
@@ -167,7 +167,7 @@ describe('a monitor', () => {
     expect(self.mailboxLength).toBe(0)
   })
 
-  it('is answered for a pid of an earlier incarnation, and for a pid of elsewhere', async () => {
+  it('is answered for a pid from an earlier incarnation or from another node', async () => {
     const from = new Pid(b.name, 1, 0, 7)
     network.hold(a, b)
     const { id, serial } = self.pid
@@ -176,7 +176,7 @@ describe('a monitor', () => {
     expect(a.sent).toEqual(['monitorExit', 'monitorExit'])
   })
 
-  it('is taken away only by the process that set it', async () => {
+  it('can only be removed by the process that set it', async () => {
     const ref = new Reference(b.name, [1, 1, 1], 7)
     const from = new Pid(b.name, 1, 0, 7)
     network.hold(a, b)
@@ -188,7 +188,7 @@ describe('a monitor', () => {
   })
 })
 
-it('100,000 monitors of a peer go down with its link, and leave nothing', async () => {
+it('100,000 monitors held by a peer are removed with its connection, without leaks', async () => {
   const other = await within(b.system)
   for (let i = 0; i < 100_000; i++) self.monitor(other.pid)
   await settled()

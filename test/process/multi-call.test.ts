@@ -28,7 +28,7 @@ function expectNoLeak(): void {
 }
 
 describe('multiCall', () => {
-  it('collects the replies of all nodes, and names those without', async () => {
+  it('collects the replies of all nodes, and lists the nodes that did not reply', async () => {
     for (const { name, system } of [a, b]) {
       await system.start({ handleCall: (request) => `${name.name} ${request}` }, { name: 'x' })
     }
@@ -65,7 +65,7 @@ describe('multiCall', () => {
     expectNoLeak()
   })
 
-  it('takes servers that end, and links without room, as nodes without reply', async () => {
+  it('treats exited servers and full send buffers as bad nodes', async () => {
     await b.system.start({ handleCall: () => Promise.reject(new Error('crash')) }, { name: 'x' })
     expect(await a.system.multiCall(['b@host'], 'x', 1)).toEqual({ replies: new Map(), badNodes: ['b@host'] })
     network.full = true
@@ -74,7 +74,7 @@ describe('multiCall', () => {
     expectNoLeak()
   })
 
-  it('rejects when it is aborted, and for a request that is no term', async () => {
+  it('rejects when it is aborted, or if the request is not a valid term', async () => {
     await b.system.start({ handleCall: () => noReply }, { name: 'x' })
     const reason = new Error('enough')
     const controller = new AbortController()
@@ -92,20 +92,20 @@ describe('multiCall', () => {
     [['b@host'], '', {}],
     [['b@host'], 5, {}],
     [['b@host'], 'x', { timeout: -1 }],
-  ])('refuses %o, %o, %o', async (nodes, name, options) => {
+  ])('rejects %o, %o, %o', async (nodes, name, options) => {
     const result = a.system.multiCall(nodes, name as string, 1, options)
     await expect(result).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION' })
     expectNoLeak()
   })
 
-  it('is over once the node is closed', async () => {
+  it('rejects once the node is closed', async () => {
     await a.system.close()
     await expect(a.system.multiCall(['b@host'], 'x', 1)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
   })
 })
 
 describe('abcast', () => {
-  it('reaches all that are there', async () => {
+  it('reaches every server that exists', async () => {
     const got: Term[] = []
     for (const { name, system } of [a, b]) {
       await system.start({ handleCast: (message) => void got.push([name, message]) }, { name: 'x' })
@@ -118,7 +118,7 @@ describe('abcast', () => {
     ])
   })
 
-  it('says when a link is over its mark or full, and goes on with the others', async () => {
+  it('reports a congested or full connection, and continues with the remaining nodes', async () => {
     const got: Term[] = []
     await a.system.start({ handleCast: (message) => void got.push(message) }, { name: 'x' })
     network.congested = true
@@ -129,7 +129,7 @@ describe('abcast', () => {
     expect(got).toEqual([1, 2])
   })
 
-  it('throws for what is no term or no name', () => {
+  it('throws for an invalid term or name', () => {
     expect(() => a.system.abcast(['b@host'], 'x', (() => 1) as unknown as Term)).toThrow(
       expect.objectContaining({ code: 'ERR_ENCODE' }),
     )

@@ -3,7 +3,7 @@ import type { ProcessSystem } from '../../src/process/process-system.ts'
 import type { Pid } from '../../src/term/identifiers.ts'
 import { isTuple, type Term } from '../../src/term/term.ts'
 
-/** The body of a process that reads its messages and never ends by itself. */
+/** A process body that consumes its messages and never exits on its own. */
 export async function idle(self: Process): Promise<void> {
   for await (const _ of self);
 }
@@ -36,7 +36,7 @@ export async function settled(): Promise<void> {
   for (let round = 0; round < 10; round++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-/** Waits until a condition is true. There is no timeout except that of the test. */
+/** Waits until a condition is true. Only the test's own timeout applies. */
 export async function until(holds: () => boolean): Promise<void> {
   while (!holds()) await new Promise((resolve) => setImmediate(resolve))
 }

@@ -13,7 +13,7 @@ const NOCONNECTION = atom('noconnection')
 
 const down = (ref: Term, object: Term, reason: Term): Term => tuple(atom('DOWN'), ref, atom('process'), object, reason)
 
-/** Waits until a process has ended, and returns its exit reason. */
+/** Waits until a process has exited, and returns its exit reason. */
 function reasonOf({ signal }: Process): Promise<Term> {
   return new Promise((resolve) => {
     const ended = (): void => resolve((signal.reason as ExitError).reason)
@@ -22,7 +22,7 @@ function reasonOf({ signal }: Process): Promise<Term> {
   })
 }
 
-// Tests the exit rules in both directions. The expected results are those of real Erlang processes.
+// Tests the exit rules in both directions. The expected results match real Erlang processes.
 describeOtp('processes', (release) => {
   const scene = Scene.forAll(release)
   let erl: OtpNode
@@ -53,7 +53,7 @@ describeOtp('processes', (release) => {
     node.send({ name: 'shell', node: erl.name }, tuple(atom('pid'), pid))
   }
 
-  it('linked by Tsunagi end together with those in Erlang, with the same reason', async () => {
+  it('linked from Tsunagi exit together with their Erlang counterparts, with the same reason', async () => {
     const pid = await there()
     const [self, trapping] = [await openProcess(node), await openProcess(node, { trapExit: true })]
     self.link(pid)
@@ -70,7 +70,7 @@ describeOtp('processes', (release) => {
     await expect.poll(seen).toMatch(/^\[\{'EXIT',<.*>,killed\},after_the_link\]$/)
   })
 
-  it('linked by Erlang end together with those in Tsunagi, and the other way round', async () => {
+  it('linked from Erlang exit together with their Tsunagi counterparts, and vice versa', async () => {
     const self = await openProcess(node)
     await bring(self.pid)
     const reason = await erl.eval(`
@@ -84,7 +84,7 @@ describeOtp('processes', (release) => {
     expect(await trapping.receive()).toMatchObject([EXIT, expect.anything(), atom('over')])
   })
 
-  it('unlinked from either side do not end', async () => {
+  it('unlinked from either side do not exit', async () => {
     const pid = await there(true)
     const self = await openProcess(node)
     self.link(pid)
@@ -147,7 +147,7 @@ describeOtp('processes', (release) => {
     expect(reasons).toBe('{true,<<"no such sensor">>,"otp.test.ts",{messages,[]}}')
   })
 
-  it('trapping exits get exit/2 from there as messages, but for kill', async () => {
+  it('that trap exits receive exit/2 from Erlang as messages, except for kill', async () => {
     const self = await openProcess(node, { trapExit: true })
     await bring(self.pid)
     expect(await erl.eval('receive {pid, P} -> exit(P, normal), exit(P, boom), put(p, P), ok end')).toBe('ok')
@@ -161,7 +161,7 @@ describeOtp('processes', (release) => {
     ).toBe('killed')
   })
 
-  it('have aliases that work from there', async () => {
+  it('have aliases that work from Erlang', async () => {
     const self = await openProcess(node)
     const alias = self.alias({ once: true })
     await bring(self.pid)

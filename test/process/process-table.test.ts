@@ -20,14 +20,14 @@ function start(table: ProcessTable): LocalProcess {
   return new LocalProcess(table, {})
 }
 
-describe('the table of processes', () => {
+describe('the process table', () => {
   let table: ProcessTable
 
   beforeEach(() => {
     table = make()
   })
 
-  it('finds every living process by its pid, however many there are', () => {
+  it('finds every live process by its pid, however many there are', () => {
     const processes = Array.from({ length: 5_000 }, () => start(table))
     for (const process of processes) {
       expect(table.find(process.pid)).toBe(process)
@@ -37,7 +37,7 @@ describe('the table of processes', () => {
     expect([...table.processes]).toEqual(processes)
   })
 
-  it('forgets a process that ended, and keeps the others', () => {
+  it('removes an exited process without affecting other processes', () => {
     const processes = Array.from({ length: 1_000 }, () => start(table))
     for (const [index, process] of processes.entries()) if (index % 3 === 0) process.end(normal)
     for (const [index, process] of processes.entries()) {
@@ -47,7 +47,7 @@ describe('the table of processes', () => {
     expect([...table.processes]).toHaveLength(666)
   })
 
-  it('does not give the pid of a process that ended to the next ones', () => {
+  it('does not reuse the pid of an exited process', () => {
     const seen = new Set<string>()
     for (let count = 0; count < 10_000; count++) {
       const process = start(table)
@@ -58,19 +58,19 @@ describe('the table of processes', () => {
     expect(table.size).toBe(0)
   })
 
-  it('finds nothing under ids that share the slot of a living process', () => {
+  it('finds nothing for ids that share a slot with a live process', () => {
     const { pid } = start(table)
     for (let power = 4; power < 28; power++) expect(table.at(pid.id + 2 ** power, pid.serial, 7)).toBeUndefined()
   })
 
-  it('finds nothing under another serial, creation or node', () => {
+  it('finds nothing for a different serial, creation or node', () => {
     const { pid } = start(table)
     expect(table.find(new Pid(router.nodeAtom, pid.id, pid.serial + 1, 7))).toBeUndefined()
     expect(table.find(new Pid(router.nodeAtom, pid.id, pid.serial, 8))).toBeUndefined()
     expect(table.find(new Pid('b@host', pid.id, pid.serial, 7))).toBeUndefined()
   })
 
-  it('counts the serial on when all ids had their turn, and leaves out those still in use', () => {
+  it('increments the serial when ids wrap around, and skips ids that are still in use', () => {
     table = make(lastId - 1)
     const pids = Array.from({ length: 4 }, () => start(table).pid)
     expect(pids.map(({ id, serial }) => [id, serial])).toEqual([
@@ -82,7 +82,7 @@ describe('the table of processes', () => {
     for (const pid of pids) expect(table.find(pid)?.pid).toBe(pid)
   })
 
-  it('goes round and round among long-lived processes without losing one', () => {
+  it('cycles through its slots without losing long-lived processes', () => {
     table = make(lastId - 2_000)
     const kept = new Set<LocalProcess>()
     for (let count = 0; count < 20_000; count++) {

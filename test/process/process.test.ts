@@ -60,7 +60,7 @@ describe('a process', () => {
     expect(await Promise.all(seen)).toEqual(['first', 'second'])
   })
 
-  it('gets the very object a local sender sent', async () => {
+  it('receives the same object that a local sender sent', async () => {
     const { system } = one()
     const message = tuple(atom('temperature'), 42)
     const got = new Promise<Term>((resolve) => {
@@ -70,7 +70,7 @@ describe('a process', () => {
     expect(await got).toBe(message)
   })
 
-  it('counts as terminated immediately when it is killed', async () => {
+  it('is considered dead as soon as it is killed', async () => {
     const { system } = one()
     const self = await within(system, { name: 'victim' })
     const receiving = self.receive((m) => m === 'never')
@@ -90,7 +90,7 @@ describe('a process', () => {
     expect(system.counts.references).toBe(0)
   })
 
-  it('ends its loop and lets the code after it run when it is killed', async () => {
+  it('leaves its loop and runs the code after the loop when it is killed', async () => {
     const { system } = one()
     let after: unknown
     const done = new Promise<void>((resolve) => {
@@ -105,7 +105,7 @@ describe('a process', () => {
     expect(after).toMatchObject({ code: 'ERR_EXIT', reason: KILLED })
   })
 
-  it('sends nothing any more when it has ended, and a timer it left behind does not end the program', async () => {
+  it('sends nothing after it exits, and a leftover timer does not crash the application', async () => {
     const { system } = one()
     const self = await within(system)
     const other = await within(system)
@@ -134,7 +134,7 @@ describe('a process', () => {
     expect(system.isAlive(other.pid)).toBe(true)
   })
 
-  it('has a signal that is aborted already when it is first asked for after the end', async () => {
+  it('has an aborted signal if the signal is first accessed after the exit', async () => {
     const node = one()
     const self = await within(node.system)
     node.system.exit(self.pid, BOOM)
@@ -142,7 +142,7 @@ describe('a process', () => {
     expect(self.signal.reason).toMatchObject({ reason: BOOM })
   })
 
-  it('causes no unhandled rejection when it ends with receives that nothing awaits', async () => {
+  it('causes no unhandled rejection when it exits with unawaited receives', async () => {
     const node = one()
     const unhandled: unknown[] = []
     const note = (error: unknown): void => void unhandled.push(error)
@@ -159,7 +159,7 @@ describe('a process', () => {
     expect(unhandled).toEqual([])
   })
 
-  it('never runs when it is killed before it started', async () => {
+  it('never runs if it is killed before it starts', async () => {
     const { system } = one()
     let ran = false
     const pid = system.spawn(() => {
@@ -183,7 +183,7 @@ describe('a process', () => {
     expect(node.log.messages('error')[0]).toContain('mailbox is full')
   })
 
-  it('drops and counts what does not fit when it asked for that', async () => {
+  it('drops and counts overflowing messages with overflow: drop', async () => {
     const node = one({ mailboxMessages: 3, mailboxBytes: 1000 })
     const self = await within(node.system, { overflow: 'drop' })
     for (let i = 0; i < 6; i++) node.system.send(self.pid, i)
@@ -191,7 +191,7 @@ describe('a process', () => {
     expect(node.log.messages('warn')).toHaveLength(1)
   })
 
-  it('shows the length of its mailbox, to itself and outside', async () => {
+  it('reports its mailbox length to itself and to outside code', async () => {
     const network = new FakeNetwork()
     const [a, b] = [network.node('a@host'), network.node('b@host')]
     const self = await within(a.system, { name: 'slow', trapExit: true })
@@ -216,7 +216,7 @@ describe('a process', () => {
     expect([a.system.list(), a.system.info(self.pid)]).toEqual([[], undefined])
   })
 
-  it('shows what ties it to others, and what kind it is', async () => {
+  it('reports its links, monitors and kind', async () => {
     const node = one()
     const other = await within(node.system)
     const self = await within(node.system)
@@ -230,7 +230,7 @@ describe('a process', () => {
     expect(kinds).toEqual(['server', 'supervisor', 'service'])
   })
 
-  it('is found among many when its mailbox is the longest', async () => {
+  it('tops a survey of many processes if its mailbox is the longest', async () => {
     const node = one()
     for (let i = 0; i < 100; i++) {
       const { pid } = await within(node.system)
@@ -244,7 +244,7 @@ describe('a process', () => {
     expect(node.system.survey({ top: 1000, scan: 1000 }).top).toHaveLength(node.system.counts.processes)
   })
 
-  it('refuses unknown options', () => {
+  it('rejects unknown options', () => {
     const { system } = one()
     expect(() => system.spawn(idle, { nam: 'x' } as SpawnOptions)).toThrow(/did you mean name/)
     expect(() => system.spawn(idle, { trapExit: 1 as unknown as boolean })).toThrow(/trapExit/)
@@ -253,15 +253,15 @@ describe('a process', () => {
   })
 })
 
-describe('the reason a process ends with', () => {
-  it('is normal when its body returns, also without a promise', async () => {
+describe("a process's exit reason", () => {
+  it('is normal when the body returns, even synchronously', async () => {
     const { system } = one()
     const ended = await observer(system)
     const pids = [system.spawn(() => 5), system.spawn(async () => 5)]
     expect(await Promise.all(pids.map((pid) => ended(pid)))).toEqual([NORMAL, NORMAL])
   })
 
-  it('is what it gave to exit, and nothing is logged', async () => {
+  it('is the argument of exit, and nothing is logged', async () => {
     const node = one()
     const ended = await observer(node.system)
     const pid = node.system.spawn((self) => self.exit(tuple(atom('shutdown'), 1)))
@@ -269,7 +269,7 @@ describe('the reason a process ends with', () => {
     expect(node.log.lines).toEqual([])
   })
 
-  it('goes on when it caught its own exit, as in Erlang', async () => {
+  it('is unaffected by an exit that the process catches, as in Erlang', async () => {
     const { system } = one()
     const ended = await observer(system)
     const pid = system.spawn((self) => {
@@ -299,7 +299,7 @@ describe('the reason a process ends with', () => {
     expect(node.log.messages('error')).toEqual([`process ${pid} (worker) ended by TypeError: no such sensor`])
   })
 
-  it('is {nocatch, Value} when it throws no error', async () => {
+  it('is {nocatch, Value} when it throws a non-error value', async () => {
     const { system } = one()
     const ended = await observer(system)
     const pid = system.spawn(() => {
@@ -308,7 +308,7 @@ describe('the reason a process ends with', () => {
     expect(await ended(pid)).toEqual(tuple(tuple(atom('nocatch'), tuple(atom('a'), 1)), []))
   })
 
-  it('is that of OTP when a failed call was not caught', async () => {
+  it("matches OTP's for an uncaught call failure", async () => {
     const { system } = one()
     const ended = await observer(system)
     const pid = system.spawn((self) => self.call('nobody', 1))
@@ -317,7 +317,7 @@ describe('the reason a process ends with', () => {
     )
   })
 
-  it('holds only terms, whatever was thrown', () => {
+  it('contains only valid terms, regardless of what was thrown', () => {
     for (const [thrown, expected] of [
       [Number.NaN, 'NaN'],
       [null, null],
@@ -363,7 +363,7 @@ describe('an exit signal', () => {
     expect(exitEffect(source, reason, trapping, itself)).toBe(effect)
   })
 
-  it('comes as a message to a process that traps exits', async () => {
+  it('arrives as a message if the process traps exits', async () => {
     const node = one()
     const ended = await observer(node.system)
     const got: Term[] = []
@@ -379,7 +379,7 @@ describe('an exit signal', () => {
     expect(got).toEqual([tuple(EXIT, node.system.pid, NORMAL), tuple(EXIT, node.system.pid, BOOM)])
   })
 
-  it('that a process sends to itself ends it', async () => {
+  it('terminates a process that sends it to itself', async () => {
     const { system } = one()
     const ended = await observer(system)
     const pid = system.spawn(async (self) => {
@@ -389,7 +389,7 @@ describe('an exit signal', () => {
     expect(await ended(pid)).toBe(NORMAL)
   })
 
-  it('does nothing to a process that is not there, nor to the pid of code outside', async () => {
+  it('has no effect on a nonexistent process, or on the pid that represents outside code', async () => {
     const { system } = one()
     const ended = await observer(system)
     const pid = system.spawn(() => {})
@@ -401,7 +401,7 @@ describe('an exit signal', () => {
 })
 
 describe('a registered name', () => {
-  it('belongs to one process, is found, and is free when the process ends', async () => {
+  it('belongs to one process, can be looked up, and is released when the process exits', async () => {
     const { system } = one()
     const pid = system.spawn(idle, { name: 'sink' })
     const other = system.spawn(idle)
@@ -419,7 +419,7 @@ describe('a registered name', () => {
     expect(system.isAlive(other)).toBe(true)
   })
 
-  it('is refused for what is no living process of this node, and when it is no name', async () => {
+  it('is rejected if it is invalid, or if the target is not a live local process', async () => {
     const { system } = one()
     const ended = await observer(system)
     const pid = system.spawn(() => {})
@@ -433,7 +433,7 @@ describe('a registered name', () => {
     }
   })
 
-  it('that is not registered: a bare one throws as in Erlang, one with a node does not, nor does a cast', () => {
+  it('that does not exist throws for a bare name as in Erlang, but not with a node or in a cast', () => {
     const { system } = one()
     expect(() => system.send('nobody', 1)).toThrow(expect.objectContaining({ code: 'ERR_NOPROC' }))
     expect(system.send({ name: 'nobody', node: 'a@host' }, 1)).toBe(true)
@@ -442,7 +442,7 @@ describe('a registered name', () => {
 })
 
 describe('an alias', () => {
-  it('is an address of its process until it is taken away', async () => {
+  it('delivers to its process until it is removed', async () => {
     const node = one()
     const self = await within(node.system, { overflow: 'drop' })
     const alias = self.alias()
@@ -463,8 +463,8 @@ describe('an alias', () => {
   })
 })
 
-describe('the end of a node', () => {
-  it('ends every process, and refuses new ones', async () => {
+describe('closing a node', () => {
+  it('terminates every process, and rejects new ones', async () => {
     const { system } = one()
     const self = await within(system, { trapExit: true })
     const call = system.call(self.pid, 1)

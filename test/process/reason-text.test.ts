@@ -8,7 +8,7 @@ const STACK = '[{\'Elixir.Shop\',handle_call,3,[{file,"lib/shop.ex"},{line,7}]}]
 /** The text for a reason given in Erlang syntax. */
 const text = (source: string) => reasonText(parse(source))
 
-describe('an exit reason reads as', () => {
+describe('an exit reason is formatted as', () => {
   it.each([
     [
       "{#{'__struct__' => 'Elixir.RuntimeError','__exception__' => true,message => <<\"out of stock\">>},STACK}",
@@ -23,7 +23,7 @@ describe('an exit reason reads as', () => {
       "#{'__struct__' => 'Elixir.ErlangError','__exception__' => true,original => {badmatch,1}}",
       'badmatch: no match of right hand side value 1',
     ],
-  ])('what an exception of Elixir says: %s', (source, expected) => {
+  ])('the message of an Elixir exception: %s', (source, expected) => {
     expect(text(source.replace('STACK', STACK))).toBe(expected)
   })
 
@@ -56,7 +56,7 @@ describe('an exit reason reads as', () => {
       '{shutdown,{failed_to_start_child,<<"a">>,{{badmatch,1},STACK}}}',
       'shutdown: child <<"a">> failed to start: badmatch: no match of right hand side value 1',
     ],
-  ])('what was passed on: %s', (source, expected) => {
+  ])('the wrapped reason: %s', (source, expected) => {
     expect(text(source.replace('STACK', STACK))).toBe(expected)
   })
 
@@ -64,20 +64,20 @@ describe('an exit reason reads as', () => {
     expect(reasonText(exitReasonOf(new TypeError('no such sensor')))).toBe('TypeError: no such sensor')
   })
 
-  it('itself when it is of no known kind, with the text of crashes in it', () => {
+  it('a plain term if its kind is unknown, with any nested crashes explained', () => {
     for (const source of ['killed', '{bad,<<"x">>}', '#{a => 1}', '[1,2]', '{bad,[]}', '{undef,x}', 'badarg']) {
       expect(text(source)).toBe(source)
     }
     expect(text(`{lost,{{badmatch,1},${STACK}}}`)).toBe('{lost,badmatch: no match of right hand side value 1}')
   })
 
-  it('the same whatever maps and binaries are decoded as', () => {
+  it('the same text regardless of how maps and binaries are decoded', () => {
     const fields = { __struct__: atom('Elixir.RuntimeError'), __exception__: true, message: 'out of stock' }
     const options: DecodeOptions[] = [{ maps: 'map' }, { maps: 'object' }, { binaries: 'bytes' }]
     for (const given of options) expect(reasonText(decode(encode(fields), given))).toBe('RuntimeError: out of stock')
   })
 
-  it('a text that is bounded and commands no terminal, however large and deep the reason is', () => {
+  it('a bounded, terminal-safe string, however large and deep the reason is', () => {
     const exception = { __struct__: atom('Elixir.E'), __exception__: true, message: `\u001b[2J${'x'.repeat(10_000)}` }
     expect(reasonText(exception)).toMatch(/^E: ·\[2Jx+…$/)
     expect(reasonText(exception)).toHaveLength(500)

@@ -4,7 +4,7 @@ import { Reference } from '../../src/term/identifiers.ts'
 
 const ref = (...words: number[]) => new Reference('b@host', words, 1)
 
-it('finds entries by equal references, not by the same object', () => {
+it('finds entries by reference value, not by object identity', () => {
   const map = new ReferenceMap<string>()
   map.add(ref(1, 2, 3), 'a')
   map.add(ref(5, 6), 'b')
@@ -21,7 +21,7 @@ it('finds entries by equal references, not by the same object', () => {
   expect(map.size).toBe(1)
 })
 
-it('keeps references apart that a peer chose to collide', () => {
+it('distinguishes references that a peer crafted to collide', () => {
   const map = new ReferenceMap<number>()
   for (let i = 0; i < 10_000; i++) map.add(ref(1, 2, i), i)
   expect(map.size).toBe(10_000)

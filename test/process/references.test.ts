@@ -11,12 +11,12 @@ class Use implements ReferenceUse {
   }
 }
 
-it('finds what each reference in use stands for, and nothing for one that was dropped', () => {
+it('finds the use of each live reference, and nothing for a dropped reference', () => {
   const references = new References(atom('a@host'), 1, 5)
   const kept: Use[] = []
   const dropped: Use[] = []
-  // Most references are short-lived, like those of calls. Some stay, so that their places are taken when the counter
-  // comes around.
+  // Most references are short-lived, as for calls. Some are kept, so that their slots are occupied when the counter
+  // wraps around.
   for (let i = 0; i < 20_000; i++) {
     const use = new Use(references)
     if (i % 50 === 0) kept.push(use)

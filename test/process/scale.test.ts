@@ -10,7 +10,7 @@ import { FakeNetwork, type FakeNode } from './network.ts'
 setFlagsFromString('--expose-gc')
 const collect: () => void = runInNewContext('gc')
 
-/** Reads messages until the process ends. */
+/** Reads messages until the process exits. */
 async function drain(self: Process): Promise<void> {
   for await (const _ of self);
 }
@@ -29,7 +29,7 @@ async function heapBytes(): Promise<number> {
 /** Tolerance for changes in heap size: 140 bytes per process. */
 const waver = 4 * 2 ** 20
 
-describe('very many processes', () => {
+describe('large numbers of processes', () => {
   let node: FakeNode
   let system: ProcessSystem
 
@@ -63,7 +63,7 @@ describe('very many processes', () => {
         await self.receive()
       },
     ],
-  ])('leave nothing when they %s', async (_how, body) => {
+  ])('leak nothing when they %s', async (_how, body) => {
     await comeAndGo(1_000, body)
     const before = await heapBytes()
     await comeAndGo(30_000, body)
@@ -73,7 +73,7 @@ describe('very many processes', () => {
     expect((await heapBytes()) - before).toBeLessThan(waver)
   })
 
-  it('a process that does not read ends after a million messages, and its mailbox goes with it', async () => {
+  it('a process that never reads exits after a million messages, and its mailbox is freed', async () => {
     const before = await heapBytes()
     const reasons: unknown[] = []
     let paused = system.pid

@@ -21,8 +21,8 @@ beforeEach(() => {
   b = network.node('b@host')
 })
 
-describe('the timeout of a GenServer', () => {
-  /** Handlers of a server. A cast sets the timeout in ms, and `infos` collects the messages of `handleInfo`. */
+describe("a GenServer's idle timeout", () => {
+  /** Server handlers. A cast sets the timeout in ms, and `infos` collects the messages passed to `handleInfo`. */
   function idler(infos: Term[], more: object = {}) {
     return {
       handleCast: (ms: Term, self: ServerProcess) => self.timeout(ms as number),
@@ -32,7 +32,7 @@ describe('the timeout of a GenServer', () => {
     }
   }
 
-  it('comes as a message when no other comes in time, once', async () => {
+  it('is delivered once, if no other message arrives in time', async () => {
     const infos: Term[] = []
     const server = await a.system.start(idler(infos))
     server.cast(100)
@@ -49,7 +49,7 @@ describe('the timeout of a GenServer', () => {
     expect(a.clock.pending).toBe(0)
   })
 
-  it('is taken away by any message', async () => {
+  it('is canceled by any message', async () => {
     const infos: Term[] = []
     const server = await a.system.start(idler(infos))
     server.cast(100)
@@ -64,7 +64,7 @@ describe('the timeout of a GenServer', () => {
     expect(infos).toEqual(['hello'])
   })
 
-  it('does not begin while a handler runs, nor comes before a message that waits', async () => {
+  it('does not start while a handler is running, and never overtakes a queued message', async () => {
     const infos: Term[] = []
     let open = (): void => {}
     const opened = new Promise<void>((resolve) => {
@@ -86,7 +86,7 @@ describe('the timeout of a GenServer', () => {
     expect(infos).toEqual(['first'])
   })
 
-  it('can be set in init, with a message of its own, and goes with Infinity and with the server', async () => {
+  it('can be set in init with a custom message, and is canceled by Infinity and on exit', async () => {
     const infos: Term[] = []
     class Idler extends GenServer {
       override init() {
@@ -114,7 +114,7 @@ describe('the timeout of a GenServer', () => {
     expect(a.clock.pending).toBe(0)
   })
 
-  it('is not disturbed by sys, and waits for the continuation', async () => {
+  it('is not reset by sys requests, and waits for handleContinue', async () => {
     const infos: Term[] = []
     const server = await a.system.start(
       idler(infos, {
@@ -147,8 +147,8 @@ describe('the timeout of a GenServer', () => {
   })
 })
 
-describe('the parent of a GenServer', () => {
-  it('that traps exits is itself, as in OTP after start: its own exit signal stops it in good order', async () => {
+describe("a GenServer's parent", () => {
+  it('is the server itself by default, as in OTP, so a trapped exit signal from itself stops it gracefully', async () => {
     const ends: Term[] = []
     const source = {
       handleCast: (_message: Term, self: ServerProcess) => self.exit(self.pid, atom('enough')),
@@ -186,7 +186,7 @@ describe('a reply that cannot be sent because of its caller', () => {
     expect(await asker.call(server.pid, 1)).toBe('reply')
     expect(asker.mailboxLength).toBe(0)
     const said = a.log.messages('debug').map((line) => line.slice(line.indexOf('cannot')))
-    const [notEncoded, tooMany] = ['a function is no term', 'too many atoms'].map(
+    const [notEncoded, tooMany] = ['a function is not a valid term', 'too many atoms'].map(
       (why) => `cannot reply to ${asker.pid}: ${why}`,
     )
     expect(said).toEqual([notEncoded, notEncoded, tooMany, tooMany])
@@ -225,7 +225,7 @@ describe('sys', () => {
     }
   }
 
-  it('gets the public fields as state, with a description of what is no term', async () => {
+  it('gets the public fields as the state, with descriptions in place of invalid terms', async () => {
     const server = await a.system.start(Holder)
     const fields = { label: 'x', count: 1, pool: 'an instance of Map', when: 'an instance of Date' }
     expect(await ask(server, atom('get_state'))).toEqual(tuple(OK, fields))
@@ -251,7 +251,7 @@ describe('sys', () => {
     expect(await throwing.call(1)).toBe(1)
   })
 
-  it('gets the status in the form observer reads', async () => {
+  it('gets the status in the format that observer expects', async () => {
     const server = await a.system.start({ formatStatus: () => 'S' }, { name: 'x' })
     const status = (await ask(server, atom('get_status'))) as Tuple
     expect(String(status)).toContain('{module,gen_server},[[],running,')
@@ -283,7 +283,7 @@ describe('sys', () => {
     expect(await ask(server, atom('resume'))).toBe(OK)
   })
 
-  it('finds its messages among those that wait when it suspends', async () => {
+  it('finds system messages that were already queued when the server was suspended', async () => {
     let open = (): void => {}
     const opened = new Promise<void>((resolve) => {
       open = resolve
@@ -333,7 +333,7 @@ describe('sys', () => {
     ['replace_state', tuple(atom('replace_state'), 'fun')],
     ['change_code', tuple(atom('change_code'), 1, 2, 3)],
     ['anything else', [1, 2]],
-  ])('hears that %s is not known', async (_title, request) => {
+  ])('gets an error for %s', async (_title, request) => {
     const server = await a.system.start({ handleCall: () => 1 })
     expect(await ask(server, request)).toEqual(tuple(ERROR, tuple(atom('unknown_system_msg'), request)))
     await ask(server, atom('suspend'))

@@ -14,7 +14,7 @@ const KILL = atom('kill')
 const SHUTDOWN = atom('shutdown')
 
 let a: FakeNode
-/** The starts and ends of children, in order. */
+/** The start and stop events of children, in order. */
 let events: string[]
 
 beforeEach(() => {
@@ -22,7 +22,7 @@ beforeEach(() => {
   events = []
 })
 
-/** A server that records its start and its clean end. */
+/** A server that records when it starts and when it stops cleanly. */
 function worker(id: string, more: Partial<ChildSpec> = {}): ChildSpec {
   const server = () => ({
     init: () => void events.push(`+${id}`),
@@ -37,7 +37,7 @@ async function pidOf(supervisor: Supervisor, id: string): Promise<Pid | undefine
   return (await supervisor.whichChildren()).find((child) => child.id === id)?.pid
 }
 
-/** Ends a child, and waits until the supervisor has handled that. */
+/** Terminates a child, and waits until the supervisor has handled the exit. */
 async function crash(supervisor: Supervisor, id: string, reason: Term = KILL): Promise<void> {
   const pid = (await pidOf(supervisor, id)) as Pid
   a.system.exit(pid, reason)
@@ -46,7 +46,7 @@ async function crash(supervisor: Supervisor, id: string, reason: Term = KILL): P
 }
 
 describe('a supervisor', () => {
-  it('starts its children in order and ends them in the reverse', async () => {
+  it('starts its children in order and stops them in reverse order', async () => {
     const supervisor = await a.system.supervise({ name: 'app', children: ['a', 'b', 'c'].map((id) => worker(id)) })
     expect(events).toEqual(['+a', '+b', '+c'])
     expect((await supervisor.whichChildren()).map(({ id, type }) => [id, type])).toEqual([
@@ -64,7 +64,7 @@ describe('a supervisor', () => {
     expect(a.log.messages('error')).toEqual([])
   })
 
-  it('keeps servers, processes, supervisors and whatever can be closed', async () => {
+  it('supervises servers, processes, supervisors and closable resources', async () => {
     class Named extends GenServer<number, number> {
       override handleCall(request: number) {
         return request + 1
@@ -90,7 +90,7 @@ describe('a supervisor', () => {
     expect(a.system.counts.processes).toBe(0)
   })
 
-  it('restarts one for one, and logs the child, the reason and the count', async () => {
+  it('restarts only the failed child with one_for_one, and logs the child, the reason and the count', async () => {
     const supervisor = await a.system.supervise({ name: 'app', children: [worker('a'), worker('b')] })
     const before = await pidOf(supervisor, 'a')
     await crash(supervisor, 'a', KILL)
@@ -102,7 +102,7 @@ describe('a supervisor', () => {
     expect((await supervisor.whichChildren()).map(({ id }) => id)).toEqual(['b', 'a'])
   })
 
-  it('restarts all for one, in order', async () => {
+  it('restarts all children in order with one_for_all', async () => {
     const children = [worker('a'), worker('b'), worker('t', { restart: 'temporary' }), worker('c')]
     const supervisor = await a.system.supervise({ strategy: 'one_for_all', children })
     events = []
@@ -111,7 +111,7 @@ describe('a supervisor', () => {
     expect(await supervisor.countChildren()).toMatchObject({ specs: 3, active: 3 })
   })
 
-  it('restarts the rest for one, in order', async () => {
+  it('restarts the failed child and later children in order with rest_for_one', async () => {
     const children = ['a', 'b', 'c', 'd'].map((id) => worker(id))
     const supervisor = await a.system.supervise({ strategy: 'rest_for_one', children })
     events = []
@@ -139,14 +139,14 @@ describe('a supervisor', () => {
     expect(a.log.messages('error')).toHaveLength(again || reason === 'boom' ? 1 : 0)
   })
 
-  it('does not restart what ended with {shutdown, _} when that is transient', async () => {
+  it('does not restart a transient child that exits with {shutdown, _}', async () => {
     const process = (self: Process) => self.exit(tuple(SHUTDOWN, 'enough'))
     const supervisor = await a.system.supervise({ children: [{ id: 'a', process, restart: 'transient' }] })
     await settled()
     expect(await supervisor.whichChildren()).toEqual([{ id: 'a', pid: undefined, restarting: false, type: 'worker' }])
   })
 
-  it('gives up with shutdown when there are too many restarts, and ends its children', async () => {
+  it('gives up with shutdown after too many restarts, and stops its children', async () => {
     const children = [worker('a'), worker('b')]
     const supervisor = await a.system.supervise({ name: 'app', maxRestarts: 2, maxSeconds: 10, children })
     const ended = (await observer(a.system))(supervisor.pid)
@@ -155,7 +155,7 @@ describe('a supervisor', () => {
       a.clock.advance(ms)
       await crash(supervisor, 'a')
     }
-    // When the third restart came, the first was more than 10 s ago.
+    // By the third restart, the first one is more than 10 s old.
     expect(events).toEqual(['+a', '+a', '+a'])
     const last = await pidOf(supervisor, 'a')
     a.system.exit(last as Pid, KILL)
@@ -169,14 +169,14 @@ describe('a supervisor', () => {
     const [failure, ...others] = a.system.failures.current(a.clock.now())
     expect(others).toEqual([])
     expect(failure).toMatchObject({ supervisor: 'app', child: 'a', reason: 'killed', crashes: 4, gaveUp: true })
-    // It stays, unless the supervisor is started again.
+    // The failure stays listed until the supervisor is started again.
     a.clock.advance(3_600_000)
     expect(a.system.failures.current(a.clock.now())).toHaveLength(1)
     await a.system.supervise({ name: 'app' })
     expect(a.system.failures.current(a.clock.now())).toEqual([])
   })
 
-  it('takes restarts that fail for restarts, and tries again without stopping the program', async () => {
+  it('counts failed restarts toward the limit, and retries without blocking the event loop', async () => {
     let fails = 0
     const server = () => ({
       init() {
@@ -204,26 +204,31 @@ describe('a supervisor', () => {
     expect(await ended).toBe(SHUTDOWN)
   })
 
-  it.each(['one_for_all', 'rest_for_one'] as const)('goes on %s where a restart failed', async (strategy) => {
-    let fails = 0
-    const fragile = () => ({
-      init() {
-        if (fails-- > 0) throw new Error('not yet')
-        events.push('+b')
-      },
-      terminate: () => void events.push('-b'),
-    })
-    const children = [worker('a'), { id: 'b', server: fragile, trapExit: true }, worker('c')]
-    const supervisor = await a.system.supervise({ strategy, maxRestarts: 3, children })
-    events = []
-    fails = 1
-    await crash(supervisor, 'b')
-    await until(() => events.at(-1) === '+c')
-    expect(events).toEqual(strategy === 'one_for_all' ? ['-c', '-a', '+a', '-a', '+a', '+b', '+c'] : ['-c', '+b', '+c'])
-    expect(await supervisor.countChildren()).toMatchObject({ active: 3 })
-  })
+  it.each(['one_for_all', 'rest_for_one'] as const)(
+    'resumes a %s restart at the child that failed to start',
+    async (strategy) => {
+      let fails = 0
+      const fragile = () => ({
+        init() {
+          if (fails-- > 0) throw new Error('not yet')
+          events.push('+b')
+        },
+        terminate: () => void events.push('-b'),
+      })
+      const children = [worker('a'), { id: 'b', server: fragile, trapExit: true }, worker('c')]
+      const supervisor = await a.system.supervise({ strategy, maxRestarts: 3, children })
+      events = []
+      fails = 1
+      await crash(supervisor, 'b')
+      await until(() => events.at(-1) === '+c')
+      expect(events).toEqual(
+        strategy === 'one_for_all' ? ['-c', '-a', '+a', '-a', '+a', '+b', '+c'] : ['-c', '+b', '+c'],
+      )
+      expect(await supervisor.countChildren()).toMatchObject({ active: 3 })
+    },
+  )
 
-  it('that cannot start a child ends those it has started and says which it was', async () => {
+  it('stops the started children if a child fails to start, and reports which child failed', async () => {
     const failing: ChildSpec = {
       id: 'b',
       server: () => ({
@@ -244,7 +249,7 @@ describe('a supervisor', () => {
     expect(a.system.counts).toMatchObject({ processes: 0, names: 0 })
   })
 
-  it('starts, ends, restarts and deletes children while it runs', async () => {
+  it('starts, stops, restarts and deletes children at runtime', async () => {
     const supervisor = await a.system.supervise()
     const pid = await supervisor.startChild(worker('a'))
     expect(await a.system.call(pid, 'hello')).toBe('hello')
@@ -270,7 +275,7 @@ describe('a supervisor', () => {
     expect(a.log.messages('error')).toEqual([])
   })
 
-  it('that is asked to start a child which fails to rejects, does not keep it, and lives on', async () => {
+  it('rejects startChild if the child fails to start, discards the child, and keeps running', async () => {
     const supervisor = await a.system.supervise()
     const failing = { id: 'a', server: () => ({ init: () => Promise.reject(new Error('no')) }) }
     await expect(supervisor.startChild(failing)).rejects.toMatchObject({ cause: { message: 'no' } })
@@ -282,7 +287,7 @@ describe('a supervisor', () => {
     expect(a.log.lines).toEqual([])
   })
 
-  it('identifies children without an id by their pid, and removes them when they have ended', async () => {
+  it('identifies children without an id by their pid, and removes them after they exit', async () => {
     const supervisor = await a.system.supervise()
     const { id: _, ...anonymous } = worker('x')
     const pids = [await supervisor.startChild(anonymous), await supervisor.startChild(anonymous)] as const
@@ -300,7 +305,7 @@ describe('a supervisor', () => {
     expect(await supervisor.countChildren()).toMatchObject({ specs: 1, active: 1 })
   })
 
-  it('kills what does not end in time', async () => {
+  it('kills children that do not stop in time', async () => {
     const stubborn: ChildSpec = { id: 'stubborn', process: idle, trapExit: true, shutdown: 1000 }
     const stuck: ChildSpec = {
       id: 'stuck',
@@ -328,7 +333,7 @@ describe('a supervisor', () => {
     expect(a.clock.pending).toBe(0)
   })
 
-  it('ends children that do not trap exits immediately, without terminate, as OTP does', async () => {
+  it('stops children that do not trap exits immediately, without terminate, as OTP does', async () => {
     const supervisor = await a.system.supervise({ children: [worker('a', { trapExit: false })] })
     await supervisor.close()
     expect(events).toEqual(['+a'])
@@ -345,7 +350,7 @@ describe('a supervisor', () => {
     expect(events).toEqual(['+a', '-a'])
   })
 
-  it('takes its children with it when it is killed', async () => {
+  it('takes its children down when it is killed', async () => {
     const supervisor = await a.system.supervise({
       children: [
         worker('a'),
@@ -360,7 +365,7 @@ describe('a supervisor', () => {
     expect(events.toSorted()).toEqual(['-a', '-leaf', 'closed'])
   })
 
-  it('that is killed while a child starts takes that with it, too', async () => {
+  it('takes down a child that is still starting when it is killed', async () => {
     const starting = a.system.supervise({
       name: 'app',
       children: [worker('a'), { id: 'b', server: { init: () => new Promise<void>(() => {}) } }],
@@ -372,7 +377,7 @@ describe('a supervisor', () => {
     expect(events).toEqual(['+a', '-a'])
   })
 
-  it('is restarted with its children by the one above it', async () => {
+  it('is restarted by its parent supervisor, along with its children', async () => {
     const inner: SupervisorOptions = { name: 'inner', maxRestarts: 0, children: [worker('a'), worker('b')] }
     const top = await a.system.supervise({ name: 'top', children: [{ id: 'inner', supervisor: inner }] })
     const before = await pidOf(top, 'inner')
@@ -385,7 +390,7 @@ describe('a supervisor', () => {
     expect(a.log.messages('error').at(-1)).toBe(
       `supervisor top: child inner (${before}) ended: shutdown; restarting it (1 of 3 restarts allowed in 5 s)`,
     )
-    // Of the two, only the one above matters, with the cause below.
+    // Only the parent's failure is listed, with the inner child's reason as its cause.
     const failures = a.system.failures.current(a.clock.now())
     expect(failures.filter(({ gaveUp }) => gaveUp)).toEqual([])
     expect(failures).toContainEqual(expect.objectContaining({ supervisor: 'top', child: 'inner', reason: 'killed' }))
@@ -393,7 +398,7 @@ describe('a supervisor', () => {
     expect(a.system.failures.current(a.clock.now())).toEqual([])
   })
 
-  it('ignores exit signals and messages of strangers', async () => {
+  it('ignores exit signals and messages from unrelated processes', async () => {
     const supervisor = await a.system.supervise({ name: 'app', children: [worker('a')] })
     const child = (await pidOf(supervisor, 'a')) as Pid
     const stranger = await within(a.system)
@@ -429,7 +434,7 @@ describe('a supervisor', () => {
     expect(events.slice(1)).toEqual(ends.length > 0 ? ends : ['-a', '-c'])
   })
 
-  it('is closed with its node: children in order, restarts no more', async () => {
+  it('stops its children in order when the node closes, without restarting them', async () => {
     await a.system.supervise({
       children: [worker('a'), { id: 'p', process: idle }, { id: 'inner', supervisor: { children: [worker('leaf')] } }],
     })
@@ -440,7 +445,7 @@ describe('a supervisor', () => {
     expect(a.system.counts).toEqual({ processes: 0, names: 0, references: 0, peers: 0 })
   })
 
-  it('is no server that just has a name', async () => {
+  it('is not confused with a plain registered server', async () => {
     await a.system.start({}, { name: 'server' })
     for (const of of ['server', 'nobody', a.system.pid]) {
       expect(() => a.system.supervisor(of)).toThrow(expect.objectContaining({ code: 'ERR_NOPROC' }))
@@ -448,8 +453,8 @@ describe('a supervisor', () => {
   })
 })
 
-describe('a closable thing under a supervisor', () => {
-  it('is restarted when it says that it ended or failed, and closed before that', async () => {
+describe('a supervised resource', () => {
+  it('is closed and restarted when it reports that it stopped or failed', async () => {
     const ends: { resolve: () => void; reject: (error: Error) => void }[] = []
     const start = () => {
       const ended = new Promise<void>((resolve, reject) => ends.push({ resolve, reject }))
@@ -470,7 +475,7 @@ describe('a closable thing under a supervisor', () => {
     expect(events).toHaveLength(3)
   })
 
-  it('is closed when its process is killed, also while it starts', async () => {
+  it('is closed when its process is killed, even during startup', async () => {
     let open = (): void => {}
     const opened = new Promise<void>((resolve) => {
       open = resolve
@@ -490,7 +495,7 @@ describe('a closable thing under a supervisor', () => {
     await until(() => events.length === 2)
   })
 
-  it('stops for exit signals, as a process that does not trap them', async () => {
+  it('stops on exit signals, like a process that does not trap exits', async () => {
     const supervisor = await a.system.supervise({
       children: [{ id: 'a', start: () => ({ close: () => void events.push('closed') }), restart: 'temporary' }],
     })
@@ -503,14 +508,14 @@ describe('a closable thing under a supervisor', () => {
     expect(events).toEqual(['closed'])
   })
 
-  it('has to have a close', async () => {
+  it('must have a close method', async () => {
     await expect(a.system.supervise({ children: [{ id: 'a', start: () => ({}) as never }] })).rejects.toMatchObject({
       cause: { cause: { code: 'ERR_INVALID_OPTION', option: 'start' } },
     })
   })
 })
 
-describe('options of a supervisor', () => {
+describe('supervisor options', () => {
   it.each([
     [{ strategy: 'all' }, 'strategy'],
     [{ maxRestarts: -1 }, 'maxRestarts'],
@@ -547,12 +552,12 @@ describe('options of a supervisor', () => {
     [null, 'supervisor'],
     [{ children: [{ process: idle, significant: true, restart: 'transient' }] }, 'significant'],
     [{ autoShutdown: 'any_significant', children: [{ process: idle, significant: true }] }, 'significant'],
-  ])('%o are refused', async (options, option) => {
+  ])('%o are rejected', async (options, option) => {
     await expect(a.system.supervise(options as never)).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', option })
     expect(a.system.counts.processes).toBe(0)
   })
 
-  it('do not take an instance, which could be started only once', async () => {
+  it('reject a server instance, which could only be started once', async () => {
     class Once extends GenServer {
       override init(_self: ServerProcess) {}
     }

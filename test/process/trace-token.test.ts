@@ -6,12 +6,12 @@ const TAG = atom('tsunagi_trace')
 const carrier = { traceparent: '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01', tracestate: 'a=b' }
 
 describe('a trace token', () => {
-  it('carries what was put into it', () => {
+  it('round-trips its trace context', () => {
     expect({ ...readTraceToken(traceToken(carrier)) }).toEqual(carrier)
     expect(traceToken(undefined)).toBeUndefined()
   })
 
-  it('is understood where binaries are decoded as bytes', () => {
+  it('can be read when binaries are decoded as bytes', () => {
     const bytes = Object.entries(carrier)
       .flat()
       .map((text) => new TextEncoder().encode(text))
@@ -25,18 +25,18 @@ describe('a trace token', () => {
     ['no list', tuple(TAG, 'ab')],
     ['an odd list', tuple(TAG, ['a'])],
     ['numbers', tuple(TAG, [1, 2])],
-  ])('of %s is none', (_what, token) => {
+  ])('is not read from %s', (_what, token) => {
     expect(readTraceToken(token)).toBeUndefined()
   })
 
-  it('carries the longest baggage of W3C, and leaves out what is longer than any context', () => {
+  it('carries the maximum W3C baggage, and drops oversized entries', () => {
     const long = { baggage: 'x'.repeat(8192), ...carrier }
     expect({ ...readTraceToken(traceToken(long)) }).toEqual(long)
     expect({ ...readTraceToken(traceToken({ ...long, more: 'x'.repeat(8192) })) }).toEqual(long)
     expect({ ...readTraceToken(tuple(TAG, ['more', 'x'.repeat(100_000), 'a', 'b'])) }).toEqual({ a: 'b' })
   })
 
-  it('cannot reach the prototype', () => {
+  it('cannot pollute the prototype', () => {
     const read = readTraceToken(tuple(TAG, ['__proto__', 'x']))
     expect(Object.keys(read ?? {})).toEqual(['__proto__'])
     expect(Object.getPrototypeOf(read)).toBeNull()

@@ -26,22 +26,22 @@ it('a server types its calls and casts', async () => {
   const adder = await system.start(Adder)
   expectTypeOf(await adder.call(1)).toEqualTypeOf<number>()
   adder.cast('reset')
-  // @ts-expect-error it adds numbers
+  // @ts-expect-error the request must be a number
   await adder.call('1')
-  // @ts-expect-error it knows no other cast
+  // @ts-expect-error not a declared cast
   adder.cast('other')
 })
 
-it('a call is typed by the reference it goes to', async () => {
+it('a call is typed by its server reference', async () => {
   const adder = await system.start(Adder)
   expectTypeOf(await system.call(adder, 1)).toEqualTypeOf<number>()
   system.cast(adder, 'reset')
-  // @ts-expect-error it adds numbers
+  // @ts-expect-error the request must be a number
   await system.call(adder, '1')
-  // @ts-expect-error it knows no other cast
+  // @ts-expect-error not a declared cast
   system.cast(adder, 'other')
   expectTypeOf(await self.call(adder, 1)).toEqualTypeOf<number>()
-  // @ts-expect-error it adds numbers
+  // @ts-expect-error the request must be a number
   await self.call(adder, '1')
   // Other servers can be registered there, so the type is unknown.
   expectTypeOf(await system.call(adder.pid, '1')).toEqualTypeOf<Term>()
@@ -50,7 +50,7 @@ it('a call is typed by the reference it goes to', async () => {
   system.cast('adder', 1)
 })
 
-it('children are one thing each', async () => {
+it('a child specification has exactly one kind', async () => {
   const supervisor = await system.supervise({
     strategy: 'rest_for_one',
     children: [
@@ -64,13 +64,13 @@ it('children are one thing each', async () => {
   expectTypeOf(await supervisor.startChild({ process: () => {} })).toEqualTypeOf<Pid>()
   // @ts-expect-error nothing to start
   await supervisor.startChild({ id: 'none' })
-  // @ts-expect-error no such restart
+  // @ts-expect-error invalid restart type
   await supervisor.startChild({ process: () => {}, restart: 'always' })
   // @ts-expect-error nothing to close
   await supervisor.startChild({ start: () => 5 })
 })
 
-it('a server without types takes and gives terms', async () => {
+it('an untyped server accepts and returns terms', async () => {
   class Plain extends GenServer {
     override async handleCall(request: Term) {
       return request
@@ -78,11 +78,11 @@ it('a server without types takes and gives terms', async () => {
   }
   const plain = await system.start(() => new Plain(), { name: 'plain' })
   expectTypeOf(await plain.call('anything')).toEqualTypeOf<Term>()
-  // @ts-expect-error a function is no term
+  // @ts-expect-error a function is not a valid term
   await plain.call(() => 1)
 })
 
-it('a type guard types what is received', async () => {
+it('a type guard narrows the received message', async () => {
   expectTypeOf(await self.receive(isTuple)).toEqualTypeOf<Tuple>()
   expectTypeOf(await self.receive()).toEqualTypeOf<Term>()
   expectTypeOf(await self.receive((message) => message === 1)).toEqualTypeOf<1>()
@@ -90,18 +90,18 @@ it('a type guard types what is received', async () => {
   for await (const message of self) expectTypeOf(message).toEqualTypeOf<Term>()
 })
 
-it('exit with one argument ends the process, with two it sends', () => {
+it('exit never returns with one argument, and sends a signal with two', () => {
   expectTypeOf(() => self.exit('reason')).returns.toEqualTypeOf<never>()
   expectTypeOf((pid: Pid) => self.exit(pid, 'reason')).returns.toEqualTypeOf<void>()
 })
 
 it('spawn options are checked', () => {
   system.spawn(() => {}, { name: 'a', trapExit: true, overflow: 'drop' })
-  // @ts-expect-error no such overflow
+  // @ts-expect-error invalid overflow policy
   system.spawn(() => {}, { overflow: 'grow' })
 })
 
-it('an interface is as good a message as a type', async () => {
+it('messages can be typed with interfaces as well as type aliases', async () => {
   interface Sale {
     item: string
     price: number
