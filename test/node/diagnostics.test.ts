@@ -5,7 +5,7 @@ import type { TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster } from './cluster.ts'
 
 /** Subscribes to channels, until the returned function is called. */
-function hear(...names: string[]) {
+function recordChannels(...names: string[]) {
   const heard: { channel: string; message: Record<string, unknown> }[] = []
   const waiting: (() => void)[] = []
   const listener = (message: unknown, channel: string | symbol): void => {
@@ -45,7 +45,7 @@ afterEach(async () => {
 
 describe('diagnostics channels', () => {
   it('report links that come up and go down, and why', async () => {
-    using channels = hear('tsunagi:node:up', 'tsunagi:node:down')
+    using channels = recordChannels('tsunagi:node:up', 'tsunagi:node:down')
     await a.connect(b.name)
     expect(await channels.on('tsunagi:node:up')).toMatchObject({ nodeType: 'hidden', connectionId: 1 })
     await b.close()
@@ -53,7 +53,7 @@ describe('diagnostics channels', () => {
   })
 
   it('report failed dials, and the messages lost with them', async () => {
-    using channels = hear('tsunagi:dial:error', 'tsunagi:send:error')
+    using channels = recordChannels('tsunagi:dial:error', 'tsunagi:send:error')
     a.send({ name: 'nobody', node: 'none@127.0.0.1' }, 'hello')
     expect(await channels.on('tsunagi:dial:error')).toMatchObject({
       self: a.name,
@@ -65,7 +65,7 @@ describe('diagnostics channels', () => {
 
   it("report calls on both the caller's node and the server's node", async () => {
     const ends = ['start', 'ok', 'error']
-    using channels = hear(...ends.flatMap((end) => [`tsunagi:call:${end}`, `tsunagi:serve:${end}`]))
+    using channels = recordChannels(...ends.flatMap((end) => [`tsunagi:call:${end}`, `tsunagi:serve:${end}`]))
     await a.connect(b.name)
     channels.heard.length = 0
     await b.start({ handleCall: (request) => request }, { name: 'echo' })
@@ -102,7 +102,7 @@ describe('diagnostics channels', () => {
   })
 
   it('report crashed processes', async () => {
-    using channels = hear('tsunagi:process:crash')
+    using channels = recordChannels('tsunagi:process:crash')
     const pid = a.spawn(() => {
       throw new TypeError('oops')
     })
@@ -110,7 +110,7 @@ describe('diagnostics channels', () => {
   })
 
   it('report pub/sub and store events', async () => {
-    using channels = hear('tsunagi:pubsub:event', 'tsunagi:store:event')
+    using channels = recordChannels('tsunagi:pubsub:event', 'tsunagi:store:event')
     const pubsub = a.pubsub('P', { engine: mesh() })
     await pubsub.close()
     expect(await channels.on('tsunagi:pubsub:event')).toMatchObject({ self: a.name, pubsub: 'P' })

@@ -12,7 +12,7 @@ afterEach(() => cluster[Symbol.asyncDispose]())
 const A = 'a@127.0.0.1'
 const B = 'b@127.0.0.1'
 const C = 'c@127.0.0.1'
-const forEver = Number.POSITIVE_INFINITY
+const NO_TIMEOUT = Number.POSITIVE_INFINITY
 
 /** Real time, except for one timer, which the test fires. */
 function clockWithout(ms: number): Clock & { readonly expire: () => void } {
@@ -33,7 +33,7 @@ const TIMEOUT = 77_777
 describe('a node with syncNodes', () => {
   it('finishes starting when all listed nodes are connected', async () => {
     let started = false
-    const waiting = cluster.start('a', { syncNodes: { mandatory: [B], optional: [C], timeout: forEver } })
+    const waiting = cluster.start('a', { syncNodes: { mandatory: [B], optional: [C], timeout: NO_TIMEOUT } })
     const noted = waiting.then(() => {
       started = true
     })
@@ -47,8 +47,8 @@ describe('a node with syncNodes', () => {
 
   it('can start together with a node that is waiting for it', async () => {
     const [a, b] = await Promise.all([
-      cluster.start('a', { syncNodes: { mandatory: [B], timeout: forEver } }),
-      cluster.start('b', { syncNodes: { mandatory: [A], timeout: forEver } }),
+      cluster.start('a', { syncNodes: { mandatory: [B], timeout: NO_TIMEOUT } }),
+      cluster.start('b', { syncNodes: { mandatory: [A], timeout: NO_TIMEOUT } }),
     ])
     await Promise.all([a.ready({ timeout: 20_000 }), b.ready({ timeout: 20_000 })])
     expect([a.nodes(), b.nodes()]).toEqual([[B], [A]])
@@ -85,14 +85,14 @@ describe('a node with syncNodes', () => {
   })
 
   it('does not wait when it lists only itself', async () => {
-    const options = { syncNodes: { mandatory: [A], optional: [], timeout: forEver } }
+    const options = { syncNodes: { mandatory: [A], optional: [], timeout: NO_TIMEOUT } }
     expect((await cluster.start('a', options)).nodes()).toEqual([])
   })
 
   it('dials an explicit port', async () => {
     const b = await cluster.start('b', { epmd: false, listen: { host: '127.0.0.1' } })
     const peer = `${B}:${b.listening?.port}`
-    const a = await cluster.start('a', { epmd: false, syncNodes: { mandatory: [peer], timeout: forEver } })
+    const a = await cluster.start('a', { epmd: false, syncNodes: { mandatory: [peer], timeout: NO_TIMEOUT } })
     expect(a.nodes()).toEqual([B])
   })
 })

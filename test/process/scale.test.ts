@@ -27,7 +27,7 @@ async function heapBytes(): Promise<number> {
 }
 
 /** Tolerance for changes in heap size: 140 bytes per process. */
-const waver = 4 * 2 ** 20
+const HEAP_TOLERANCE_BYTES = 4 * 2 ** 20
 
 describe('large numbers of processes', () => {
   let node: FakeNode
@@ -70,7 +70,7 @@ describe('large numbers of processes', () => {
     await nextTurn()
     expect(system.counts).toEqual({ processes: 0, names: 0, references: 0, peers: 0 })
     expect(node.clock.pending).toBe(0)
-    expect((await heapBytes()) - before).toBeLessThan(waver)
+    expect((await heapBytes()) - before).toBeLessThan(HEAP_TOLERANCE_BYTES)
   })
 
   it('a process that never reads exits after a million messages, and its mailbox is freed', async () => {
@@ -89,6 +89,6 @@ describe('large numbers of processes', () => {
     expect(system.isAlive(paused)).toBe(false)
     await nextTurn()
     expect(reasons).toEqual([atom('mailbox_overflow')])
-    expect((await heapBytes()) - before).toBeLessThan(waver)
+    expect((await heapBytes()) - before).toBeLessThan(HEAP_TOLERANCE_BYTES)
   })
 })
