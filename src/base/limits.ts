@@ -76,7 +76,7 @@ const defaults = {
   functionBytes: 256 * KiB,
   /**
    * The maximum number of writes by one node that a store's loader has ordered but not yet applied. A node delays
-   * further writes once it reaches half of its own limit. Default 250,000.
+   * further writes once it reaches half of its local limit. Default 250,000.
    */
   storeRequests: 250_000,
   /** The maximum total size of the keys and values in the writes counted by `storeRequests`. Default 256 MiB. */

@@ -97,7 +97,7 @@ function checkVersion(name: string, feature: string, versions: readonly string[]
   }
 }
 
-/** Returns `cause` itself if the package is installed, but one of its own dependencies is missing. */
+/** Returns `cause` itself if the package is installed, but one of its dependencies is missing. */
 function toMissingPackageError(name: string, feature: string, cause: unknown): unknown {
   const { code, message } = cause as NodeJS.ErrnoException
   const isMissing = (code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND') && message.includes(`'${name}'`)

@@ -18,7 +18,7 @@ export function printableLines(text: string): string {
   return text.split('\n').map(printable).join('\n  ')
 }
 
-// biome-ignore lint/suspicious/noControlCharactersInRegex: colours start with one
+// biome-ignore lint/suspicious/noControlCharactersInRegex: color codes start with ESC
 const ALLOWED_FORMATTING = /(\u001b\[(?:[0-47]|2[2-47]|[39]\d)m|\t|\r?\n)/
 
 /** Makes text safe to print but keeps line breaks, tabs and colors. */

@@ -78,7 +78,7 @@ export class Connector implements Turn {
    * Whether the last dial timed out after the host accepted the connection, which suggests a hung or overloaded node.
    */
   #lastDialHung = false
-  /** Like `#isSilent`, but kept while the next dial is in progress. */
+  /** Like `#lastDialHung`, but kept while the next dial is in progress. */
   #appearsHung = false
   #barred = false
   #waiters: LinkWaiters | undefined

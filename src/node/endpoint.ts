@@ -15,7 +15,7 @@ import type { ResolvedNodeOptions } from './node-options.ts'
 /** Receives incoming connections. */
 export type ConnectionHandler = Pick<Listener, 'accept' | 'admits'>
 
-/** Makes a node reachable: its listener, and its registration with EPMD. A node that does not listen has neither. */
+/** A node's TCP listener and its EPMD registration. A node that does not listen has neither. */
 export class Endpoint {
   /**
    * The u32 that identifies this incarnation of the node. Assigned by EPMD, or random if the node is not registered.
