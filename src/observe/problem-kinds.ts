@@ -69,7 +69,7 @@ const ALL = {
     level: 'alarm',
     one: (supervisor) => `${supervisor} gave up`,
     many: (count) => `${count} supervisors gave up`,
-    advice: 'Remove the cause, then start the node or the supervisor again.',
+    advice: 'Fix the cause, then restart the node or the supervisor.',
     clears: 'when the node restarts or the failure is dismissed',
     steady: 0,
     dismissible: true,

@@ -35,7 +35,7 @@ describe('tsunagi status', () => {
     const { code, output } = await run(a.name)
     expect(output.slice(0, 3)).toEqual([
       expect.stringMatching(/^✖ payments on a gave up: "no database", 1 crash +\d\d:\d\d:\d\d$/),
-      '  Remove the cause, then start the node or the supervisor again.',
+      '  Fix the cause, then restart the node or the supervisor.',
       `2 nodes are up, asked ${a.name}`,
     ])
     expect(output[0]).toHaveLength(80)
