@@ -226,7 +226,7 @@ export interface NodeView {
   readonly servesEpmd: boolean | null
   /** The node's own certificates and the certificates that its peers presented. */
   readonly certificates: readonly CertificateView[]
-  /** The nodes that are connected to this node. */
+  /** The peers that report a connection to the node. */
   readonly seenBy: readonly string[]
   /** The total traffic on all its connections, as it reports it; null if it does not. */
   readonly traffic: Traffic | null
