@@ -19,7 +19,7 @@ export function checkNode(given: unknown): void {
 }
 
 function requireNode<N extends AnyNode>(given: unknown): N {
-  return instance(given, 'node', 'a node, as `startNode()` returns it', (it) => 'serviceHost' in it)
+  return instance(given, 'node', 'a node, as returned by `startNode()`', (it) => 'serviceHost' in it)
 }
 
 /**
@@ -32,11 +32,11 @@ export function onNode<N extends AnyNode, T>(given: N | Promise<N>, open: (node:
   if (!isPromiseLike(given)) return Promise.resolve(open(requireNode(given)))
 
   let logger = stderrLogger
-  let summary = 'the node did not start, so what needs it fails'
+  let summary = 'the node did not start, so everything that depends on it fails'
   const opened = Promise.resolve(given).then((started) => {
     const node = requireNode<N>(started)
     logger = node.serviceHost.logger
-    summary = 'what waited for this node could not be opened'
+    summary = 'a component that was waiting for this node could not be opened'
     return open(node)
   })
 

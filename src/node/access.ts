@@ -39,7 +39,7 @@ export class AllowList {
     try {
       return syncResult(this.#predicate(name)) === true
     } catch (error) {
-      const reason = `the option allow threw an error for ${name}, so the node is refused`
+      const reason = `the allow option threw an error for ${name}, so the node is rejected`
       this.#logger.warn({ node: name, err: error }, reason)
       return false
     }
@@ -193,13 +193,13 @@ async function readCookieFile(path: string): Promise<string | undefined> {
   }
 
   if (process.platform !== 'win32' && (mode & 0o077) !== 0) {
-    const reason = 'can be read by other users; Erlang refuses such a file. Run chmod 400 on it'
+    const reason = 'can be read by other users; Erlang rejects such a file. Run chmod 400 on it'
     throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} ${reason}`)
   }
 
   const cookie = /^[ -~]*/.exec(text)?.[0] ?? ''
   if (/[^ \r\n]/.test(text.slice(cookie.length))) {
-    const reason = 'is not one line of printable ASCII characters without a byte order mark; Erlang refuses it'
+    const reason = 'is not one line of printable ASCII characters without a byte order mark; Erlang rejects it'
     throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} ${reason}`)
   }
   if (cookie.trim() === '') throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} is empty`)
@@ -207,7 +207,7 @@ async function readCookieFile(path: string): Promise<string | undefined> {
   try {
     return checkCookie(cookie, 'cookie')
   } catch (cause) {
-    throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} holds no usable cookie`, { cause })
+    throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} does not contain a valid cookie`, { cause })
   }
 }
 
@@ -215,21 +215,21 @@ async function readCookieFile(path: string): Promise<string | undefined> {
 export function checkCookie(value: unknown, option: string): string {
   const problem = typeof value === 'string' ? describeCookieProblem(value) : `a ${typeof value}`
   if (problem === undefined) return value as string
-  const expected = 'a string of 1 to 255 printable characters of ISO 8859-1'
+  const expected = 'a string of 1 to 255 printable ISO 8859-1 characters'
   throw new OptionError(
     option,
     undefined,
     expected,
-    `${option}: expected ${expected}, got ${problem} (it is not shown)`,
+    `${option}: expected ${expected}, got ${problem} (value not shown)`,
   )
 }
 
 function describeCookieProblem(cookie: string): string | undefined {
-  if (cookie === '') return 'an empty one'
-  if (cookie.length > 255) return `one of ${cookie.length} characters`
-  if (/[\r\n]/.test(cookie)) return 'one with a newline'
-  if (/\p{Cc}/u.test(cookie)) return 'one with a control character'
-  return /[^\x20-\xff]/.test(cookie) ? 'one with other characters' : undefined
+  if (cookie === '') return 'an empty string'
+  if (cookie.length > 255) return `a string of ${cookie.length} characters`
+  if (/[\r\n]/.test(cookie)) return 'a string with a newline'
+  if (/\p{Cc}/u.test(cookie)) return 'a string with a control character'
+  return /[^\x20-\xff]/.test(cookie) ? 'a string with other characters' : undefined
 }
 
 /** How a node can be reached. */
@@ -256,13 +256,13 @@ export function warnOfExposure(logger: Logger, { listening, tls, cookies }: Expo
   const where = `${listening.host} port ${listening.port}`
 
   if (!tls) {
-    const text = `listens on ${where} without TLS: anyone on the network path can read and change the traffic. Use a network you trust, or the option tls`
+    const text = `listens on ${where} without TLS: anyone on the network path can read and change the traffic. Use a network you trust, or the tls option`
     logger.warn({ ...listening }, text)
   }
 
   for (const cookie of cookies) {
     if (!isWeak(cookie)) continue
-    const text = `listens on ${where} with a cookie that can be guessed: use a random one of ${MIN_COOKIE_LENGTH} characters or more`
+    const text = `listens on ${where} with a cookie that can be guessed: use a random cookie of ${MIN_COOKIE_LENGTH} characters or more`
     return logger.warn({ ...listening }, text)
   }
 }

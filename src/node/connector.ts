@@ -504,7 +504,11 @@ export function isTimeout(error: unknown): boolean {
 
 /** Creates the error for a dial that this node aborted. */
 export function dialAborted(name: string): ConnectError {
-  return new ConnectError('ERR_CONNECT_CLOSED', name, `${name}: the dial was aborted because this node disconnects`)
+  return new ConnectError(
+    'ERR_CONNECT_CLOSED',
+    name,
+    `${name}: the dial was aborted because this node is disconnecting`,
+  )
 }
 
 /** Wraps any other error that a dial rejected with. */

@@ -108,9 +108,9 @@ async function listen(
 async function describePortConflict(host: string, [first, last]: PortRange): Promise<string> {
   const pids = await listeningProcesses(first, last)
   const by = pids.length === 0 ? 'other programs' : `process${pids.length === 1 ? '' : 'es'} ${pids.join(', ')}`
-  const hint = 'Each node of a machine needs a port of its own'
+  const hint = 'Each node on a machine needs its own port'
   if (first < last) {
-    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use by ${by}. ${hint}: allow more of them`
+    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use by ${by}. ${hint}: allow a wider range`
   }
   const range = `${first}-${Math.min(first + 9, 65535)}`
   return `cannot listen on ${host}, port ${first}: it is in use by ${by}. ${hint}: allow a range, such as ${range}`

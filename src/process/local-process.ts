@@ -123,9 +123,9 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     if (this.push(this.unpacked(message), bytes)) return
 
     if (this.#dropped !== undefined) {
-      if (this.#dropped++ === 0) this.log('warn', 'drops messages: its mailbox is full')
+      if (this.#dropped++ === 0) this.log('warn', 'is dropping messages: its mailbox is full')
     } else {
-      this.log('error', `ends: its mailbox is full (${this.length} messages, ${this.bytes} bytes)`)
+      this.log('error', `is exiting: its mailbox is full (${this.length} messages, ${this.bytes} bytes)`)
       this.end(MAILBOX_OVERFLOW)
     }
   }
@@ -181,9 +181,9 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     }
 
     if (thrown instanceof Error && !(thrown instanceof ExitError)) {
-      this.log('error', `ended by ${thrown.name}: ${thrown.message}`, { err: thrown })
+      this.log('error', `crashed with ${thrown.name}: ${thrown.message}`, { err: thrown })
     } else if (!(thrown instanceof Error)) {
-      this.log('error', `ended by a thrown value: ${reasonText(reason)}`)
+      this.log('error', `crashed with a thrown value: ${reasonText(reason)}`)
     }
     this.end(reason)
   }

@@ -327,12 +327,12 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   #logAndExit(reason: Term, thrown: unknown): void {
     if (!this.ended && !isOrderly(reason)) {
       const error = thrown instanceof Error && !(thrown instanceof ExitError) ? thrown : undefined
-      if (error === undefined) this.log('error', `ended with reason ${reasonText(reason)}`)
+      if (error === undefined) this.log('error', `exited with reason ${reasonText(reason)}`)
       else {
         const during =
           this.#currentMessage === undefined ? '' : ` (while handling ${describeMessage(this.#currentMessage)})`
         const advice = this.#parent === undefined ? '. To have it restarted, start it with node.supervise()' : ''
-        this.log('error', `ended by ${error.name}: ${error.message}${during}${advice}`, { err: error })
+        this.log('error', `crashed with ${error.name}: ${error.message}${during}${advice}`, { err: error })
       }
     }
     this.end(reason)

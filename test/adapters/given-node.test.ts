@@ -166,7 +166,9 @@ it('rejects each call with the reason if the node does not start, and logs it on
   await expect(diagnose(node, 'b@127.0.0.1')).rejects.toMatchObject(reason)
   const lines = write.mock.calls.map(([text]) => String(text))
   write.mockRestore()
-  expect(lines).toEqual([expect.stringMatching(/^tsunagi: the node did not start, so what needs it fails: cookie: /)])
+  expect(lines).toEqual([
+    expect.stringMatching(/^tsunagi: the node did not start, so everything that depends on it fails: cookie: /),
+  ])
 })
 
 it('rejects each call if an option is wrong, and logs that with the logger of the node', async () => {
@@ -180,7 +182,7 @@ it('rejects each call if an option is wrong, and logs that with the logger of th
 
 it('refuses what is neither a node nor the promise of one', async () => {
   const name = 'a@127.0.0.1' as never
-  const expected = 'node: expected a node, as `startNode()` returns it, got a string'
+  const expected = 'node: expected a node, as returned by `startNode()`, got a string'
   expect(() => new KeyvTsunagi(name)).toThrow(expected)
   expect(() => new TsunagiServer({ node: name })).toThrow(expected)
   const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)

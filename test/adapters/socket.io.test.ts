@@ -477,7 +477,7 @@ describe('a Socket.IO server', () => {
   it('refuses arguments that cannot work', async () => {
     await using scene = await Scene.open()
     const node = await scene.node()
-    expect(() => createAdapter(node.name as never)).toThrow('node: expected a node, as `startNode()` returns it')
+    expect(() => createAdapter(node.name as never)).toThrow('node: expected a node, as returned by `startNode()`')
     expect(() => createAdapter(node, { heartbeat: 1 } as never)).toThrow('heartbeat: there is no such option')
   })
 })

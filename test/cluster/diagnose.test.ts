@@ -108,7 +108,7 @@ describe('diagnose', () => {
     const { checks } = await diagnose(a, b.name, ample)
     const check = checks.find(({ status }) => status === 'failed')
     expect(check).toMatchObject({ step: 'allowed', code: 'ERR_CONNECT_NOT_ALLOWED' })
-    expect(check?.message).toContain('among the nodes this one may connect to')
+    expect(check?.message).toContain("not in this node's allow list")
   })
 
   it.each<[string, Partial<AcceptConfig>, string, string, string]>([

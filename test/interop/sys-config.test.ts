@@ -61,7 +61,7 @@ describeOtp('one sys.config for erl and for tsunagi start', (release) => {
       )
     const args = ['start', '--config', write('50'), '--name', scene.name('ts'), '--cookie', 'secret']
     await using start = launch(args, { epmdPort: scene.epmdPort })
-    await start.waitForOutput(new RegExp(`mandatory nodes did not come within 50 ms: ${absent}`))
+    await start.waitForOutput(new RegExp(`mandatory nodes did not connect within 50 ms: ${absent}`))
     expect((await start.exited).code).toBe(1)
     write('infinity')
     await using waiting = launch(args, { epmdPort: scene.epmdPort })

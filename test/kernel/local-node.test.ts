@@ -221,7 +221,7 @@ describe('a node', () => {
       await expect(a.connect(name)).rejects.toMatchObject({ code: 'ERR_CONNECT_NOT_ALLOWED' })
       await a.disconnect(name)
     }
-    expect(cluster.lines('warn', 'the option allow threw an error for a@127.0.0.1')).toHaveLength(1)
+    expect(cluster.lines('warn', 'the allow option threw an error for a@127.0.0.1')).toHaveLength(1)
   })
 })
 

@@ -71,7 +71,9 @@ describe('listen ports', () => {
     const by = process.platform === 'linux' ? `process ${process.pid}` : 'other programs'
     await expect(start(range)).rejects.toMatchObject({
       code: 'ERR_LISTEN',
-      message: expect.stringMatching(`all ports from ${first} to ${first + 1} are in use by ${by}.*: allow more`),
+      message: expect.stringMatching(
+        `all ports from ${first} to ${first + 1} are in use by ${by}.*: allow a wider range`,
+      ),
     })
     await expect(start({ port: first })).rejects.toMatchObject({
       code: 'ERR_LISTEN',

@@ -80,7 +80,7 @@ describe('a node with syncNodes', () => {
     expect(await failure).toBeInstanceOf(SyncNodesError)
     expect(await failure).toMatchObject({ name: 'SyncNodesError', code: 'ERR_SYNC_NODES', missing: [C] })
     const { message } = (await failure) as SyncNodesError
-    expect(message).toMatch(/^mandatory nodes did not come within 77777 ms: c@127\.0\.0\.1 \(c@127\.0\.0\.1: /)
+    expect(message).toMatch(/^mandatory nodes did not connect within 77777 ms: c@127\.0\.0\.1 \(c@127\.0\.0\.1: /)
     expect((await cluster.start('a')).name).toBe(A)
   })
 

@@ -233,7 +233,7 @@ describe('a GenServer', () => {
     expect(await b.system.call(server.pid, 'stop')).toBe(1)
     expect(await reason).toBe(BOOM)
     expect(counter.ends).toEqual([BOOM])
-    expect(a.log.messages('error')).toEqual([`process ${server.pid} (counter) ended with reason ${String(BOOM)}`])
+    expect(a.log.messages('error')).toEqual([`process ${server.pid} (counter) exited with reason ${String(BOOM)}`])
   })
 
   it('runs terminate and exits with a readable reason when a handler throws, and the caller gets that reason', async () => {
@@ -245,7 +245,7 @@ describe('a GenServer', () => {
     })
     expect(counter.ends).toHaveLength(1)
     expect(a.log.messages('error')).toEqual([
-      `process ${server.pid} ended by TypeError: asked to (while handling the call <<"boom">>). To have it restarted, start it with node.supervise()`,
+      `process ${server.pid} crashed with TypeError: asked to (while handling the call <<"boom">>). To have it restarted, start it with node.supervise()`,
     ])
   })
 

@@ -296,7 +296,7 @@ describe("a process's exit reason", () => {
     const location = (isTuple(frame) ? frame[3] : []) as Term[]
     expect(location[0]).toEqual(tuple(atom('file'), charlist('process.test.ts')))
     expect(isTuple(location[1]) && location[1][0]).toBe(atom('line'))
-    expect(node.log.messages('error')).toEqual([`process ${pid} (worker) ended by TypeError: no such sensor`])
+    expect(node.log.messages('error')).toEqual([`process ${pid} (worker) crashed with TypeError: no such sensor`])
   })
 
   it('is {nocatch, Value} when it throws a non-error value', async () => {

@@ -97,7 +97,7 @@ describe('a supervisor', () => {
     expect(events).toEqual(['+a', '+b', '+a'])
     expect(await pidOf(supervisor, 'a')).not.toEqual(before)
     expect(a.log.messages('error')).toEqual([
-      `supervisor app: child a (${before}) ended: killed; restarting it (1 of 3 restarts allowed in 5 s)`,
+      `supervisor app: child a (${before}) exited: killed; restarting it (1 of 3 restarts allowed in 5 s)`,
     ])
     expect((await supervisor.whichChildren()).map(({ id }) => id)).toEqual(['b', 'a'])
   })
@@ -162,8 +162,8 @@ describe('a supervisor', () => {
     expect(await ended).toBe(SHUTDOWN)
     expect(events).toEqual(['+a', '+a', '+a', '-b'])
     expect(a.log.messages('error').slice(3)).toEqual([
-      `supervisor app: child a (${last}) ended: killed`,
-      `supervisor app: child a (${last}) ended too often: more than 2 restarts in 10 s; shutting down`,
+      `supervisor app: child a (${last}) exited: killed`,
+      `supervisor app: child a (${last}) exited too often: more than 2 restarts in 10 s; shutting down`,
     ])
     expect(a.system.counts.processes).toBe(1)
     const [failure, ...others] = a.system.failures.current(a.clock.now())
@@ -388,7 +388,7 @@ describe('a supervisor', () => {
     expect(events).toEqual(['-b', '+a', '+b'])
     expect(await pidOf(top, 'inner')).not.toEqual(before)
     expect(a.log.messages('error').at(-1)).toBe(
-      `supervisor top: child inner (${before}) ended: shutdown; restarting it (1 of 3 restarts allowed in 5 s)`,
+      `supervisor top: child inner (${before}) exited: shutdown; restarting it (1 of 3 restarts allowed in 5 s)`,
     )
     // Only the parent's failure is listed, with the inner child's reason as its cause.
     const failures = a.system.failures.current(a.clock.now())
@@ -467,9 +467,9 @@ describe('a supervised resource', () => {
     await until(() => ends.length === 3)
     expect(events).toEqual(['closed', 'closed'])
     expect(a.log.messages('error').map((line) => line.replace(/#Pid<.*?>/, 'PID'))).toEqual([
-      'process PID ended by RangeError: lost',
-      'supervisor app: child r (PID) ended: RangeError: lost; restarting it (1 of 3 restarts allowed in 5 s)',
-      'supervisor app: child r (PID) ended: normal; restarting it (2 of 3 restarts allowed in 5 s)',
+      'process PID crashed with RangeError: lost',
+      'supervisor app: child r (PID) exited: RangeError: lost; restarting it (1 of 3 restarts allowed in 5 s)',
+      'supervisor app: child r (PID) exited: normal; restarting it (2 of 3 restarts allowed in 5 s)',
     ])
     await supervisor.close()
     expect(events).toHaveLength(3)

@@ -24,7 +24,7 @@ export class Reports {
   /** Logs that a child exited and is being restarted. This is restart `count` of at most `max` within `seconds`. */
   restarts(child: Child, reason: Term, count: number, max: number, seconds: number): void {
     const action = `restarting it (${count} of ${max} restarts allowed in ${seconds} s)`
-    this.#log('error', child, `ended: ${reasonText(reason)}; ${action}`, {
+    this.#log('error', child, `exited: ${reasonText(reason)}; ${action}`, {
       reason: formatFullReason(reason),
       restarts: count,
     })
@@ -32,7 +32,7 @@ export class Reports {
 
   /** Logs that a child exited abnormally and will not be restarted. */
   ended(child: Child, reason: Term): void {
-    this.#log('error', child, `ended: ${reasonText(reason)}`, { reason: formatFullReason(reason) })
+    this.#log('error', child, `exited: ${reasonText(reason)}`, { reason: formatFullReason(reason) })
   }
 
   startFailed(child: Child, error: unknown): void {
@@ -51,7 +51,7 @@ export class Reports {
   }
 
   gaveUp(child: Child, max: number, seconds: number): void {
-    this.#log('error', child, `ended too often: more than ${max} restarts in ${seconds} s; shutting down`, {})
+    this.#log('error', child, `exited too often: more than ${max} restarts in ${seconds} s; shutting down`, {})
   }
 
   unexpected(message: Term): void {

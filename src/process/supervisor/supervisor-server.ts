@@ -343,7 +343,7 @@ function childLabel(child: Child): Term {
 }
 
 function requirePid(child: Child): Pid {
-  if (child.pid === undefined) throw new TsunagiError('ERR_NOPROC', 'the child has already ended')
+  if (child.pid === undefined) throw new TsunagiError('ERR_NOPROC', 'the child has already exited')
   return child.pid
 }
 
