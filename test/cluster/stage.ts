@@ -26,7 +26,7 @@ export class FakeHost {
   readonly epmd = undefined
   readonly visible = false
   readonly limits = { topologyNames: 10_000 }
-  readonly surroundings = { add() {} }
+  readonly surroundings = { add() {}, setDiscovery() {} }
   /** Whether every dial succeeds at once. */
   easy = true
   readonly peers = new Map<string, Peer>()

@@ -1,6 +1,8 @@
 import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
+import { type ReadinessOptions, unreadyReason } from '../../../src/kernel/readiness.ts'
+import type { ServiceHost } from '../../../src/kernel/service-host.ts'
 import {
   attachDashboard,
   type Dashboard,
@@ -70,7 +72,11 @@ export class StandIn extends EventEmitter {
   }
 
   nodes = (kind = 'connected'): string[] => (kind === 'visible' ? [] : this.peerNames)
-  isReady = ({ nodes = 1 }): boolean => !this.leaving && !this.closed && this.peerNames.length >= nodes
+  isReady = (options: ReadinessOptions): boolean => this.unreadyReason(options) === undefined
+  unreadyReason = (options: ReadinessOptions): string | undefined => {
+    const host = { data: { catchingUp: () => [] }, surroundings: {} } as unknown as ServiceHost
+    return unreadyReason(host, { connected: this.peerNames.length, isLeaving: this.leaving || this.closed }, options)
+  }
   links = () => []
   certificates = () => []
   peers = () => []
