@@ -1,9 +1,9 @@
-// What the arguments of commands can be, for the commands and for their implementations.
+// Allowed argument values, shared by the command definitions and their implementations.
 
 /** Most verbose first. */
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'silent'] as const
 
-/** The columns by which `tsunagi top` sorts. */
+/** The columns that `tsunagi top` can sort by. */
 export const SORTS = ['node', 'state', 'rtt', 'in', 'out', 'queue', 'reconnects'] as const
 
 export const DEMOS = ['cluster', 'store'] as const

@@ -221,7 +221,7 @@ function storeSubcommand(
   name: string,
   description: string,
   args: string,
-  // The node itself waits for up to 10 s while another loader takes over.
+  // The node itself waits up to 10 s during a loader failover, so the timeout must be longer.
   options: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 15_000 },
 ): Command {
   return remoteCommand(name, description, options)
@@ -233,13 +233,13 @@ const TERMS_AS_TEXT = 'print lines of JSON, with terms as Erlang text'
 
 interface RemoteCommandOptions {
   readonly json?: string
-  /** The default of `--timeout`. `never`: the command runs until it is interrupted. */
+  /** The default for `--timeout`. With `never`, the command runs until it is interrupted. */
   readonly timeout?: number | 'never'
-  /** Default: it is required. */
+  /** Whether the node argument is required or optional. Default: required. */
   readonly node?: '<node>' | '[node]'
 }
 
-/** A command that prints what happens, until it is interrupted. */
+/** Options for a command that streams events until it is interrupted. */
 const ENDLESS: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 'never' }
 
 /** A command that connects to a node. */
@@ -285,7 +285,7 @@ function jsonOption(description = 'print the result as a line of JSON'): Option 
   return new Option('--json', description)
 }
 
-/** Parses a whole number from `min` to `max`. */
+/** Returns a parser for integers from `min` to `max`. */
 function integerArgument(min: number, max: number): (text: string) => number {
   return (text) => {
     const value = Number(text)

@@ -9,7 +9,7 @@ import type { Inventory } from './inventory.ts'
 import { type OutputOptions, report } from './output.ts'
 import { pathOf } from './usage-error.ts'
 
-/** A candidate that stands for all files. */
+/** A placeholder candidate that tells the shell to complete file names. */
 export const FILES = ':files'
 
 /** Implements `tsunagi completion`. */
@@ -70,7 +70,7 @@ complete -c tsunagi -f -a '(__tsunagi_complete)'
 `,
 } as const
 
-/** Milliseconds for each question to an EPMD or a node. */
+/** Timeout for each request to EPMD or a node. */
 const TIMEOUT = 1000
 
 interface Candidate {
@@ -87,8 +87,8 @@ export async function complete(program: Command, words: readonly string[]): Prom
 }
 
 /**
- * Candidates for the last word: commands, options, their values, nodes registered with the EPMD of this host, and what
- * the node in the command line has: names of processes, pub/subs, topics, stores and functions.
+ * Returns completions for the last word: commands, options, option values, nodes registered with the local EPMD, and
+ * the names of processes, pub/subs, topics, stores and functions on the target node.
  */
 export async function candidates(program: Command, words: readonly string[]): Promise<readonly Candidate[]> {
   const typed = words.at(-1) ?? ''
@@ -97,14 +97,14 @@ export async function candidates(program: Command, words: readonly string[]): Pr
   return all.filter(({ value }) => value === FILES || value.startsWith(typed))
 }
 
-/** Where in the command line the last word is. */
+/** The context of the word being completed. */
 interface Position {
   readonly command: Command
-  /** The arguments before it. */
+  /** The preceding arguments. */
   readonly args: readonly string[]
-  /** The options before it, with the values of those that have one. */
+  /** The preceding options, with their values if any. */
   readonly used: ReadonlyMap<string, string>
-  /** The option that the last word can be a value of. */
+  /** The option whose value the word may be. */
   readonly option: Option | undefined
 }
 
@@ -113,6 +113,7 @@ function findPosition(program: Command, words: readonly string[]): Position {
   let option: Option | undefined
   const args: string[] = []
   const used = new Map<string, string>()
+
   for (const word of words) {
     if (word.startsWith('-')) {
       used.set(word, '')
@@ -128,19 +129,23 @@ function findPosition(program: Command, words: readonly string[]): Position {
     if (inner === undefined) args.push(word)
     else command = inner
   }
+
   return { command, args, used, option }
 }
 
 async function candidatesAt(position: Position, typed: string): Promise<readonly Candidate[]> {
   const { command, args, used, option } = position
   if (typed.startsWith('-')) return optionsOf(command, used)
+
   if (option !== undefined) {
     const values = await valuesOf(option, option.flags, position)
     if (!option.optional || values.length > 0) return values
   }
+
   if (command.commands.length > 0) {
     return command.commands.map((inner) => ({ value: inner.name(), description: inner.description() }))
   }
+
   const argument = command.registeredArguments[args.length]
   if (argument === undefined) return optionsOf(command, used)
   return await valuesOf(argument, argument.name(), position)
@@ -153,7 +158,7 @@ function optionsOf(command: Command, used: Position['used']): readonly Candidate
   )
 }
 
-/** The choices of an option or argument, or else files, nodes or what a node has, depending on its placeholder. */
+/** Returns the declared choices, or else files, nodes or names from the target node, depending on the placeholder. */
 async function valuesOf(
   { argChoices, description }: Option | Argument,
   placeholder: string,
@@ -166,14 +171,14 @@ async function valuesOf(
   return names === undefined ? [] : await namesOn(position, names)
 }
 
-/** What can be at a place in the command line, of all that a node has. */
+/** Selects the names in a node's inventory that are valid at a position in the command line. */
 type Names = (inventory: Inventory, position: Position) => readonly string[]
 
 const pubsubs: Names = (inventory) => inventory.pubsubs.map(({ name }) => name)
 const topics: Names = (inventory, { args: [, pubsub] }) =>
   inventory.pubsubs.find(({ name }) => name === pubsub)?.top.map(({ topic }) => topic) ?? []
 
-/** By argument of a command. */
+/** Keyed by command path and argument name. */
 const NAMES: Readonly<Record<string, Names>> = {
   'call name': ({ names }) => names,
   'send name': ({ names }) => names,
@@ -187,7 +192,7 @@ const NAMES: Readonly<Record<string, Names>> = {
     [],
 }
 
-/** Asks the node in the command line. Leaves out names that a shell would split or replace. */
+/** Fetches names from the target node. Omits names that a shell would split or expand. */
 async function namesOn(position: Position, names: Names): Promise<readonly Candidate[]> {
   const { args, used } = position
   const target = args[0] ?? ''
@@ -196,6 +201,7 @@ async function namesOn(position: Position, names: Names): Promise<readonly Candi
     epmdPort: epmdPort(position),
     timeout: TIMEOUT,
   }
+
   try {
     const { withGuest } = await import('./guest.ts')
     const { inventoryOf } = await import('./inventory.ts')
@@ -203,7 +209,7 @@ async function namesOn(position: Position, names: Names): Promise<readonly Candi
     const found = names(inventory, position).filter((name) => !/[\s'"`$\\|&;<>()]/.test(name))
     return found.map((value) => ({ value, description: `on ${target}` }))
   } catch {
-    // The shell shows only candidates, and nothing to say about them.
+    // Completion has no way to show an error.
     return []
   }
 }
@@ -212,7 +218,7 @@ function epmdPort({ used }: Position): number {
   return Number(used.get('--epmd-port')) || epmdEnvironment().port
 }
 
-/** The nodes on this host. EPMD knows only the part before the @, so both usual hosts are offered. */
+/** Lists the nodes on this host. EPMD stores only the part before the @, so both common host names are offered. */
 async function localNodes(position: Position): Promise<readonly Candidate[]> {
   const found = await listNames({ host: '127.0.0.1', port: epmdPort(position), timeout: TIMEOUT }).catch(() => [])
   return ['127.0.0.1', hostname()].flatMap((host) =>

@@ -27,6 +27,7 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
   const interrupt = onInterrupt()
   const { signal } = interrupt
   const output = options.json === true ? jsonOutput() : textOutput()
+
   // With its own EPMD port, the demo does not interfere with other nodes on this machine.
   const runner = new DemoRunner(output, { cookie: randomCookie(), epmdPort: await freePort(), signal })
   const startedAt = systemClock.now()
@@ -34,6 +35,7 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
     const seconds = ((systemClock.now() - startedAt) / 1000).toFixed(1)
     output.note(`Finished in ${seconds} s. To start your own node, see: tsunagi start --help`)
   }
+
   let isFinished = false
   try {
     if (what === 'store') {
@@ -41,24 +43,26 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
       finish()
       return
     }
+
     const cluster = new ClusterDemo(runner, await freePort(DASHBOARD_PORT), (url) => show(url, output, options, signal))
     const members = await cluster.run()
     isFinished = true
     finish()
     if (options.once === true) return
+
     output.note(`The cluster runs until Ctrl-C. Kill a node yourself: kill -9 ${members.at(-1)?.pid}`)
     await keepRunning(runner, cluster, members)
   } catch (error) {
     if (!signal.aborted) throw error
     if (!isFinished) process.exitCode = INTERRUPTED
   } finally {
-    // Until all processes are gone, Ctrl-C must not terminate this one.
+    // Keep handling Ctrl-C until all child processes have exited.
     await runner.close()
     interrupt.release()
   }
 }
 
-/** Prints the address of the dashboard, and opens it in a browser if there is a screen. */
+/** Prints the dashboard URL, and opens it in a browser if a display is available. */
 async function show(url: string, output: DemoOutput, { open, once }: DemoOptions, signal: AbortSignal): Promise<void> {
   output.note(`Watch the cluster in the dashboard: ${url}`)
   if (!open || once === true || !hasScreen()) return
@@ -66,10 +70,10 @@ async function show(url: string, output: DemoOutput, { open, once }: DemoOptions
   if (await openBrowser(url)) await pause(3000, signal)
 }
 
-/** Milliseconds between two updates of the status line. */
+/** Refresh interval of the status line. */
 const STATUS_INTERVAL = 1000
 
-/** Milliseconds until a killed node is restarted. Long enough to see that it is missing. */
+/** Delay before restarting a killed node, long enough for the user to see that it is missing. */
 const RESTART_DELAY = 3000
 
 /** Shows the temperatures and restarts nodes that terminate, until the signal aborts. @throws the signal's reason */
@@ -81,6 +85,7 @@ async function keepRunning(
   const { output, options } = runner
   const { signal } = options
   const running = new Map(members.map((member) => [member.name, member]))
+
   const keep = async (first: MemberProcess): Promise<never> => {
     for (let member = first; ; ) {
       await abortable(member.exited, signal)
@@ -93,6 +98,7 @@ async function keepRunning(
       output.node(member.name, `connected to ${[...member.connected].join(', ')}`)
     }
   }
+
   const showStatus = async (): Promise<never> => {
     for (;;) {
       const [first] = running.values()
@@ -100,6 +106,7 @@ async function keepRunning(
       await pause(STATUS_INTERVAL, signal)
     }
   }
+
   return await Promise.race([showStatus(), ...members.map(keep)])
 }
 

@@ -25,17 +25,18 @@ export interface EndlessOptions extends Omit<GuestOptions, 'timeout'> {
   readonly timeout?: number
 }
 
-/** Milliseconds that such a command waits for the connection, and for an answer. */
+/** How long a streaming command waits for the connection and for a reply, in ms. */
 export const CONNECT_TIMEOUT = 5000
 
 /**
- * Connects a temporary node, the guest, to a node, and closes it after `talk`. To leave no trace in the cluster, the
- * guest is hidden, has a random name, and neither listens nor registers with or serves an EPMD.
+ * Connects a temporary CLI node to the target, runs `action`, and closes the CLI node. To leave no trace in the
+ * cluster, the CLI node is hidden and has a random name. By default it does not listen or register with EPMD, and it
+ * never serves EPMD.
  *
- * @param target the node's name; with `:port`, the guest connects without EPMD
- * @param talk receives the connected guest and the target's name without port
- * @param options `mesh`: also connect to the nodes that the target is connected to; `listen`: let other guests on this
- *   machine connect to this one
+ * @param target the node's name; with `:port`, the connection bypasses EPMD
+ * @param action receives the connected CLI node and the target's name without the port
+ * @param reach `mesh`: also connect to the target's peers; `listen`: accept connections from other CLI nodes on this
+ *   machine
  * @throws ConnectError; TsunagiError `ERR_TIMEOUT`
  */
 export async function withGuest<T>(
@@ -54,13 +55,13 @@ export async function withGuest<T>(
 }
 
 interface GuestReach {
-  /** Ends the attempt to connect. */
+  /** Aborts the connection attempt. */
   readonly signal?: AbortSignal
   readonly mesh?: boolean
   readonly listen?: boolean
 }
 
-/** Starts a guest without connecting it. `name` replaces its random name. */
+/** Starts a CLI node without connecting it. `name` overrides the random name. */
 export async function startGuest(
   target: string,
   options: GuestOptions,
@@ -70,12 +71,13 @@ export async function startGuest(
   const own = name ?? guestName(peer.host)
   const cookie = await commandCookie(options.cookie)
   const optfile = options.sslDistOptfile ?? (process.env.TSUNAGI_SSL_DIST_OPTFILE || undefined)
+
   const start = async (listens: boolean): Promise<TsunagiNode> =>
     await startNode({
       ...(optfile !== undefined && { tls: (await tlsOfOptfile(optfile)).tls }),
       ...(isLongHost(hostOf(own)) ? { name: own } : { sname: own }),
       cookie: cookie.value,
-      // A guest takes none of the ports that TSUNAGI_PORTS has for the nodes of this machine.
+      // Don't use up a port from TSUNAGI_PORTS, which is reserved for the application's nodes.
       listen: listens ? { port: 0 } : false,
       mesh,
       epmd: { serve: false, ...defined({ port: options.epmdPort }) },
@@ -84,12 +86,14 @@ export async function startGuest(
       // The command reports errors itself.
       logger: silentLogger,
     })
-  // A guest has the host of its target in its name, so it can only listen on this machine.
+
+  // The CLI node listens only for a loopback target, because only then is its own host name sure to be reachable.
   if (!listen || !isLoopbackHost(peer.host)) return await start(false)
   try {
     return await start(true)
   } catch (error) {
-    // Other guests find it through EPMD, which need not run if the port of the target is given.
+    // Listening requires EPMD, which may not be running if the target was given with a port. Continue without
+    // listening.
     const isWithoutEpmd = error instanceof TsunagiError && error.code.startsWith('ERR_EPMD_')
     if (!isWithoutEpmd || peer.port === undefined) throw error
     return await start(false)
@@ -103,7 +107,7 @@ function guestName(host: string): string {
   return isLongHost(host) ? `${alive}@${ownHost()}` : alive
 }
 
-/** A plausible long host name. It need not be reachable, because no node connects to a guest. */
+/** A plausible long host name. It need not be reachable, because the CLI node does not listen in this case. */
 function ownHost(): string {
   if (hostname().includes('.')) return hostname()
   const addresses = Object.values(networkInterfaces()).flatMap((list) => list ?? [])
@@ -136,7 +140,7 @@ export async function commandCookie(option: string | undefined): Promise<Command
   return { value: created.cookie, source: 'created', from: `${created.path}, which was created` }
 }
 
-/** Prints a term over as many lines as the terminal needs. */
+/** Pretty-prints a term, wrapped to the terminal width. */
 export function pretty(term: Term): string {
   return print(term, { indent: 2, width: process.stdout.columns ?? 80 })
 }

@@ -1,4 +1,4 @@
-// The subcommands that `tsunagi` runs by itself and does not list in its help.
+// Internal subcommands, which `tsunagi` invokes itself and omits from its help.
 
 /** Prints completions: `tsunagi __complete WORD…`. The shell scripts in `completion.ts` run it. */
 export const COMPLETE = '__complete'

@@ -4,7 +4,7 @@ import type { ReportQuestion } from '../observe/report/questions.ts'
 import type { PubSubReport, StoreReport } from '../observe/report/report.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
 
-/** What a node has that commands can ask for by name. */
+/** The named resources on a node that commands can refer to. */
 export interface Inventory {
   /** The names of registered processes. */
   readonly names: readonly string[]
@@ -13,9 +13,9 @@ export interface Inventory {
 }
 
 /**
- * Asks a connected node what it has. A BEAM node only lists the names of its processes.
+ * Fetches a connected node's inventory. For a BEAM node, only the registered process names are available.
  *
- * @throws AskError if it does not say
+ * @throws AskError if the node does not report its inventory
  */
 export async function inventoryOf(guest: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
   const options = { timeout, signal: AbortSignal.timeout(timeout) }
@@ -25,6 +25,7 @@ export async function inventoryOf(guest: TsunagiNode, node: string, timeout: num
     revision: 0,
     watched: false,
   }
+
   try {
     const { processes, pubsubs, stores } = await askReport(guest, node, question, options)
     return { names: processes?.names ?? [], pubsubs: pubsubs ?? [], stores: stores ?? [] }

@@ -12,11 +12,11 @@ const LEVELS: Readonly<Record<number, { readonly name: string; readonly colour: 
   50: { name: 'error', colour: 'red' },
 }
 
-/** Logs to stderr: as text if it is a terminal, otherwise as lines of JSON. */
+/** Creates a logger that writes to stderr: text on a terminal, JSON Lines otherwise. */
 export function loggerFrom(level: (typeof LOG_LEVELS)[number]): Logger {
   const options = { level, base: null }
   if (process.stderr.isTTY !== true) {
-    // The lines may be displayed on a terminal later.
+    // Escape control characters, because the log may be viewed on a terminal later.
     const lines = destination({ dest: 2, sync: true })
     return pino(options, { write: (line: string) => void lines.write(escapeControls(line)) })
   }
@@ -24,7 +24,7 @@ export function loggerFrom(level: (typeof LOG_LEVELS)[number]): Logger {
   return pino(options, { write: (line: string) => void process.stderr.write(formatLine(line, paint)) })
 }
 
-/** Formats a JSON line of pino as `12:03:04.567 warn  cannot connect to b@host  code=ERR_CONNECT_COOKIE`. */
+/** Formats a pino JSON line as `12:03:04.567 warn  cannot connect to b@host  code=ERR_CONNECT_COOKIE`. */
 export function formatLine(line: string, paint: Paint): string {
   const { level, time, msg = '', err, ...data } = JSON.parse(line) as LogLine
   const { name, colour } = LEVELS[level] ?? { name: String(level), colour: 'dim' as const }

@@ -2,15 +2,15 @@
 import * as module from 'node:module'
 
 process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-  // The reader of a pipe can close it early, as in `tsunagi names | head -1`. Only a program that serves others says
-  // so.
+  // The reader of a pipe may close it early, as in `tsunagi names | head -1`. Only the server commands treat that as an
+  // error.
   const isServing = process.argv[2] === 'start' || process.argv[2] === 'epmd'
   if (code === 'EPIPE' && !isServing) process.exit(process.exitCode)
   const reason = code === 'EPIPE' ? 'its reader has closed the pipe' : message.replace(/, write$/, '')
   process.stderr.write(`tsunagi: the output cannot be written: ${reason}\n`)
   process.exit(1)
 })
-// There is nowhere left to report it.
+// If stderr fails, there is nowhere to report the error.
 process.stderr.on('error', () => process.exit(1))
 
 // Node.js 22.8 and newer can cache compiled code for the next run. Must run before the import below to include it.

@@ -7,8 +7,8 @@ export interface OutputOptions {
 }
 
 /**
- * Prints a result to stdout: the text, or with `--json` the data as one line. Replaces control characters except line
- * breaks and colours. Text from other nodes must go through `printable` first, which replaces those, too.
+ * Prints a result to stdout: `text`, or `data` as one JSON line with `--json`. Replaces control characters other than
+ * line breaks and color codes. Text from other nodes must first go through `printable`, which replaces those too.
  */
 export function report({ json }: OutputOptions, data: object, text: string): void {
   process.stdout.write(`${json === true ? jsonLine(data) : harmless(text)}\n`)
@@ -57,7 +57,7 @@ const STYLES = ['bold', 'dim', 'green', 'yellow', 'red', 'cyan', 'inverse'] as c
 
 export type Paint = Readonly<Record<(typeof STYLES)[number], (text: string) => string>>
 
-/** Returns functions that colour text, or leave it as it is if the stream gets no colours. */
+/** Returns functions that color text. They return it unchanged if the stream should not use colors. */
 export function paintFor(stream: { readonly isTTY?: boolean }): Paint {
   const coloured = wantsColours(stream)
   const style = (how: keyof Paint) => (text: string) =>
@@ -66,8 +66,8 @@ export function paintFor(stream: { readonly isTTY?: boolean }): Paint {
 }
 
 /**
- * Decides whether a stream gets colours, by the rules of Node.js. `FORCE_COLOR` takes precedence (`0` and `false`
- * disable colours). Otherwise, terminals get colours unless `NO_COLOR` or `NODE_DISABLE_COLORS` is set or `TERM` is
+ * Decides whether to use colors on a stream, following Node.js's rules. `FORCE_COLOR` takes precedence (`0` and `false`
+ * disable colors). Otherwise, terminals use colors unless `NO_COLOR` or `NODE_DISABLE_COLORS` is set or `TERM` is
  * `dumb`.
  */
 export function wantsColours(

@@ -24,11 +24,13 @@ Exit codes: 0 success, 1 failure, 2 wrong usage.
 Example:
   tsunagi demo`,
     )
+
   const commands = createCommands()
   for (const command of commands) {
     program.addCommand(command.copyInheritedSettings(program))
     for (const inner of command.commands) inner.copyInheritedSettings(program)
   }
+
   for (const command of [program, ...commands, ...commands.flatMap(({ commands }) => commands)]) {
     command.exitOverride((error) => {
       throw UsageError.of(error, command)
@@ -57,7 +59,7 @@ function spelledOut(args: readonly string[]): readonly string[] {
   return args
 }
 
-/** `<node>`, `[args]`. */
+/** Formats an argument for the help, such as `<node>` or `[args]`. */
 function argumentTerm(argument: Argument): string {
   const name = `${argument.name()}${argument.variadic ? '...' : ''}`
   return argument.required ? `<${name}>` : `[${name}]`

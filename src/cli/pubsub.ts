@@ -26,10 +26,12 @@ export async function pub(
   const broadcast = async (guest: TsunagiNode, node: string): Promise<void> => {
     const pubsub = guest.pubsub(name, { engine: mesh(), publishOnly: true })
     if (!isOnly) await connectToPeersOf(guest, node, options.timeout)
-    // Another node that takes part is enough, such as one of `tsunagi sub`.
+
+    // The target need not have the pub/sub if another node does, such as a running `tsunagi sub`.
     if (isOnly || pubsub.nodes().length === 0) await waitForNode(pubsub, node, options.timeout)
+
     const nodes = isOnly ? [node] : pubsub.nodes().sort()
-    // `withGuest` flushes the connections before it closes them.
+    // `withCliNode` flushes the connections before it closes them.
     if (isOnly) pubsub.directBroadcast(node, topic, message)
     else pubsub.broadcast(topic, message)
     report(options, { pubsub: pubsub.name, topic, nodes }, `broadcast to ${nodes.join(', ')}`)
@@ -37,7 +39,7 @@ export async function pub(
   await withGuest(target, options, broadcast, { mesh: !isOnly })
 }
 
-/** Waits until the pub/sub knows the node. @throws TsunagiError `ERR_TIMEOUT` */
+/** Waits until the node has joined the pub/sub. @throws TsunagiError `ERR_TIMEOUT` */
 async function waitForNode(pubsub: PubSub, node: string, timeout: number): Promise<void> {
   const events = pubsub.events({ signal: AbortSignal.timeout(timeout) })
   if (pubsub.nodes().includes(node)) return
@@ -46,10 +48,10 @@ async function waitForNode(pubsub: PubSub, node: string, timeout: number): Promi
   throw new TsunagiError('ERR_TIMEOUT', text)
 }
 
-/** Connects to the nodes that a node is connected to. Those that do not answer in time are left out. */
+/** Connects to a node's peers. Peers that do not respond in time are skipped. */
 async function connectToPeersOf(guest: TsunagiNode, node: string, timeout: number): Promise<void> {
   const { visible, hidden } = await peersOf(guest, node, timeout)
-  // Messages are ordered: with the answer to a ping, the peer has announced its pub/subs, if it has any.
+  // Messages are ordered, so a peer has announced any pub/subs it has by the time its ping reply arrives.
   await Promise.all([...visible, ...hidden].map((peer) => guest.ping(peer, { timeout })))
 }
 
@@ -62,6 +64,7 @@ interface SubOptions extends EndlessOptions {
 export async function sub(target: string, name: string, topic: string, options: SubOptions): Promise<void> {
   const { pattern = false, count = Number.POSITIVE_INFINITY, timeout } = options
   const interrupt = onInterrupt(timeout)
+
   await withGuest(
     target,
     { ...options, timeout: timeout ?? CONNECT_TIMEOUT },
@@ -71,17 +74,21 @@ export async function sub(target: string, name: string, topic: string, options: 
       pubsub.on('nodeup', (node) => process.stderr.write(`+ ${node}\n`))
       pubsub.on('nodedown', (node) => process.stderr.write(`- ${node}\n`))
       for (const node of pubsub.nodes()) process.stderr.write(`+ ${node}\n`)
+
       const messages = pubsub.subscribe(topic, { pattern, signal: interrupt.signal, capacity: 100_000 })
       let received = 0
       for await (const delivery of messages.deliveries()) {
         const message = print(delivery.message)
         const text = pattern ? `${printable(delivery.topic)} ${message}` : message
         report(options, { topic: delivery.topic, node: delivery.node, message }, text)
+
         if (++received === count) break
       }
+
       if (messages.dropped > 0) {
         process.stderr.write(`${messages.dropped} messages were dropped because the output is too slow\n`)
       }
+
       if (interrupt.signal.reason === TIME_IS_UP && options.count !== undefined && received < count) {
         throw new TsunagiError('ERR_TIMEOUT', `received ${received} of ${count} messages within ${timeout} ms`)
       }

@@ -49,10 +49,10 @@ export async function nodes(target: string, options: GuestOptions): Promise<void
 
 type Peers = Readonly<Record<'visible' | 'hidden', readonly string[]>>
 
-/** The nodes that a node is connected to, without the guest. */
+/** Returns a node's peers, excluding the CLI node. */
 export async function peersOf(guest: LocalNode, node: string, timeout: number): Promise<Peers> {
   const ask = async (kind: string): Promise<string[]> => {
-    // `rpc:call` asked the process `rex` in this way before OTP 23. All nodes support it.
+    // This is how `rpc:call` used the `rex` process before OTP 23. All nodes support it.
     const request = tuple(atom('call'), atom('erlang'), atom('nodes'), [atom(kind)], atom('user'))
     const answer = await guest.call({ name: 'rex', node }, request, { timeout })
     const names = isList(answer) ? answer.map((it) => (isAtom(it) ? it.name : undefined)) : [undefined]
@@ -104,7 +104,7 @@ export async function send(target: string, name: string, term: string, options: 
   await withGuest(target, options, async (guest, node) => {
     await inProcess(guest, async (self) => {
       await checkRegistered(self, name, node, options.timeout)
-      // `withGuest` flushes the connection before it closes it.
+      // `withCliNode` flushes the connection before it closes it.
       self.send({ name, node }, message)
     })
     report(options, { node, name, sent: true }, `sent to ${name} on ${node}`)

@@ -13,16 +13,17 @@ import type { TsunagiNode } from '../tsunagi.ts'
 import { columns, wantsColours } from './output.ts'
 
 /**
- * Runs the REPL of Node.js with top-level await. The node, its common methods and all exports of `tsunagi` are in
- * scope. Ends with its input, or when the signal aborts.
+ * Runs the Node.js REPL with top-level await. The node, its common methods and all `tsunagi` exports are in scope.
+ * Exits at the end of input, or when the signal aborts.
  *
- * @returns whether a line threw an error, if the input is not a terminal: the script has then failed
+ * @returns true if the input is a script rather than a terminal, and one of its lines threw an error
  */
 export async function runRepl(node: TsunagiNode, signal: AbortSignal): Promise<boolean> {
   const terminal = process.stdin.isTTY === true
   const server = terminal ? await openTerminal(node) : openPipe()
   fill(server, node)
   server.on('reset', () => fill(server, node))
+
   const ended = new Promise<void>((resolve) => server.once('exit', resolve))
   const close = (): void => server.close()
   signal.addEventListener('abort', close, { once: true })
@@ -32,13 +33,14 @@ export async function runRepl(node: TsunagiNode, signal: AbortSignal): Promise<b
       if (!signal.aborted) throw error
     })
   }
+
   await ended
   signal.removeEventListener('abort', close)
   process.stdin.destroy()
   return !terminal && (server as REPLServer & { lastError?: unknown }).lastError !== undefined
 }
 
-/** @param streams default: those of the process */
+/** @param streams defaults to the process's stdin and stdout */
 export async function openTerminal(
   node: TsunagiNode,
   streams: Pick<ReplOptions, 'input' | 'output' | 'terminal'> = {},
@@ -68,15 +70,17 @@ async function keepHistory(server: REPLServer): Promise<void> {
   await new Promise((resolve) => server.setupHistory(path, resolve))
 }
 
-/** Completes node and process names inside quotes. Elsewhere, the completion of Node.js applies. */
+/** Completes node and process names inside quotes. Elsewhere, the standard Node.js completion applies. */
 function completeStrings(server: REPLServer, node: TsunagiNode): void {
   const strings = new StringCompletion(node)
   const inner = server as unknown as { completer: AsyncCompleter }
   const standard = inner.completer.bind(server)
   inner.completer = (line, callback) => {
     if (openString(line) === undefined) return standard(line, callback)
+
     const found = (result: CompleterResult): void => {
-      // The REPL also asks what to show after the cursor, and Enter runs that as well. By now, Tab may have typed it.
+      // The REPL also uses the completer for its inline preview, which Enter accepts. Discard the result if the line
+      // has changed, because Tab may already have inserted the same text.
       const isCurrent = server.line.slice(0, server.cursor) === line
       callback(null, isCurrent ? result : [[], line])
     }
@@ -130,13 +134,15 @@ function openPipe(): REPLServer {
 }
 
 /**
- * Passes lines to the REPL one by one. Reading from the pipe itself, it would not wait for the `await` of the previous
- * line.
+ * Feeds lines to the REPL one at a time. If the REPL read the pipe directly, it would not wait for the previous line's
+ * `await`.
  */
+
 async function feed(server: REPLServer): Promise<void> {
   let ready: () => void = () => {}
   // The REPL displays its prompt when it has processed a line, even if the line threw or is incomplete.
   server.displayPrompt = () => ready()
+
   for await (const line of linesOf(process.stdin)) {
     const done = new Promise<void>((resolve) => {
       ready = resolve
@@ -171,11 +177,10 @@ function fill(server: REPLServer, node: TsunagiNode): void {
   })
 }
 
-/** The names of another node are cached for this many milliseconds, because each key press can request them. */
+/** How long to cache another node's registered names, since every key press can request them. */
 const CACHE_TIME = 3000
-/** In milliseconds. */
 const TIMEOUT = 1000
-/** The number of names requested from another node. */
+/** Maximum number of names to request from another node. */
 const MAX_NAMES = 500
 
 /**
@@ -191,7 +196,7 @@ export class StringCompletion {
     this.#node = node
   }
 
-  /** Completes the string that the line ends with. See {@link openString}. */
+  /** Completes the unclosed string at the end of the line. See {@link openString}. */
   async complete(line: string): Promise<CompleterResult> {
     const typed = openString(line) ?? ''
     const nodes = [this.#node.name, ...this.#node.nodes('known'), ...this.#node.nodes()]
@@ -215,7 +220,7 @@ export class StringCompletion {
     return names
   }
 
-  /** Works for BEAM nodes before the observatory has identified them. */
+  /** A fallback for BEAM nodes that the observatory has not identified yet. */
   async #namesByRpc(node: string): Promise<readonly string[]> {
     try {
       const answer = await this.#node.rpc(node, 'erlang', 'registered', [], { timeout: TIMEOUT })

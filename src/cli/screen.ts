@@ -1,6 +1,6 @@
 import { emitKeypressEvents, type Key } from 'node:readline'
 
-/** Switch to the terminal's alternate screen without a cursor, and back. */
+/** Escape sequences that enter and leave the alternate screen, hiding the cursor while it is active. */
 const ENTER = '\u001b[?1049h\u001b[?25l'
 const LEAVE = '\u001b[?25h\u001b[?1049l'
 
@@ -20,8 +20,8 @@ export class Screen implements Disposable {
   #overflow = 0
 
   /**
-   * @param draw called when the size has changed, and after each key
-   * @param keys what keys do, by their text or name: `p`, `up`
+   * @param draw called after a resize and after each handled key
+   * @param keys key handlers, by character or key name, such as `p` or `up`
    */
   constructor(draw: () => void, keys: Readonly<Record<string, () => void>> = {}) {
     this.#draw = draw
@@ -31,10 +31,12 @@ export class Screen implements Disposable {
       act?.()
       if (act !== undefined) draw()
     }
+
     process.stdout.write(ENTER)
     process.stdout.on('resize', draw)
-    // Restores the terminal however the process ends.
+    // Restore the terminal even if the process exits without disposing the screen.
     process.on('exit', this.#leave)
+
     const { stdin } = process
     if (stdin.isTTY !== true) return
     stdin.setRawMode(true)

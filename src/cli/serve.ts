@@ -3,6 +3,6 @@ import { serveModules } from '../serve/serve-modules.ts'
 /** Implements `tsunagi serve`. */
 export async function serve(folder: string): Promise<void> {
   await serveModules(folder)
-  // The functions may have left timers or connections.
+  // Exit explicitly, because the served functions may have left timers or connections open.
   process.exit()
 }

@@ -102,8 +102,10 @@ export async function watch(target: string, key: string | undefined, options: Wa
   if (key !== undefined && options.prefix !== undefined) {
     throw new UsageError('a key and --prefix: expected one of the two', 'See: tsunagi store watch --help')
   }
+
   const scope = key ?? (options.prefix === undefined ? undefined : tuple(atom('prefix'), options.prefix))
   const request = scope === undefined ? atom('watch') : tuple(atom('watch'), scope)
+
   const follower = (guest: TsunagiNode, node: string): Promise<void> =>
     inProcess(guest, (self) => {
       return interruptible((signal) => follow(self, node, request, options, signal), options.timeout)
@@ -120,12 +122,14 @@ async function follow(
 ): Promise<void> {
   const watcher = okOf(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT }))
   self.monitor(watcher as never)
+
   for (;;) {
     const message = (await self.receive(undefined, { signal })) as readonly Term[]
     if (message[0] === atom('DOWN')) {
       const text = `the store ${options.store} on ${node} was closed, or the connection was lost`
       throw new TsunagiError('ERR_CLOSED', text)
     }
+
     const event = message[2]
     if (event !== SYNCED) printEvent(event as readonly Term[], options)
     else if (options.once === true) return
@@ -153,8 +157,9 @@ function withStore(
 }
 
 /**
- * The value of an `{ok, Value}` answer. @throws TsunagiError with the code and message of an `{error, {Code, Message}}`
- * answer
+ * Unwraps an `{ok, Value}` reply.
+ *
+ * @throws TsunagiError with the code and message from an `{error, {Code, Message}}` reply
  */
 function okOf(answer: Term): Term {
   const [tag, value] = isTuple(answer) ? answer : []

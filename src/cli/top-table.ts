@@ -15,7 +15,7 @@ interface TableOptions {
   readonly from: boolean
   /** Truncate lines to this width. */
   readonly width: number
-  /** In milliseconds since 1970. The time until the next attempt is relative to it. */
+  /** Current Unix time in ms, used to compute the time until the next retry. */
   readonly now: number
   readonly paint: Paint
 }
@@ -75,8 +75,10 @@ export function table(links: readonly LinkView[], options: TableOptions): readon
   const titles = columns.map(
     ({ title, sort }) => `${title}${options.marked && sort === options.sort ? (options.reverse ? '↑' : '↓') : ''}`,
   )
+
   const widths = titles.map((title, at) => Math.max(title.length, ...rows.map((row) => (row[at] as string).length)))
   const width = widths.reduce((sum, column) => sum + column + 2, -2)
+
   const line = (row: readonly string[], style: (cell: string, at: number) => string = (cell) => cell): string => {
     let left = options.width
     const cells: string[] = []
@@ -90,6 +92,7 @@ export function table(links: readonly LinkView[], options: TableOptions): readon
     }
     return cells.join('  ').trimEnd()
   }
+
   const stateAt = columns.findIndex(({ title }) => title === 'STATE')
   return [
     line(titles),
@@ -98,7 +101,7 @@ export function table(links: readonly LinkView[], options: TableOptions): readon
       const style = (cell: string, column: number): string => (column === stateAt ? options.paint[colour](cell) : cell)
       const error = row.at(-1) as string
       if (error === '' || width <= options.width) return [line(row, style)]
-      // The reason matters more than the table: it gets lines of its own.
+      // The error is too important to truncate, so wrap it onto separate lines.
       return [line([...row.slice(0, -1), ''], style), ...wrap(error, options.width - 2).map((text) => `  ${text}`)]
     }),
   ]
@@ -146,7 +149,7 @@ function errorText({ error, to }: LinkView): string {
   return text.startsWith(`${to}: `) ? text.slice(to.length + 2) : text
 }
 
-/** A line for each list of what is busiest, as on the dashboard. */
+/** Formats one line each for the busiest mailboxes, servers, topics and queues, as on the dashboard. */
 export function busiestLines({ mailboxes, queues, servers, topics }: Busiest, width: number): readonly string[] {
   const lists: readonly (readonly [title: string, items: readonly string[]])[] = [
     ['UNREAD', mailboxes.map(({ messages, node, process }) => `${process} on ${node} ${messages}`)],
@@ -160,7 +163,7 @@ export function busiestLines({ mailboxes, queues, servers, topics }: Busiest, wi
 
 /** The data of one update. */
 export interface Sample {
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly at: number
   readonly node: string
   readonly answer: NodeView['answer'] | null
@@ -169,7 +172,7 @@ export interface Sample {
 }
 
 /**
- * Reads the links of a node, without those to the guest.
+ * Reads a node's links, excluding links to and from the CLI node.
  *
  * @param all include the links of all other nodes
  */
@@ -181,7 +184,7 @@ export function takeSample(observatory: Observatory, node: string, guest: string
   return { at, node, answer: seen?.answer ?? null, links, busiest: observatory.section('overview').busiest }
 }
 
-/** `app@127.0.0.1: 2 of 3 links are up`, or why there is no data. */
+/** Returns a summary such as `app@127.0.0.1: 2 of 3 links are up`, or the reason why there is no data. */
 export function summary({ node, answer, links }: Sample): string {
   const up = links.filter(({ state }) => state === 'connected').length
   const count = `${up} of ${links.length} ${links.length === 1 ? 'link is' : 'links are'} up`

@@ -45,8 +45,9 @@ async function firstAnswer(
   signal: AbortSignal,
 ): Promise<void> {
   const sections = ['overview', 'nodes', 'links'] as const
-  // Stays open until the command ends, so that the observatory keeps polling every second.
+  // Stay subscribed until the command exits, so that the observatory keeps polling every second.
   observatory.follow(() => {}, sections)
+
   const hasAnswered = (): boolean => {
     const seen = observatory.section('nodes').nodes.find(({ name }) => name === node)
     const links = observatory.section('links').links.filter(({ from }) => from === node)
@@ -56,6 +57,7 @@ async function firstAnswer(
     const state = seen?.answer.state
     return state === 'refused' || state === 'invalid' || (state === 'answers' && hasRates)
   }
+
   await untilSeen(observatory, sections, hasAnswered, { timeout, signal })
 }
 
@@ -97,13 +99,14 @@ interface ScreenOptions {
 
 const HELP = 'q quit  p pause  s sort  r reverse  ↑↓ scroll'
 
-/** Shows the table on the whole terminal until `q` or Ctrl-C. Reconnects if the connection is lost. */
+/** Shows the table full screen until `q` or Ctrl-C. Reconnects if the connection is lost. */
 async function showOnScreen({ target, guest, sample, options, signal }: ScreenOptions): Promise<void> {
   const paint = paintFor(process.stdout)
   let { sort } = options
   let reverse = false
   let paused = false
   let seen = sample()
+
   const draw = (): void => {
     const { width } = screen
     const now = paused ? seen.at : Date.now()
@@ -124,6 +127,7 @@ async function showOnScreen({ target, guest, sample, options, signal }: ScreenOp
       foot: ['', ...busiestLines(seen.busiest, width), paint.dim(cutTo(HELP, width))],
     })
   }
+
   using screen = new Screen(draw, {
     p: () => {
       paused = !paused
@@ -137,6 +141,7 @@ async function showOnScreen({ target, guest, sample, options, signal }: ScreenOp
     up: () => screen.scroll(-1),
     down: () => screen.scroll(1),
   })
+
   const ended = AbortSignal.any([signal, screen.quit])
   let tried = systemClock.now()
   while (!ended.aborted) {

@@ -1,12 +1,12 @@
 import type { Command, CommanderError } from 'commander'
 
-/** The command line is wrong. The message says what was expected. */
+/** An invalid command line. The message states what was expected. */
 export class UsageError extends Error {
   readonly code = 'ERR_USAGE'
   /** Advice for the user. */
   readonly step: string
 
-  /** Converts an error of commander. Returns it unchanged if it only signals that the help or version was printed. */
+  /** Converts a Commander error. Returns it unchanged if it only signals that the help or version was printed. */
   static of(error: CommanderError, command: Command): CommanderError | UsageError {
     if (error.exitCode === 0 || error.code === 'commander.help') return error
     return new UsageError(messageOf(error, command), `See: tsunagi ${pathOf(command)}--help`)
@@ -19,7 +19,7 @@ export class UsageError extends Error {
   }
 }
 
-/** The message in one line. Adds the expected values if commander leaves them out. */
+/** Formats the message as one line, adding the expected values if Commander omits them. */
 function messageOf({ code, message }: CommanderError, command: Command): string {
   const [firstLine = '', hint = ''] = message.replace(/^error: /, '').split('\n')
   const [, nearest] = /^\(Did you mean (.*)\?\)$/.exec(hint) ?? []
@@ -50,7 +50,7 @@ function expectedOf(code: string, message: string, command: Command): string | u
   }
 }
 
-/** `store get `, or an empty string for the program itself. */
+/** Returns the subcommand path with a trailing space, such as `store get `, or '' for the root command. */
 export function pathOf(command: Command): string {
   return command.parent === null ? '' : `${pathOf(command.parent)}${command.name()} `
 }

@@ -1,4 +1,4 @@
-// How commands wait: for the user, for a time, and for what an observatory shows.
+// Helpers that wait for an interrupt, a delay, or a condition in an observatory.
 import { systemClock } from '../base/clock.ts'
 import { hasCode } from '../base/errors.ts'
 import { pause as pauseOn, until, withTimeout } from '../base/wait.ts'
@@ -7,14 +7,14 @@ import type { SectionName } from '../observe/view.ts'
 
 const ENDING = ['SIGINT', 'SIGTERM'] as const
 
-/** The reason of a signal that aborts because of a timeout. */
+/** The abort reason that indicates a timeout. */
 export const TIME_IS_UP = 'timeout'
 
 /**
  * Returns a signal that aborts on the first SIGINT or SIGTERM. A second one terminates the process immediately.
  *
- * @param timeout milliseconds after which it aborts, too, with {@link TIME_IS_UP}
- * @returns the signal, and a function that restores the default behaviour
+ * @param timeout if set, the signal also aborts after this delay in ms, with {@link TIME_IS_UP}
+ * @returns the signal, and a function that restores the default behavior
  */
 export function onInterrupt(timeout?: number): { readonly signal: AbortSignal; readonly release: () => void } {
   const controller = new AbortController()
@@ -22,6 +22,7 @@ export function onInterrupt(timeout?: number): { readonly signal: AbortSignal; r
     release()
     controller.abort(signal)
   }
+
   const timer =
     timeout === undefined
       ? undefined
@@ -30,11 +31,12 @@ export function onInterrupt(timeout?: number): { readonly signal: AbortSignal; r
     timer?.cancel()
     for (const signal of ENDING) process.off(signal, onSignal)
   }
+
   for (const signal of ENDING) process.on(signal, onSignal)
   return { signal: controller.signal, release }
 }
 
-/** Runs work that ends well when {@link onInterrupt} aborts: it can then reject with the signal's reason. */
+/** Runs `work` with a signal from {@link onInterrupt}. A rejection with the signal's reason is a normal exit. */
 export async function interruptible(work: (signal: AbortSignal) => Promise<void>, timeout?: number): Promise<void> {
   const { signal, release } = onInterrupt(timeout)
   try {
@@ -52,14 +54,14 @@ export function aborted(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))
 }
 
-/** Waits for some milliseconds. Rejects with the signal's reason if it aborts. */
+/** Sleeps for `ms` milliseconds. Rejects with the signal's reason if it aborts. */
 export function pause(ms: number, signal: AbortSignal): Promise<void> {
   return pauseOn(ms, systemClock, signal, { keepAlive: true })
 }
 
 /**
- * Resolves when `test` returns true, which looks at sections of an observatory, or else after `timeout` ms. Rejects
- * with the signal's reason if it aborts.
+ * Resolves when `test` returns true or after `timeout` ms, whichever comes first. `test` is rerun whenever the given
+ * observatory sections change. Rejects with the signal's reason if it aborts.
  */
 export async function untilSeen(
   observatory: Observatory,

@@ -12,9 +12,9 @@ export interface SelectedNodes {
   readonly nodes: ReadonlyMap<string, FoundNode>
   /** Entries that are not valid node names. At most 100. */
   readonly rejected: readonly RejectedName[]
-  /** Why parts of the answer are missing. */
+  /** Errors that explain why parts of the answer are missing. */
   readonly errors: readonly unknown[]
-  /** Whether a node that is missing from the answer is gone. */
+  /** Whether the answer is complete, so that any node missing from it can be considered gone. */
   readonly whole: boolean
 }
 
@@ -26,10 +26,10 @@ export interface SelectionOptions extends Pick<ResolvedTopologyOptions, 'filter'
 
 const MAX_REJECTED = 100
 
-/** The last complete answer of a strategy, with the nodes that partial answers have added since. */
+/** A strategy's last complete answer, plus the nodes that partial answers have added since. */
 export class DiscoveredNodes {
   readonly #maxNames: number
-  /** As named by the strategy, before `mapName` and `filter`. */
+  /** Nodes under the names the strategy gave them, before `mapName` and `filter` are applied. */
   #found: ReadonlyMap<string, FoundNode> = new Map()
 
   constructor(maxNames: number) {
@@ -37,10 +37,10 @@ export class DiscoveredNodes {
   }
 
   /**
-   * Validates an answer and selects its nodes. If two entries have the same name, the first counts.
+   * Validates an answer and selects its nodes. If two entries have the same name, the first one wins.
    *
-   * @throws TypeError if `answer` is not an answer; TsunagiError `ERR_DISCOVERY` if none of its entries is usable; or
-   *   any error of its iterator. The previous answer stays valid then
+   * @throws TypeError if `answer` has the wrong shape; TsunagiError `ERR_DISCOVERY` if none of its entries is usable;
+   *   or any error thrown by its iterator. In all these cases, the previous answer stays in effect
    */
   take(answer: unknown, options: SelectionOptions): SelectedNodes {
     const { items, errors, partial } = open(answer)
@@ -48,6 +48,7 @@ export class DiscoveredNodes {
     const rejected = new Rejected()
     const incomplete = [...errors]
     let count = 0
+
     for (const item of items) {
       if (++count > this.#maxNames) {
         const text = `the answer has more than ${this.#maxNames} nodes; the others are ignored`
@@ -61,7 +62,9 @@ export class DiscoveredNodes {
         rejected.add(item, error)
       }
     }
+
     if (found.size === 0) rejected.throwIfAny()
+
     const whole = !partial && count <= this.#maxNames
     const known = whole ? found : this.#with(found)
     const nodes = select(known.values(), options, rejected)
@@ -70,8 +73,9 @@ export class DiscoveredNodes {
   }
 
   /**
-   * Selects nodes from the previous answer again, with other options. @throws TsunagiError `ERR_DISCOVERY`, as {@link
-   * take}
+   * Reapplies the selection to the previous answer, using new options.
+   *
+   * @throws TsunagiError `ERR_DISCOVERY`, like {@link take}
    */
   selectAgain(options: SelectionOptions): SelectedNodes {
     const rejected = new Rejected()
@@ -79,7 +83,7 @@ export class DiscoveredNodes {
     return { nodes, rejected: rejected.list, errors: [], whole: false }
   }
 
-  /** Merges a partial answer: nodes that it lacks may still exist. New names never displace known ones. */
+  /** Merges in a partial answer, keeping the nodes it omits. At the size limit, new names never evict known ones. */
   #with(found: ReadonlyMap<string, FoundNode>): ReadonlyMap<string, FoundNode> {
     const known = new Map(this.#found)
     for (const [name, node] of found) {
@@ -133,6 +137,7 @@ function select(found: Iterable<FoundNode>, options: SelectionOptions, rejected:
   const nodes = new Map<string, FoundNode>()
   let usable = 0
   let refused = 0
+
   for (const given of found) {
     try {
       const node = applyOptions(given, options)
@@ -143,6 +148,7 @@ function select(found: Iterable<FoundNode>, options: SelectionOptions, rejected:
       rejected.add(given.name, error)
     }
   }
+
   if (usable === 0 && refused > 0) rejected.throwIfAny()
   return nodes
 }
@@ -160,7 +166,7 @@ function applyOptions(found: FoundNode, { self, hidden, filter, mapName }: Selec
   return verdict ? node : undefined
 }
 
-/** Whether `filter` accepts a node that this topology did not find itself. An error counts as no. */
+/** Whether `filter` accepts a node that this topology did not discover itself. A filter that throws rejects it. */
 export function passesFilter(name: string, filter: SelectionOptions['filter']): boolean {
   try {
     return filter === undefined || syncResult(filter(name, { name })) === true
@@ -169,7 +175,7 @@ export function passesFilter(name: string, filter: SelectionOptions['filter']): 
   }
 }
 
-/** Reads `b@host` or `b@host:9100`. @throws OptionError */
+/** Parses `b@host` or `b@host:9100`. @throws OptionError */
 export function fromText(text: unknown, option = 'name'): FoundNode {
   const { name, port } = parsePeer(text, option)
   return port === undefined ? { name } : { name, port }

@@ -13,11 +13,11 @@ import type { FailedNode, TopologyReports } from './topology-reports.ts'
 export interface Change {
   /** All nodes to keep connected. */
   readonly nodes: ReadonlyMap<string, FoundNode>
-  /** Those that are new, or have another port than before. */
+  /** Nodes that are new or whose port has changed. */
   readonly changed: ReadonlySet<string>
   /** Nodes that should no longer be kept connected. */
   readonly gone: Iterable<string>
-  /** Whether the user requested the refresh: then all nodes are dialled now, without waiting for their next attempt. */
+  /** True for a user-requested refresh, which dials all nodes immediately instead of waiting out their backoff. */
   readonly hurry: boolean
 }
 
@@ -29,8 +29,9 @@ export interface ConnectionStates {
 }
 
 /**
- * Connects the nodes that a topology found: by this node's links, or by the user's functions. It keeps them connected
- * until they are gone or it is closed. Closing it closes no link.
+ * Connects to the nodes that a topology has discovered, using either this node's own links or user-supplied functions.
+ * Nodes are kept connected until they disappear from discovery or this object is closed. Closing it leaves existing
+ * links open.
  */
 export interface Connections {
   /** Applies a change. Rejects if the connected nodes cannot be listed. */
@@ -44,20 +45,20 @@ export interface Connections {
   close(): void
 }
 
-/** Connects nodes by this node's own links, which are dialled again when they are lost, unless `kind` is `once`. */
+/** Connects to nodes over this node's own links. Lost links are reconnected unless `kind` is `once`. */
 export class NodeConnections implements Connections, LinkObserver {
   readonly #host: ServiceHost
   readonly #owner: string
   readonly #reports: TopologyReports
   readonly #kind: () => 'firm' | 'once'
   readonly #stopObserving: () => void
-  /** The nodes to keep connected, and since when each is waiting for its next link. */
+  /** The nodes to keep connected, each with the time at which it started waiting for its next link. */
   readonly #wanted = new Map<string, number>()
   /** The nodes whose dial {@link settled} waits for. */
   readonly #awaited = new Set<string>()
   #settle: (() => void) | undefined
 
-  /** `accepts` returns whether the topology would accept a node that was found elsewhere. */
+  /** `accepts` returns whether the topology would accept a node that was discovered by other means. */
   constructor(
     host: ServiceHost,
     topology: string,
@@ -78,6 +79,7 @@ export class NodeConnections implements Connections, LinkObserver {
       this.#finished(name)
       this.#host.unwant(name, this.#owner)
     }
+
     for (const { name, port } of inDialOrder(this.#host.name.full, nodes.values())) {
       if (!this.#wanted.has(name)) this.#wanted.set(name, this.#host.clock.now())
       this.#host.want(name, this.#owner, port, this.#kind())
@@ -147,12 +149,12 @@ export class NodeConnections implements Connections, LinkObserver {
   }
 }
 
-/** The most calls of a user's `connect` at once. */
+/** Maximum number of concurrent calls to a user-supplied `connect`. */
 const MAX_CONNECTING = 32
 
 /**
- * Connects nodes by the user's functions, for another distribution protocol. Each refresh tries every missing node
- * once.
+ * Connects to nodes through user-supplied functions, to support other distribution protocols. Each refresh makes one
+ * attempt per unconnected node.
  */
 export class CustomConnections implements Connections {
   readonly #functions: CustomFunctions
@@ -166,7 +168,7 @@ export class CustomConnections implements Connections {
   readonly #errors = new Map<string, unknown>()
   #settle: (() => void) | undefined
 
-  /** @param timeout returns the milliseconds for each call of a function */
+  /** @param timeout returns the timeout for each call to a user-supplied function, in ms */
   constructor(functions: CustomFunctions, clock: Clock, timeout: () => number, reports: TopologyReports) {
     this.#functions = functions
     this.#clock = clock
@@ -182,9 +184,11 @@ export class CustomConnections implements Connections {
     }
     const members = await this.#members(signal)
     signal.throwIfAborted()
+
     for (const node of nodes.values()) {
       if (!members.has(node.name) && !this.#trying.has(node.name)) this.#queue.set(node.name, node)
     }
+
     this.#advance()
   }
 
@@ -197,6 +201,7 @@ export class CustomConnections implements Connections {
     const connected: string[] = []
     const connecting: string[] = []
     const failed: FailedNode[] = []
+
     for (const node of names) {
       if (members.has(node)) connected.push(node)
       else if (this.#errors.has(node)) failed.push({ node, action: 'connect', error: this.#errors.get(node) })
@@ -254,6 +259,7 @@ export class CustomConnections implements Connections {
         this.#reports.ended('connect', node.name, this.#clock.now() - begun, { error })
       }
     }
+
     this.#trying.delete(node.name)
     if (!signal.aborted) this.#advance()
   }
@@ -266,7 +272,7 @@ export class CustomConnections implements Connections {
   }
 }
 
-/** Resolves when the function that `take` gets is called, or when the signal aborts. */
+/** Passes a callback to `take`, and resolves when that callback is called or the signal aborts. */
 async function untilCalled(take: (resolve: () => void) => void, signal: AbortSignal): Promise<void> {
   await abortable(new Promise<void>(take), signal).catch(() => {})
 }

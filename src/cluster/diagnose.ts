@@ -21,14 +21,14 @@ export interface Diagnosis {
 }
 
 /**
- * Finds out why a node cannot connect to another one. It checks the names, the host, EPMD, the port, the protocol (and
- * TLS), allow lists, flags, the cookie, whether the peer answers, and the tick times. It also reports what others can
- * see, and for a visible node whether it reaches the whole cluster. The node dials once, as usual. If that succeeds,
- * the link stays, as with `ping`.
+ * Finds out why this node cannot connect to a peer. Checks the names, the host, EPMD, the port, the protocol (including
+ * TLS), allow lists, flags, the cookie, whether the peer responds, and the tick times. Also reports what is exposed to
+ * the network and, for a visible node, whether it can reach the whole cluster. The node makes one normal connection
+ * attempt. If that succeeds, the link stays open, as it does after `ping`.
  *
- * @param given the node, or its promise
+ * @param given the node, or a promise for it
  * @param name `'b@host'`, or `'b@host:9100'` to skip EPMD
- * @param options `timeout`: milliseconds for everything, default 30000; `signal`
+ * @param options `timeout`: overall timeout in ms, default 30000; `signal`
  * @throws OptionError; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; or the signal's reason. Problems with the peer are
  *   part of the result
  *
@@ -48,12 +48,14 @@ export async function diagnose(
   const { timeout = 30_000, signal } = options
   const { clock } = node.serviceHost
   if (node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
+
   const checks = new Checks(clock, timeout)
   const late = (): TsunagiError => {
     const last = checks.list.at(-1)?.step ?? 'none'
     const text = `the diagnosis of ${name} did not finish within ${timeout} ms; last completed step: ${last}`
     return new TsunagiError('ERR_TIMEOUT', text)
   }
+
   await withTimeout({ timeout, clock, signal }, late, (limit) => examine(node, name, peer, checks, limit))
   return { node: peer.name, healthy: !checks.failed, checks: checks.complete() }
 }
@@ -67,24 +69,28 @@ async function examine(
 ): Promise<void> {
   const { clock } = node.serviceHost
   const parts = { full: peer.name, alive: peer.name.slice(0, peer.name.indexOf('@')), host: peer.host }
+
   if (!checkNames(node, parts, checks)) return
   if (!(await checkHost(parts, checks, clock, signal))) return
+
   const port = peer.port ?? (await findPort(node, parts, checks, signal))
   if (port === undefined) return
+
   const place = { host: peer.host, port }
   if (!(await checkPort(place, checks, clock, signal))) return
   if (!(await checkConnect(node, address, peer.name, place, checks, signal))) return
+
   await checkTicks(node, peer.name, checks, signal)
   if (!checks.failed) await checkExposure(node, peer, checks, signal)
   await checkMesh(node, peer.name, checks, signal)
 }
 
-/** The most names in a list, and the most nodes for which the cause of a failure is determined. */
+/** Caps both the number of names listed in a message and the number of unconnected nodes that are probed. */
 const MOST = 20
 
 /**
- * Checks what others can see: whether a link to another machine is encrypted, and whether other machines can ask this
- * machine's EPMD for its nodes.
+ * Checks network exposure: whether a link to another machine is encrypted, and whether other machines can list the
+ * nodes in this machine's EPMD.
  */
 export async function checkExposure(
   node: LocalNode,
@@ -93,6 +99,7 @@ export async function checkExposure(
   signal: AbortSignal,
 ): Promise<void> {
   const epmd = await ownEpmd(node, signal)
+
   const tls = node.links().some((link) => link.node === peer.name && link.tls !== undefined)
   const isLocal = isLoopbackHost(peer.host)
   const link = tls
@@ -101,6 +108,7 @@ export async function checkExposure(
       ? 'the link does not leave this machine'
       : 'the link is not encrypted'
   const message = [link, epmd.message].filter((part) => part !== undefined).join('; ')
+
   if (isLocal ? !epmd.open : tls) return void checks.ok('exposure', message)
   const advice = isLocal
     ? 'If only nodes on this machine connect to each other, hide the EPMD from other machines: set ERL_EPMD_ADDRESS=127.0.0.1, or use a firewall.'
@@ -108,7 +116,7 @@ export async function checkExposure(
   checks.add({ step: 'exposure', status: 'warning', message, advice })
 }
 
-/** Finds out which names this machine's EPMD lists, and whether other machines can ask it. */
+/** Returns the names in this machine's EPMD, and whether other machines can query it. */
 async function ownEpmd(
   { discovery: { epmd, clock } }: LocalNode,
   signal: AbortSignal,
@@ -118,7 +126,9 @@ async function ownEpmd(
     .names()
     .catch(() => undefined)
   signal.throwIfAborted()
+
   if (names === undefined) return { open: false, message: 'this machine has no EPMD' }
+
   const open = await isOpenToOthers(epmd.port)
   const audience = open === undefined ? 'everyone who can reach it' : open ? 'other machines too' : 'this machine only'
   const list = names.map(({ name }) => name).sort()
@@ -133,8 +143,9 @@ async function ownEpmd(
 const INTENSITY = 4
 
 /**
- * Compares the tick times. A node closes a link after its own tick time without data, and the peer sends a tick every
- * quarter of its tick time. So they may differ, unless one is more than four times the other.
+ * Compares the two nodes' tick times. A node closes a link after receiving no data for its own tick time, and the peer
+ * sends a tick every quarter of the peer's tick time. The two values may therefore differ, but by less than a factor of
+ * four.
  */
 export async function checkTicks(node: LocalNode, name: string, checks: Checks, signal: AbortSignal): Promise<void> {
   const ours = node.serviceHost.netTickTime
@@ -144,20 +155,23 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
   } catch {
     signal.throwIfAborted()
   }
+
   if (theirs === undefined) {
     checks.add({ step: 'ticks', status: 'skipped', message: `${name} does not report its tick time` })
     return
   }
+
   const both = `the tick time is ${ours / 1000} s here and ${theirs / 1000} s there`
   const [less, more] = [Math.min(ours, theirs), Math.max(ours, theirs)]
   if (less > more / INTENSITY) return void checks.ok('ticks', both)
+
   const message = `${both}, so the link can close when it is idle (net_tick_timeout)`
   const advice = 'Set netTickTime (ms) on this node, or net_ticktime (s) on the other, so that both are similar.'
   checks.add({ step: 'ticks', status: 'warning', message, advice })
 }
 
 /**
- * Reads the reply of `net_kernel`: a number, or a tuple if a change is in progress. Source:
+ * Parses the `net_kernel` reply: a number, or a tuple while the tick time is being changed. Source:
  * `net_kernel:get_net_ticktime/0`.
  */
 function millisecondsIn(answer: Term): number | undefined {
@@ -166,13 +180,14 @@ function millisecondsIn(answer: Term): number | undefined {
 }
 
 /**
- * Checks that a visible node reaches all nodes of the cluster that it joins. Otherwise, `global` of OTP 25 and newer
- * disconnects it as soon as another node loses its link to it, to prevent overlapping partitions.
+ * Checks that a visible node can reach every node in the cluster it joins. If it cannot, `global` in OTP 25 and newer
+ * disconnects it as soon as any node loses its link to it, to prevent overlapping partitions.
  */
 export async function checkMesh(node: LocalNode, name: string, checks: Checks, signal: AbortSignal): Promise<void> {
   const skip = (message: string): void => checks.add({ step: 'mesh', status: 'skipped', message })
   if (!node.serviceHost.visible) return skip('this node is hidden, so `global` ignores it')
   if (!node.nodes('visible').includes(name)) return skip(`${name} is hidden, so \`global\` ignores it`)
+
   let theirs: string[]
   try {
     const answer = await node.rpc(name, 'erlang', 'nodes', [], { signal })
@@ -181,17 +196,21 @@ export async function checkMesh(node: LocalNode, name: string, checks: Checks, s
     signal.throwIfAborted()
     return skip(`${name} does not report its connected nodes`)
   }
+
   const others = theirs.filter((other) => other !== node.name)
   const apart = others.filter((other) => !node.nodes().includes(other))
   const outcomes = await Promise.all(
     apart.slice(0, MOST).map(async (other) => ({ other, outcome: await dialOnce(node, { name: other }, signal) })),
   )
+
   const unreached = outcomes.flatMap(({ other, outcome }) => {
     if (outcome.is === 'connected') return []
     return [`${other} (${outcome.is === 'failed' ? outcome.error.message : outcome.is})`]
   })
+
   if (unreached.length === 0)
     return void checks.ok('mesh', `this node is also connected to all of its ${others.length} other nodes`)
+
   const message = `it is connected to nodes that this node cannot reach: ${unreached.join('; ')}`
   const advice =
     'Make all of them reachable, or run this node hidden (the default). Otherwise `global` closes its links when one of them ' +

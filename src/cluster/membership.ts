@@ -11,7 +11,7 @@ export interface Pruned {
   readonly failed: readonly FailedNode[]
 }
 
-/** The nodes of a topology: connects those that were found, and forgets or disconnects those that are gone. */
+/** Tracks a topology's nodes: connects to newly discovered nodes, and forgets or disconnects lost ones. */
 export class Membership {
   readonly #host: ServiceHost
   readonly #reports: TopologyReports
@@ -33,18 +33,19 @@ export class Membership {
   }
 
   /**
-   * Milliseconds until a node can be pruned, or `again` if one could not be pruned in time. Undefined if there is none.
+   * Returns the time in ms until the next node is due for pruning, or `retryMs` if a node is already overdue. Returns
+   * undefined if there is nothing to prune.
    */
   pruneIn(again: number): number | undefined {
     return this.#lost.nextIn(this.#host.clock.now(), again)
   }
 
-  /** Changes after how many milliseconds a node is pruned. */
+  /** Sets how long a node must be missing before it is pruned, in ms. */
   prune(after: number): void {
     this.#lost.prune(after)
   }
 
-  /** Uses other connections from the next answer on. */
+  /** Switches to another `Connections` implementation, starting with the next answer. */
   replace(connections: Connections): void {
     this.#connections.close()
     this.#connections = connections
@@ -52,16 +53,18 @@ export class Membership {
   }
 
   /**
-   * Applies an answer: connects its nodes, stops dialling those that are gone, and prunes. Rejects with errors of
-   * `#connections`.
+   * Applies an answer: connects to its nodes, stops reconnecting to lost nodes, and prunes. Errors from `#connections`
+   * are propagated.
    */
   async apply(selected: SelectedNodes, hurry: boolean, signal: AbortSignal): Promise<Pruned> {
     const before = this.#found
     const now = this.#host.clock.now()
     this.#found = selected.nodes
+
     const gone = [...before.keys()].filter((name) => !this.#found.has(name))
     const fresh = this.#fresh
     this.#fresh = false
+
     const changed = new Set<string>()
     for (const [name, { port }] of this.#found) {
       const known = before.get(name)
@@ -69,10 +72,12 @@ export class Membership {
       this.#lost.delete(name)
     }
     for (const name of gone) this.#lost.add(name, now)
+
     // Started before the events are emitted, because a listener may pause or close the topology.
     const applied = this.#connections.apply({ nodes: this.#found, changed, gone, hurry }, signal)
     for (const [name, node] of this.#found) if (!before.has(name)) this.#reports.found(node)
     for (const name of gone) this.#reports.lost(name)
+
     await applied
     signal.throwIfAborted()
     return selected.whole ? await this.#prune(signal) : { pruned: [], failed: [] }
@@ -95,6 +100,7 @@ export class Membership {
     const { clock } = this.#host
     const pruned: string[] = []
     const failed: FailedNode[] = []
+
     for (const node of this.#lost.due(clock.now())) {
       signal.throwIfAborted()
       const begun = clock.now()
@@ -114,13 +120,13 @@ export class Membership {
   }
 }
 
-/** The nodes that a topology no longer finds, and since when. */
+/** The nodes that a topology no longer discovers, with the time each was lost. */
 class LostNodes {
   #after: number
   readonly #max: number
   readonly #lostAt = new Map<string, number>()
 
-  /** `after`: milliseconds until a node can be pruned, or `Infinity`. Above `max` nodes, the oldest are forgotten. */
+  /** `after` is the pruning delay in ms, or `Infinity`. Beyond `max` nodes, the oldest entries are evicted. */
   constructor(after: number, max: number) {
     this.#after = after
     this.#max = max
@@ -140,7 +146,7 @@ class LostNodes {
     return [...this.#lostAt].filter(([, since]) => now - since >= this.#after).map(([name]) => name)
   }
 
-  /** Milliseconds until the next node can be pruned, or `again` if it already can. Undefined if the list is empty. */
+  /** Time in ms until the next node is due, or `retryMs` if one is overdue. Undefined if the list is empty. */
   nextIn(now: number, again: number): number | undefined {
     let next: number | undefined
     for (const since of this.#lostAt.values()) {
@@ -150,7 +156,7 @@ class LostNodes {
     return next
   }
 
-  /** Changes `after`. */
+  /** Sets the pruning delay, in ms. */
   prune(after: number): void {
     this.#after = after
     if (after === Number.POSITIVE_INFINITY) this.#lostAt.clear()

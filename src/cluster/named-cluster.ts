@@ -11,19 +11,19 @@ import { EpmdHosts } from './strategies/epmd.ts'
 import type { PullStrategy } from './strategy.ts'
 import { belongTogether, clusterMark, isBuildStep, isTestRun } from './test-run.ts'
 
-/** The option `cluster` of `startNode`, in its long form. */
+/** The object form of `startNode`'s `cluster` option. */
 export interface ClusterOptions {
   /** Nodes with the same name find each other. Up to 64 letters, digits, `.`, `_` and `-`. */
   readonly name: string
   /**
-   * Host names or addresses at which to look for other nodes, such as the service of Docker Compose, a headless Service
-   * of Kubernetes, or `app.internal` on Fly.io. Default: `TSUNAGI_PEERS`, separated by commas; without it, this machine
-   * only.
+   * Host names or addresses to search for other nodes, such as a Docker Compose service, a headless Kubernetes Service,
+   * or `app.internal` on Fly.io. Default: the comma-separated list in `TSUNAGI_PEERS`, or only this machine if that is
+   * unset.
    */
   readonly peers?: string | readonly string[]
   /**
-   * Whether the node finds only those of its own test run, so that tests do not take part in the cluster of a
-   * development server. Default: `TSUNAGI_APART`, then true in a test run or `next build`. See `docs/testing.md`.
+   * Whether the node discovers only nodes from the same test run, so that tests do not join a development server's
+   * cluster. Default: `TSUNAGI_APART` if set, otherwise true in a test run or `next build`. See `docs/testing.md`.
    */
   readonly apart?: boolean
 }
@@ -72,16 +72,16 @@ function isApart(given: boolean | undefined): boolean | undefined {
   return flag
 }
 
-/** An env file can leave quotes around a value. */
+/** Splits a list and strips quotes, which some env file loaders leave around values. */
 function split(text: string): string[] {
   return text.split(/[\s,"']+/).filter((peer) => peer !== '')
 }
 
 /**
- * Returns the full name of a node if the user gave no name or one without a host. The default name consists of the
- * program's name and the process id, such as `api-4711@127.0.0.1`.
+ * Returns a full node name for when the user gave no name, or a name without a host. The default is the program name
+ * plus the process ID, such as `api-1234@127.0.0.1`.
  *
- * @param attempt from 2 on, the number is appended, because other nodes of this process have the earlier names
+ * @param attempt appended to the name if 2 or more, because other nodes in this process have taken the earlier names
  */
 export async function nameFor({ name }: NodeOptions, { peers }: NamedCluster, attempt: number): Promise<string> {
   const host = peers.length === 0 ? '127.0.0.1' : await ownAddress(peers)
@@ -91,7 +91,7 @@ export async function nameFor({ name }: NodeOptions, { peers }: NamedCluster, at
 /** Returns `api` for `api.js`, `api/index.js` and `api/dist/main.js`. */
 export function programName(): string {
   const [, started = ''] = process.argv
-  // pm2 starts a file of its own, which loads the program.
+  // pm2 runs its own wrapper script, which then loads the application.
   let path = /ProcessContainer\w*\.js$/.test(started) ? (process.env.pm_exec_path ?? started) : started
   let name = basename(path, extname(path))
   while (/^(?:index|main|server|dist|build|src|bin|lib|)$/.test(name) && dirname(path) !== path) {
@@ -102,14 +102,16 @@ export function programName(): string {
 }
 
 /**
- * Returns the address at which `peers` can reach this machine. If one of this machine's addresses is among those of
- * `peers`, it is that one. Otherwise it is the address from which the system would send to them.
+ * Returns the address at which `peers` can reach this machine. Prefers a local address that `peers` resolves to, and
+ * otherwise uses the source address of the route to them.
  */
 export async function ownAddress(peers: readonly string[]): Promise<string> {
   const own = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
+
   const theirs = await addressesOf(peers).catch((): string[] => [])
   const shared = own.find(({ address }) => theirs.includes(address))
   if (shared !== undefined) return shared.address
+
   for (const address of theirs) {
     const source = await sourceOfRoute(address)
     if (source !== undefined) return source
@@ -132,8 +134,8 @@ async function sourceOfRoute(address: string): Promise<string | undefined> {
 }
 
 /**
- * Names without an address are skipped: the first machine with that name may still be starting. Other DNS errors
- * reject.
+ * Resolves `peers` to IP addresses. Names that do not resolve are skipped, because the first machine with that name may
+ * still be starting. Other DNS errors are propagated.
  */
 async function addressesOf(peers: readonly string[]): Promise<string[]> {
   const found = await Promise.all(
@@ -148,9 +150,9 @@ async function addressesOf(peers: readonly string[]): Promise<string[]> {
 }
 
 /**
- * Finds the nodes that were started with the same `cluster`. Their EPMDs list it with their names.
+ * Discovers nodes that were started with the same `cluster`, using the cluster name that each registers with EPMD.
  *
- * @param neighbours gets the names of the other clusters there
+ * @param neighbors collects the names of other clusters seen on the same hosts
  */
 export function namedCluster({ name, mark, peers }: NamedCluster, neighbours: Set<string>): PullStrategy {
   const hosts = new EpmdHosts(({ cluster }) => {

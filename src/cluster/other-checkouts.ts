@@ -3,28 +3,25 @@ import type { ServiceHost } from '../kernel/service-host.ts'
 import type { Atom } from '../term/index.ts'
 import type { NamedCluster } from './named-cluster.ts'
 
-/**
- * On a development machine, nodes tell each other from which checkout they were started: this cluster, and the folder.
- */
+/** In development, each node advertises its checkout as a feature string: this prefix, followed by the directory. */
 const prefixOf = (cluster: string): string => `checkout:${cluster}:`
 
-/** The feature by which a node does so. None in production, on several machines, and in test runs. */
+/** Returns the feature that advertises the checkout. Empty in production, multi-host clusters and test runs. */
 export function checkoutFeatures({ name, peers, apart }: NamedCluster): readonly string[] {
   const { NODE_ENV } = process.env
   const folder = apart || peers.length > 0 || NODE_ENV === 'production' ? undefined : checkoutOf(process.cwd())
   return folder === undefined ? [] : [`${prefixOf(name)}${folder}`]
 }
 
-/** The most characters of a folder that another node names. */
+/** A directory path received from a peer is truncated to this length. */
 const MAX_PATH = 1000
 
-/**
- * Logs once when the cluster also has nodes of another checkout, which may not be on purpose, and how to separate them.
- */
+/** Warns once if the cluster includes nodes from another checkout, which may be unintended, and explains the fix. */
 export function reportOtherCheckout(host: ServiceHost, cluster: NamedCluster): void {
   const prefix = prefixOf(cluster.name)
   const own = checkoutFeatures(cluster)[0]?.slice(prefix.length)
   if (own === undefined) return
+
   let isReported = false
   const check = (peer: Atom): void => {
     const other = host.linkTo(peer)?.featureValue(prefix)?.slice(0, MAX_PATH)
@@ -36,10 +33,10 @@ export function reportOtherCheckout(host: ServiceHost, cluster: NamedCluster): v
   host.follow({ up: check, greeted: check })
 }
 
-/** A third checkout gets another port than the second, because that one is its neighbour by then. */
+/** Suggests a port relative to the current one, so that a third checkout is not sent to the second one's EPMD. */
 function anotherEpmd(port = 4369): string {
   const next = port + 1000 < 32_768 ? port + 1000 : 4369
-  // An option that sets the port has precedence over the variable.
+  // The `epmd.port` option takes precedence over the environment variable.
   return port === Number(process.env.ERL_EPMD_PORT || 4369)
     ? `ERL_EPMD_PORT=${next}`
     : `the option epmd: { port: ${next} }`

@@ -7,9 +7,9 @@ import type { EpmdDirectory } from '../node/epmd-directory.ts'
 export interface FoundNode {
   /** The full name, `alive@host`. */
   readonly name: string
-  /** The port that it listens on. It is then dialled without EPMD. */
+  /** The node's distribution port. If set, the connection bypasses EPMD. */
   readonly port?: number
-  /** Whether it is a hidden node, such as a C or Java node. The topology only dials it with its option `hidden`. */
+  /** Whether this is a hidden node, such as a C or Java node. Skipped unless the topology's `hidden` option is set. */
   readonly hidden?: boolean
 }
 
@@ -17,27 +17,27 @@ export interface FoundNode {
 export type FoundNodes = Iterable<string | FoundNode>
 
 /**
- * An incomplete answer, for example because one of several hosts did not reply. The topology takes the nodes in it as
- * found. It keeps all others, and does not prune them.
+ * An incomplete answer, for example because one of several hosts did not reply. The topology adds the nodes in it, and
+ * keeps all other known nodes without pruning them.
  */
 export interface PartialAnswer {
   readonly nodes: FoundNodes
   /** The reasons for the missing parts. */
   readonly errors: readonly unknown[]
   /**
-   * Overrides whether the answer is complete. False without errors: the strategy has only just started to listen, so it
-   * can't know yet which nodes are gone. True despite errors: it has filled in the missing parts from earlier answers.
-   * Default: true if there are no errors.
+   * Overrides whether the answer is complete. Set it to false without errors if the strategy has only just started
+   * listening and can't yet know which nodes are gone. Set it to true despite errors if the strategy has filled in the
+   * gaps from earlier answers. Default: true if there are no errors.
    */
   readonly whole?: boolean
 }
 
 /**
- * The answer of a strategy. An empty answer means that there are no nodes. A strategy that cannot find out must throw.
+ * The result of a lookup. An empty answer means that there are no nodes, so a strategy must throw if its lookup fails.
  */
 export type Answer = FoundNodes | PartialAnswer
 
-/** What a strategy can use of its topology and its node. Each lookup and each watch gets a new context. */
+/** The topology and node facilities available to a strategy. Each lookup and each watch gets a new context. */
 export interface StrategyContext {
   /**
    * Aborts when the answer is no longer needed: the topology was closed or paused, its strategy was replaced, a lookup
@@ -53,24 +53,24 @@ export interface StrategyContext {
   /** Use its timers instead of `setTimeout`, so that tests can control the time. */
   readonly clock: Clock
   readonly logger: Logger
-  /** Undefined if the node uses no EPMD. Its requests end with `signal`. */
+  /** Undefined if the node does not use EPMD. Requests are aborted when `signal` aborts. */
   readonly epmd: EpmdDirectory | undefined
   /**
-   * For sources that should list this node and may serve cached answers, such as DNS: reports whether the answer lists
-   * it. While it does not, a new node without connections is not ready, for at most 35 s.
+   * Reports whether the answer includes this node. Intended for sources such as DNS, which should list this node but
+   * may serve stale cached answers. Until it is listed, a new node with no connections delays readiness for up to 35 s.
    */
   readonly reportSelf?: ((isListed: boolean) => void) | undefined
 }
 
-/** A strategy that the topology asks at once and then every `interval`. */
+/** A strategy that the topology polls, immediately and then every `interval`. */
 export interface PullStrategy {
   /** A name for logs and events, such as `dns`. */
   readonly name: string
-  /** Finds all nodes. Must throw or reject if it cannot find out. */
+  /** Returns all nodes. Must throw or reject if the lookup fails. */
   discover(context: StrategyContext): Promise<Answer> | Answer
 }
 
-/** A strategy that reports changes by itself. It yields all nodes, first at once and then after each change. */
+/** A strategy that pushes changes. It yields the full node list immediately, and again after each change. */
 export interface PushStrategy {
   readonly name: string
   /**
@@ -80,5 +80,5 @@ export interface PushStrategy {
   watch(context: StrategyContext): AsyncIterable<Answer>
 }
 
-/** Finds nodes. Any object of this shape works; `strategyChecks` of `tsunagi/testing` tests it. */
+/** Discovers nodes. Any object of this shape works; test it with `strategyChecks` from `tsunagi/testing`. */
 export type Strategy = PullStrategy | PushStrategy

@@ -1,20 +1,18 @@
 import { createHash } from 'node:crypto'
 import { checkoutOf } from '../base/checkout.ts'
 
-/**
- * In these variables, test runners number the processes that run test files at the same time. The last is Playwright's.
- */
+/** Environment variables in which test runners number their parallel workers. The last one is Playwright's. */
 const WORKERS = ['VITEST_POOL_ID', 'JEST_WORKER_ID', 'NODE_TEST_WORKER_ID', 'MOCHA_WORKER_ID', 'TEST_PARALLEL_INDEX']
 
 /**
- * Whether this process belongs to a test run. Vitest and `node --test` say so in variables that child processes
- * inherit. `JEST_WORKER_ID` alone means nothing, because Next.js starts its servers with Jest's workers.
+ * Whether this process is part of a test run. Vitest and `node --test` set variables that child processes inherit.
+ * `JEST_WORKER_ID` alone is not enough, because Next.js runs its servers in Jest workers.
  *
- * @param isAlone the cluster is only on this machine. Otherwise `NODE_ENV=test` can be the name of a whole
- *   installation.
+ * @param isSingleHost whether the cluster is confined to this machine. In a multi-host cluster, `NODE_ENV=test` may
+ *   just name a deployment environment
  */
 export function isTestRun(isAlone: boolean): boolean {
-  // Bundlers replace `process.env.NODE_ENV` by a constant.
+  // Destructured, because bundlers replace `process.env.NODE_ENV` with a constant.
   const { JEST_WORKER_ID, NODE_ENV, NODE_TEST_CONTEXT, VITEST } = process.env
   if (VITEST || NODE_TEST_CONTEXT) return true
   return NODE_ENV === 'test' && (isAlone || JEST_WORKER_ID !== undefined)
@@ -29,13 +27,13 @@ export function isBuildStep(): boolean {
 }
 
 /**
- * The text by which nodes with a `cluster` find each other. They register it with EPMD.
+ * Returns the tag that nodes with a `cluster` option register with EPMD to find each other.
  *
  *     shop                     outside test runs
  *     shop/test/4f1c09aa/2     in a test run: "shop/test/" checkout "/" worker
  *
- * `checkout` is a hash of the folder. `worker` is the number that the test runner gave to one of the processes that run
- * test files at the same time. Both can be empty. The nodes of a build step have the worker `build`.
+ * `checkout` is a hash of the checkout's path, and `worker` is the test runner's worker number. Either can be empty.
+ * Nodes in a build step use the worker `build`.
  */
 export function clusterMark(name: string, inTestRun: boolean): string {
   if (!inTestRun) return name
@@ -46,8 +44,9 @@ export function clusterMark(name: string, inTestRun: boolean): string {
 }
 
 /**
- * Whether nodes with these marks find each other. A node without a worker belongs to all of them: it is part of what
- * was started for the whole test run. A node outside a checkout may have been started by a test in a temporary folder.
+ * Whether nodes with these tags discover each other. An empty worker matches every worker, because such a node was
+ * started for the whole test run. An empty checkout matches every checkout, because a test may have started the node in
+ * a temporary directory.
  */
 export function belongTogether(a: string, b: string): boolean {
   if (a === b) return true

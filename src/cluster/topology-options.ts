@@ -23,18 +23,18 @@ export interface OwnFunctionContext {
 
 /** Options of a topology. Times are in milliseconds. */
 export interface TopologyOptions {
-  /** Finds the nodes: a strategy of `tsunagi/cluster`, your own object, or a function that returns names. */
+  /** Discovers nodes: a strategy from `tsunagi/cluster`, a custom strategy, or a function that returns names. */
   readonly strategy: Strategy | ((context: StrategyContext) => Promise<Answer> | Answer)
   /**
-   * Time from the end of a lookup to the next one. Default 5000. `Infinity`: look and connect once, and then only on
-   * request. Lost connections are then not restored.
+   * Delay between the end of one lookup and the start of the next. Default 5000. With `Infinity`, the topology looks up
+   * and connects once, and after that only on request; lost connections are not restored.
    */
   readonly interval?: number
-  /** The most time for one lookup, or for the first answer of a watch. Default 5000. */
+  /** Timeout for one lookup, or for the first answer from a watch. Default 5000. */
   readonly timeout?: number
   /**
-   * Selects the nodes to connect, by the name that `mapName` returned. A visible node also calls it for nodes that it
-   * learns about from others, and dials those that a topology accepts. Default: all nodes.
+   * Selects the nodes to connect to, using the name returned by `mapName`. A visible node also applies it to nodes that
+   * it learns about from peers, and connects to any that a topology accepts. Default: all nodes.
    */
   readonly filter?: (name: string, node: FoundNode) => boolean
   /**
@@ -45,28 +45,28 @@ export interface TopologyOptions {
   /** Whether to dial nodes that the strategy marks as hidden, such as C and Java nodes. Default false. */
   readonly hidden?: boolean
   /**
-   * Whether to disconnect a node that this topology found earlier and that has been missing from complete answers for
-   * `after` ms. A failed or partial answer never prunes. A node is also kept while `connectTo`, `node.connect` or
-   * another topology needs it. It is disconnected once: if it dials this node afterwards, the new link stays. Default
-   * `'never'`: its link stays, but is not dialled again once it is lost.
+   * Whether to disconnect a previously discovered node once it has been missing from complete answers for `after` ms. A
+   * failed or partial answer never prunes. A node is also kept while `connectTo`, `node.connect` or another topology
+   * needs it. A node is disconnected only once: if it reconnects afterward, the new link stays open. Default `'never'`:
+   * the link stays open, but is not reestablished if it is lost.
    */
   readonly prune?: 'never' | { readonly after: number }
   /**
-   * Connects a node instead of Tsunagi, for another distribution protocol. Requires `list`. Each refresh calls it once
-   * for every node that is not listed, for at most 32 at once, with `timeout` ms for each. It fails by throwing or
-   * returning false.
+   * Replaces Tsunagi's own connection logic, to support another distribution protocol. Requires `list`. Each refresh
+   * calls it once for every node that `list` omits, with up to 32 concurrent calls and a limit of `timeout` ms each.
+   * Throw or return false to signal failure.
    */
   readonly connect?: (node: FoundNode, context: OwnFunctionContext) => unknown
-  /** Disconnects a node instead of Tsunagi, for `prune`. It fails in the same ways as `connect`. */
+  /** Replaces Tsunagi's own disconnect logic for `prune`. Signals failure in the same way as `connect`. */
   readonly disconnect?: (name: string, context: OwnFunctionContext) => unknown
   /** Returns the names of the connected nodes instead of `node.nodes()`. */
   readonly list?: (context: OwnFunctionContext) => Promise<Iterable<string>> | Iterable<string>
 }
 
-/** Options to change. An option that is undefined gets its default again. */
+/** Options to change. Setting an option to undefined resets it to its default. */
 export type TopologyChanges = { readonly [K in keyof TopologyOptions]?: TopologyOptions[K] | undefined }
 
-/** The functions that replace this node's own links. */
+/** User-supplied functions that replace this node's own connection handling. */
 export interface CustomFunctions {
   readonly connect: NonNullable<TopologyOptions['connect']>
   readonly disconnect: TopologyOptions['disconnect']
@@ -107,11 +107,13 @@ export function resolveTopologyOptions(options: TopologyOptions, path = ''): Res
   if (!('strategy' in options) && ('discover' in options || 'watch' in options)) {
     throw new OptionError(what, undefined, '', `${what}: expected ${EXPECTED}, got the strategy itself`)
   }
+
   const { connect, disconnect, list, ...resolved } = resolveOptions(options, EXPECTED, RULES, path)
   if (connect === undefined && list === undefined) {
     if (disconnect === undefined) return { ...resolved, own: undefined }
     throw new OptionError(`${path}disconnect`, disconnect, 'to be used together with connect and list')
   }
+
   const own = { connect: fn(connect, `${path}connect`), disconnect, list: fn(list, `${path}list`) } as CustomFunctions
   if (resolved.prune !== Number.POSITIVE_INFINITY) fn(disconnect, `${path}disconnect`)
   return { ...resolved, own }

@@ -6,10 +6,10 @@ import { type Logger, loggerOf } from '../base/logger.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
-/** The most values that are remembered as reported. */
+/** Maximum number of distinct rejected values that are logged. */
 const MAX_REPORTED = 1000
 
-/** The logger for what concerns one topology. */
+/** Returns a logger scoped to one topology. */
 export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logger' | 'topology'>): Logger {
   return loggerOf(logger, `topology ${topology}`, { topology })
 }
@@ -20,7 +20,7 @@ export class TopologyReports {
   readonly #self: string
   readonly #hub: EventHub<TopologyEvents, TopologyEvent>
   readonly #logger: Logger
-  /** The last failure. Only the first of several equal ones is logged as a warning. */
+  /** The last failure message. Repeats of the same message are logged at debug level instead of as warnings. */
   #failing: string | undefined
   readonly #rejected = new Set<string>()
 
@@ -62,6 +62,7 @@ export class TopologyReports {
       this.#failing = undefined
       this.#logger.info({}, 'discovery works again')
     }
+
     for (const { value, reason } of rejected) {
       if (this.#rejected.has(value) || this.#rejected.size >= MAX_REPORTED) continue
       this.#rejected.add(value)
@@ -74,7 +75,7 @@ export class TopologyReports {
     this.#hub.emit({ type: 'discovery-failed', error }, error)
   }
 
-  /** An attempt to connect or disconnect a node is over, which has taken `duration` ms. */
+  /** Reports a finished attempt to connect or disconnect a node, which took `duration` ms. */
   ended(action: FailedNode['action'], node: string, duration: number, failure?: { readonly error: unknown }): void {
     const message: ClusterMessage = { topology: this.#topology, self: this.#self, node, duration, ...failure }
     channels[action][failure === undefined ? 'ok' : 'error'].publish(message)
@@ -112,24 +113,24 @@ export interface RejectedName {
 export interface FailedNode {
   readonly node: string
   readonly action: 'connect' | 'disconnect'
-  /** A `ConnectError` whose `reason` gives the cause, or the error of the user's own function. */
+  /** A `ConnectError` whose `reason` gives the cause, or the error from a user-supplied function. */
   readonly error: unknown
 }
 
 /** The result of a refresh. */
 export interface RefreshResult {
-  /** All nodes that count as found. A node that was disconnected manually is in none of the following lists. */
+  /** All discovered nodes. A node that was disconnected manually appears in none of the lists below. */
   readonly found: readonly string[]
-  /** Those of them that are connected. */
+  /** The discovered nodes that are connected. */
   readonly connected: readonly string[]
-  /** Those that are being dialled and have not failed yet. */
+  /** The discovered nodes with a connection attempt in progress and no failure so far. */
   readonly connecting: readonly string[]
   readonly failed: readonly FailedNode[]
   /** Nodes disconnected in this refresh. */
   readonly pruned: readonly string[]
-  /** At most 100. */
+  /** Entries of the answer that could not be used. At most 100. */
   readonly rejected: readonly RejectedName[]
-  /** Why parts of the answer are missing. */
+  /** Errors that explain why parts of the answer are missing. */
   readonly errors: readonly unknown[]
 }
 
@@ -137,11 +138,11 @@ export interface RefreshResult {
 export interface TopologyEvents {
   /** A lookup has succeeded, and its dials have finished or the next lookup has started. */
   refreshed: [result: RefreshResult]
-  /** A lookup has failed. The nodes found before stay, and none is pruned. */
+  /** A lookup has failed. Previously discovered nodes are kept, and none is pruned. */
   'discovery-failed': [error: DiscoveryError]
-  /** A node is new in the last answer. */
+  /** A node has appeared in the latest answer. */
   found: [node: FoundNode]
-  /** A node is missing from the last complete answer. It is no longer dialled. */
+  /** A node is missing from the latest complete answer. The topology stops reconnecting to it. */
   lost: [name: string]
   paused: []
   resumed: []
@@ -163,16 +164,13 @@ export type TopologyEvent =
 export interface TopologySchedule {
   /** The strategy's name. */
   readonly strategy: string
-  /** `pull`: it is asked every `interval`. `push`: it reports changes by itself. */
+  /** `pull`: the strategy is polled every `interval`. `push`: the strategy pushes changes. */
   readonly mode: 'pull' | 'push'
-  /** `Infinity` means that it is asked once, and then only on request. */
+  /** The polling interval. `Infinity` means one initial lookup, and further lookups only on request. */
   readonly interval: number
   /** Time since the last successful refresh. Undefined before the first. */
   readonly refreshedAgo: number | undefined
-  /**
-   * Time until the next lookup. Undefined during a lookup, while paused, and while the strategy reports changes by
-   * itself.
-   */
+  /** Time until the next lookup. Undefined during a lookup, while paused, and while the strategy is pushing changes. */
   readonly nextIn: number | undefined
 }
 
@@ -184,13 +182,13 @@ export interface ClusterMessage {
   readonly self: string
   /** The other node's name. */
   readonly node: string
-  /** Milliseconds since the topology asked for the node, its last dial failed, or its link was lost. */
+  /** Time in ms since the node was discovered, the previous attempt failed, or the link was lost. */
   readonly duration: number
   /** The cause, on the `error` channels. */
   readonly error?: unknown
 }
 
-/** They correspond to the telemetry events of libcluster. */
+/** Diagnostics channels that mirror libcluster's telemetry events. */
 const channels = {
   connect: {
     ok: channel('tsunagi:cluster:connect_node:ok'),

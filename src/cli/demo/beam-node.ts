@@ -8,7 +8,7 @@ interface BeamOptions {
   readonly name: string
   readonly cookie: string
   readonly epmdPort: number
-  /** The node with the counter that it calls. */
+  /** The node that runs the counter to be called. */
   readonly counter: string
   readonly signal: AbortSignal
 }
@@ -46,7 +46,7 @@ export class BeamNode extends DemoProcess {
   /**
    * Starts a node with the first runtime that works. Returns undefined if there is none.
    *
-   * @param onStart called for each attempt, so that the process can be killed if the demo ends
+   * @param onStart called for each attempt, so that the process can be killed if the demo exits
    */
   static async start(options: BeamOptions, onStart: (node: BeamNode) => void): Promise<BeamNode | undefined> {
     for (const runtime of RUNTIMES) {
@@ -94,7 +94,7 @@ export class BeamNode extends DemoProcess {
   }
 }
 
-/** After 30 failed calls in a row, it terminates, because the demo must have been killed. */
+/** The program exits after 30 consecutive failed calls, which means that the demo was killed. */
 function elixirProgram(counter: string): string {
   return `
     counter = {:counter, :"${counter}"}
@@ -108,7 +108,7 @@ function elixirProgram(counter: string): string {
     ask.(ask, 30)`
 }
 
-/** The same in Erlang. */
+/** The Erlang equivalent of {@link elixirProgram}. */
 function erlangProgram(counter: string): string {
   return `
     Counter = {counter, '${counter}'},

@@ -3,7 +3,7 @@ import { systemClock } from '../../base/clock.ts'
 import { Callbacks } from '../../base/events.ts'
 import { until, withTimeout } from '../../base/wait.ts'
 
-/** In milliseconds. Any single step that takes longer has failed. */
+/** Any single step that takes longer than this has failed. */
 const STEP_TIMEOUT = 30_000
 
 /** A node of the demo in its own process. */
@@ -12,24 +12,26 @@ export class DemoProcess {
   /** Resolves when the process has terminated. */
   readonly exited: Promise<void>
   protected readonly child: ChildProcess
-  /** The last that it has printed. */
+  /** The tail of the process's stdout and stderr. */
   protected output = ''
-  /** Called when something has changed that {@link wait} may wait for. */
+  /** Notified of every state change that {@link wait} may be waiting for. */
   protected readonly changes = new Callbacks<[]>()
   readonly #signal: AbortSignal
   #end: string | undefined
 
-  /** @param signal ends what waits for it */
+  /** @param signal aborts all pending waits on this process */
   constructor(name: string, child: ChildProcess, signal: AbortSignal) {
     this.name = name
     this.child = child
     this.#signal = signal
+
     for (const stream of [child.stdout, child.stderr]) {
       stream?.setEncoding('utf8').on('data', (text: string) => {
         this.output = (this.output + text).slice(-10_000)
         this.changes.call()
       })
     }
+
     this.exited = new Promise((resolve) => {
       const end = (reason: string): void => {
         this.#end = reason
@@ -45,19 +47,19 @@ export class DemoProcess {
     return this.child.pid
   }
 
-  /** Why it terminated: `signal SIGKILL`; undefined while it runs. */
+  /** The exit reason, such as `signal SIGKILL`. Undefined while the process is running. */
   get end(): string | undefined {
     return this.#end
   }
 
-  /** Kills the process with SIGKILL, and waits for its end. */
+  /** Kills the process with SIGKILL, and waits for it to exit. */
   kill(): Promise<void> {
     if (this.pid !== undefined) this.child.kill('SIGKILL')
     return this.exited
   }
 
   /**
-   * Resolves with the first result of `find` that is not undefined. Rejects if the process ends before.
+   * Resolves with the first result of `find` that is not undefined. Rejects if the process exits first.
    *
    * @param what completes the error message "timed out waiting for …"
    */
@@ -68,6 +70,7 @@ export class DemoProcess {
       if (found !== undefined || this.#end === undefined) return found !== undefined
       throw new Error(`${this.name} terminated unexpectedly (${this.#end})\n${this.output}`.trimEnd())
     }
+
     const limits = { clock: systemClock, timeout: STEP_TIMEOUT, signal: this.#signal }
     const late = (): Error => new Error(`timed out after ${STEP_TIMEOUT / 1000} s waiting for ${what}`)
     await withTimeout(limits, late, (signal) => until(hasFound, (changed) => this.changes.add(changed), signal))

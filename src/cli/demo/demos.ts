@@ -8,7 +8,7 @@ const AKI = 'aki@127.0.0.1'
 const FUYU = 'fuyu@127.0.0.1'
 const SEASONS = [HARU, NATSU, AKI]
 
-/** The one node that each node knows when it starts. */
+/** The single seed peer that each node starts with. */
 const FIRST_PEER: Readonly<Record<string, string>> = { [HARU]: NATSU, [NATSU]: HARU, [AKI]: NATSU }
 
 /** `tsunagi demo`. Each step waits for the events it describes, and throws if they do not happen. */
@@ -30,7 +30,7 @@ export class ClusterDemo {
     await runner.step('start', 'Three processes start, each with its own node', [
       'Each of them knows one other node. They find the rest by themselves.',
     ])
-    // The first one serves EPMD.
+    // Start haru first, so that it serves EPMD.
     const haru = await this.start(HARU)
     const [natsu, aki] = await Promise.all([this.start(NATSU), this.start(AKI)])
     const members = [haru, natsu, aki]
@@ -58,7 +58,7 @@ export class ClusterDemo {
     return this.#runner.start(name, FIRST_PEER[name] as string, name === NATSU ? this.#dashboardPort : undefined)
   }
 
-  /** Lets a restarted node take part in the store and the pub/sub. */
+  /** Rejoins a restarted node to the store and the pub/sub. */
   async join(member: MemberProcess): Promise<void> {
     await Promise.all([member.ask({ do: 'open-store', nodes: SEASONS }), member.exchangeTemperatures(SEASONS)])
   }
@@ -73,6 +73,7 @@ export class ClusterDemo {
       const { isNew, value } = await member.ask({ do: 'get', key: 'forecast', term: '<<"sunny">>' })
       output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
     }
+
     await this.#runner.step('function', 'They also share functions: each node gets the source and runs it itself', [
       "store.call('fahrenheit', [20], () => (celsius) => (celsius * 9) / 5 + 32)",
     ])
@@ -91,6 +92,7 @@ export class ClusterDemo {
       'Its EPMD is gone, too. Another node takes over.',
     ])
     await this.#runner.kill(haru)
+
     await Promise.all(
       [natsu, aki].map(async (it) => {
         output.node(it.name, `nodedown ${HARU} (${await it.waitForLoss(HARU)})`)
@@ -101,9 +103,11 @@ export class ClusterDemo {
     await this.#runner.step('heal', 'haru is restarted', [
       'The others have been trying to reconnect since it was killed.',
     ])
+
     const restarted = await this.start(HARU)
     await this.#runner.waitForMesh([restarted, natsu, aki])
     await this.join(restarted)
+
     const { value } = await restarted.ask({ do: 'wait-for-value', key: 'forecast' })
     output.node(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
     await this.#add(restarted, 4, '9')
@@ -134,7 +138,7 @@ export function temperatures(member: MemberProcess): string {
   return sorted.map(([node, celsius]) => `${node.split('@')[0]} ${celsius.toFixed(1)} °C`).join(', ')
 }
 
-/** `'sunny'` for `<<"sunny">>`. */
+/** Converts `<<"sunny">>` to `'sunny'`. */
 function unquote(term: string): string {
   return term.replace(/^<<"(.*)">>$/, "'$1'")
 }
@@ -188,9 +192,11 @@ export class StoreDemo {
     await this.#runner.step('kill', 'app1 is killed with SIGKILL', [
       'No other node takes over, because app1 is configured as the only loader.',
     ])
+
     await this.#runner.kill(app1)
     await Promise.all(others.map((it) => it.waitForLoss(APP1)))
     await this.#get(app2, false)
+
     const put = { do: 'put', key: 'more', term: '1' } as const
     const refusal = await app3.ask(put).then(
       () => undefined,
@@ -202,8 +208,10 @@ export class StoreDemo {
     await this.#runner.step('heal', 'app1 is restarted', [
       'It has lost its values, and gets them from the other nodes.',
     ])
+
     const restarted = await this.#start(APP1, APP2)
     await this.#peek(restarted, 'hello')
+
     await app3.ask(put)
     output.node(APP3, "put('more', 1) -> ok")
     await Promise.all([restarted, ...others].map((it) => this.#peek(it, 'more')))

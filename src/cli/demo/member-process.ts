@@ -2,10 +2,10 @@ import { fork } from 'node:child_process'
 import { MEMBER } from '../hidden-commands.ts'
 import { DemoProcess } from './demo-process.ts'
 
-/** A request to a node of the demo. Terms are Erlang text. */
+/** A request to a demo node. Terms are strings in Erlang syntax. */
 export type MemberRequest =
   | { readonly do: 'call'; readonly node: string; readonly name: string; readonly term: string }
-  /** Publish temperatures from now on, and report those of all nodes. */
+  /** Start publishing temperatures, and report those received from all nodes. */
   | { readonly do: 'exchange-temperatures' }
   | { readonly do: 'open-store'; readonly loader?: string; readonly nodes: readonly string[] }
   /** Get a value, or store `term` if there is none. */
@@ -30,7 +30,7 @@ export type MemberReport =
   | { readonly type: 'failed'; readonly id: number; readonly error: string }
 
 export interface StoreResult {
-  /** Erlang text. */
+  /** A term in Erlang syntax. */
   readonly value: string
   /** Whether the value was computed, or the function defined, by this request. */
   readonly isNew: boolean
@@ -40,7 +40,7 @@ export interface MemberOptions {
   readonly name: string
   readonly cookie: string
   readonly epmdPort: number
-  /** The only other node it knows when it starts. */
+  /** The only peer that the node knows at startup. */
   readonly connectTo: string
   /** Serve the dashboard on this port. */
   readonly dashboardPort?: number | undefined
@@ -59,7 +59,7 @@ export class MemberProcess extends DemoProcess {
 
   constructor({ name, cookie, epmdPort, connectTo, dashboardPort, signal }: MemberOptions) {
     const child = fork(
-      // The command `tsunagi` itself.
+      // The `tsunagi` executable itself.
       process.argv[1] as string,
       [MEMBER, name, String(epmdPort), connectTo, ...(dashboardPort === undefined ? [] : [String(dashboardPort)])],
       {
@@ -76,18 +76,18 @@ export class MemberProcess extends DemoProcess {
     return this.wait(`${this.name} to start`, () => this.#started)
   }
 
-  /** Waits until the node is connected to all of these. */
+  /** Waits until the node is connected to all the named nodes. */
   async waitForNodes(names: readonly string[]): Promise<void> {
     await this.#waitForAll(names, this.connected, 'to connect to')
   }
 
-  /** Waits until the node has lost its connection to another, and returns the reason. */
+  /** Waits until the node has lost its connection to `name`, and returns the reason. */
   waitForLoss(name: string): Promise<string> {
     const find = (): string | undefined => (this.connected.has(name) ? undefined : this.#downReasons.get(name))
     return this.wait(`${this.name} to notice that ${name} is down`, find)
   }
 
-  /** Starts to publish temperatures, and waits until the node has received some from all of these. */
+  /** Starts publishing temperatures, and waits until the node has received one from each named node. */
   async exchangeTemperatures(names: readonly string[]): Promise<void> {
     await this.ask({ do: 'exchange-temperatures' })
     await this.#waitForAll(names, this.temperatures, 'to receive temperatures from')

@@ -19,7 +19,7 @@ export async function runMember([
   // Ctrl-C reaches the whole process group, but the demo decides when its nodes terminate.
   process.on('SIGINT', () => {})
   process.on('disconnect', () => process.exit())
-  // The demo may have been killed before the line above.
+  // The demo may have been killed before the `disconnect` listener was added.
   if (!process.connected) process.exit()
 
   const node = await startNode({
@@ -57,10 +57,10 @@ function send(report: MemberReport): void {
   if (process.connected) process.send?.(report)
 }
 
-/** Milliseconds between two temperatures. */
+/** Interval between published temperature readings. */
 const TEMPERATURE_INTERVAL = 500
 
-/** Publishes a slowly changing temperature, and reports those of all nodes. */
+/** Publishes a slowly changing temperature, and reports the readings received from all nodes. */
 function exchangeTemperatures(node: TsunagiNode): void {
   const pubsub = node.pubsub('Demo.PubSub')
   pubsub.subscribe('temperatures', {
@@ -69,6 +69,7 @@ function exchangeTemperatures(node: TsunagiNode): void {
       send({ type: 'temperature', node: from, celsius: message[1] })
     },
   })
+
   let celsius = 18 + Math.random() * 6
   const publish = (): void => {
     if (node.closed) return
@@ -76,10 +77,11 @@ function exchangeTemperatures(node: TsunagiNode): void {
     pubsub.broadcast('temperatures', tuple(atom('temperature'), Math.round(celsius * 10) / 10))
     systemClock.after(TEMPERATURE_INTERVAL, publish)
   }
+
   publish()
 }
 
-/** Longer than `STEP_TIMEOUT` of the demo, which reports the timeout. */
+/** Longer than the demo's `STEP_TIMEOUT_MS`, so that the demo reports the timeout first. */
 const wait = { timeout: 60_000 }
 
 const FUNCTIONS = {
@@ -118,7 +120,7 @@ async function answerTo(node: TsunagiNode, request: MemberRequest, create: <T>(v
       return await node.store().call(request.fn, args, () => create(FUNCTIONS[request.fn]), wait)
     }
     case 'put':
-      // Shorter than `STEP_TIMEOUT`, because one step of the demo expects this to fail.
+      // Shorter than `STEP_TIMEOUT_MS`, because one step of the demo expects this write to fail.
       await node.store().put(request.key, parse(request.term), { timeout: 20_000 })
       return atom('ok')
     case 'wait-for-value':

@@ -9,7 +9,7 @@ interface RunnerOptions {
   readonly signal: AbortSignal
 }
 
-/** Starts the processes of a demo and kills them when it ends. */
+/** Starts a demo's processes and kills them when the demo exits. */
 export class DemoRunner {
   readonly output: DemoOutput
   readonly options: RunnerOptions
@@ -53,7 +53,7 @@ export class DemoRunner {
     await process.kill()
   }
 
-  /** Registers a process to be killed when the demo ends. */
+  /** Registers a process to be killed when the demo exits. */
   add(process: DemoProcess): void {
     this.#running.add(process)
   }

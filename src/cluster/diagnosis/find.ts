@@ -45,15 +45,15 @@ export class Checks {
   readonly #clock: Clock
   readonly #until: number
 
-  /** @param timeout milliseconds for all steps together */
+  /** @param timeout overall timeout for all steps, in ms */
   constructor(clock: Clock, timeout: number) {
     this.#clock = clock
     this.#until = clock.now() + timeout
   }
 
   /**
-   * Milliseconds that a step can wait for the peer: `most`, or half of the time that is left. So a silent peer is
-   * reported in time.
+   * Returns the timeout for one step, in ms: `maxMs` or half the remaining time, whichever is less. This leaves time to
+   * report an unresponsive peer before the overall timeout expires.
    */
   patience(most: number): number {
     return Math.min(most, Math.max(0, this.#until - this.#clock.now()) / 2)
@@ -87,16 +87,13 @@ export class Checks {
   }
 }
 
-/** Where to connect. */
+/** A host and port to connect to. */
 export interface Place {
   readonly host: string
   readonly port: number
 }
 
-/**
- * Checks both names. OTP connects long names only with long ones and short names only with short ones, and no node with
- * itself.
- */
+/** Checks that the two names are compatible. OTP never connects a long name to a short name, or a node to itself. */
 export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boolean {
   const { name: self } = node.serviceHost
   if (self.full === peer.full) {
@@ -112,7 +109,7 @@ export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boo
   return checks.fail('names', { message, advice, code: 'ERR_CONNECT_SPLIT_NAMES' })
 }
 
-/** Checks that the host name resolves to an address on this machine. */
+/** Checks that this machine can resolve the host name. */
 export async function checkHost(
   { host }: NodeName,
   checks: Checks,
@@ -120,6 +117,7 @@ export async function checkHost(
   signal: AbortSignal,
 ): Promise<boolean> {
   if (isIP(host) !== 0) return checks.ok('host', `${host} is an IP address`)
+
   try {
     const limits = { timeout: checks.patience(PATIENCE), clock, signal }
     const late = (): Error => Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' })
@@ -152,6 +150,7 @@ export async function findPort(
     const message = 'this node uses no EPMD'
     return void checks.fail('epmd', { message, advice, code: 'ERR_CONNECT_EPMD' })
   }
+
   const directory = epmdDirectory(epmd, clock, signal, checks.patience(PATIENCE))
   let names: { readonly name: string }[]
   try {
@@ -167,11 +166,13 @@ export async function findPort(
     return void checks.fail('epmd', { message: error.message, advice, code: 'ERR_CONNECT_EPMD' })
   }
   checks.ok('epmd', `there is an EPMD at ${host}:${epmd.port}`)
+
   const found = await directory.lookup(alive, host)
   if (found !== undefined) {
     checks.ok('registered', `${alive} is registered with port ${found.port}`)
     return found.port
   }
+
   const others = names.map(({ name }) => name).sort()
   const message = `${alive} is not registered; registered nodes: ${others.length === 0 ? 'none' : others.slice(0, 20).join(', ')}`
   const advice = `The node is down, has another name, or runs without EPMD (ERL_DIST_PORT). In that case, dial ${peer.full}:PORT.`
@@ -215,7 +216,7 @@ function kindOf(host: string): 'long' | 'short' {
   return isLongHost(host) ? 'long' : 'short'
 }
 
-/** Milliseconds for DNS, EPMD, or one connection to a port. */
+/** Timeout for a DNS lookup, an EPMD request, or one TCP connection attempt. */
 const PATIENCE = 5_000
 
 /** The result of opening a connection. */
@@ -250,15 +251,15 @@ export async function reach(host: string, port: number, options: ProbeOptions): 
   }
 }
 
-/** What a program that is not a plain Erlang node speaks at its port. */
+/** Protocols, other than plain Erlang distribution, that a probe can detect. */
 export type OtherProtocol = 'HTTP' | 'HTTPS' | 'TLS'
 
 /**
- * Recognizes a web server, and a port that uses TLS. Undefined: neither, or no answer. Rejects with the signal's
- * reason.
+ * Detects a web server or a TLS port. Returns undefined if the port is neither or does not respond. Rejects with the
+ * signal's reason.
  */
 export async function otherProtocol({ host, port }: Place, options: ProbeOptions): Promise<OtherProtocol | undefined> {
-  // Imported on demand, because loading it takes longer than everything else here. The certificate does not matter.
+  // `node:tls` is slow to load, so it is imported lazily. The probe does not need to verify the certificate.
   const { connect: connectTls } = await import('node:tls')
   const [isHttp, tls] = await Promise.all([
     answersHttp(connectTcp({ host, port, autoSelectFamily: true }), 'connect', options),
@@ -269,8 +270,8 @@ export async function otherProtocol({ host, port }: Place, options: ProbeOptions
 }
 
 /**
- * Whether the peer answers a request of HTTP. Undefined: it does not get that far. A peer that refuses a TLS handshake
- * with an alert speaks TLS, too.
+ * Whether the peer responds to an HTTP request, or undefined if no connection was established. A TLS alert during the
+ * handshake returns false, because it proves that the peer speaks TLS.
  */
 async function answersHttp(
   socket: Socket,
@@ -298,7 +299,7 @@ async function answersHttp(
   }
 }
 
-/** Returns the value that `watch` resolves to, or that of `late` if it takes too long. */
+/** Returns the value that `watch` resolves with, or the result of `late()` on timeout. */
 async function probe<T>(
   socket: Socket,
   { clock, signal, timeout }: ProbeOptions,

@@ -3,8 +3,8 @@ import { messageOf } from '../../base/errors.ts'
 import { abortable } from '../../base/wait.ts'
 
 /**
- * Starts a task for each item in turn: the next one as soon as the one before has failed or has run for `headStart` ms.
- * Resolves to the first result and aborts the signals of all other tasks.
+ * Starts one task per item, in order. Each task starts as soon as the previous one has failed or has run for
+ * `headStart` ms. Resolves with the first successful result and aborts all other tasks.
  *
  * @throws AggregateError when all tasks have failed; or the signal's reason
  */
@@ -18,6 +18,7 @@ export async function staggeredRace<I, T>(
   let failed = 0
   let timer: Timer | undefined
   let winner: AbortController | undefined
+
   const first = new Promise<T>((resolve, reject) => {
     const next = (): void => {
       timer?.cancel()
@@ -44,6 +45,7 @@ export async function staggeredRace<I, T>(
     }
     next()
   })
+
   try {
     return await abortable(first, signal)
   } finally {
@@ -52,10 +54,10 @@ export async function staggeredRace<I, T>(
   }
 }
 
-/** How many different reasons the message of {@link combinedError} lists. */
+/** Maximum number of distinct reasons in a {@link combinedError} message. */
 const MAX_REASONS = 5
 
-/** Returns a single error as it is. Combines several into an AggregateError, whose message lists their reasons. */
+/** Returns a single error unchanged, or combines several into an AggregateError whose message lists the reasons. */
 export function combinedError(errors: readonly unknown[]): Error {
   if (errors.length === 1 && errors[0] instanceof Error) return errors[0]
   const reasons = [...new Set(errors.map(messageOf))]

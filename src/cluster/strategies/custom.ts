@@ -6,14 +6,14 @@ import type { Answer, Strategy, StrategyContext } from '../strategy.ts'
 export interface CustomOptions {
   /** A name for logs and events. Default `custom`. */
   readonly name?: string
-  /** Called at once and then every `interval`. */
+  /** Called immediately, and then every `interval`. */
   readonly discover?: (context: StrategyContext) => Promise<Answer> | Answer
-  /** Reports changes by itself: yields all nodes, first at once and then after each change. */
+  /** Pushes changes instead of being polled: yields the full node list immediately, and again after each change. */
   readonly watch?: (context: StrategyContext) => AsyncIterable<Answer>
 }
 
 /**
- * Creates a strategy from functions. For `discover` alone, the function is enough. Source: Barnacle's `custom`.
+ * Creates a strategy from functions. A bare function is shorthand for `{ discover }`. Source: Barnacle's `custom`.
  *
  * @throws OptionError
  *

@@ -8,26 +8,26 @@ import { abortable, withTimeout } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 import { combinedError, staggeredRace } from './ask-many.ts'
 
-/** How DNS servers are asked. */
+/** Settings for querying DNS servers. */
 export interface DnsSettings {
   /** Undefined for the system's servers. */
   readonly servers: readonly string[] | undefined
   /** Undefined for the domains in `/etc/resolv.conf`. */
   readonly search: readonly string[] | undefined
   readonly ndots: number | undefined
-  /** Milliseconds for a whole lookup. */
+  /** Timeout for the whole lookup, in ms. */
   readonly timeout: number
-  /** Questions that have found something before, such as `A app.internal`. They show what a server supports. */
+  /** Queries that have succeeded before, such as `A app.internal`. Used to infer what a server supports. */
   readonly answered: Set<string>
 }
 
-/** The most questions remembered. The hosts in SRV records change over time. */
+/** Limits the set of remembered queries, which would otherwise grow as SRV targets change. */
 const MAX_ANSWERED = 10_000
 
-/** The answer to a question. */
+/** The result of one or more DNS queries. */
 export interface Records<T> {
   readonly records: readonly T[]
-  /** Errors of further questions, if at least one was answered. */
+  /** Errors from the queries that failed, when at least one succeeded. */
   readonly errors: readonly Error[]
 }
 
@@ -40,26 +40,26 @@ export interface Question<T> {
 export const A: Question<string> = { type: 'A', ask: (resolver, name) => resolver.resolve4(name) }
 export const AAAA: Question<string> = { type: 'AAAA', ask: (resolver, name) => resolver.resolve6(name) }
 
-/** The answers to all questions about one name. */
+/** The combined results of all queries for one name. */
 interface Answered<T> extends Records<T> {
   readonly exists: boolean
-  /** Whether the name had records before, and a server failed to say whether it still has them. */
+  /** Whether a query that has succeeded before for this name failed this time. */
   readonly lost: boolean
   /** Whether the servers failed for this name in a way that affects other search domains too. */
   readonly ended: boolean
 }
 
 /**
- * The DNS questions of one lookup, asked in the same way as by glibc's `getaddrinfo`. `dns.lookup` would block a thread
- * of the pool while a server is silent. It also can't be aborted, can't use other servers, and doesn't give the cause
- * of an error.
+ * Runs the DNS queries for one lookup, following the rules of glibc's `getaddrinfo`. `dns.lookup` is unsuitable: it
+ * blocks a thread pool thread while a server is unresponsive, can't be aborted, can't use custom servers, and hides the
+ * cause of an error.
  */
 export class DnsLookup {
   readonly #servers: readonly Resolver[]
   readonly #rules: ResolverRules
   readonly #answered: Set<string>
   readonly #context: Pick<StrategyContext, 'signal' | 'clock'>
-  /** The end of the lookup on the clock. */
+  /** The lookup's deadline, in clock time. */
   readonly #end: number
 
   private constructor(rules: ResolverRules, settings: DnsSettings, context: Pick<StrategyContext, 'signal' | 'clock'>) {
@@ -68,6 +68,7 @@ export class DnsLookup {
     this.#context = context
     this.#end = context.clock.now() + settings.timeout
     if (settings.answered.size > MAX_ANSWERED) settings.answered.clear()
+
     const make = (): Resolver => new Resolver({ timeout: settings.timeout, tries: 1 })
     // Created for each lookup, because a resolver reads the system's servers only when it is created.
     const addresses = settings.servers ?? make().getServers()
@@ -82,8 +83,8 @@ export class DnsLookup {
   }
 
   /**
-   * Runs `work` with a new lookup. Its questions fail after `timeout` ms; earlier answers stay valid. Rejects with the
-   * signal's reason as soon as it aborts.
+   * Runs `work` with a new lookup. Queries still pending after `timeout` ms fail, but results received by then remain
+   * valid. Rejects with the signal's reason as soon as it aborts.
    */
   static async run<T>(
     settings: DnsSettings,
@@ -91,13 +92,15 @@ export class DnsLookup {
     work: (lookup: DnsLookup) => Promise<T>,
   ): Promise<T> {
     context.signal.throwIfAborted()
-    // Many questions at once listen to this signal.
+    // Many concurrent queries listen to this signal.
     const signal = AbortSignal.any([context.signal])
     setMaxListeners(0, signal)
+
     const { search, ndots } = settings
     const known = await readResolverRules(signal)
     const rules = { ...known, search: search ?? known.search, ndots: ndots ?? known.ndots }
     const lookup = new DnsLookup(rules, settings, { signal, clock: context.clock })
+
     try {
       return await abortable(work(lookup), signal)
     } finally {
@@ -106,9 +109,9 @@ export class DnsLookup {
   }
 
   /**
-   * Returns the records of the first name with any, among the names that `name` can stand for. An empty result means
-   * that a name exists but has no records of these types. A search domain that fails is skipped, unless the name was
-   * found there before.
+   * Expands `name` with the search domains, and returns the records of the first candidate that has any. An empty
+   * result means that a candidate exists but has no records of these types. Errors in a search domain are ignored
+   * unless the name has resolved in that domain before.
    *
    * @throws TsunagiError `ERR_DISCOVERY` if no such name exists or a server fails
    */
@@ -119,6 +122,7 @@ export class DnsLookup {
     const errors: Error[] = []
     const lost: Error[] = []
     let exists = false
+
     let left = candidates(name, this.#rules)
     for (let [candidate] = left; candidate !== undefined; [candidate] = left) {
       left = left.slice(1)
@@ -128,16 +132,17 @@ export class DnsLookup {
       exists ||= answer.exists
       errors.push(...answer.errors)
       if (answer.lost) lost.push(...answer.errors)
-      // Another server may know the plain name.
+      // Skip the remaining search domains, but still try the bare name, which another server may know.
       if (answer.ended && candidate !== name) left = left.filter((it) => it === name)
     }
+
     if (errors.length > 0 && (lost.length > 0 || !exists)) throw combinedError(errors)
     if (exists) return { records: [], errors: [] }
     const others = tried.length > 1 || tried[0] !== name ? `: tried ${tried.join(', ')}` : ''
     throw new TsunagiError('ERR_DISCOVERY', `the name ${name} does not exist (NXDOMAIN)${others}`)
   }
 
-  /** The host names of an address. @throws TsunagiError `ERR_DISCOVERY` */
+  /** Returns the host names for an address (reverse lookup). @throws TsunagiError `ERR_DISCOVERY` */
   async namesOf(address: string): Promise<readonly string[]> {
     try {
       // `reverse` reports every failure as a missing name, and also reads /etc/hosts.
@@ -150,10 +155,11 @@ export class DnsLookup {
   async #ask<T>(name: string, questions: readonly Question<T>[], isOneOfMany: boolean): Promise<Answered<T>> {
     const answered = this.#answered
     const now = this.#context.clock.now()
-    // A name without an answer must leave time for the others.
+    // Use only half the remaining time, so that an unanswered query leaves time for the other candidates.
     const end = isOneOfMany ? now + (this.#end - now) / 2 : this.#end
     const asked = await Promise.allSettled(questions.map(({ ask }) => this.#query((server) => ask(server, name), end)))
     const records = asked.flatMap((outcome) => (outcome.status === 'fulfilled' ? outcome.value : []))
+
     const errors: Error[] = []
     let exists = false
     let lost = false
@@ -172,24 +178,26 @@ export class DnsLookup {
       }
       ended = false
     }
+
     return { records, errors, exists, lost, ended }
   }
 
   /**
-   * Asks the servers in turn. A result counts even if it says that the name does not exist. A server that fails,
-   * refuses or is silent is skipped.
+   * Queries the servers in order. NXDOMAIN and NODATA are final results. A server that fails, refuses the query or does
+   * not respond is skipped.
    */
   async #query<T>(ask: (server: Resolver) => Promise<T>, end: number): Promise<T> {
     const { clock, signal } = this.#context
     const timeout = end - clock.now()
     const late = (): Error => new TsunagiError('ERR_TIMEOUT', `no answer within ${Math.round(timeout)} ms`)
     if (timeout <= 0) throw late()
+
     const failures = new Map<Resolver, unknown>()
     const turns = Array.from({ length: this.#rules.attempts }, () => this.#servers).flat()
     const answer = await withTimeout({ timeout, clock, signal }, late, async (limit) => {
       const options = { headStart: this.#rules.patience, clock, signal: limit }
       return await staggeredRace(turns, options, async (server): Promise<() => T> => {
-        // Only silent servers are asked again.
+        // Retry only servers that have not responded.
         if (failures.has(server)) throw failures.get(server)
         try {
           const result = await ask(server)
@@ -219,8 +227,8 @@ export class DnsLookup {
 }
 
 /**
- * A server that answers one type of question for a name and always refuses the other has no records of that type. One
- * example is dnsmasq without an upstream server. If this counted as an error, no answer would ever be complete.
+ * Some servers, such as dnsmasq without an upstream, answer one record type for a name and always refuse the other.
+ * Such a refusal is treated as "no records", because treating it as an error would make every answer partial.
  */
 function isRefusal(code: string | undefined): boolean {
   return code === 'EREFUSED' || code === 'ENOTIMP'
@@ -257,11 +265,11 @@ export interface ResolverRules {
   readonly search: readonly string[]
   /** A name with at least this many dots is first tried unchanged. */
   readonly ndots: number
-  /** Milliseconds after which the next server is asked while a silent one is still awaited. */
+  /** How long to wait for a server before also querying the next one, in ms. */
   readonly patience: number
-  /** How often each server is asked. */
+  /** Number of attempts per server. */
   readonly attempts: number
-  /** Whether each lookup starts with another server, to distribute the load. */
+  /** Whether each lookup starts with a random server, to spread the load. */
   readonly rotate: boolean
   /** Whether a name without dots is also tried unchanged. */
   readonly topLevel: boolean
@@ -269,21 +277,22 @@ export interface ResolverRules {
   readonly aaaa: boolean
 }
 
-/** The limits of glibc. */
+/** glibc's limits. */
 const MAX_NDOTS = 15
 const MAX_ATTEMPTS = 5
 const MAX_SEARCH = 32
-/** glibc waits 5 s, which is the whole time of a lookup here. */
+/** glibc waits 5 s per server, which would use up the entire lookup timeout. */
 const MAX_PATIENCE = 1000
 
 /**
- * Reads the rules in `/etc/resolv.conf`; `node:dns` reads the servers. Of several lines with search domains, the last
- * counts. Without any, the domain of this host's name is used. Source: resolv.conf(5). Its environment variables count
- * like lines at the end of the file.
+ * Parses the resolver rules in `/etc/resolv.conf`; the server list is left to `node:dns`. If several lines set search
+ * domains, the last one wins. If none does, this host's domain is used. The resolver's environment variables are
+ * treated as extra lines at the end of the file. Source: resolv.conf(5).
  */
 export function parseResolvConf(text: string, host = ''): ResolverRules {
   let search = [host.split('.').slice(1).join('.')]
   const options = new Map<string, number | undefined>()
+
   for (const line of text.split('\n')) {
     const [keyword, ...words] = line
       .replace(/[#;].*$/, '')
@@ -298,6 +307,7 @@ export function parseResolvConf(text: string, host = ''): ResolverRules {
       }
     }
   }
+
   return {
     search: search
       .map((domain) => (domain === '.' ? domain : domain.replace(/\.$/, '')))
@@ -312,7 +322,7 @@ export function parseResolvConf(text: string, host = ''): ResolverRules {
   }
 }
 
-/** Read for each lookup, because a laptop can change its network. Without the file, names are used unchanged. */
+/** Called for every lookup, because a laptop can switch networks. If the file is missing, the defaults apply. */
 export async function readResolverRules(
   signal: AbortSignal,
   { file = '/etc/resolv.conf', host = hostname(), env = process.env } = {},
@@ -328,7 +338,7 @@ export async function readResolverRules(
   return parseResolvConf(lines.join('\n'), host)
 }
 
-/** The names that `name` can stand for, in the order in which they are tried. A final dot marks a complete name. */
+/** Returns the names to try for `name`, in order. A trailing dot marks a fully qualified name. */
 export function candidates(
   name: string,
   { search, ndots, topLevel }: Pick<ResolverRules, 'search' | 'ndots' | 'topLevel'>,

@@ -10,16 +10,16 @@ import { hostInNames } from './epmd.ts'
 /** Options of {@link dns}. */
 export interface DnsOptions extends CommonDnsOptions {
   /**
-   * The host part of the nodes' names: their IP addresses (`'ip'`, default), or the results of a reverse lookup
-   * (`'hostname'`). Of several results, the alphabetically first is used.
+   * The host part of node names: the IP address (`'ip'`, default) or the result of a reverse lookup (`'hostname'`). If
+   * the reverse lookup returns several names, the first in alphabetical order is used.
    */
   readonly names?: 'ip' | 'hostname'
 }
 
 /**
- * Finds a node at each IP address of a DNS name, from its A and AAAA records. If one of several questions fails, the
- * others still count, and the nodes found before are kept. A name that does not exist is an error. A name without
- * addresses has no nodes.
+ * Discovers one node per IP address in a DNS name's A and AAAA records. If one of several queries fails, the other
+ * results are still used and previously discovered nodes are kept. A name that does not exist is an error; a name with
+ * no addresses yields no nodes.
  *
  * Names are resolved as glibc's `getaddrinfo` resolves them, except that `/etc/hosts` is not read:
  *
@@ -77,15 +77,15 @@ export interface DnsSrvOptions extends CommonDnsOptions {
    * (`'ip'`).
    */
   readonly names?: 'hostname' | 'ip'
-  /** Whether the nodes listen on the ports in the records. They are then dialled without EPMD. Default false. */
+  /** Whether to connect to the ports in the SRV records, bypassing EPMD. Default false. */
   readonly ports?: boolean
 }
 
 const SRV: Question<SrvRecord> = { type: 'SRV', ask: (resolver, name) => resolver.resolveSrv(name) }
 
 /**
- * Finds a node at each target of a name's SRV records, for example of a headless service in Kubernetes, whose targets
- * are the names of its pods. Priorities and weights are ignored.
+ * Discovers one node per target in a name's SRV records. For a headless Kubernetes service, for example, the targets
+ * are the pod names. Priorities and weights are ignored.
  *
  * Source: libcluster's `Kubernetes.DNSSRV`, gen_cluster's `dns` with `record_type => srv`.
  *
@@ -108,14 +108,17 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
             const name = `${basename}@${host}`
             return ports && port !== 0 ? { name, port } : { name }
           }
-          // The root as a target means that the service is not available (RFC 2782).
+
+          // A target of "." means that the service is not available (RFC 2782).
           const targets = records
             .map(({ name, port }) => ({ host: name.replace(/\.$/, ''), port }))
             .filter(({ host }) => host !== '')
+
           if (names === 'hostname') {
             const nodes = targets.map(({ host, port }) => node(hostInNames(host, context.self.host), port))
             return { records: nodes, errors }
           }
+
           const located = await askAll(targets, async ({ host, port }) => {
             const found = await lookup.find(`${host}.`, addresses)
             return { records: found.records.map((address) => node(address, port)), errors: found.errors }
@@ -126,13 +129,13 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
   }
 }
 
-/** The most questions at once. */
+/** Maximum number of items that are queried concurrently. */
 const PARALLEL = 16
 
 /** Above this number, errors are combined into one. */
 const MAX_ERRORS = 10
 
-/** Asks for each item. Rejects only if all of them fail. */
+/** Runs `ask` for each item and merges the results. Rejects only if every item fails. */
 export async function askAll<I>(
   items: readonly I[],
   ask: (item: I) => Promise<Records<FoundNode>>,
@@ -140,6 +143,7 @@ export async function askAll<I>(
   const outcomes: (Records<FoundNode> | undefined)[] = items.map(() => undefined)
   const errors: Error[] = []
   const queue = items.entries()
+
   const work = async (): Promise<void> => {
     for (const [i, item] of queue) {
       try {
@@ -150,7 +154,9 @@ export async function askAll<I>(
     }
   }
   await Promise.all(Array.from({ length: Math.min(PARALLEL, items.length) }, work))
+
   if (errors.length === items.length && items.length > 0) throw combinedError(errors)
+
   const answered = outcomes.filter((it) => it !== undefined)
   const records = answered.flatMap((it) => it.records)
   const all = [...errors, ...answered.flatMap((it) => it.errors)]
@@ -167,24 +173,24 @@ export interface DnsQuery {
 export interface CommonDnsOptions {
   /** One or several names to look up. The system's search domains apply, unless a name ends with a dot. */
   readonly query: string | DnsQuery | readonly (string | DnsQuery)[]
-  /** The part of the nodes' names before the `@`. Default: that of this node's name. */
+  /** The part of node names before the `@`. Default: the same as this node's. */
   readonly basename?: string
-  /** Types of addresses. Default: both. */
+  /** Address record types to query. Default: both. */
   readonly types?: readonly ('A' | 'AAAA')[]
   /** DNS servers, such as `10.0.0.2` or `[fd00::2]:5353`. Default: the system's servers. */
   readonly servers?: readonly string[]
-  /** Search domains. Default: those of `/etc/resolv.conf`. */
+  /** Search domains. Default: the domains in `/etc/resolv.conf`. */
   readonly search?: readonly string[]
   /** A name with at least this many dots is first tried unchanged. Default: the value in `/etc/resolv.conf`, or 1. */
   readonly ndots?: number
   /**
-   * Milliseconds for a lookup. Answers until then count, and the rest is unknown. It should be less than the topology's
-   * own `timeout`. Default 4,000.
+   * Lookup timeout in ms. On timeout, the results received so far are returned as a partial answer. Should be less than
+   * the topology's `timeout`. Default 4,000.
    */
   readonly timeout?: number
 }
 
-/** Both kinds of options after validation. */
+/** Validated options for `dns` and `dnsSrv`. */
 export interface ResolvedDnsOptions {
   readonly queries: readonly { readonly query: string; readonly basename: string | undefined }[]
   readonly addresses: readonly Question<string>[]

@@ -12,9 +12,9 @@ import type { FoundNode, PartialAnswer, PullStrategy, StrategyContext } from '..
 import { combinedError } from './ask-many.ts'
 
 /**
- * Finds all nodes that are registered with the EPMDs of the given hosts. `'altair:4370'` is an EPMD on another port
- * than this node's. An IPv6 address with a port needs brackets. `'localhost'` stands for this node's own host. If a
- * host does not reply, the others still count, and its nodes are kept.
+ * Discovers all nodes registered with EPMD on the given hosts. Write `'altair:4370'` if a host's EPMD port differs from
+ * this node's; an IPv6 address with a port needs brackets. `'localhost'` means this node's own host. If a host does not
+ * respond, its known nodes are kept and the other hosts' results are still used.
  *
  * Source: gen_cluster's `epmd_all` with `hosts`. The `epmd` strategies of Barnacle and libcluster are lists of nodes:
  * see `staticNodes`.
@@ -44,9 +44,9 @@ function parseHost(value: unknown, option: string): EpmdHost {
 }
 
 /**
- * Finds all nodes that are registered with this node's own EPMD, which are those on this machine. EPMD only knows the
- * part of a name before the `@`. Tsunagi nodes add their host; all others are assumed to have the same host as this
- * node. Source: libcluster's `LocalEpmd`, which looks only once, Barnacle's `local_epmd`, and gen_cluster's `epmd_all`.
+ * Discovers all nodes on this machine through this node's EPMD. EPMD stores only the part of a name before the `@`.
+ * Tsunagi nodes also register their host; other nodes are assumed to use the same host as this node. Source:
+ * libcluster's `LocalEpmd` (which runs only once), Barnacle's `local_epmd`, and gen_cluster's `epmd_all`.
  *
  * @example
  * await startNode({ name: 'a@127.0.0.1', topologies: { local: { strategy: localEpmd() } } })
@@ -73,7 +73,7 @@ export interface ErlangHostsOptions {
 }
 
 const FILE = '.hosts.erlang'
-/** The largest file accepted. No list of hosts is that long. */
+/** Size limit for the file, far above any realistic host list. */
 const MAX_BYTES = 1024 * 1024
 
 /**
@@ -97,7 +97,7 @@ export function erlangHosts(options: ErlangHostsOptions = {}): PullStrategy {
   }
 }
 
-/** The places of `net_adm:host_file/0`. `erl` sets `ROOTDIR` for its child processes. */
+/** The locations that `net_adm:host_file/0` searches. `erl` sets `ROOTDIR` for its child processes. */
 function usualFiles(): string[] {
   const root = process.env.ROOTDIR || undefined
   return [FILE, homeFile(FILE), root && join(root, FILE)].filter((file) => file !== undefined)
@@ -139,32 +139,29 @@ function readTerms(bytes: Buffer, file: string): Term[] {
   }
 }
 
-/** A host, and the port of its EPMD if it is not the usual one. */
+/** A host, and its EPMD port if that differs from the default. */
 export interface EpmdHost {
   readonly host: string
   readonly port: number | undefined
 }
 
-/**
- * Milliseconds for each host. It is less than a topology's `timeout`, so that one dead host cannot make the whole
- * lookup fail.
- */
+/** Per-host timeout. It is below a topology's default `timeout`, so that one dead host cannot fail the whole lookup. */
 const PATIENCE = 4000
 
-/** Finds the nodes of several hosts. */
+/** Discovers nodes through the EPMDs of several hosts. */
 export class EpmdHosts {
   readonly #accepts: (entry: EpmdEntry) => boolean
-  /** What earlier lookups found on each host. */
+  /** Cached results of earlier lookups, by host. */
   #hosts = new Map<string, EpmdNames>()
 
-  /** @param accepts chooses nodes by their entries. Default: all. */
+  /** @param accepts filters nodes by their EPMD entry. Default: accept all */
   constructor(accepts: (entry: EpmdEntry) => boolean = () => true) {
     this.#accepts = accepts
   }
 
   /**
-   * If a host does not reply, the nodes of its last reply still count. The answer is incomplete if such a host has
-   * never been asked before. Rejects if none of the hosts replies.
+   * Queries all hosts. For a host that does not respond, the nodes from its last reply are used. The answer is partial
+   * if such a host was being queried for the first time. Rejects if no host responds.
    */
   async find(context: StrategyContext, hosts: readonly EpmdHost[]): Promise<PartialAnswer> {
     const before = this.#hosts
@@ -175,10 +172,12 @@ export class EpmdHosts {
       this.#hosts.set(key, names)
       return names
     })
+
     const asked = hosts.map((host, i) => ask(context, host, known[i] as EpmdNames))
     const nodes: FoundNode[] = []
     const errors: unknown[] = []
     let whole = true
+
     for (const [i, outcome] of (await Promise.allSettled(asked)).entries()) {
       const host = known[i] as EpmdNames
       if (outcome.status === 'fulfilled') host.last = outcome.value
@@ -187,6 +186,7 @@ export class EpmdHosts {
       nodes.push(...(host.last ?? []))
       host.last ??= []
     }
+
     if (errors.length === hosts.length && errors.length > 0) throw combinedError(errors)
     return { nodes, errors, whole }
   }
@@ -200,7 +200,7 @@ async function ask(context: StrategyContext, { host, port }: EpmdHost, names: Ep
   return await withTimeout(limits, `the EPMD at ${host} did not reply`, names.find(context, place))
 }
 
-/** An EPMD, and the host for nodes that don't report theirs. */
+/** The address of an EPMD, and the host to assume for nodes that don't register their own. */
 export interface EpmdPlace {
   /** Undefined for the node's own EPMD. */
   readonly at: string | undefined
@@ -209,15 +209,15 @@ export interface EpmdPlace {
   readonly host: string
 }
 
-/** The most lookups at once. */
+/** Maximum number of concurrent port lookups per EPMD. */
 const PARALLEL = 16
 
-/** Finds the nodes of one EPMD. The details of each node are looked up only once. */
+/** Discovers the nodes registered with one EPMD. Each node's entry is fetched once and then cached. */
 export class EpmdNames {
-  /** Keyed by name and port: on another port, it is another node. */
+  /** Keyed by name and port, because the same name on a different port is a different node. */
   readonly #entries = new Map<string, EpmdEntry>()
   readonly #accepts: (entry: EpmdEntry) => boolean
-  /** For {@link EpmdHosts}: the nodes of its last reply. Undefined if it has never been asked. */
+  /** The nodes in the last reply, maintained by {@link EpmdHosts}. Undefined until the first query. */
   last: readonly FoundNode[] | undefined
 
   constructor(accepts: (entry: EpmdEntry) => boolean = () => true) {
@@ -229,6 +229,7 @@ export class EpmdNames {
     const { epmd } = context
     if (epmd === undefined) throw new TsunagiError('ERR_EPMD_UNREACHABLE', 'this node uses no EPMD (epmd: false)')
     const listed = await epmd.names(place.at, place.port)
+
     const known = this.#entries
     const found: FoundNode[] = []
     const queue = [...listed]
@@ -237,13 +238,14 @@ export class EpmdNames {
         const key = keyOf(next)
         const entry = known.get(key) ?? (await epmd.lookup(next.name, place.at, place.port))
         if (entry === undefined) continue
-        // Stored at once, so that the next lookup continues here if this one times out.
+        // Cache each entry immediately, so that the next lookup keeps the progress if this one times out.
         known.set(key, entry)
         const node = this.#accepts(entry) ? nodeOf(next.name, entry, epmd, place) : undefined
         if (node !== undefined) found.push(node)
       }
     }
     await Promise.all(Array.from({ length: Math.min(PARALLEL, queue.length) }, work))
+
     const keys = new Set(listed.map(keyOf))
     for (const key of known.keys()) if (!keys.has(key)) known.delete(key)
     return found
@@ -254,7 +256,7 @@ function keyOf({ name, port }: { readonly name: string; readonly port: number })
   return `${name}:${port}`
 }
 
-/** Returns undefined if the node's name only works on its own machine. */
+/** Returns undefined for a node on a remote host whose name is only reachable over loopback. */
 function nodeOf(
   alive: string,
   entry: EpmdEntry,
@@ -265,9 +267,9 @@ function nodeOf(
     return undefined
   return {
     name: `${alive}@${entry.host ?? host}`,
-    // An EPMD on another port is only known here, so the node's port must be given.
+    // Connecting would query only the default EPMD port, so pass the node's port along explicitly.
     ...(port === undefined || port === epmd.port ? {} : { port: entry.port }),
-    // All Tsunagi nodes without `visible` are hidden. They should be found anyway.
+    // Tsunagi nodes are hidden by default but should still be discovered, so only other nodes are flagged.
     ...(entry.hidden && entry.host === undefined ? { hidden: true } : {}),
   }
 }

@@ -12,8 +12,8 @@ import { abortable, pause, withTimeout } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 
 /**
- * The API server refused a request. `status` is the HTTP status. `retryAfter` is the time in milliseconds for which the
- * server wants no requests.
+ * The API server rejected a request. `status` is the HTTP status, and `retryAfter` is how long the server asks clients
+ * to back off, in ms.
  */
 export class ApiError extends TsunagiError {
   readonly status: number
@@ -27,29 +27,29 @@ export class ApiError extends TsunagiError {
 }
 
 /**
- * When an overloaded server can be asked again, by the clock, and its last response. It is kept from one watch to the
- * next.
+ * Backoff state for an overloaded server: the clock time at which to retry, and the last rejection. It persists across
+ * watches.
  */
 export interface Overload {
   until: number
   refusal: ApiError | undefined
 }
 
-/** Milliseconds for a list, or for the start of a watch. */
+/** Timeout for a list request, or for a watch to start. */
 const PATIENCE = 30_000
 /**
- * The most milliseconds that a request waits for an overloaded server. If the wait would be longer, the request fails,
- * and the next lookup tries again.
+ * Maximum time that a request waits for an overloaded server. If the server asks for a longer delay, the request fails
+ * and the next lookup retries.
  */
 const MAX_WAIT = 3000
 const MAX_RETRY_AFTER = 10 * 60 * 1000
 /** Enough for ten thousand pods with a long change history each. */
 const MAX_LIST_BYTES = 256 * 1024 * 1024
-/** For a single object. etcd stores at most 1.5 MiB. */
+/** Limit for a single watch event. etcd stores objects of at most 1.5 MiB. */
 const MAX_LINE_CHARACTERS = 8 * 1024 * 1024
 const MAX_REASON_BYTES = 64 * 1024
 
-/** The requests to the Kubernetes API server that are needed to find nodes. Each one uses its own connection. */
+/** A minimal Kubernetes API client for node discovery. Each request uses its own connection. */
 export class KubernetesApi {
   readonly #source: AccessSource
   readonly #clock: Clock
@@ -61,7 +61,7 @@ export class KubernetesApi {
     this.#overload = overload
   }
 
-  /** `path` creates the path from the namespace. @throws ApiError, TsunagiError, or the signal's reason */
+  /** `path` builds the request path from the namespace. @throws ApiError, TsunagiError, or the signal's reason */
   async get(path: (namespace: string) => string, signal: AbortSignal): Promise<unknown> {
     return await this.#soon(signal, async (limit) => {
       const response = await this.#ask(path, limit)
@@ -70,19 +70,22 @@ export class KubernetesApi {
   }
 
   /**
-   * Yields JSON values, one per line, until the response ends or the connection breaks. Closes the connection after
-   * `longest` ms, because the server may have disappeared without closing it. @throws the errors of {@link get}
+   * Yields one JSON value per line until the response ends or the connection breaks. Closes the connection after
+   * `maxDurationMs`, in case the server has disappeared without closing it.
+   *
+   * @throws the same errors as {@link get}
    */
   async *follow(path: (namespace: string) => string, longest: number, signal: AbortSignal): AsyncGenerator<unknown> {
     const response = await this.#soon(signal, (limit) => this.#ask(path, limit))
     signal.throwIfAborted()
     addAbortSignal(signal, response)
     const timer = this.#clock.after(longest, () => response.destroy())
+
     try {
       for await (const line of linesOf(response)) yield parseJson(line)
     } catch (error) {
       signal.throwIfAborted()
-      // Watches often break. The next request will show whether there is a problem.
+      // Broken watch connections are routine. If there is a real problem, the next request reports it.
       if (error instanceof TsunagiError) throw error
     } finally {
       timer.cancel()
@@ -94,13 +97,11 @@ export class KubernetesApi {
     return await withTimeout({ timeout: PATIENCE, clock: this.#clock, signal }, 'the API server did not answer', work)
   }
 
-  /**
-   * Sends a request. If the server is overloaded, waits for the time that it requests and tries again, like the
-   * official clients.
-   */
+  /** Sends a request. Like the official clients, it honors `Retry-After` from an overloaded server and retries. */
   async #ask(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
     const overload = this.#overload
     const giveUpAt = this.#clock.now() + MAX_WAIT
+
     for (;;) {
       if (overload.refusal !== undefined && overload.until > giveUpAt) throw overload.refusal
       const wait = overload.until - this.#clock.now()
@@ -115,7 +116,7 @@ export class KubernetesApi {
     }
   }
 
-  /** Sends a request, and sends it again if the token was replaced in the meantime. */
+  /** Sends a request, and retries once after a 401 if the token has been rotated. */
   async #askOnce(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
     const access = await abortable(this.#source(), limit)
     const response = await send(access, path, limit)
@@ -131,7 +132,7 @@ function authorization({ options }: Access): unknown {
   return (options.headers as Record<string, unknown> | undefined)?.authorization
 }
 
-/** Resolves to the start of the response. */
+/** Resolves as soon as the response headers arrive. */
 async function send(
   { options, namespace }: Access,
   path: (namespace: string) => string,
@@ -141,6 +142,7 @@ async function send(
   const headers = { accept: 'application/json', 'user-agent': 'tsunagi', ...(options.headers as object) }
   // Without an agent, the connection closes after the response.
   const place = { headers, path: `${options.path ?? ''}${path(namespace)}`, signal: limit }
+
   try {
     return await new Promise((resolve, reject) => {
       const asked = request({ agent: false, ...options, ...place }, resolve)
@@ -164,7 +166,7 @@ async function accepted(response: IncomingMessage, limit: AbortSignal): Promise<
   throw new ApiError(statusCode, text, isOverload ? retryAfter(response.headers['retry-after']) : undefined)
 }
 
-/** Converts seconds or a date to milliseconds from now. The minimum prevents a busy loop. */
+/** Converts a `Retry-After` header (seconds or a date) to a delay in ms. The lower bound prevents a busy loop. */
 function retryAfter(header: string | undefined): number | undefined {
   if (header === undefined) return undefined
   const wait = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - wallClock()
@@ -208,6 +210,7 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
   for await (const chunk of response as AsyncIterable<string>) {
     const lines = chunk.split('\n')
     const last = lines.pop() as string
+
     for (const line of lines) {
       const whole = rest.join('') + line
       rest = []
@@ -216,6 +219,7 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
     }
     rest.push(last)
     length += last.length
+
     if (length > MAX_LINE_CHARACTERS) {
       throw new TsunagiError(
         'ERR_LIMIT',
@@ -233,34 +237,34 @@ function parseJson(text: string): unknown {
   }
 }
 
-/** The objects to follow. */
+/** The Kubernetes objects to list and watch. */
 export interface Resource<T> {
-  /** Creates the path of the list. */
+  /** Builds the path for list and watch requests. */
   readonly path: (namespace: string) => string
   /** Selects objects by their labels. */
   readonly selector: string
-  /** Returns what is needed of an object. */
+  /** Extracts the needed fields from an object. */
   readonly read: (object: KubeObject) => T
 }
 
-/** After a watch that lasted less than this many milliseconds, there is a pause. */
+/** A watch that lasts at least this long resets the reconnect backoff. */
 const SHORT = 5000
 /**
- * Minimum seconds after which the server ends a watch. The maximum is twice as long, so that nodes don't all reconnect
- * at once. Until then, a dead connection goes unnoticed, because a watch without changes sends no data.
+ * Minimum server-side timeout for a watch. The actual timeout is randomized up to twice this, so that nodes don't all
+ * reconnect together. An idle watch sends no data, so a dead connection goes unnoticed until the timeout.
  */
 const WATCH_SECONDS = 30
-/** Milliseconds that the end of a watch may be late. */
+/** Extra time allowed for the server to close a watch before the client does. */
 const GRACE = 5000
 const PAGE = 500
-/** No cluster has that many pages. This stops an endless list. */
+/** Guards against endless pagination. No real cluster needs this number of pages. */
 const MAX_PAGES = 1000
 
 /**
- * Yields all objects, first at once and then after each change, by "list, then watch" like the official clients. The
- * list comes from the server's cache. The watch continues from there with bookmarks, and is restarted whenever it ends.
- * If the server no longer knows the position (410 Gone), this starts again with a list that bypasses the cache. Throws
- * if a request fails.
+ * Yields all objects immediately and again after each change, using "list, then watch" like the official clients. The
+ * list is served from the server's cache. The watch resumes from the list's resource version, uses bookmarks, and is
+ * restarted whenever it closes. If the resource version has expired (410 Gone), the objects are listed again, bypassing
+ * the cache. Throws if a request fails.
  *
  * Source: "Efficient detection of changes" in the Kubernetes API concepts, and the reflector of client-go.
  */
@@ -274,6 +278,7 @@ export async function* followObjects<T>(
   for (;;) {
     const { objects, version } = await list(api, resource, from, signal)
     yield objects
+
     let at: string | undefined = version
     while (at !== undefined) {
       const began = clock.now()
@@ -281,6 +286,7 @@ export async function* followObjects<T>(
       if (clock.now() - began >= SHORT) backoff.reset()
       await pause(backoff.next(), clock, signal)
     }
+
     from = 'pages'
   }
 }
@@ -304,30 +310,34 @@ async function list<T>(
     if (from === 'cache') query.set('resourceVersion', '0')
     if (from === 'pages') query.set('limit', `${PAGE}`)
     if (next !== undefined) query.set('continue', next)
+
     let answer: unknown
     try {
       answer = await api.get((namespace) => `${path(namespace)}?${query}`, signal)
     } catch (error) {
-      // The server has dropped the list that this page belongs to.
+      // A 410 on a later page means that the continue token has expired, so list again without pagination.
       if (next === undefined || !(error instanceof ApiError) || error.status !== 410) throw error
       return await list(api, resource, 'whole', signal)
     }
+
     const { metadata, items } = fields(answer)
     const { resourceVersion: version, continue: more } = fields(metadata)
     if (!Array.isArray(items) || typeof version !== 'string') {
       throw new TsunagiError('ERR_DISCOVERY', 'the API server did not return a list')
     }
+
     for (const item of items) {
       const key = keyOf(item)
       if (key !== undefined) objects.set(key, read(item as KubeObject))
     }
+
     if (typeof more !== 'string' || more === '') return { objects, version }
     next = more
   }
   throw new TsunagiError('ERR_LIMIT', `the API server lists more than ${MAX_PAGES} pages`)
 }
 
-/** Returns the position to continue from, or undefined if the server no longer knows it. */
+/** Runs one watch. Returns the resource version to resume from, or undefined if it has expired. */
 async function* watch<T>(
   api: KubernetesApi,
   { path, selector, read }: Resource<T>,
@@ -345,6 +355,7 @@ async function* watch<T>(
     timeoutSeconds: `${seconds}`,
     resourceVersion: from,
   })
+
   try {
     for await (const event of api.follow((namespace) => `${path(namespace)}?${query}`, longest, signal)) {
       const { type, object } = fields(event)
@@ -354,6 +365,7 @@ async function* watch<T>(
         const why = typeof message === 'string' ? message.slice(0, 1000) : 'no reason given'
         throw new TsunagiError('ERR_DISCOVERY', `the API server ended the watch: ${why}`)
       }
+
       const version = fields(fields(object).metadata).resourceVersion
       if (typeof version === 'string' && version !== '') at = version
       const key = keyOf(object)
@@ -375,7 +387,7 @@ function keyOf(object: unknown): string | undefined {
   return typeof name === 'string' ? `${typeof namespace === 'string' ? namespace : ''}/${name}` : undefined
 }
 
-/** The API server's address, its authority, and the credentials. */
+/** The API server's address and CA, the client credentials, and the default namespace. */
 export interface Access {
   readonly options: RequestOptions
   readonly namespace: string
@@ -442,14 +454,12 @@ interface KubeConfig {
   applyToHTTPSOptions(options: RequestOptions): Promise<void>
 }
 
-/**
- * A variable, so that TypeScript does not load the package's types, which include another copy of the types of Node.js.
- */
+/** Typed as `string` to keep TypeScript from loading the package's types, which pull in a second `@types/node`. */
 const PACKAGE: string = '@kubernetes/client-node'
 
 /**
- * Reads the configuration of `kubectl` with `@kubernetes/client-node`, which supports its ways to authenticate
- * (certificates, commands, OIDC). If `file` is undefined, this is `KUBECONFIG` or `~/.kube/config`.
+ * Loads the `kubectl` configuration with `@kubernetes/client-node`, which supports its authentication methods
+ * (certificates, exec plugins, OIDC). If `file` is undefined, uses `KUBECONFIG` or `~/.kube/config`.
  */
 export function kubeconfig(file: string | undefined, context: string | undefined): AccessSource {
   return async () => {
@@ -458,16 +468,19 @@ export function kubeconfig(file: string | undefined, context: string | undefined
       'the option kubeconfig',
       () => import(PACKAGE) as Promise<{ KubeConfig: new () => KubeConfig }>,
     )
+
     const config = new KubeConfig()
     if (file === undefined) config.loadFromDefault()
     else config.loadFromFile(file)
     if (context !== undefined) config.setCurrentContext(context)
+
     const current = config.getCurrentContext()
     const cluster = config.getCurrentCluster()
     if (cluster === null)
       throw new TsunagiError('ERR_DISCOVERY', `kubeconfig has no context "${current}" with a cluster`)
+
     const url = new URL(cluster.server)
-    // The package's default if there is no file.
+    // The package falls back to this server when there is no kubeconfig file.
     if (file === undefined && cluster.server === 'http://localhost:8080') {
       throw new TsunagiError(
         'ERR_DISCOVERY',
@@ -477,6 +490,7 @@ export function kubeconfig(file: string | undefined, context: string | undefined
     if (url.protocol !== 'https:') {
       throw new TsunagiError('ERR_DISCOVERY', `kubeconfig: ${cluster.server} is not an HTTPS URL`)
     }
+
     const options: RequestOptions = { headers: {} }
     await config.applyToHTTPSOptions(options)
     return {
@@ -489,7 +503,7 @@ export function kubeconfig(file: string | undefined, context: string | undefined
 /** An object of the Kubernetes API. Its fields are not validated. */
 export type KubeObject = Readonly<Record<string, unknown>>
 
-/** Returns the fields of an object, or no fields for any other value. */
+/** Returns the value if it is an object, and an empty object otherwise. */
 export function fields(value: unknown): KubeObject {
   return typeof value === 'object' && value !== null ? (value as KubeObject) : {}
 }

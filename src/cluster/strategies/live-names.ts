@@ -3,19 +3,19 @@ import { until } from '../../base/wait.ts'
 import type { PartialAnswer, StrategyContext } from '../strategy.ts'
 import { topologyLogger } from '../topology-reports.ts'
 
-/** How often nodes send heartbeats, and when a node is gone. */
+/** Heartbeat timing, and the limit on tracked nodes. */
 export interface Pace {
-  /** The most milliseconds between two heartbeats. */
+  /** Maximum time between two heartbeats, in ms. */
   readonly interval: number
-  /** Milliseconds without a heartbeat after which a node is gone. */
+  /** A node expires after this time without a heartbeat, in ms. */
   readonly silence: number
-  /** The most nodes found at once. */
+  /** Maximum number of nodes to track. */
   readonly maxNames: number
 }
 
 /**
- * The node names received in heartbeats. The list is complete once it has received heartbeats for `silence` ms without
- * a gap. Before that, a node that is missing may only not have sent a heartbeat yet.
+ * Tracks the node names seen in heartbeats. The list is complete only after `silence` ms of uninterrupted listening.
+ * Before that, a missing node may simply not have sent a heartbeat yet.
  */
 export class LiveNames {
   readonly #context: StrategyContext
@@ -36,7 +36,7 @@ export class LiveNames {
     this.#listeningSince = context.clock.now()
   }
 
-  /** Notes a heartbeat. A new name is ignored if there is no room for it. */
+  /** Records a heartbeat. A new name is ignored if `maxNames` has been reached. */
   heartbeat(name: string): void {
     const isNew = !this.#names.has(name)
     if (isNew && this.#names.size >= this.#pace.maxNames) return this.#warnOfLimit(name)
@@ -63,7 +63,7 @@ export class LiveNames {
     this.#changes.call()
   }
 
-  /** Makes {@link answers} throw. The first error counts. */
+  /** Makes {@link answers} throw. Only the first error is kept. */
   fail(error: Error): void {
     this.#failure ??= error
     this.#changes.call()
@@ -80,6 +80,7 @@ export class LiveNames {
       if (!this.#hasChanged && this.#failure !== undefined) throw this.#failure
       return this.#hasChanged
     }
+
     for (;;) {
       this.#hasChanged = false
       this.#wasComplete = this.#isComplete

@@ -11,10 +11,10 @@ import { abortable, listenToAbort } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 import { staggeredRace } from './ask-many.ts'
 
-/** A URL, or options of the package `postgres`. */
+/** A URL, or options for the `postgres` package. */
 export type Connection = string | { readonly [option: string]: unknown } | undefined
 
-/** One of the servers of a connection. */
+/** One of the servers in a connection's host list. */
 export interface DatabaseHost {
   /** A name or an IP address. `localhost` for a Unix socket. */
   readonly host: string
@@ -31,13 +31,13 @@ export interface DatabaseHost {
 export interface Database {
   /** In the order in which they are tried. */
   readonly hosts: readonly DatabaseHost[]
-  /** Options for the package `postgres`, apart from the host. */
+  /** Options for the `postgres` package, excluding the host. */
   readonly options: Readonly<Record<string, unknown>>
   /** Names of settings that are ignored. */
   readonly ignored: readonly string[]
 }
 
-/** Environment variables of libpq and of the package `postgres` for each setting. The first one that is set counts. */
+/** The libpq and `postgres` package environment variables for each setting. The first one that is set wins. */
 const ENVIRONMENT: Readonly<Record<string, readonly string[]>> = {
   host: ['PGHOSTADDR', 'PGHOST'],
   port: ['PGPORT'],
@@ -65,11 +65,11 @@ const ENVIRONMENT: Readonly<Record<string, readonly string[]>> = {
   service: ['PGSERVICE'],
 }
 
-/** Settings for protection that the package `postgres` does not support. */
+/** Security settings that the `postgres` package does not support. Ignoring them would be unsafe, so they fail. */
 const REFUSED = ['require_auth', 'requirepeer', 'sslcrl', 'sslcrldir']
 
 /**
- * Settings of libpq that the package does not support, and the package's settings for pools, which have no use for two
+ * libpq settings that the package does not support, and the package's pool settings, which are irrelevant for two
  * permanent connections.
  */
 const IGNORED = [
@@ -86,17 +86,18 @@ const TARGETS = ['any', 'read-write', 'primary', 'prefer-standby']
 type Settings = Map<string, string>
 
 /**
- * Reads a connection by the rules of libpq. Environment variables provide missing settings. Settings that neither libpq
- * nor the package `postgres` knows are settings of the server, such as `search_path`.
+ * Parses connection settings using libpq's rules, with environment variables as the fallback. Settings unknown to both
+ * libpq and the `postgres` package, such as `search_path`, are passed to the server.
  *
  * Source: "Database Connection Control Functions" and the following pages in the documentation of libpq.
  *
- * @throws TsunagiError `ERR_DISCOVERY`, without any values, which may include a password
+ * @throws TsunagiError `ERR_DISCOVERY`. The message never includes values, which could contain a password
  */
 export async function readDatabase(connection: Connection, env = process.env): Promise<Database> {
   const settings = new Map([...environment(env), ...(typeof connection === 'string' ? settingsOf(connection) : [])])
   const { host, hostname, port, path, user, username, pass, password, database, db, target_session_attrs, ...own } =
     typeof connection === 'object' ? connection : {}
+
   const refused = REFUSED.find((name) => settings.has(name))
   if (refused !== undefined) throw wrong(`the package postgres does not support ${refused}`)
   const target = target_session_attrs ?? take(settings, 'target_session_attrs') ?? 'any'
@@ -105,10 +106,12 @@ export async function readDatabase(connection: Connection, env = process.env): P
       `target_session_attrs must be one of ${TARGETS.join(', ')}, because only a primary supports LISTEN and NOTIFY`,
     )
   }
+
   const ports = list(port ?? take(settings, 'port'))
   const addresses = list(take(settings, 'hostaddr'))
   const named = list(hostname ?? host ?? take(settings, 'host'))
   const hosts = typeof path === 'string' ? [{ host: 'localhost', port: 5432, path }] : hostsOf(named, addresses, ports)
+
   const login = {
     user: user ?? username ?? take(settings, 'user') ?? ownName(),
     database: database ?? db ?? take(settings, 'dbname'),
@@ -116,11 +119,13 @@ export async function readDatabase(connection: Connection, env = process.env): P
   }
   const file = take(settings, 'passfile') ?? homeFile('.pgpass')
   const passwords = login.pass === undefined && file !== undefined ? await readPasswords(file) : []
+
   const ssl = await tlsOf(settings)
   const idle = seconds(settings, 'keepalives_idle')
   const keepAlive = seconds(settings, 'keep_alive') ?? idle ?? 60
   const ignored = IGNORED.filter((name) => settings.delete(name))
   if (passwords === undefined) ignored.push(`${file} (readable by other users)`)
+
   return {
     hosts: hosts.map((it) => {
       const wanted = [it.host, it.port, login.database ?? login.user, login.user].map(String)
@@ -191,6 +196,7 @@ function hostsOf(names: readonly string[], addresses: readonly string[], ports: 
   const places = names.length > 0 ? names : addresses.length > 0 ? addresses : ['localhost']
   if (addresses.length > 0 && addresses.length !== places.length)
     throw wrong('the numbers of hosts and hostaddr differ')
+
   if (ports.length > 1 && ports.length !== places.length) throw wrong('the numbers of hosts and ports differ')
   return places.map((place, i) => {
     const common = ports[i] ?? ports[0]
@@ -199,6 +205,7 @@ function hostsOf(names: readonly string[], addresses: readonly string[], ports: 
       const port = portOf(common)
       return { host: 'localhost', port, path: `${place}/.s.PGSQL.${port}` }
     }
+
     const [, bracketed, plain, port] = /^(?:\[(.*)\]|([^:[\]]*))(?::(\d*))?$/.exec(place) ?? []
     const host = bracketed ?? plain ?? (isIPv6(place) ? place : undefined)
     if (host === undefined || (bracketed !== undefined && !isIPv6(bracketed))) {
@@ -225,25 +232,28 @@ function ownName(): string | undefined {
   }
 }
 
-/** Returns the option `ssl` of the package `postgres`. @throws TsunagiError */
+/** Builds the `postgres` package's `ssl` option. @throws TsunagiError */
 async function tlsOf(settings: Settings): Promise<ConnectionOptions | 'prefer' | false> {
   const [ca, cert, key] = ['sslrootcert', 'sslcert', 'sslkey'].map((name) => take(settings, name))
   const passphrase = take(settings, 'sslpassword')
   const minVersion = take(settings, 'ssl_min_protocol_version')
   const maxVersion = take(settings, 'ssl_max_protocol_version')
+
   const given = take(settings, 'sslmode') ?? (ca === 'system' ? 'verify-full' : 'prefer')
-  // The package does not support channel binding. A verified certificate also prevents a man in the middle.
+  // The package lacks channel binding, so verify the certificate instead, which also prevents man-in-the-middle
+  // attacks.
   const mode = take(settings, 'channel_binding') === 'require' ? 'verify-full' : given
   if (mode === 'disable' || mode === 'false') return false
   if (mode === 'allow' || mode === 'prefer') return 'prefer'
-  // `no-verify` comes from the package `pg`. URLs are often shared with it.
+  // `no-verify` is specific to the `pg` package, which often shares the same URL.
   if (!['no-verify', 'require', 'verify-ca', 'verify-full', 'true'].includes(mode)) throw wrong('unknown sslmode')
+
   const files = Object.entries({ ca: ca === 'system' ? undefined : ca, cert, key })
   const read = files.map(async ([name, file]) => (file === undefined ? [] : [[name, await readFile(file)]]))
   return {
     ...Object.fromEntries((await Promise.all(read)).flat()),
     ...defined({ passphrase, minVersion, maxVersion }),
-    // With an authority, `require` also verifies the certificate, but not its host name.
+    // When a CA is given, `require` verifies the certificate chain but not the host name.
     rejectUnauthorized: mode !== 'no-verify' && (mode !== 'require' || ca !== undefined),
     ...(mode === 'require' || mode === 'verify-ca' ? { checkServerIdentity: () => undefined } : {}),
   }
@@ -268,7 +278,7 @@ function wrong(what: string): TsunagiError {
   return new TsunagiError('ERR_DISCOVERY', `the option connection: ${what}`)
 }
 
-/** Receives the events of a {@link NotifyLine}. */
+/** Receives events from a {@link NotifyClient}. */
 export interface LineListener {
   onPayload(payload: string): void
   /** The connection for notifications has closed. */
@@ -276,8 +286,8 @@ export interface LineListener {
 }
 
 /**
- * The part of a client of the package `postgres` that is used. With the package's own type, projects without the
- * package could not check the types of ours.
+ * The subset of the `postgres` client that is used here. Referring to the package's own type would break type checking
+ * in projects that don't have it installed.
  */
 interface Sql {
   listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
@@ -285,12 +295,12 @@ interface Sql {
   end(options: { readonly timeout: number }): Promise<void>
 }
 
-/** Milliseconds to wait for a silent server before the next one is tried as well. */
+/** How long to wait for a server before also trying the next one. */
 const HEAD_START = 1000
 
 /**
  * Connects to the primary server. Like libpq, it tries the servers in order, and each IP address of a host name
- * separately. While the next one is tried, it still waits for a silent one.
+ * separately. A slow attempt keeps running while the next one starts.
  *
  * @throws TsunagiError, or the signal's reason
  */
@@ -302,6 +312,7 @@ export async function openLine(
 ): Promise<NotifyLine> {
   const { default: postgres } = await loadOptional('postgres', 'the strategy postgres', () => import('postgres'))
   const places = options.socket === undefined ? await abortable(Promise.all(hosts.map(addressesOf)), signal) : [hosts]
+
   try {
     return await staggeredRace(places.flat(), { headStart: HEAD_START, clock, signal }, async (place, limit) => {
       const open = (given: Database['options']) => NotifyLine.open(postgres, place, given, channels, listener, limit)
@@ -309,7 +320,7 @@ export async function openLine(
         return await open(options)
       } catch (error) {
         if (options.ssl !== 'prefer' || !REFUSED_WITH_TLS.test((error as NodeJS.ErrnoException).code ?? '')) throw error
-        // As libpq does. If this fails as well, either reason can help.
+        // Fall back to plaintext, as libpq does. If that fails too, report both errors: either may be the useful one.
         return await open({ ...options, ssl: false }).catch((second) => {
           throw new AggregateError([error, second], 'with and without TLS')
         })
@@ -324,7 +335,7 @@ export async function openLine(
 /** The TLS handshake failed, or (28000) the server has no rule that allows this connection with TLS. */
 const REFUSED_WITH_TLS = /^(28000|ECONNRESET|EPROTO|ERR_SSL|ERR_TLS)/
 
-/** Resolves a host to its IP addresses, each of which may be another server. */
+/** Resolves a host to its IP addresses, each of which may be a different server. */
 async function addressesOf(place: DatabaseHost): Promise<DatabaseHost[]> {
   if (place.path !== undefined || place.address !== undefined || isIP(place.host) !== 0) return [place]
   // If there are none, the connection attempt reports the error.
@@ -333,8 +344,8 @@ async function addressesOf(place: DatabaseHost): Promise<DatabaseHost[]> {
 }
 
 /**
- * Two connections to a server, as in libcluster_postgres. One listens, and the package reconnects it when it is lost.
- * The other one sends notifications.
+ * Two connections to one server, as in libcluster_postgres. One listens, and is reconnected by the package when it
+ * drops. The other sends notifications.
  */
 export class NotifyLine {
   readonly #place: DatabaseHost
@@ -347,7 +358,9 @@ export class NotifyLine {
   }
 
   /**
-   * Resolves when it listens to all `channels`. Closes when the signal aborts. @throws Error, or the signal's reason
+   * Resolves once the client is listening on all `channels`. The client closes when the signal aborts.
+   *
+   * @throws Error, or the signal's reason
    */
   static async open(
     postgres: (options: object) => Sql,
@@ -360,6 +373,7 @@ export class NotifyLine {
     signal.throwIfAborted()
     const line = new NotifyLine(place)
     listenToAbort(signal, () => void line.close())
+
     try {
       const sql = postgres(line.#options(options, listener))
       line.#sql = sql
@@ -370,7 +384,7 @@ export class NotifyLine {
     } catch (error) {
       await line.close()
       const { host, port } = place
-      // The package does this if the server is not a primary.
+      // The package destroys the connection if the server is not a primary.
       if ((error as { code?: string }).code !== 'CONNECTION_DESTROYED') throw error
       throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is a standby, which supports neither LISTEN nor NOTIFY`)
     }
@@ -390,9 +404,9 @@ export class NotifyLine {
     if (this.#state === 'closed') return
     this.#state = 'closed'
     await this.#sql?.end({ timeout: 0 }).catch(() => {
-      // It is closed in any case.
+      // The sockets are destroyed below either way.
     })
-    // The package would wait for the reply of a silent server.
+    // Otherwise the package would keep waiting for an unresponsive server.
     for (const socket of this.#sockets) socket.destroy()
   }
 
@@ -422,17 +436,18 @@ export class NotifyLine {
   }
 
   /**
-   * Connects like the package, but keeps the socket so that {@link close} can destroy it. Does not wait for the
-   * connection either.
+   * Opens a socket as the package would, but keeps a reference so that {@link close} can destroy it. Like the package,
+   * it returns before the socket has connected.
    */
   async #connect(target: unknown, own: unknown): Promise<Socket> {
     if (this.#state === 'closed') throw new TsunagiError('ERR_CLOSED', 'the strategy has been closed')
     for (const socket of this.#sockets) {
       if (!socket.destroyed) continue
-      // The package would try again at once, in an endless loop.
+      // Without this error, the package would reconnect immediately in an endless loop.
       if (this.#state === 'opening') throw new TsunagiError('ERR_DISCOVERY', 'the server closed the connection')
       this.#sockets.delete(socket)
     }
+
     const socket = typeof own === 'function' ? ((await own(target)) as Socket) : this.#dial()
     this.#sockets.add(socket)
     if ((this.#state as string) !== 'closed') return socket
@@ -452,8 +467,8 @@ export class NotifyLine {
 }
 
 /**
- * Creates an error with a useful message. The package attaches the query to its errors, and with it the channel, which
- * may be the cookie. So the cause is a copy with only the message and the code.
+ * Converts a driver error to a TsunagiError. The package attaches the query to its errors, including the channel name,
+ * which may be the cookie. To avoid leaking it, the `cause` is a copy with only the message and code.
  */
 function failureOf(error: unknown): Error {
   if (error instanceof TsunagiError) return error
