@@ -103,7 +103,7 @@ export function createCommands(): Command[] {
         'after',
         example(`tsunagi pub app@127.0.0.1 MyApp.PubSub sensors '{temperature, 21.5}' --cookie secret`),
       ),
-    remoteCommand('sub', 'Print the messages of a topic until Ctrl-C.', ENDLESS)
+    remoteCommand('sub', 'Print the messages of a topic until Ctrl-C.', STREAMING_OPTIONS)
       .argument('<pubsub>', 'name of the pub/sub, such as MyApp.PubSub')
       .argument('<topic>', 'topic')
       .option('--pattern', 'treat the topic as a pattern, in which * matches any characters')
@@ -150,7 +150,7 @@ export function createCommands(): Command[] {
           'watch',
           'Print the existing values, and then each change until Ctrl-C.',
           '--prefix user.',
-          ENDLESS,
+          STREAMING_OPTIONS,
         )
           .argument('[key]', 'key to watch (default: all keys)')
           .option('--prefix <prefix>', 'watch all keys that start with this text')
@@ -240,7 +240,7 @@ interface RemoteCommandOptions {
 }
 
 /** Options for a command that streams events until it is interrupted. */
-const ENDLESS: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 'never' }
+const STREAMING_OPTIONS: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 'never' }
 
 /** A command that connects to a node. */
 function remoteCommand(

@@ -71,7 +71,7 @@ complete -c tsunagi -f -a '(__tsunagi_complete)'
 } as const
 
 /** Timeout for each request to EPMD or a node. */
-const TIMEOUT = 1000
+const REQUEST_TIMEOUT_MS = 1000
 
 interface Candidate {
   readonly value: string
@@ -135,10 +135,10 @@ function findPosition(program: Command, words: readonly string[]): Position {
 
 async function candidatesAt(position: Position, typed: string): Promise<readonly Candidate[]> {
   const { command, args, used, option } = position
-  if (typed.startsWith('-')) return optionsOf(command, used)
+  if (typed.startsWith('-')) return optionCandidates(command, used)
 
   if (option !== undefined) {
-    const values = await valuesOf(option, option.flags, position)
+    const values = await valueCandidates(option, option.flags, position)
     if (!option.optional || values.length > 0) return values
   }
 
@@ -147,11 +147,11 @@ async function candidatesAt(position: Position, typed: string): Promise<readonly
   }
 
   const argument = command.registeredArguments[args.length]
-  if (argument === undefined) return optionsOf(command, used)
-  return await valuesOf(argument, argument.name(), position)
+  if (argument === undefined) return optionCandidates(command, used)
+  return await valueCandidates(argument, argument.name(), position)
 }
 
-function optionsOf(command: Command, used: Position['used']): readonly Candidate[] {
+function optionCandidates(command: Command, used: Position['used']): readonly Candidate[] {
   const help = { long: '--help', description: 'display help for command', hidden: false, variadic: false }
   return [...command.options, help].flatMap(({ long, description, hidden, variadic }) =>
     hidden || long == null || (used.has(long) && !variadic) ? [] : [{ value: long, description }],
@@ -159,7 +159,7 @@ function optionsOf(command: Command, used: Position['used']): readonly Candidate
 }
 
 /** Returns the declared choices, or else files, nodes or names from the target node, depending on the placeholder. */
-async function valuesOf(
+async function valueCandidates(
   { argChoices, description }: Option | Argument,
   placeholder: string,
   position: Position,
@@ -167,19 +167,20 @@ async function valuesOf(
   if (argChoices !== undefined) return argChoices.map((value) => ({ value, description }))
   if (/<file>/.test(placeholder)) return [{ value: FILES, description }]
   if (/^node$|<node(\.\.\.)?>/.test(placeholder)) return await localNodes(position)
-  const names = NAMES[placeholder.startsWith('--store ') ? 'store' : `${pathOf(position.command)}${placeholder}`]
-  return names === undefined ? [] : await namesOn(position, names)
+  const names =
+    NAME_SELECTORS[placeholder.startsWith('--store ') ? 'store' : `${pathOf(position.command)}${placeholder}`]
+  return names === undefined ? [] : await remoteCandidates(position, names)
 }
 
 /** Selects the names in a node's inventory that are valid at a position in the command line. */
-type Names = (inventory: Inventory, position: Position) => readonly string[]
+type NameSelector = (inventory: Inventory, position: Position) => readonly string[]
 
-const pubsubs: Names = (inventory) => inventory.pubsubs.map(({ name }) => name)
-const topics: Names = (inventory, { args: [, pubsub] }) =>
+const pubsubs: NameSelector = (inventory) => inventory.pubsubs.map(({ name }) => name)
+const topics: NameSelector = (inventory, { args: [, pubsub] }) =>
   inventory.pubsubs.find(({ name }) => name === pubsub)?.top.map(({ topic }) => topic) ?? []
 
 /** Keyed by command path and argument name. */
-const NAMES: Readonly<Record<string, Names>> = {
+const NAME_SELECTORS: Readonly<Record<string, NameSelector>> = {
   'call name': ({ names }) => names,
   'send name': ({ names }) => names,
   'pub pubsub': pubsubs,
@@ -193,19 +194,21 @@ const NAMES: Readonly<Record<string, Names>> = {
 }
 
 /** Fetches names from the target node. Omits names that a shell would split or expand. */
-async function namesOn(position: Position, names: Names): Promise<readonly Candidate[]> {
+async function remoteCandidates(position: Position, names: NameSelector): Promise<readonly Candidate[]> {
   const { args, used } = position
   const target = args[0] ?? ''
   const options = {
     ...defined({ cookie: used.get('--cookie'), sslDistOptfile: used.get('--ssl-dist-optfile') }),
     epmdPort: epmdPort(position),
-    timeout: TIMEOUT,
+    timeout: REQUEST_TIMEOUT_MS,
   }
 
   try {
     const { withGuest } = await import('./guest.ts')
     const { inventoryOf } = await import('./inventory.ts')
-    const inventory = await withGuest(target, options, (guest, node) => inventoryOf(guest, node, TIMEOUT))
+    const inventory = await withGuest(target, options, (cliNode, node) =>
+      inventoryOf(cliNode, node, REQUEST_TIMEOUT_MS),
+    )
     const found = names(inventory, position).filter((name) => !/[\s'"`$\\|&;<>()]/.test(name))
     return found.map((value) => ({ value, description: `on ${target}` }))
   } catch {
@@ -220,7 +223,9 @@ function epmdPort({ used }: Position): number {
 
 /** Lists the nodes on this host. EPMD stores only the part before the @, so both common host names are offered. */
 async function localNodes(position: Position): Promise<readonly Candidate[]> {
-  const found = await listNames({ host: '127.0.0.1', port: epmdPort(position), timeout: TIMEOUT }).catch(() => [])
+  const found = await listNames({ host: '127.0.0.1', port: epmdPort(position), timeout: REQUEST_TIMEOUT_MS }).catch(
+    () => [],
+  )
   return ['127.0.0.1', hostname()].flatMap((host) =>
     found.map((node) => ({ value: `${node.name}@${host}`, description: `port ${node.port}` })),
   )

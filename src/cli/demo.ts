@@ -12,7 +12,7 @@ import type { OutputOptions } from './output.ts'
 import { onInterrupt, pause } from './wait.ts'
 
 /** The exit code that shells report for a program terminated by SIGINT. */
-const INTERRUPTED = 130
+const EXIT_INTERRUPTED = 130
 
 /** The preferred port of the dashboard. */
 const DASHBOARD_PORT = 4040
@@ -54,7 +54,7 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
     await keepRunning(runner, cluster, members)
   } catch (error) {
     if (!signal.aborted) throw error
-    if (!isFinished) process.exitCode = INTERRUPTED
+    if (!isFinished) process.exitCode = EXIT_INTERRUPTED
   } finally {
     // Keep handling Ctrl-C until all child processes have exited.
     await runner.close()
@@ -65,16 +65,16 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
 /** Prints the dashboard URL, and opens it in a browser if a display is available. */
 async function show(url: string, output: DemoOutput, { open, once }: DemoOptions, signal: AbortSignal): Promise<void> {
   output.note(`Watch the cluster in the dashboard: ${url}`)
-  if (!open || once === true || !hasScreen()) return
+  if (!open || once === true || !hasDisplay()) return
   // Gives the user time to find the new window.
   if (await openBrowser(url)) await pause(3000, signal)
 }
 
 /** Refresh interval of the status line. */
-const STATUS_INTERVAL = 1000
+const STATUS_INTERVAL_MS = 1000
 
 /** Delay before restarting a killed node, long enough for the user to see that it is missing. */
-const RESTART_DELAY = 3000
+const RESTART_DELAY_MS = 3000
 
 /** Shows the temperatures and restarts nodes that terminate, until the signal aborts. @throws the signal's reason */
 async function keepRunning(
@@ -86,12 +86,12 @@ async function keepRunning(
   const { signal } = options
   const running = new Map(members.map((member) => [member.name, member]))
 
-  const keep = async (first: MemberProcess): Promise<never> => {
+  const supervise = async (first: MemberProcess): Promise<never> => {
     for (let member = first; ; ) {
       await abortable(member.exited, signal)
       runner.remove(member)
-      output.note(`${member.name} has terminated (${member.end}), and restarts in ${RESTART_DELAY / 1000} s`)
-      await pause(RESTART_DELAY, signal)
+      output.note(`${member.name} has terminated (${member.end}), and restarts in ${RESTART_DELAY_MS / 1000} s`)
+      await pause(RESTART_DELAY_MS, signal)
       member = await cluster.start(member.name)
       running.set(member.name, member)
       await cluster.join(member)
@@ -103,11 +103,11 @@ async function keepRunning(
     for (;;) {
       const [first] = running.values()
       if (first !== undefined) output.status(`${temperatures(first)}   (end with Ctrl-C)`)
-      await pause(STATUS_INTERVAL, signal)
+      await pause(STATUS_INTERVAL_MS, signal)
     }
   }
 
-  return await Promise.race([showStatus(), ...members.map(keep)])
+  return await Promise.race([showStatus(), ...members.map(supervise)])
 }
 
 /** Commands that open a URL in the default browser. */
@@ -118,7 +118,7 @@ const OPENERS: { readonly [platform in NodeJS.Platform]?: readonly [string, ...s
 }
 
 /** Whether a user is likely to see a browser window on this machine. */
-function hasScreen(): boolean {
+function hasDisplay(): boolean {
   const { env } = process
   if (process.stdout.isTTY !== true || env.CI) return false
   if (process.platform !== 'linux') return OPENERS[process.platform] !== undefined && !env.SSH_CONNECTION

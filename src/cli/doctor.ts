@@ -8,13 +8,13 @@ interface DoctorOptions extends GuestOptions {
 
 /** Implements `tsunagi doctor`. */
 export async function doctor(target: string, options: DoctorOptions): Promise<void> {
-  const guest = await startGuest(target, options, { name: options.as })
+  const cliNode = await startGuest(target, options, { name: options.as })
   try {
-    const diagnosis = await diagnose(guest, target, { timeout: options.timeout })
+    const diagnosis = await diagnose(cliNode, target, { timeout: options.timeout })
     report(options, diagnosis, describe(diagnosis))
     if (!diagnosis.healthy) process.exitCode = 1
   } finally {
-    await guest.close()
+    await cliNode.close()
   }
 }
 

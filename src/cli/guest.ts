@@ -42,19 +42,19 @@ export const CONNECT_TIMEOUT = 5000
 export async function withGuest<T>(
   target: string,
   options: GuestOptions,
-  talk: (guest: TsunagiNode, name: string) => Promise<T>,
-  reach: GuestReach = {},
+  action: (cliNode: TsunagiNode, name: string) => Promise<T>,
+  reach: ConnectivityOptions = {},
 ): Promise<T> {
-  const guest = await startGuest(target, options, reach)
+  const cliNode = await startGuest(target, options, reach)
   try {
-    await guest.connect(target, { timeout: options.timeout, signal: reach.signal })
-    return await talk(guest, parsePeer(target, 'node').name)
+    await cliNode.connect(target, { timeout: options.timeout, signal: reach.signal })
+    return await action(cliNode, parsePeer(target, 'node').name)
   } finally {
-    await guest.close()
+    await cliNode.close()
   }
 }
 
-interface GuestReach {
+interface ConnectivityOptions {
   /** Aborts the connection attempt. */
   readonly signal?: AbortSignal
   readonly mesh?: boolean
@@ -65,10 +65,10 @@ interface GuestReach {
 export async function startGuest(
   target: string,
   options: GuestOptions,
-  { mesh = false, listen = false, name }: GuestReach & { readonly name?: string | undefined } = {},
+  { mesh = false, listen = false, name }: ConnectivityOptions & { readonly name?: string | undefined } = {},
 ): Promise<TsunagiNode> {
   const peer = parsePeer(target, 'node')
-  const own = name ?? guestName(peer.host)
+  const own = name ?? cliNodeName(peer.host)
   const cookie = await commandCookie(options.cookie)
   const optfile = options.sslDistOptfile ?? (process.env.TSUNAGI_SSL_DIST_OPTFILE || undefined)
 
@@ -101,7 +101,7 @@ export async function startGuest(
 }
 
 /** A random name that is short or long like the target's, because nodes with short and long names cannot connect. */
-function guestName(host: string): string {
+function cliNodeName(host: string): string {
   const alive = visitorName()
   if (isLoopbackHost(host)) return `${alive}@${host}`
   return isLongHost(host) ? `${alive}@${ownHost()}` : alive

@@ -17,7 +17,7 @@ export interface Inventory {
  *
  * @throws AskError if the node does not report its inventory
  */
-export async function inventoryOf(guest: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
+export async function inventoryOf(cliNode: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
   const options = { timeout, signal: AbortSignal.timeout(timeout) }
   const question: ReportQuestion = {
     parts: ['processes', 'pubsubs', 'stores'],
@@ -27,10 +27,10 @@ export async function inventoryOf(guest: TsunagiNode, node: string, timeout: num
   }
 
   try {
-    const { processes, pubsubs, stores } = await askReport(guest, node, question, options)
+    const { processes, pubsubs, stores } = await askReport(cliNode, node, question, options)
     return { names: processes?.names ?? [], pubsubs: pubsubs ?? [], stores: stores ?? [] }
   } catch (error) {
     if (!(error instanceof AskError) || error.state !== 'absent') throw error
-    return { names: await beamNames(guest, node, options), pubsubs: [], stores: [] }
+    return { names: await beamNames(cliNode, node, options), pubsubs: [], stores: [] }
   }
 }

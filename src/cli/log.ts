@@ -33,7 +33,7 @@ export function formatLine(line: string, paint: Paint): string {
   const text = why === '' || msg.includes(why) ? msg : `${msg} (${why})`
   const rest = pairs.length === 0 ? '' : `  ${paint.dim(printable(pairs.join(' ')))}`
   const stack = process.env.DEBUG && err?.stack !== undefined ? `\n${paint.dim(printableLines(err.stack))}` : ''
-  return `${paint.dim(timeOf(time))} ${paint[colour](name.padEnd(5))} ${printable(text)}${rest}${stack}\n`
+  return `${paint.dim(formatTime(time))} ${paint[colour](name.padEnd(5))} ${printable(text)}${rest}${stack}\n`
 }
 
 interface LogLine {
@@ -53,7 +53,7 @@ function formatValue(value: unknown): string {
 }
 
 /** Local time, as `12:03:04.567`. */
-function timeOf(ms: number): string {
+function formatTime(ms: number): string {
   const date = new Date(ms)
   const part = (value: number, length = 2): string => String(value).padStart(length, '0')
   return `${part(date.getHours())}:${part(date.getMinutes())}:${part(date.getSeconds())}.${part(date.getMilliseconds(), 3)}`

@@ -59,9 +59,9 @@ export type Paint = Readonly<Record<(typeof STYLES)[number], (text: string) => s
 
 /** Returns functions that color text. They return it unchanged if the stream should not use colors. */
 export function paintFor(stream: { readonly isTTY?: boolean }): Paint {
-  const coloured = wantsColours(stream)
+  const useColors = wantsColours(stream)
   const style = (how: keyof Paint) => (text: string) =>
-    coloured ? styleText(how, text, { validateStream: false }) : text
+    useColors ? styleText(how, text, { validateStream: false }) : text
   return Object.fromEntries(STYLES.map((how) => [how, style(how)])) as Paint
 }
 

@@ -44,7 +44,7 @@ export async function run(args: readonly string[]): Promise<void> {
   try {
     if (args[0] === COMPLETE) return await (await import('./completion.ts')).complete(createProgram(), args.slice(1))
     if (args[0] === MEMBER) return await (await import('./demo/member.ts')).runMember(args.slice(1))
-    await createProgram().parseAsync(spelledOut(args), { from: 'user' })
+    await createProgram().parseAsync(expandShorthand(args), { from: 'user' })
   } catch (error) {
     const { reportFailure } = await import('./failure.ts')
     process.exitCode = reportFailure(error, args)
@@ -52,7 +52,7 @@ export async function run(args: readonly string[]): Promise<void> {
 }
 
 /** `help store get` means `store get --help`, and `store app@host` means `store list app@host`. */
-function spelledOut(args: readonly string[]): readonly string[] {
+function expandShorthand(args: readonly string[]): readonly string[] {
   const [first, second] = args
   if (first === 'help' && args.length > 2) return [...args.slice(1), '--help']
   if (first === 'store' && second?.includes('@') === true) return [first, 'list', ...args.slice(1)]

@@ -23,9 +23,9 @@ export async function pub(
 ): Promise<void> {
   const message = parse(term)
   const isOnly = options.only === true
-  const broadcast = async (guest: TsunagiNode, node: string): Promise<void> => {
-    const pubsub = guest.pubsub(name, { engine: mesh(), publishOnly: true })
-    if (!isOnly) await connectToPeersOf(guest, node, options.timeout)
+  const broadcast = async (cliNode: TsunagiNode, node: string): Promise<void> => {
+    const pubsub = cliNode.pubsub(name, { engine: mesh(), publishOnly: true })
+    if (!isOnly) await connectToPeers(cliNode, node, options.timeout)
 
     // The target need not have the pub/sub if another node does, such as a running `tsunagi sub`.
     if (isOnly || pubsub.nodes().length === 0) await waitForNode(pubsub, node, options.timeout)
@@ -49,10 +49,10 @@ async function waitForNode(pubsub: PubSub, node: string, timeout: number): Promi
 }
 
 /** Connects to a node's peers. Peers that do not respond in time are skipped. */
-async function connectToPeersOf(guest: TsunagiNode, node: string, timeout: number): Promise<void> {
-  const { visible, hidden } = await peersOf(guest, node, timeout)
+async function connectToPeers(cliNode: TsunagiNode, node: string, timeout: number): Promise<void> {
+  const { visible, hidden } = await peersOf(cliNode, node, timeout)
   // Messages are ordered, so a peer has announced any pub/subs it has by the time its ping reply arrives.
-  await Promise.all([...visible, ...hidden].map((peer) => guest.ping(peer, { timeout })))
+  await Promise.all([...visible, ...hidden].map((peer) => cliNode.ping(peer, { timeout })))
 }
 
 interface SubOptions extends EndlessOptions {
@@ -68,8 +68,8 @@ export async function sub(target: string, name: string, topic: string, options: 
   await withGuest(
     target,
     { ...options, timeout: timeout ?? CONNECT_TIMEOUT },
-    async (guest) => {
-      const pubsub = guest.pubsub(name)
+    async (cliNode) => {
+      const pubsub = cliNode.pubsub(name)
       // On stderr, so that stdout has only the messages.
       pubsub.on('nodeup', (node) => process.stderr.write(`+ ${node}\n`))
       pubsub.on('nodedown', (node) => process.stderr.write(`- ${node}\n`))

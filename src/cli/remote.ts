@@ -13,9 +13,9 @@ import { columns, paintFor, report } from './output.ts'
 /** Implements `tsunagi ping`. */
 export async function ping(target: string, options: GuestOptions): Promise<void> {
   try {
-    await withGuest(target, options, async (guest, node) => {
+    await withGuest(target, options, async (cliNode, node) => {
       const startedAt = systemClock.now()
-      const answer = await guest.ping(node, { timeout: options.timeout })
+      const answer = await cliNode.ping(node, { timeout: options.timeout })
       const ms = Number((systemClock.now() - startedAt).toFixed(2))
       if (answer === 'pang')
         reportPang(options, node, undefined, 'it is connected, but its net_kernel rejects the ping')
@@ -39,8 +39,8 @@ function reportPang(options: GuestOptions, node: string, code: string | undefine
 
 /** Implements `tsunagi nodes`. */
 export async function nodes(target: string, options: GuestOptions): Promise<void> {
-  await withGuest(target, options, async (guest, node) => {
-    const peers = await peersOf(guest, node, options.timeout)
+  await withGuest(target, options, async (cliNode, node) => {
+    const peers = await peersOf(cliNode, node, options.timeout)
     const rows = Object.entries(peers).flatMap(([type, names]) => names.map((name) => [name, type]))
     const text = rows.length === 0 ? `${node} is not connected to any other node` : columns(rows)
     report(options, { node, ...peers }, text)
@@ -50,13 +50,13 @@ export async function nodes(target: string, options: GuestOptions): Promise<void
 type Peers = Readonly<Record<'visible' | 'hidden', readonly string[]>>
 
 /** Returns a node's peers, excluding the CLI node. */
-export async function peersOf(guest: LocalNode, node: string, timeout: number): Promise<Peers> {
+export async function peersOf(cliNode: LocalNode, node: string, timeout: number): Promise<Peers> {
   const ask = async (kind: string): Promise<string[]> => {
     // This is how `rpc:call` used the `rex` process before OTP 23. All nodes support it.
     const request = tuple(atom('call'), atom('erlang'), atom('nodes'), [atom(kind)], atom('user'))
-    const answer = await guest.call({ name: 'rex', node }, request, { timeout })
+    const answer = await cliNode.call({ name: 'rex', node }, request, { timeout })
     const names = isList(answer) ? answer.map((it) => (isAtom(it) ? it.name : undefined)) : [undefined]
-    if (names.every((name) => name !== undefined)) return names.filter((name) => name !== guest.name).sort()
+    if (names.every((name) => name !== undefined)) return names.filter((name) => name !== cliNode.name).sort()
     const text = print(answer, { length: 200 })
     throw new TsunagiError('ERR_PROTOCOL', `expected a list of nodes from ${node}, got ${text}`)
   }
@@ -67,8 +67,8 @@ export async function peersOf(guest: LocalNode, node: string, timeout: number): 
 /** Implements `tsunagi call`. */
 export async function call(target: string, name: string, term: string, options: GuestOptions): Promise<void> {
   const request = parse(term)
-  await withGuest(target, options, async (guest, node) => {
-    const reply = await guest.call({ name, node }, request, { timeout: options.timeout })
+  await withGuest(target, options, async (cliNode, node) => {
+    const reply = await cliNode.call({ name, node }, request, { timeout: options.timeout })
     report(options, { node, name, reply: print(reply) }, pretty(reply))
   })
 }
@@ -77,8 +77,8 @@ export async function call(target: string, name: string, term: string, options: 
 export async function rpc(target: string, name: string, list: string, options: GuestOptions): Promise<void> {
   const { module, fn } = parseFunction(name)
   const args = parseArguments(list)
-  await withGuest(target, options, async (guest, node) => {
-    const result = await guest.rpc(node, module, fn, args, { timeout: options.timeout })
+  await withGuest(target, options, async (cliNode, node) => {
+    const result = await cliNode.rpc(node, module, fn, args, { timeout: options.timeout })
     report(options, { node, module, function: fn, result: print(result) }, pretty(result))
   })
 }
@@ -101,8 +101,8 @@ export function parseArguments(text: string): readonly Term[] {
 /** Implements `tsunagi send`. */
 export async function send(target: string, name: string, term: string, options: GuestOptions): Promise<void> {
   const message = parse(term)
-  await withGuest(target, options, async (guest, node) => {
-    await inProcess(guest, async (self) => {
+  await withGuest(target, options, async (cliNode, node) => {
+    await inProcess(cliNode, async (self) => {
       await checkRegistered(self, name, node, options.timeout)
       // `withCliNode` flushes the connection before it closes it.
       self.send({ name, node }, message)

@@ -21,8 +21,8 @@ import { columns, wantsColours } from './output.ts'
 export async function runRepl(node: TsunagiNode, signal: AbortSignal): Promise<boolean> {
   const terminal = process.stdin.isTTY === true
   const server = terminal ? await openTerminal(node) : openPipe()
-  fill(server, node)
-  server.on('reset', () => fill(server, node))
+  populateContext(server, node)
+  server.on('reset', () => populateContext(server, node))
 
   const ended = new Promise<void>((resolve) => server.once('exit', resolve))
   const close = (): void => server.close()
@@ -143,7 +143,7 @@ async function feed(server: REPLServer): Promise<void> {
   // The REPL displays its prompt when it has processed a line, even if the line threw or is incomplete.
   server.displayPrompt = () => ready()
 
-  for await (const line of linesOf(process.stdin)) {
+  for await (const line of readLines(process.stdin)) {
     const done = new Promise<void>((resolve) => {
       ready = resolve
     })
@@ -153,7 +153,7 @@ async function feed(server: REPLServer): Promise<void> {
   server.close()
 }
 
-async function* linesOf(input: NodeJS.ReadStream): AsyncIterable<string> {
+async function* readLines(input: NodeJS.ReadStream): AsyncIterable<string> {
   let rest = ''
   for await (const chunk of input.setEncoding('utf8')) {
     const lines = (rest + chunk).split('\n')
@@ -163,7 +163,7 @@ async function* linesOf(input: NodeJS.ReadStream): AsyncIterable<string> {
   if (rest !== '') yield rest
 }
 
-function fill(server: REPLServer, node: TsunagiNode): void {
+function populateContext(server: REPLServer, node: TsunagiNode): void {
   Object.assign(server.context, tsunagi, {
     node,
     nodes: node.nodes.bind(node),
@@ -178,8 +178,8 @@ function fill(server: REPLServer, node: TsunagiNode): void {
 }
 
 /** How long to cache another node's registered names, since every key press can request them. */
-const CACHE_TIME = 3000
-const TIMEOUT = 1000
+const CACHE_TTL_MS = 3000
+const RPC_TIMEOUT_MS = 1000
 /** Maximum number of names to request from another node. */
 const MAX_NAMES = 500
 
@@ -210,7 +210,7 @@ export class StringCompletion {
   #namesOn(node: string): Promise<readonly string[]> {
     const known = this.#names.get(node)
     const now = systemClock.now()
-    if (known !== undefined && now - known.at < CACHE_TIME) return known.names
+    if (known !== undefined && now - known.at < CACHE_TTL_MS) return known.names
     this.#observatory ??= openObservatory(this.#node)
     const names = this.#observatory.page({ list: 'names', node, limit: MAX_NAMES }).then(
       ({ items }) => items,
@@ -223,7 +223,7 @@ export class StringCompletion {
   /** A fallback for BEAM nodes that the observatory has not identified yet. */
   async #namesByRpc(node: string): Promise<readonly string[]> {
     try {
-      const answer = await this.#node.rpc(node, 'erlang', 'registered', [], { timeout: TIMEOUT })
+      const answer = await this.#node.rpc(node, 'erlang', 'registered', [], { timeout: RPC_TIMEOUT_MS })
       return Array.isArray(answer) ? answer.flatMap((name) => (isAtom(name) ? [name.name] : [])) : []
     } catch {
       return []

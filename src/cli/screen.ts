@@ -5,7 +5,7 @@ const ENTER = '\u001b[?1049h\u001b[?25l'
 const LEAVE = '\u001b[?25h\u001b[?1049l'
 
 /** The lines on the screen. Only the body scrolls. */
-interface Picture {
+interface Frame {
   readonly head: readonly string[]
   readonly body: readonly string[]
   readonly foot: readonly string[]
@@ -58,12 +58,12 @@ export class Screen implements Disposable {
     this.#offset = Math.max(0, Math.min(this.#overflow, this.#offset + lines))
   }
 
-  draw({ head, body, foot }: Picture): void {
-    const room = Math.max(1, (process.stdout.rows ?? 24) - head.length - foot.length)
-    this.#overflow = Math.max(0, body.length - room)
+  draw({ head, body, foot }: Frame): void {
+    const bodyHeight = Math.max(1, (process.stdout.rows ?? 24) - head.length - foot.length)
+    this.#overflow = Math.max(0, body.length - bodyHeight)
     this.#offset = Math.min(this.#offset, this.#overflow)
-    const shown = body.slice(this.#offset, this.#offset + room)
-    const blank = Array.from({ length: room - shown.length }, () => '')
+    const shown = body.slice(this.#offset, this.#offset + bodyHeight)
+    const blank = Array.from({ length: bodyHeight - shown.length }, () => '')
     const lines = [...head, ...shown, ...blank, ...foot]
     process.stdout.write(`\u001b[H${lines.map((line) => `${line}\u001b[K`).join('\r\n')}\u001b[J`)
   }

@@ -32,8 +32,8 @@ const SYNCED = atom('synced')
 
 /** Implements `tsunagi store list`. */
 export function list(target: string, options: GuestOptions): Promise<void> {
-  return withGuest(target, options, async (guest, node) => {
-    const { stores } = await inventoryOf(guest, node, options.timeout)
+  return withGuest(target, options, async (cliNode, node) => {
+    const { stores } = await inventoryOf(cliNode, node, options.timeout)
     const rows = stores.map(({ name, size, engine, loader }) => [
       name,
       `${size} keys`,
@@ -50,7 +50,7 @@ export function get(target: string, key: string, options: StoreOptions): Promise
   return withStore(target, options, async (ask, node) => {
     const answer = await ask(tuple(atom('entry'), key))
     if (answer === ERROR) throw new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${options.store} on ${node}`)
-    const value = okOf(answer)
+    const value = unwrapOk(answer)
     const [, , version] = answer as readonly Term[]
     report(options, { node, key, value: print(value), version }, pretty(value))
   })
@@ -65,7 +65,7 @@ export async function put(target: string, key: string, term: string, options: Pu
   ]
   const request = tuple(atom('put'), key, parse(term), pairs)
   await withStore(target, options, async (ask, node) => {
-    const version = okOf(await ask(request))
+    const version = unwrapOk(await ask(request))
     report(options, { node, key, version }, String(version))
   })
 }
@@ -73,7 +73,7 @@ export async function put(target: string, key: string, term: string, options: Pu
 /** Implements `tsunagi store delete`. */
 export function remove(target: string, key: string, options: StoreOptions): Promise<void> {
   return withStore(target, options, async (ask, node) => {
-    const existed = okOf(await ask(tuple(atom('delete'), key)))
+    const existed = unwrapOk(await ask(tuple(atom('delete'), key)))
     if (existed !== true) throw new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${options.store} on ${node}`)
     report(options, { node, key, deleted: true }, `deleted ${key}`)
   })
@@ -82,7 +82,7 @@ export function remove(target: string, key: string, options: StoreOptions): Prom
 /** Implements `tsunagi store keys`. */
 export function keys(target: string, prefix: string, options: StoreOptions): Promise<void> {
   return withStore(target, options, async (ask, node) => {
-    const all = (okOf(await ask(tuple(atom('keys'), prefix))) as readonly string[]).toSorted()
+    const all = (unwrapOk(await ask(tuple(atom('keys'), prefix))) as readonly string[]).toSorted()
     if (options.json === true) report(options, { node, keys: all }, '')
     else for (const key of all) report(options, {}, printable(key))
   })
@@ -92,7 +92,7 @@ export function keys(target: string, prefix: string, options: StoreOptions): Pro
 export async function call(target: string, name: string, list: string, options: StoreOptions): Promise<void> {
   const args = parseArguments(list)
   await withStore(target, options, async (ask, node) => {
-    const result = okOf(await ask(tuple(atom('call'), name, args)))
+    const result = unwrapOk(await ask(tuple(atom('call'), name, args)))
     report(options, { node, function: name, result: print(result) }, pretty(result))
   })
 }
@@ -106,8 +106,8 @@ export async function watch(target: string, key: string | undefined, options: Wa
   const scope = key ?? (options.prefix === undefined ? undefined : tuple(atom('prefix'), options.prefix))
   const request = scope === undefined ? atom('watch') : tuple(atom('watch'), scope)
 
-  const follower = (guest: TsunagiNode, node: string): Promise<void> =>
-    inProcess(guest, (self) => {
+  const follower = (cliNode: TsunagiNode, node: string): Promise<void> =>
+    inProcess(cliNode, (self) => {
       return interruptible((signal) => follow(self, node, request, options, signal), options.timeout)
     })
   await withGuest(target, { ...options, timeout: options.timeout ?? CONNECT_TIMEOUT }, follower)
@@ -120,7 +120,7 @@ async function follow(
   options: WatchOptions,
   signal: AbortSignal,
 ): Promise<void> {
-  const watcher = okOf(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT }))
+  const watcher = unwrapOk(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT }))
   self.monitor(watcher as never)
 
   for (;;) {
@@ -148,11 +148,11 @@ function printEvent([type, key, ...rest]: readonly Term[], options: OutputOption
 function withStore(
   target: string,
   options: StoreOptions,
-  talk: (ask: (request: Term) => Promise<Term>, node: string) => Promise<void>,
+  action: (ask: (request: Term) => Promise<Term>, node: string) => Promise<void>,
 ): Promise<void> {
-  return withGuest(target, options, (guest, node) => {
+  return withGuest(target, options, (cliNode, node) => {
     const { store: name, timeout } = options
-    return talk((request) => guest.call({ name, node }, request, { timeout }), node)
+    return action((request) => cliNode.call({ name, node }, request, { timeout }), node)
   })
 }
 
@@ -161,7 +161,7 @@ function withStore(
  *
  * @throws TsunagiError with the code and message from an `{error, {Code, Message}}` reply
  */
-function okOf(answer: Term): Term {
+function unwrapOk(answer: Term): Term {
   const [tag, value] = isTuple(answer) ? answer : []
   if (tag === OK) return value
   if (tag === ERROR && isTuple(value) && isAtom(value[0])) {

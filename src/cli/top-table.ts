@@ -59,7 +59,7 @@ const KEYS: { readonly [column in SortColumn]: (link: LinkView) => string | numb
   reconnects: ({ reconnects }) => -reconnects,
 }
 
-const COLOURS: { readonly [state in LinkView['state']]: keyof Paint } = {
+const STATE_COLORS: { readonly [state in LinkView['state']]: keyof Paint } = {
   connected: 'green',
   connecting: 'yellow',
   waiting: 'yellow',
@@ -70,7 +70,7 @@ const COLOURS: { readonly [state in LinkView['state']]: keyof Paint } = {
 /** Formats links as lines: the column titles, and then one line for each link. */
 export function table(links: readonly LinkView[], options: TableOptions): readonly string[] {
   const columns = options.from ? [FROM, ...COLUMNS] : COLUMNS
-  const sorted = inOrder(links, options)
+  const sorted = sortLinks(links, options)
   const rows = sorted.map((link) => columns.map(({ cell }) => printable(cell(link, options.now))))
   const titles = columns.map(
     ({ title, sort }) => `${title}${options.marked && sort === options.sort ? (options.reverse ? '↑' : '↓') : ''}`,
@@ -97,8 +97,8 @@ export function table(links: readonly LinkView[], options: TableOptions): readon
   return [
     line(titles),
     ...rows.flatMap((row, at) => {
-      const colour = COLOURS[(sorted[at] as LinkView).state] ?? 'dim'
-      const style = (cell: string, column: number): string => (column === stateAt ? options.paint[colour](cell) : cell)
+      const color = STATE_COLORS[(sorted[at] as LinkView).state] ?? 'dim'
+      const style = (cell: string, column: number): string => (column === stateAt ? options.paint[color](cell) : cell)
       const error = row.at(-1) as string
       if (error === '' || width <= options.width) return [line(row, style)]
       // The error is too important to truncate, so wrap it onto separate lines.
@@ -107,7 +107,7 @@ export function table(links: readonly LinkView[], options: TableOptions): readon
   ]
 }
 
-function inOrder(links: readonly LinkView[], { sort, reverse }: TableOptions): readonly LinkView[] {
+function sortLinks(links: readonly LinkView[], { sort, reverse }: TableOptions): readonly LinkView[] {
   const key = KEYS[sort]
   const compare = (a: LinkView, b: LinkView): number => {
     const [x, y] = [key(a), key(b)]
@@ -176,11 +176,11 @@ export interface Sample {
  *
  * @param all include the links of all other nodes
  */
-export function takeSample(observatory: Observatory, node: string, guest: string, all: boolean, at: number): Sample {
+export function takeSample(observatory: Observatory, node: string, cliNode: string, all: boolean, at: number): Sample {
   const seen = observatory.section('nodes').nodes.find(({ name }) => name === node)
   const links = observatory
     .section('links')
-    .links.filter(({ from, to }) => from !== guest && to !== guest && (all || from === node))
+    .links.filter(({ from, to }) => from !== cliNode && to !== cliNode && (all || from === node))
   return { at, node, answer: seen?.answer ?? null, links, busiest: observatory.section('overview').busiest }
 }
 

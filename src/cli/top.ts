@@ -20,14 +20,14 @@ interface TopOptions extends GuestOptions {
 /** Implements `tsunagi top`. */
 export async function top(target: string, options: TopOptions): Promise<void> {
   await interruptible((signal) => {
-    const show = async (guest: TsunagiNode, node: string): Promise<void> => {
-      await using observatory = openObservatory(guest)
-      const sample = (): Sample => takeSample(observatory, node, guest.name, options.all === true, Date.now())
-      await firstAnswer(observatory, node, options, signal)
+    const show = async (cliNode: TsunagiNode, node: string): Promise<void> => {
+      await using observatory = openObservatory(cliNode)
+      const sample = (): Sample => takeSample(observatory, node, cliNode.name, options.all === true, Date.now())
+      await waitForFirstReport(observatory, node, options, signal)
       if (process.stdout.isTTY === true && options.json !== true && options.once !== true) {
-        await showOnScreen({ target, guest, sample, options, signal })
+        await showOnScreen({ target, guest: cliNode, sample, options, signal })
       } else {
-        await print(guest, node, sample, options, signal)
+        await print(cliNode, node, sample, options, signal)
       }
     }
     return withGuest(target, options, show, { mesh: options.all === true, signal })
@@ -38,7 +38,7 @@ export async function top(target: string, options: TopOptions): Promise<void> {
  * Resolves when the node has sent two reports, which are needed to compute rates, when it refuses to report, or after
  * the timeout. In the last two cases, the table shows why data is missing.
  */
-async function firstAnswer(
+async function waitForFirstReport(
   observatory: Observatory,
   node: string,
   { timeout }: TopOptions,
@@ -63,7 +63,7 @@ async function firstAnswer(
 
 /** Prints a table, or a line of JSON, at each interval until the connection is lost. */
 async function print(
-  guest: TsunagiNode,
+  cliNode: TsunagiNode,
   node: string,
   sample: () => Sample,
   options: TopOptions,
@@ -71,7 +71,7 @@ async function print(
 ): Promise<void> {
   for (;;) {
     const seen = sample()
-    if (!guest.nodes().includes(node)) {
+    if (!cliNode.nodes().includes(node)) {
       throw new TsunagiError('ERR_NOCONNECTION', `${node}: the connection to it was lost`)
     }
     report(options, seen, asText(seen, options))
@@ -100,7 +100,7 @@ interface ScreenOptions {
 const HELP = 'q quit  p pause  s sort  r reverse  ↑↓ scroll'
 
 /** Shows the table full screen until `q` or Ctrl-C. Reconnects if the connection is lost. */
-async function showOnScreen({ target, guest, sample, options, signal }: ScreenOptions): Promise<void> {
+async function showOnScreen({ target, guest: cliNode, sample, options, signal }: ScreenOptions): Promise<void> {
   const paint = paintFor(process.stdout)
   let { sort } = options
   let reverse = false
@@ -119,7 +119,7 @@ async function showOnScreen({ target, guest, sample, options, signal }: ScreenOp
       now,
       paint,
     })
-    const lost = guest.nodes().includes(seen.node) ? '' : ' – disconnected, reconnecting'
+    const lost = cliNode.nodes().includes(seen.node) ? '' : ' – disconnected, reconnecting'
     const title = `${summary(seen)}${lost}${paused ? ' – paused' : `, every ${options.interval / 1000} s`}`
     screen.draw({
       head: [paint.bold(cutTo(title, width)), '', paint.inverse(titles.padEnd(width))],
@@ -143,13 +143,13 @@ async function showOnScreen({ target, guest, sample, options, signal }: ScreenOp
   })
 
   const ended = AbortSignal.any([signal, screen.quit])
-  let tried = systemClock.now()
+  let lastAttemptAt = systemClock.now()
   while (!ended.aborted) {
     if (!paused) seen = sample()
     draw()
     await pause(options.interval, ended).catch(() => {})
-    if (ended.aborted || guest.nodes().includes(seen.node) || systemClock.now() - tried < 1000) continue
-    tried = systemClock.now()
-    guest.connect(target, { timeout: options.timeout }).catch(() => {})
+    if (ended.aborted || cliNode.nodes().includes(seen.node) || systemClock.now() - lastAttemptAt < 1000) continue
+    lastAttemptAt = systemClock.now()
+    cliNode.connect(target, { timeout: options.timeout }).catch(() => {})
   }
 }

@@ -9,7 +9,7 @@ export class UsageError extends Error {
   /** Converts a Commander error. Returns it unchanged if it only signals that the help or version was printed. */
   static of(error: CommanderError, command: Command): CommanderError | UsageError {
     if (error.exitCode === 0 || error.code === 'commander.help') return error
-    return new UsageError(messageOf(error, command), `See: tsunagi ${pathOf(command)}--help`)
+    return new UsageError(formatMessage(error, command), `See: tsunagi ${pathOf(command)}--help`)
   }
 
   constructor(message: string, step: string) {
@@ -20,18 +20,18 @@ export class UsageError extends Error {
 }
 
 /** Formats the message as one line, adding the expected values if Commander omits them. */
-function messageOf({ code, message }: CommanderError, command: Command): string {
+function formatMessage({ code, message }: CommanderError, command: Command): string {
   const [firstLine = '', hint = ''] = message.replace(/^error: /, '').split('\n')
   const [, nearest] = /^\(Did you mean (.*)\?\)$/.exec(hint) ?? []
   const text = firstLine
     .replace(/\.$/, '')
     .replace(/^command-argument value '(.*)' is invalid for argument '(.+)'/, "argument '$2' cannot be '$1'")
   if (nearest !== undefined) return `${text}; did you mean ${nearest}?`
-  const expected = expectedOf(code, text, command)
+  const expected = describeExpected(code, text, command)
   return expected === undefined ? text : `${text}: expected ${expected}`
 }
 
-function expectedOf(code: string, message: string, command: Command): string | undefined {
+function describeExpected(code: string, message: string, command: Command): string | undefined {
   switch (code) {
     case 'commander.missingArgument': {
       const [, name] = /'(.+)'$/.exec(message) ?? []

@@ -5,7 +5,7 @@ import { pause as pauseOn, until, withTimeout } from '../base/wait.ts'
 import type { Observatory } from '../observe/observatory.ts'
 import type { SectionName } from '../observe/view.ts'
 
-const ENDING = ['SIGINT', 'SIGTERM'] as const
+const TERMINATION_SIGNALS = ['SIGINT', 'SIGTERM'] as const
 
 /** The abort reason that indicates a timeout. */
 export const TIME_IS_UP = 'timeout'
@@ -29,10 +29,10 @@ export function onInterrupt(timeout?: number): { readonly signal: AbortSignal; r
       : systemClock.after(timeout, () => controller.abort(TIME_IS_UP), { keepAlive: true })
   const release = (): void => {
     timer?.cancel()
-    for (const signal of ENDING) process.off(signal, onSignal)
+    for (const signal of TERMINATION_SIGNALS) process.off(signal, onSignal)
   }
 
-  for (const signal of ENDING) process.on(signal, onSignal)
+  for (const signal of TERMINATION_SIGNALS) process.on(signal, onSignal)
   return { signal: controller.signal, release }
 }
 

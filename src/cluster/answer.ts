@@ -43,9 +43,9 @@ export class DiscoveredNodes {
    *   or any error thrown by its iterator. In all these cases, the previous answer stays in effect
    */
   take(answer: unknown, options: SelectionOptions): SelectedNodes {
-    const { items, errors, partial } = open(answer)
+    const { items, errors, partial } = unwrapAnswer(answer)
     const found = new Map<string, FoundNode>()
-    const rejected = new Rejected()
+    const rejected = new RejectedNames()
     const incomplete = [...errors]
     let count = 0
 
@@ -66,7 +66,7 @@ export class DiscoveredNodes {
     if (found.size === 0) rejected.throwIfAny()
 
     const whole = !partial && count <= this.#maxNames
-    const known = whole ? found : this.#with(found)
+    const known = whole ? found : this.#mergePartial(found)
     const nodes = select(known.values(), options, rejected)
     this.#found = known
     return { nodes, rejected: rejected.list, errors: incomplete, whole }
@@ -78,13 +78,13 @@ export class DiscoveredNodes {
    * @throws TsunagiError `ERR_DISCOVERY`, like {@link take}
    */
   selectAgain(options: SelectionOptions): SelectedNodes {
-    const rejected = new Rejected()
+    const rejected = new RejectedNames()
     const nodes = select(this.#found.values(), options, rejected)
     return { nodes, rejected: rejected.list, errors: [], whole: false }
   }
 
   /** Merges in a partial answer, keeping the nodes it omits. At the size limit, new names never evict known ones. */
-  #with(found: ReadonlyMap<string, FoundNode>): ReadonlyMap<string, FoundNode> {
+  #mergePartial(found: ReadonlyMap<string, FoundNode>): ReadonlyMap<string, FoundNode> {
     const known = new Map(this.#found)
     for (const [name, node] of found) {
       if (known.size < this.#maxNames || known.has(name)) known.set(name, node)
@@ -93,7 +93,7 @@ export class DiscoveredNodes {
   }
 }
 
-class Rejected {
+class RejectedNames {
   readonly list: RejectedName[] = []
   #count = 0
 
@@ -111,17 +111,17 @@ class Rejected {
   }
 }
 
-function open(answer: unknown): { items: Iterable<unknown>; errors: readonly unknown[]; partial: boolean } {
+function unwrapAnswer(answer: unknown): { items: Iterable<unknown>; errors: readonly unknown[]; partial: boolean } {
   if (isIterable(answer)) return { items: answer, errors: [], partial: false }
   if (typeof answer === 'object' && answer !== null && 'nodes' in answer && isIterable(answer.nodes)) {
     const { errors: given, whole } = answer as { errors?: unknown; whole?: unknown }
     const errors = Array.isArray(given) ? given : []
     return { items: answer.nodes, errors, partial: typeof whole === 'boolean' ? !whole : errors.length > 0 }
   }
-  throw new TypeError(`expected a list of node names, got ${isStrategy(answer) ? A_STRATEGY : describe(answer)}`)
+  throw new TypeError(`expected a list of node names, got ${isStrategy(answer) ? STRATEGY_HINT : describe(answer)}`)
 }
 
-const A_STRATEGY = 'a strategy: did you mean localEpmd() instead of localEpmd?'
+const STRATEGY_HINT = 'a strategy: did you mean localEpmd() instead of localEpmd?'
 
 function isStrategy(value: unknown): boolean {
   return typeof value === 'object' && value !== null && ('discover' in value || 'watch' in value)
@@ -133,7 +133,11 @@ function isIterable(value: unknown): value is Iterable<unknown> {
 }
 
 /** Applies `mapName`, `hidden` and `filter`. @throws TsunagiError `ERR_DISCOVERY` if they fail for every node */
-function select(found: Iterable<FoundNode>, options: SelectionOptions, rejected: Rejected): Map<string, FoundNode> {
+function select(
+  found: Iterable<FoundNode>,
+  options: SelectionOptions,
+  rejected: RejectedNames,
+): Map<string, FoundNode> {
   const nodes = new Map<string, FoundNode>()
   let usable = 0
   let refused = 0

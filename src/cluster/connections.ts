@@ -122,7 +122,7 @@ export class NodeConnections implements Connections, LinkObserver {
   }
 
   up({ name: peer }: Atom): void {
-    const duration = this.#durationOf(peer)
+    const duration = this.#elapsedFor(peer)
     if (duration !== undefined) this.#reports.ended('connect', peer, duration)
     this.#finished(peer)
   }
@@ -132,14 +132,14 @@ export class NodeConnections implements Connections, LinkObserver {
   }
 
   failed({ name: peer }: Atom, error: unknown): void {
-    const duration = this.#durationOf(peer)
+    const duration = this.#elapsedFor(peer)
     if (duration === undefined) return
     this.#wanted.set(peer, this.#host.clock.now())
     this.#reports.ended('connect', peer, duration, { error })
     this.#finished(peer)
   }
 
-  #durationOf(peer: string): number | undefined {
+  #elapsedFor(peer: string): number | undefined {
     const since = this.#wanted.get(peer)
     return since === undefined ? undefined : this.#host.clock.now() - since
   }
@@ -150,7 +150,7 @@ export class NodeConnections implements Connections, LinkObserver {
 }
 
 /** Maximum number of concurrent calls to a user-supplied `connect`. */
-const MAX_CONNECTING = 32
+const MAX_CONCURRENT_CONNECTS = 32
 
 /**
  * Connects to nodes through user-supplied functions, to support other distribution protocols. Each refresh makes one
@@ -164,7 +164,7 @@ export class CustomConnections implements Connections {
   readonly #closed = new AbortController()
   /** Nodes that are waiting to be connected, in order. */
   readonly #queue = new Map<string, FoundNode>()
-  readonly #trying = new Set<string>()
+  readonly #inFlight = new Set<string>()
   readonly #errors = new Map<string, unknown>()
   #settle: (() => void) | undefined
 
@@ -186,10 +186,10 @@ export class CustomConnections implements Connections {
     signal.throwIfAborted()
 
     for (const node of nodes.values()) {
-      if (!members.has(node.name) && !this.#trying.has(node.name)) this.#queue.set(node.name, node)
+      if (!members.has(node.name) && !this.#inFlight.has(node.name)) this.#queue.set(node.name, node)
     }
 
-    this.#advance()
+    this.#drainQueue()
   }
 
   async settled(signal: AbortSignal): Promise<void> {
@@ -205,7 +205,7 @@ export class CustomConnections implements Connections {
     for (const node of names) {
       if (members.has(node)) connected.push(node)
       else if (this.#errors.has(node)) failed.push({ node, action: 'connect', error: this.#errors.get(node) })
-      else if (this.#trying.has(node) || this.#queue.has(node)) connecting.push(node)
+      else if (this.#inFlight.has(node) || this.#queue.has(node)) connecting.push(node)
     }
     return { connected, connecting, failed }
   }
@@ -224,7 +224,7 @@ export class CustomConnections implements Connections {
   }
 
   get #idle(): boolean {
-    return this.#queue.size === 0 && this.#trying.size === 0
+    return this.#queue.size === 0 && this.#inFlight.size === 0
   }
 
   async #members(signal: AbortSignal): Promise<ReadonlySet<string>> {
@@ -235,11 +235,11 @@ export class CustomConnections implements Connections {
     throw new TypeError(`list returned ${describe(names)} instead of a list of names`)
   }
 
-  #advance(): void {
+  #drainQueue(): void {
     for (const [name, node] of this.#queue) {
-      if (this.#trying.size >= MAX_CONNECTING) return
+      if (this.#inFlight.size >= MAX_CONCURRENT_CONNECTS) return
       this.#queue.delete(name)
-      this.#trying.add(name)
+      this.#inFlight.add(name)
       void this.#connect(node)
     }
     if (this.#idle) this.#settle?.()
@@ -247,21 +247,21 @@ export class CustomConnections implements Connections {
 
   /** Never rejects. */
   async #connect(node: FoundNode): Promise<void> {
-    const begun = this.#clock.now()
+    const startedAt = this.#clock.now()
     const { signal } = this.#closed
     try {
       await this.#call(signal, (limit) => this.#functions.connect(node, { signal: limit }), 'connect')
       this.#errors.delete(node.name)
-      this.#reports.ended('connect', node.name, this.#clock.now() - begun)
+      this.#reports.ended('connect', node.name, this.#clock.now() - startedAt)
     } catch (error) {
       if (!signal.aborted) {
         this.#errors.set(node.name, error)
-        this.#reports.ended('connect', node.name, this.#clock.now() - begun, { error })
+        this.#reports.ended('connect', node.name, this.#clock.now() - startedAt, { error })
       }
     }
 
-    this.#trying.delete(node.name)
-    if (!signal.aborted) this.#advance()
+    this.#inFlight.delete(node.name)
+    if (!signal.aborted) this.#drainQueue()
   }
 
   async #call(signal: AbortSignal, call: (limit: AbortSignal) => unknown, what: string): Promise<unknown> {

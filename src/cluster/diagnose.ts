@@ -50,13 +50,13 @@ export async function diagnose(
   if (node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
 
   const checks = new Checks(clock, timeout)
-  const late = (): TsunagiError => {
+  const timeoutError = (): TsunagiError => {
     const last = checks.list.at(-1)?.step ?? 'none'
     const text = `the diagnosis of ${name} did not finish within ${timeout} ms; last completed step: ${last}`
     return new TsunagiError('ERR_TIMEOUT', text)
   }
 
-  await withTimeout({ timeout, clock, signal }, late, (limit) => examine(node, name, peer, checks, limit))
+  await withTimeout({ timeout, clock, signal }, timeoutError, (limit) => examine(node, name, peer, checks, limit))
   return { node: peer.name, healthy: !checks.failed, checks: checks.complete() }
 }
 
@@ -76,9 +76,9 @@ async function examine(
   const port = peer.port ?? (await findPort(node, parts, checks, signal))
   if (port === undefined) return
 
-  const place = { host: peer.host, port }
-  if (!(await checkPort(place, checks, clock, signal))) return
-  if (!(await checkConnect(node, address, peer.name, place, checks, signal))) return
+  const endpoint = { host: peer.host, port }
+  if (!(await checkPort(endpoint, checks, clock, signal))) return
+  if (!(await checkConnect(node, address, peer.name, endpoint, checks, signal))) return
 
   await checkTicks(node, peer.name, checks, signal)
   if (!checks.failed) await checkExposure(node, peer, checks, signal)
@@ -86,7 +86,7 @@ async function examine(
 }
 
 /** Caps both the number of names listed in a message and the number of unconnected nodes that are probed. */
-const MOST = 20
+const MAX_LISTED_NODES = 20
 
 /**
  * Checks network exposure: whether a link to another machine is encrypted, and whether other machines can list the
@@ -98,7 +98,7 @@ export async function checkExposure(
   checks: Checks,
   signal: AbortSignal,
 ): Promise<void> {
-  const epmd = await ownEpmd(node, signal)
+  const epmd = await inspectLocalEpmd(node, signal)
 
   const tls = node.links().some((link) => link.node === peer.name && link.tls !== undefined)
   const isLocal = isLoopbackHost(peer.host)
@@ -117,7 +117,7 @@ export async function checkExposure(
 }
 
 /** Returns the names in this machine's EPMD, and whether other machines can query it. */
-async function ownEpmd(
+async function inspectLocalEpmd(
   { discovery: { epmd, clock } }: LocalNode,
   signal: AbortSignal,
 ): Promise<{ readonly open: boolean; readonly message?: string }> {
@@ -132,7 +132,7 @@ async function ownEpmd(
   const open = await isOpenToOthers(epmd.port)
   const audience = open === undefined ? 'everyone who can reach it' : open ? 'other machines too' : 'this machine only'
   const list = names.map(({ name }) => name).sort()
-  const shown = list.length === 0 ? 'none' : list.slice(0, MOST).join(', ')
+  const shown = list.length === 0 ? 'none' : list.slice(0, MAX_LISTED_NODES).join(', ')
   return {
     open: open === true,
     message: `the EPMD on this machine (port ${epmd.port}) lists these names to ${audience}: ${shown}`,
@@ -140,7 +140,7 @@ async function ownEpmd(
 }
 
 /** Ticks that a node sends per tick time. */
-const INTENSITY = 4
+const TICKS_PER_TICK_TIME = 4
 
 /**
  * Compares the two nodes' tick times. A node closes a link after receiving no data for its own tick time, and the peer
@@ -151,7 +151,7 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
   const ours = node.serviceHost.netTickTime
   let theirs: number | undefined
   try {
-    theirs = millisecondsIn(await node.call({ name: 'net_kernel', node: name }, atom('ticktime'), { signal }))
+    theirs = parseTickTime(await node.call({ name: 'net_kernel', node: name }, atom('ticktime'), { signal }))
   } catch {
     signal.throwIfAborted()
   }
@@ -163,7 +163,7 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
 
   const both = `the tick time is ${ours / 1000} s here and ${theirs / 1000} s there`
   const [less, more] = [Math.min(ours, theirs), Math.max(ours, theirs)]
-  if (less > more / INTENSITY) return void checks.ok('ticks', both)
+  if (less > more / TICKS_PER_TICK_TIME) return void checks.ok('ticks', both)
 
   const message = `${both}, so the link can close when it is idle (net_tick_timeout)`
   const advice = 'Set netTickTime (ms) on this node, or net_ticktime (s) on the other, so that both are similar.'
@@ -174,7 +174,7 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
  * Parses the `net_kernel` reply: a number, or a tuple while the tick time is being changed. Source:
  * `net_kernel:get_net_ticktime/0`.
  */
-function millisecondsIn(answer: Term): number | undefined {
+function parseTickTime(answer: Term): number | undefined {
   const time = isTuple(answer) ? answer[1] : answer
   return typeof time === 'number' ? time : undefined
 }
@@ -198,9 +198,11 @@ export async function checkMesh(node: LocalNode, name: string, checks: Checks, s
   }
 
   const others = theirs.filter((other) => other !== node.name)
-  const apart = others.filter((other) => !node.nodes().includes(other))
+  const unconnected = others.filter((other) => !node.nodes().includes(other))
   const outcomes = await Promise.all(
-    apart.slice(0, MOST).map(async (other) => ({ other, outcome: await dialOnce(node, { name: other }, signal) })),
+    unconnected
+      .slice(0, MAX_LISTED_NODES)
+      .map(async (other) => ({ other, outcome: await dialOnce(node, { name: other }, signal) })),
   )
 
   const unreached = outcomes.flatMap(({ other, outcome }) => {

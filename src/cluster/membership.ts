@@ -36,8 +36,8 @@ export class Membership {
    * Returns the time in ms until the next node is due for pruning, or `retryMs` if a node is already overdue. Returns
    * undefined if there is nothing to prune.
    */
-  pruneIn(again: number): number | undefined {
-    return this.#lost.nextIn(this.#host.clock.now(), again)
+  pruneIn(retryMs: number): number | undefined {
+    return this.#lost.nextIn(this.#host.clock.now(), retryMs)
   }
 
   /** Sets how long a node must be missing before it is pruned, in ms. */
@@ -103,17 +103,17 @@ export class Membership {
 
     for (const node of this.#lost.due(clock.now())) {
       signal.throwIfAborted()
-      const begun = clock.now()
+      const startedAt = clock.now()
       try {
         const outcome = await this.#connections.cut(node, signal)
         if (outcome !== 'wanted') this.#lost.delete(node)
         if (outcome !== 'cut') continue
         pruned.push(node)
-        this.#reports.ended('disconnect', node, clock.now() - begun)
+        this.#reports.ended('disconnect', node, clock.now() - startedAt)
       } catch (error) {
         signal.throwIfAborted()
         failed.push({ node, action: 'disconnect', error })
-        this.#reports.ended('disconnect', node, clock.now() - begun, { error })
+        this.#reports.ended('disconnect', node, clock.now() - startedAt, { error })
       }
     }
     return { pruned, failed }
@@ -122,18 +122,18 @@ export class Membership {
 
 /** The nodes that a topology no longer discovers, with the time each was lost. */
 class LostNodes {
-  #after: number
+  #pruneAfterMs: number
   readonly #max: number
   readonly #lostAt = new Map<string, number>()
 
   /** `after` is the pruning delay in ms, or `Infinity`. Beyond `max` nodes, the oldest entries are evicted. */
   constructor(after: number, max: number) {
-    this.#after = after
+    this.#pruneAfterMs = after
     this.#max = max
   }
 
   add(name: string, now: number): void {
-    if (this.#after === Number.POSITIVE_INFINITY) return
+    if (this.#pruneAfterMs === Number.POSITIVE_INFINITY) return
     setLatest(this.#lostAt, name, now, this.#max)
   }
 
@@ -143,22 +143,22 @@ class LostNodes {
 
   /** The nodes that can be pruned now. They stay in the list until they are deleted. */
   due(now: number): string[] {
-    return [...this.#lostAt].filter(([, since]) => now - since >= this.#after).map(([name]) => name)
+    return [...this.#lostAt].filter(([, since]) => now - since >= this.#pruneAfterMs).map(([name]) => name)
   }
 
   /** Time in ms until the next node is due, or `retryMs` if one is overdue. Undefined if the list is empty. */
-  nextIn(now: number, again: number): number | undefined {
+  nextIn(now: number, retryMs: number): number | undefined {
     let next: number | undefined
     for (const since of this.#lostAt.values()) {
-      const wait = since + this.#after - now
-      next = Math.min(next ?? Number.POSITIVE_INFINITY, wait > 0 ? wait : again)
+      const wait = since + this.#pruneAfterMs - now
+      next = Math.min(next ?? Number.POSITIVE_INFINITY, wait > 0 ? wait : retryMs)
     }
     return next
   }
 
   /** Sets the pruning delay, in ms. */
   prune(after: number): void {
-    this.#after = after
+    this.#pruneAfterMs = after
     if (after === Number.POSITIVE_INFINITY) this.#lostAt.clear()
   }
 }

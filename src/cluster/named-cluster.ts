@@ -47,12 +47,12 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
     const option = typeof cluster === 'string' ? 'cluster' : 'cluster.name'
     throw new OptionError(option, name, 'a name of 1 to 64 letters, digits, ".", "_" and "-"')
   }
-  const peers = peersOf(options.peers)
+  const peers = resolvePeers(options.peers)
   const apart = isApart(options.apart) ?? (isTestRun(peers.length === 0) || isBuildStep())
   return { name, peers, apart, mark: clusterMark(name, apart) }
 }
 
-function peersOf(given: ClusterOptions['peers']): readonly string[] {
+function resolvePeers(given: ClusterOptions['peers']): readonly string[] {
   if (given === undefined) return split(process.env.TSUNAGI_PEERS ?? '')
   const peers: unknown[] = typeof given === 'string' ? split(given) : [...given]
   for (const peer of peers) {
@@ -108,19 +108,19 @@ export function programName(): string {
 export async function ownAddress(peers: readonly string[]): Promise<string> {
   const own = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
 
-  const theirs = await addressesOf(peers).catch((): string[] => [])
+  const theirs = await resolveAddresses(peers).catch((): string[] => [])
   const shared = own.find(({ address }) => theirs.includes(address))
   if (shared !== undefined) return shared.address
 
   for (const address of theirs) {
-    const source = await sourceOfRoute(address)
+    const source = await routeSourceAddress(address)
     if (source !== undefined) return source
   }
   return own.find(({ family, internal }) => family === 'IPv4' && !internal)?.address ?? '127.0.0.1'
 }
 
 /** Returns the address from which the system would send to `address`. Connecting a UDP socket sends nothing. */
-async function sourceOfRoute(address: string): Promise<string | undefined> {
+async function routeSourceAddress(address: string): Promise<string | undefined> {
   const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4')
   try {
     socket.connect(9, address)
@@ -137,7 +137,7 @@ async function sourceOfRoute(address: string): Promise<string | undefined> {
  * Resolves `peers` to IP addresses. Names that do not resolve are skipped, because the first machine with that name may
  * still be starting. Other DNS errors are propagated.
  */
-async function addressesOf(peers: readonly string[]): Promise<string[]> {
+async function resolveAddresses(peers: readonly string[]): Promise<string[]> {
   const found = await Promise.all(
     peers.map((peer) =>
       lookup(peer, { all: true }).catch((error: NodeJS.ErrnoException) => {
@@ -154,17 +154,17 @@ async function addressesOf(peers: readonly string[]): Promise<string[]> {
  *
  * @param neighbors collects the names of other clusters seen on the same hosts
  */
-export function namedCluster({ name, mark, peers }: NamedCluster, neighbours: Set<string>): PullStrategy {
+export function namedCluster({ name, mark, peers }: NamedCluster, neighbors: Set<string>): PullStrategy {
   const hosts = new EpmdHosts(({ cluster }) => {
     if (cluster === undefined) return false
     const [other = ''] = cluster.split('/')
-    if (other !== name) neighbours.add(other)
+    if (other !== name) neighbors.add(other)
     return belongTogether(cluster, mark)
   })
   return {
     name: 'cluster',
     async discover(context) {
-      const at = peers.length === 0 ? ['localhost'] : await addressesOf(peers)
+      const at = peers.length === 0 ? ['localhost'] : await resolveAddresses(peers)
       const { host } = context.self
       if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0)) context.reportSelf?.(at.includes(host))
 

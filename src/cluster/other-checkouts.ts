@@ -4,37 +4,37 @@ import type { Atom } from '../term/index.ts'
 import type { NamedCluster } from './named-cluster.ts'
 
 /** In development, each node advertises its checkout as a feature string: this prefix, followed by the directory. */
-const prefixOf = (cluster: string): string => `checkout:${cluster}:`
+const featurePrefix = (cluster: string): string => `checkout:${cluster}:`
 
 /** Returns the feature that advertises the checkout. Empty in production, multi-host clusters and test runs. */
 export function checkoutFeatures({ name, peers, apart }: NamedCluster): readonly string[] {
   const { NODE_ENV } = process.env
   const folder = apart || peers.length > 0 || NODE_ENV === 'production' ? undefined : checkoutOf(process.cwd())
-  return folder === undefined ? [] : [`${prefixOf(name)}${folder}`]
+  return folder === undefined ? [] : [`${featurePrefix(name)}${folder}`]
 }
 
 /** A directory path received from a peer is truncated to this length. */
-const MAX_PATH = 1000
+const MAX_PATH_LENGTH = 1000
 
 /** Warns once if the cluster includes nodes from another checkout, which may be unintended, and explains the fix. */
 export function reportOtherCheckout(host: ServiceHost, cluster: NamedCluster): void {
-  const prefix = prefixOf(cluster.name)
+  const prefix = featurePrefix(cluster.name)
   const own = checkoutFeatures(cluster)[0]?.slice(prefix.length)
   if (own === undefined) return
 
   let isReported = false
   const check = (peer: Atom): void => {
-    const other = host.linkTo(peer)?.featureValue(prefix)?.slice(0, MAX_PATH)
+    const other = host.linkTo(peer)?.featureValue(prefix)?.slice(0, MAX_PATH_LENGTH)
     if (isReported || other === undefined || other === own) return
     isReported = true
-    const cure = `To separate them from those of ${own}, start the latter with ${anotherEpmd(host.epmd?.port)}`
-    host.logger.warn({ cluster: cluster.name }, `the cluster ${cluster.name} also has nodes of ${other}. ${cure}`)
+    const advice = `To separate them from those of ${own}, start the latter with ${suggestEpmdPort(host.epmd?.port)}`
+    host.logger.warn({ cluster: cluster.name }, `the cluster ${cluster.name} also has nodes of ${other}. ${advice}`)
   }
   host.follow({ up: check, greeted: check })
 }
 
 /** Suggests a port relative to the current one, so that a third checkout is not sent to the second one's EPMD. */
-function anotherEpmd(port = 4369): string {
+function suggestEpmdPort(port = 4369): string {
   const next = port + 1000 < 32_768 ? port + 1000 : 4369
   // The `epmd.port` option takes precedence over the environment variable.
   return port === Number(process.env.ERL_EPMD_PORT || 4369)

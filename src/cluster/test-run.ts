@@ -2,7 +2,13 @@ import { createHash } from 'node:crypto'
 import { checkoutOf } from '../base/checkout.ts'
 
 /** Environment variables in which test runners number their parallel workers. The last one is Playwright's. */
-const WORKERS = ['VITEST_POOL_ID', 'JEST_WORKER_ID', 'NODE_TEST_WORKER_ID', 'MOCHA_WORKER_ID', 'TEST_PARALLEL_INDEX']
+const WORKER_ID_VARIABLES = [
+  'VITEST_POOL_ID',
+  'JEST_WORKER_ID',
+  'NODE_TEST_WORKER_ID',
+  'MOCHA_WORKER_ID',
+  'TEST_PARALLEL_INDEX',
+]
 
 /**
  * Whether this process is part of a test run. Vitest and `node --test` set variables that child processes inherit.
@@ -11,11 +17,11 @@ const WORKERS = ['VITEST_POOL_ID', 'JEST_WORKER_ID', 'NODE_TEST_WORKER_ID', 'MOC
  * @param isSingleHost whether the cluster is confined to this machine. In a multi-host cluster, `NODE_ENV=test` may
  *   just name a deployment environment
  */
-export function isTestRun(isAlone: boolean): boolean {
+export function isTestRun(isSingleHost: boolean): boolean {
   // Destructured, because bundlers replace `process.env.NODE_ENV` with a constant.
   const { JEST_WORKER_ID, NODE_ENV, NODE_TEST_CONTEXT, VITEST } = process.env
   if (VITEST || NODE_TEST_CONTEXT) return true
-  return NODE_ENV === 'test' && (isAlone || JEST_WORKER_ID !== undefined)
+  return NODE_ENV === 'test' && (isSingleHost || JEST_WORKER_ID !== undefined)
 }
 
 /**
@@ -37,7 +43,9 @@ export function isBuildStep(): boolean {
  */
 export function clusterMark(name: string, inTestRun: boolean): string {
   if (!inTestRun) return name
-  const worker = isBuildStep() ? 'build' : (WORKERS.map((variable) => process.env[variable]).find(Boolean) ?? '')
+  const worker = isBuildStep()
+    ? 'build'
+    : (WORKER_ID_VARIABLES.map((variable) => process.env[variable]).find(Boolean) ?? '')
   const folder = checkoutOf(process.cwd())
   const checkout = folder === undefined ? '' : createHash('sha256').update(folder).digest('hex').slice(0, 8)
   return `${name}/test/${checkout}/${worker.replace(/\W/g, '').slice(0, 20)}`
@@ -52,9 +60,9 @@ export function belongTogether(a: string, b: string): boolean {
   if (a === b) return true
   const [name, , checkout, worker] = a.split('/')
   const [otherName, , otherCheckout, otherWorker] = b.split('/')
-  return name === otherName && agree(checkout, otherCheckout) && agree(worker, otherWorker)
+  return name === otherName && partsMatch(checkout, otherCheckout) && partsMatch(worker, otherWorker)
 }
 
-function agree(a: string | undefined, b: string | undefined): boolean {
+function partsMatch(a: string | undefined, b: string | undefined): boolean {
   return a !== undefined && b !== undefined && (a === b || a === '' || b === '')
 }

@@ -80,14 +80,14 @@ const milliseconds: Check<number> = (value, option) => {
 }
 
 const RULES = {
-  strategy: [strategyOf, required],
+  strategy: [checkStrategy, required],
   interval: [milliseconds, 5000],
   timeout: [milliseconds, 5000],
   filter: [fn<NonNullable<TopologyOptions['filter']>>],
   mapName: [fn<NonNullable<TopologyOptions['mapName']>>],
   hidden: [boolean, false],
   /** Milliseconds; `Infinity` means never. */
-  prune: [pruneOf, Number.POSITIVE_INFINITY],
+  prune: [checkPrune, Number.POSITIVE_INFINITY],
   connect: [fn<CustomFunctions['connect']>],
   disconnect: [fn<NonNullable<CustomFunctions['disconnect']>>],
   list: [fn<CustomFunctions['list']>],
@@ -127,7 +127,7 @@ export function sameOptions(a: TopologyOptions, b: TopologyOptions): boolean {
   )
 }
 
-function strategyOf(given: unknown, option: string): Strategy {
+function checkStrategy(given: unknown, option: string): Strategy {
   if (typeof given === 'function') {
     return {
       name: given.name === '' ? 'custom' : given.name,
@@ -142,7 +142,7 @@ function strategyOf(given: unknown, option: string): Strategy {
   return value
 }
 
-function pruneOf(prune: unknown, option: string): number {
+function checkPrune(prune: unknown, option: string): number {
   if (prune === 'never') return Number.POSITIVE_INFINITY
   return resolveOptions(prune, '"never" or { after: milliseconds }', { after: [duration, required] }, `${option}.`)
     .after

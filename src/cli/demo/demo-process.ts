@@ -4,7 +4,7 @@ import { Callbacks } from '../../base/events.ts'
 import { until, withTimeout } from '../../base/wait.ts'
 
 /** Any single step that takes longer than this has failed. */
-const STEP_TIMEOUT = 30_000
+const STEP_TIMEOUT_MS = 30_000
 
 /** A node of the demo in its own process. */
 export class DemoProcess {
@@ -17,7 +17,7 @@ export class DemoProcess {
   /** Notified of every state change that {@link wait} may be waiting for. */
   protected readonly changes = new Callbacks<[]>()
   readonly #signal: AbortSignal
-  #end: string | undefined
+  #exitReason: string | undefined
 
   /** @param signal aborts all pending waits on this process */
   constructor(name: string, child: ChildProcess, signal: AbortSignal) {
@@ -34,7 +34,7 @@ export class DemoProcess {
 
     this.exited = new Promise((resolve) => {
       const end = (reason: string): void => {
-        this.#end = reason
+        this.#exitReason = reason
         this.changes.call()
         resolve()
       }
@@ -49,7 +49,7 @@ export class DemoProcess {
 
   /** The exit reason, such as `signal SIGKILL`. Undefined while the process is running. */
   get end(): string | undefined {
-    return this.#end
+    return this.#exitReason
   }
 
   /** Kills the process with SIGKILL, and waits for it to exit. */
@@ -67,12 +67,12 @@ export class DemoProcess {
     let found: T | undefined
     const hasFound = (): boolean => {
       found = find()
-      if (found !== undefined || this.#end === undefined) return found !== undefined
-      throw new Error(`${this.name} terminated unexpectedly (${this.#end})\n${this.output}`.trimEnd())
+      if (found !== undefined || this.#exitReason === undefined) return found !== undefined
+      throw new Error(`${this.name} terminated unexpectedly (${this.#exitReason})\n${this.output}`.trimEnd())
     }
 
-    const limits = { clock: systemClock, timeout: STEP_TIMEOUT, signal: this.#signal }
-    const late = (): Error => new Error(`timed out after ${STEP_TIMEOUT / 1000} s waiting for ${what}`)
+    const limits = { clock: systemClock, timeout: STEP_TIMEOUT_MS, signal: this.#signal }
+    const late = (): Error => new Error(`timed out after ${STEP_TIMEOUT_MS / 1000} s waiting for ${what}`)
     await withTimeout(limits, late, (signal) => until(hasFound, (changed) => this.changes.add(changed), signal))
     return found as T
   }

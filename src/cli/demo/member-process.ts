@@ -52,7 +52,7 @@ export class MemberProcess extends DemoProcess {
   readonly connected = new Set<string>()
   /** The last temperature received from each node. */
   readonly temperatures = new Map<string, number>()
-  readonly #answers = new Map<number, MemberReport>()
+  readonly #replies = new Map<number, MemberReport>()
   readonly #downReasons = new Map<string, string>()
   #started: Extract<MemberReport, { type: 'started' }> | undefined
   #requests = 0
@@ -68,7 +68,7 @@ export class MemberProcess extends DemoProcess {
       },
     )
     super(name, child, signal)
-    child.on('message', (report: MemberReport) => this.#take(report))
+    child.on('message', (report: MemberReport) => this.#handleReport(report))
   }
 
   /** Waits for the node to start. */
@@ -101,12 +101,12 @@ export class MemberProcess extends DemoProcess {
   async ask(request: MemberRequest): Promise<StoreResult> {
     const id = ++this.#requests
     this.child.send({ id, request })
-    const report = await this.wait(`${this.name} to answer ${JSON.stringify(request)}`, () => this.#answers.get(id))
+    const report = await this.wait(`${this.name} to answer ${JSON.stringify(request)}`, () => this.#replies.get(id))
     if (report.type === 'done') return report.result
     throw new Error(`${this.name}: ${report.type === 'failed' ? report.error : `unexpected answer ${report.type}`}`)
   }
 
-  #take(report: MemberReport): void {
+  #handleReport(report: MemberReport): void {
     switch (report.type) {
       case 'started':
         this.#started = report
@@ -122,7 +122,7 @@ export class MemberProcess extends DemoProcess {
         this.temperatures.set(report.node, report.celsius)
         break
       default:
-        this.#answers.set(report.id, report)
+        this.#replies.set(report.id, report)
     }
     this.changes.call()
   }

@@ -58,7 +58,7 @@ function send(report: MemberReport): void {
 }
 
 /** Interval between published temperature readings. */
-const TEMPERATURE_INTERVAL = 500
+const TEMPERATURE_INTERVAL_MS = 500
 
 /** Publishes a slowly changing temperature, and reports the readings received from all nodes. */
 function exchangeTemperatures(node: TsunagiNode): void {
@@ -75,7 +75,7 @@ function exchangeTemperatures(node: TsunagiNode): void {
     if (node.closed) return
     celsius = Math.min(30, Math.max(10, celsius + Math.random() - 0.5))
     pubsub.broadcast('temperatures', tuple(atom('temperature'), Math.round(celsius * 10) / 10))
-    systemClock.after(TEMPERATURE_INTERVAL, publish)
+    systemClock.after(TEMPERATURE_INTERVAL_MS, publish)
   }
 
   publish()
@@ -95,12 +95,12 @@ async function run(node: TsunagiNode, request: MemberRequest): Promise<StoreResu
     isNew = true
     return value
   }
-  const result = await answerTo(node, request, create)
+  const result = await handleRequest(node, request, create)
   return { value: print(result), isNew }
 }
 
 /** @param create marks a value or function as created by this request */
-async function answerTo(node: TsunagiNode, request: MemberRequest, create: <T>(value: T) => T): Promise<Term> {
+async function handleRequest(node: TsunagiNode, request: MemberRequest, create: <T>(value: T) => T): Promise<Term> {
   switch (request.do) {
     case 'call':
       return await node.call({ name: request.name, node: request.node }, parse(request.term))

@@ -43,20 +43,20 @@ export interface Check {
 export class Checks {
   readonly list: Check[] = []
   readonly #clock: Clock
-  readonly #until: number
+  readonly #deadline: number
 
   /** @param timeout overall timeout for all steps, in ms */
   constructor(clock: Clock, timeout: number) {
     this.#clock = clock
-    this.#until = clock.now() + timeout
+    this.#deadline = clock.now() + timeout
   }
 
   /**
    * Returns the timeout for one step, in ms: `maxMs` or half the remaining time, whichever is less. This leaves time to
    * report an unresponsive peer before the overall timeout expires.
    */
-  patience(most: number): number {
-    return Math.min(most, Math.max(0, this.#until - this.#clock.now()) / 2)
+  patience(maxMs: number): number {
+    return Math.min(maxMs, Math.max(0, this.#deadline - this.#clock.now()) / 2)
   }
 
   ok(step: Step, message: string): true {
@@ -100,7 +100,7 @@ export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boo
     const advice = 'Dial another node, or start this one with another name.'
     return checks.fail('names', { message: `${peer.full} is this node itself`, advice, code: 'ERR_CONNECT_SELF' })
   }
-  const [ours, theirs] = [kindOf(self.host), kindOf(peer.host)]
+  const [ours, theirs] = [nameKind(self.host), nameKind(peer.host)]
   if (ours === theirs) return checks.ok('names', `${self.full} and ${peer.full} both have ${ours} names`)
   const message = `${self.full} is a ${ours} name and ${peer.full} a ${theirs} one, and Erlang does not connect them`
   const advice =
@@ -119,7 +119,7 @@ export async function checkHost(
   if (isIP(host) !== 0) return checks.ok('host', `${host} is an IP address`)
 
   try {
-    const limits = { timeout: checks.patience(PATIENCE), clock, signal }
+    const limits = { timeout: checks.patience(STEP_TIMEOUT_MS), clock, signal }
     const late = (): Error => Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' })
     const addresses = (await withTimeout(limits, late, lookup(host, { all: true }))).map(({ address }) => address)
     const message = `${host} resolves to ${addresses.join(', ')}`
@@ -151,18 +151,18 @@ export async function findPort(
     return void checks.fail('epmd', { message, advice, code: 'ERR_CONNECT_EPMD' })
   }
 
-  const directory = epmdDirectory(epmd, clock, signal, checks.patience(PATIENCE))
+  const directory = epmdDirectory(epmd, clock, signal, checks.patience(STEP_TIMEOUT_MS))
   let names: { readonly name: string }[]
   try {
     names = await directory.names(host)
   } catch (error) {
     if (!(error instanceof TsunagiError)) throw error
-    const cure = {
+    const knownCause = {
       ERR_EPMD_TIMEOUT: `A firewall blocks port ${epmd.port}, or the EPMD is stopped.`,
       ERR_EPMD_PROTOCOL: `Another program uses port ${epmd.port}: find out which one.`,
     }[error.code as string]
     const none = `No node is running there (each node starts an EPMD), the EPMD uses another port than ${epmd.port} (ERL_EPMD_PORT), or the host is unreachable.`
-    const advice = `${cure ?? none} A node without EPMD must be dialled with its port, ${peer.full}:PORT.`
+    const advice = `${knownCause ?? none} A node without EPMD must be dialled with its port, ${peer.full}:PORT.`
     return void checks.fail('epmd', { message: error.message, advice, code: 'ERR_CONNECT_EPMD' })
   }
   checks.ok('epmd', `there is an EPMD at ${host}:${epmd.port}`)
@@ -180,18 +180,18 @@ export async function findPort(
 }
 
 /** Checks that a program listens on the port. */
-export async function checkPort(place: Place, checks: Checks, clock: Clock, signal: AbortSignal): Promise<boolean> {
-  const { host, port } = place
-  const reached = await reach(host, port, { clock, signal, timeout: checks.patience(PATIENCE) })
+export async function checkPort(endpoint: Place, checks: Checks, clock: Clock, signal: AbortSignal): Promise<boolean> {
+  const { host, port } = endpoint
+  const reached = await reach(host, port, { clock, signal, timeout: checks.patience(STEP_TIMEOUT_MS) })
   if ('address' in reached) return checks.ok('port', `${reached.address} accepts connections on port ${port}`)
   const where = `${host}, port ${port}`
   const { code: cause = '' } = reached.failure
-  return checks.fail('port', unreached(where)[cause] ?? noWay(where, cause))
+  return checks.fail('port', knownPortProblems(where)[cause] ?? unreachableProblem(where, cause))
 }
 
 type Problem = Pick<Check, 'message' | 'advice' | 'code'>
 
-const unreached = (where: string): Readonly<Record<string, Problem>> => ({
+const knownPortProblems = (where: string): Readonly<Record<string, Problem>> => ({
   ECONNREFUSED: {
     message: `nothing listens on ${where}`,
     advice:
@@ -207,17 +207,17 @@ const unreached = (where: string): Readonly<Record<string, Problem>> => ({
   },
 })
 
-function noWay(where: string, cause: string): Problem {
+function unreachableProblem(where: string, cause: string): Problem {
   const advice = 'Check the network and its routes.'
   return { message: `${where} is unreachable (${cause})`, advice, code: 'ERR_CONNECT_HOST' }
 }
 
-function kindOf(host: string): 'long' | 'short' {
+function nameKind(host: string): 'long' | 'short' {
   return isLongHost(host) ? 'long' : 'short'
 }
 
 /** Timeout for a DNS lookup, an EPMD request, or one TCP connection attempt. */
-const PATIENCE = 5_000
+const STEP_TIMEOUT_MS = 5_000
 
 /** The result of opening a connection. */
 export type Reached = { readonly address: string } | { readonly failure: NodeJS.ErrnoException }

@@ -22,7 +22,7 @@ export interface DnsSettings {
 }
 
 /** Limits the set of remembered queries, which would otherwise grow as SRV targets change. */
-const MAX_ANSWERED = 10_000
+const MAX_REMEMBERED_QUERIES = 10_000
 
 /** The result of one or more DNS queries. */
 export interface Records<T> {
@@ -41,7 +41,7 @@ export const A: Question<string> = { type: 'A', ask: (resolver, name) => resolve
 export const AAAA: Question<string> = { type: 'AAAA', ask: (resolver, name) => resolver.resolve6(name) }
 
 /** The combined results of all queries for one name. */
-interface Answered<T> extends Records<T> {
+interface NameResult<T> extends Records<T> {
   readonly exists: boolean
   /** Whether a query that has succeeded before for this name failed this time. */
   readonly lost: boolean
@@ -60,14 +60,14 @@ export class DnsLookup {
   readonly #answered: Set<string>
   readonly #context: Pick<StrategyContext, 'signal' | 'clock'>
   /** The lookup's deadline, in clock time. */
-  readonly #end: number
+  readonly #deadline: number
 
   private constructor(rules: ResolverRules, settings: DnsSettings, context: Pick<StrategyContext, 'signal' | 'clock'>) {
     this.#rules = rules
     this.#answered = settings.answered
     this.#context = context
-    this.#end = context.clock.now() + settings.timeout
-    if (settings.answered.size > MAX_ANSWERED) settings.answered.clear()
+    this.#deadline = context.clock.now() + settings.timeout
+    if (settings.answered.size > MAX_REMEMBERED_QUERIES) settings.answered.clear()
 
     const make = (): Resolver => new Resolver({ timeout: settings.timeout, tries: 1 })
     // Created for each lookup, because a resolver reads the system's servers only when it is created.
@@ -127,7 +127,7 @@ export class DnsLookup {
     for (let [candidate] = left; candidate !== undefined; [candidate] = left) {
       left = left.slice(1)
       tried.push(candidate)
-      const answer = await this.#ask(candidate, wanted, left.length > 0)
+      const answer = await this.#queryName(candidate, wanted, left.length > 0)
       if (answer.records.length > 0) return { records: answer.records, errors: [...lost, ...answer.errors] }
       exists ||= answer.exists
       errors.push(...answer.errors)
@@ -146,17 +146,21 @@ export class DnsLookup {
   async namesOf(address: string): Promise<readonly string[]> {
     try {
       // `reverse` reports every failure as a missing name, and also reads /etc/hosts.
-      return await this.#query((server) => server.resolvePtr(reverseName(address)), this.#end)
+      return await this.#query((server) => server.resolvePtr(reverseName(address)), this.#deadline)
     } catch (error) {
-      throw this.#failed(address, 'PTR', error)
+      throw this.#queryError(address, 'PTR', error)
     }
   }
 
-  async #ask<T>(name: string, questions: readonly Question<T>[], isOneOfMany: boolean): Promise<Answered<T>> {
+  async #queryName<T>(
+    name: string,
+    questions: readonly Question<T>[],
+    hasMoreCandidates: boolean,
+  ): Promise<NameResult<T>> {
     const answered = this.#answered
     const now = this.#context.clock.now()
     // Use only half the remaining time, so that an unanswered query leaves time for the other candidates.
-    const end = isOneOfMany ? now + (this.#end - now) / 2 : this.#end
+    const end = hasMoreCandidates ? now + (this.#deadline - now) / 2 : this.#deadline
     const asked = await Promise.allSettled(questions.map(({ ask }) => this.#query((server) => ask(server, name), end)))
     const records = asked.flatMap((outcome) => (outcome.status === 'fulfilled' ? outcome.value : []))
 
@@ -172,7 +176,7 @@ export class DnsLookup {
       if (outcome.status === 'fulfilled' || code === 'ENODATA') exists = true
       else if (records.length > 0 && isRefusal(code) && !answered.has(question)) continue
       else if (code !== 'ENOTFOUND') {
-        errors.push(this.#failed(name, type, outcome.reason))
+        errors.push(this.#queryError(name, type, outcome.reason))
         lost ||= answered.has(question)
         if (code !== 'ESERVFAIL') continue
       }
@@ -219,9 +223,9 @@ export class DnsLookup {
     return answer()
   }
 
-  #failed(name: string, type: string, cause: unknown): TsunagiError {
+  #queryError(name: string, type: string, cause: unknown): TsunagiError {
     const code = (cause as NodeJS.ErrnoException).code ?? ''
-    const known = Object.hasOwn(MEANINGS, code) ? MEANINGS[code] : messageOf(cause)
+    const known = Object.hasOwn(ERROR_DESCRIPTIONS, code) ? ERROR_DESCRIPTIONS[code] : messageOf(cause)
     return new TsunagiError('ERR_DISCOVERY', `${type} of ${name}: ${known}`, { cause })
   }
 }
@@ -246,7 +250,7 @@ export function reverseName(address: string): string {
 }
 
 /** Descriptions of `node:dns` error codes. */
-const MEANINGS: Readonly<Record<string, string>> = {
+const ERROR_DESCRIPTIONS: Readonly<Record<string, string>> = {
   EBADNAME: 'it is not a valid DNS name',
   EBADRESP: 'the reply is invalid',
   ECONNREFUSED: 'no DNS server is listening',
@@ -280,9 +284,9 @@ export interface ResolverRules {
 /** glibc's limits. */
 const MAX_NDOTS = 15
 const MAX_ATTEMPTS = 5
-const MAX_SEARCH = 32
+const MAX_SEARCH_DOMAINS = 32
 /** glibc waits 5 s per server, which would use up the entire lookup timeout. */
-const MAX_PATIENCE = 1000
+const MAX_SERVER_WAIT_MS = 1000
 
 /**
  * Parses the resolver rules in `/etc/resolv.conf`; the server list is left to `node:dns`. If several lines set search
@@ -312,9 +316,9 @@ export function parseResolvConf(text: string, host = ''): ResolverRules {
     search: search
       .map((domain) => (domain === '.' ? domain : domain.replace(/\.$/, '')))
       .filter((domain) => domain !== '')
-      .slice(0, MAX_SEARCH),
+      .slice(0, MAX_SEARCH_DOMAINS),
     ndots: Math.min(options.get('ndots') ?? 1, MAX_NDOTS),
-    patience: Math.min((options.get('timeout') || 5) * 1000, MAX_PATIENCE),
+    patience: Math.min((options.get('timeout') || 5) * 1000, MAX_SERVER_WAIT_MS),
     attempts: Math.min(options.get('attempts') || 2, MAX_ATTEMPTS),
     rotate: options.has('rotate'),
     topLevel: !options.has('no-tld-query'),

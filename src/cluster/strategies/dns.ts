@@ -130,7 +130,7 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
 }
 
 /** Maximum number of items that are queried concurrently. */
-const PARALLEL = 16
+const MAX_CONCURRENT_QUERIES = 16
 
 /** Above this number, errors are combined into one. */
 const MAX_ERRORS = 10
@@ -153,7 +153,7 @@ export async function askAll<I>(
       }
     }
   }
-  await Promise.all(Array.from({ length: Math.min(PARALLEL, items.length) }, work))
+  await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_QUERIES, items.length) }, work))
 
   if (errors.length === items.length && items.length > 0) throw combinedError(errors)
 
@@ -200,7 +200,7 @@ export interface ResolvedDnsOptions {
 const QUERY = { query: [domain, required], basename: [basename] } as const
 
 const RULES = {
-  query: [queriesOf, required],
+  query: [checkQueries, required],
   basename: [basename],
   types: [checkTypes, [A, AAAA]],
   servers: [checkServers],
@@ -220,13 +220,13 @@ export function checkDnsOptions(options: CommonDnsOptions, more: readonly string
   }
 }
 
-function queriesOf(value: unknown, option: string): readonly Resolved<typeof QUERY>[] {
-  if (!Array.isArray(value)) return [queryOf(value, option)]
+function checkQueries(value: unknown, option: string): readonly Resolved<typeof QUERY>[] {
+  if (!Array.isArray(value)) return [checkQuery(value, option)]
   if (value.length === 0) throw new OptionError(option, value, 'at least one name')
-  return value.map((it: unknown, i) => queryOf(it, `${option}[${i}]`))
+  return value.map((it: unknown, i) => checkQuery(it, `${option}[${i}]`))
 }
 
-function queryOf(value: unknown, option: string): Resolved<typeof QUERY> {
+function checkQuery(value: unknown, option: string): Resolved<typeof QUERY> {
   if (typeof value !== 'object' || value === null) return { query: domain(value, option), basename: undefined }
   return resolveOptions(value, 'a query', QUERY, `${option}.`)
 }

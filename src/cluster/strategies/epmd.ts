@@ -26,9 +26,9 @@ import { combinedError } from './ask-many.ts'
  */
 export function epmd(hosts: readonly string[]): PullStrategy {
   if (!Array.isArray(hosts) || hosts.length === 0) throw new OptionError('hosts', hosts, 'a list of host names')
-  const places = hosts.map((host: unknown, i) => parseHost(host, `hosts[${i}]`))
+  const epmdHosts = hosts.map((host: unknown, i) => parseHost(host, `hosts[${i}]`))
   const all = new EpmdHosts()
-  return { name: 'epmd', discover: (context) => all.find(context, places) }
+  return { name: 'epmd', discover: (context) => all.find(context, epmdHosts) }
 }
 
 function parseHost(value: unknown, option: string): EpmdHost {
@@ -72,9 +72,9 @@ export interface ErlangHostsOptions {
   readonly file?: string
 }
 
-const FILE = '.hosts.erlang'
+const HOSTS_FILE = '.hosts.erlang'
 /** Size limit for the file, far above any realistic host list. */
-const MAX_BYTES = 1024 * 1024
+const MAX_HOSTS_FILE_BYTES = 1024 * 1024
 
 /**
  * Finds all nodes on the hosts in `.hosts.erlang`, like `net_adm:world/0`. Each line contains a host, such as
@@ -91,16 +91,16 @@ export function erlangHosts(options: ErlangHostsOptions = {}): PullStrategy {
   return {
     name: 'erlangHosts',
     async discover(context) {
-      const files = file === undefined ? usualFiles() : [file]
+      const files = file === undefined ? defaultHostsFiles() : [file]
       return await all.find(context, readHosts(...(await readFirst(files, context.signal))))
     },
   }
 }
 
 /** The locations that `net_adm:host_file/0` searches. `erl` sets `ROOTDIR` for its child processes. */
-function usualFiles(): string[] {
+function defaultHostsFiles(): string[] {
   const root = process.env.ROOTDIR || undefined
-  return [FILE, homeFile(FILE), root && join(root, FILE)].filter((file) => file !== undefined)
+  return [HOSTS_FILE, homeFile(HOSTS_FILE), root && join(root, HOSTS_FILE)].filter((file) => file !== undefined)
 }
 
 /** Returns the content and the path of the first file that exists. An existing file that cannot be read is an error. */
@@ -116,7 +116,8 @@ async function readFirst(files: readonly string[], signal: AbortSignal): Promise
 }
 
 function readHosts(bytes: Buffer, file: string): EpmdHost[] {
-  if (bytes.length > MAX_BYTES) throw new TsunagiError('ERR_LIMIT', `${file} is longer than ${MAX_BYTES} bytes`)
+  if (bytes.length > MAX_HOSTS_FILE_BYTES)
+    throw new TsunagiError('ERR_LIMIT', `${file} is longer than ${MAX_HOSTS_FILE_BYTES} bytes`)
   const terms = readTerms(bytes, file)
   if (terms.length === 0) throw new OptionError(file, undefined, '', `${file} contains no host`)
   return terms.map((term) => {
@@ -146,7 +147,7 @@ export interface EpmdHost {
 }
 
 /** Per-host timeout. It is below a topology's default `timeout`, so that one dead host cannot fail the whole lookup. */
-const PATIENCE = 4000
+const HOST_TIMEOUT_MS = 4000
 
 /** Discovers nodes through the EPMDs of several hosts. */
 export class EpmdHosts {
@@ -173,7 +174,7 @@ export class EpmdHosts {
       return names
     })
 
-    const asked = hosts.map((host, i) => ask(context, host, known[i] as EpmdNames))
+    const asked = hosts.map((host, i) => queryHost(context, host, known[i] as EpmdNames))
     const nodes: FoundNode[] = []
     const errors: unknown[] = []
     let whole = true
@@ -192,12 +193,12 @@ export class EpmdHosts {
   }
 }
 
-async function ask(context: StrategyContext, { host, port }: EpmdHost, names: EpmdNames): Promise<FoundNode[]> {
+async function queryHost(context: StrategyContext, { host, port }: EpmdHost, names: EpmdNames): Promise<FoundNode[]> {
   const { clock, signal, self } = context
-  const limits = { clock, timeout: PATIENCE, signal }
+  const limits = { clock, timeout: HOST_TIMEOUT_MS, signal }
   const own = host === 'localhost'
-  const place = { at: own ? undefined : host, port, host: own ? self.host : hostInNames(host, self.host) }
-  return await withTimeout(limits, `the EPMD at ${host} did not reply`, names.find(context, place))
+  const source = { at: own ? undefined : host, port, host: own ? self.host : hostInNames(host, self.host) }
+  return await withTimeout(limits, `the EPMD at ${host} did not reply`, names.find(context, source))
 }
 
 /** The address of an EPMD, and the host to assume for nodes that don't register their own. */
@@ -210,7 +211,7 @@ export interface EpmdPlace {
 }
 
 /** Maximum number of concurrent port lookups per EPMD. */
-const PARALLEL = 16
+const MAX_CONCURRENT_LOOKUPS = 16
 
 /** Discovers the nodes registered with one EPMD. Each node's entry is fetched once and then cached. */
 export class EpmdNames {
@@ -225,39 +226,39 @@ export class EpmdNames {
   }
 
   /** @throws TsunagiError `ERR_EPMD_…` */
-  async find(context: StrategyContext, place: EpmdPlace): Promise<FoundNode[]> {
+  async find(context: StrategyContext, source: EpmdPlace): Promise<FoundNode[]> {
     const { epmd } = context
     if (epmd === undefined) throw new TsunagiError('ERR_EPMD_UNREACHABLE', 'this node uses no EPMD (epmd: false)')
-    const listed = await epmd.names(place.at, place.port)
+    const listed = await epmd.names(source.at, source.port)
 
     const known = this.#entries
     const found: FoundNode[] = []
     const queue = [...listed]
     const work = async (): Promise<void> => {
       for (let next = queue.pop(); next !== undefined; next = queue.pop()) {
-        const key = keyOf(next)
-        const entry = known.get(key) ?? (await epmd.lookup(next.name, place.at, place.port))
+        const key = entryKey(next)
+        const entry = known.get(key) ?? (await epmd.lookup(next.name, source.at, source.port))
         if (entry === undefined) continue
         // Cache each entry immediately, so that the next lookup keeps the progress if this one times out.
         known.set(key, entry)
-        const node = this.#accepts(entry) ? nodeOf(next.name, entry, epmd, place) : undefined
+        const node = this.#accepts(entry) ? toFoundNode(next.name, entry, epmd, source) : undefined
         if (node !== undefined) found.push(node)
       }
     }
-    await Promise.all(Array.from({ length: Math.min(PARALLEL, queue.length) }, work))
+    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_LOOKUPS, queue.length) }, work))
 
-    const keys = new Set(listed.map(keyOf))
+    const keys = new Set(listed.map(entryKey))
     for (const key of known.keys()) if (!keys.has(key)) known.delete(key)
     return found
   }
 }
 
-function keyOf({ name, port }: { readonly name: string; readonly port: number }): string {
+function entryKey({ name, port }: { readonly name: string; readonly port: number }): string {
   return `${name}:${port}`
 }
 
 /** Returns undefined for a node on a remote host whose name is only reachable over loopback. */
-function nodeOf(
+function toFoundNode(
   alive: string,
   entry: EpmdEntry,
   epmd: EpmdDirectory,

@@ -36,13 +36,13 @@ export interface Overload {
 }
 
 /** Timeout for a list request, or for a watch to start. */
-const PATIENCE = 30_000
+const REQUEST_TIMEOUT_MS = 30_000
 /**
  * Maximum time that a request waits for an overloaded server. If the server asks for a longer delay, the request fails
  * and the next lookup retries.
  */
-const MAX_WAIT = 3000
-const MAX_RETRY_AFTER = 10 * 60 * 1000
+const MAX_OVERLOAD_WAIT_MS = 3000
+const MAX_RETRY_AFTER_MS = 10 * 60 * 1000
 /** Enough for ten thousand pods with a long change history each. */
 const MAX_LIST_BYTES = 256 * 1024 * 1024
 /** Limit for a single watch event. etcd stores objects of at most 1.5 MiB. */
@@ -63,9 +63,9 @@ export class KubernetesApi {
 
   /** `path` builds the request path from the namespace. @throws ApiError, TsunagiError, or the signal's reason */
   async get(path: (namespace: string) => string, signal: AbortSignal): Promise<unknown> {
-    return await this.#soon(signal, async (limit) => {
-      const response = await this.#ask(path, limit)
-      return parseJson(await whole(addAbortSignal(limit, response)))
+    return await this.#withTimeout(signal, async (limit) => {
+      const response = await this.#request(path, limit)
+      return parseJson(await readResponse(addAbortSignal(limit, response)))
     })
   }
 
@@ -75,14 +75,18 @@ export class KubernetesApi {
    *
    * @throws the same errors as {@link get}
    */
-  async *follow(path: (namespace: string) => string, longest: number, signal: AbortSignal): AsyncGenerator<unknown> {
-    const response = await this.#soon(signal, (limit) => this.#ask(path, limit))
+  async *follow(
+    path: (namespace: string) => string,
+    maxDurationMs: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<unknown> {
+    const response = await this.#withTimeout(signal, (limit) => this.#request(path, limit))
     signal.throwIfAborted()
     addAbortSignal(signal, response)
-    const timer = this.#clock.after(longest, () => response.destroy())
+    const timer = this.#clock.after(maxDurationMs, () => response.destroy())
 
     try {
-      for await (const line of linesOf(response)) yield parseJson(line)
+      for await (const line of readLines(response)) yield parseJson(line)
     } catch (error) {
       signal.throwIfAborted()
       // Broken watch connections are routine. If there is a real problem, the next request reports it.
@@ -93,21 +97,25 @@ export class KubernetesApi {
     }
   }
 
-  async #soon<T>(signal: AbortSignal, work: (limit: AbortSignal) => Promise<T>): Promise<T> {
-    return await withTimeout({ timeout: PATIENCE, clock: this.#clock, signal }, 'the API server did not answer', work)
+  async #withTimeout<T>(signal: AbortSignal, work: (limit: AbortSignal) => Promise<T>): Promise<T> {
+    return await withTimeout(
+      { timeout: REQUEST_TIMEOUT_MS, clock: this.#clock, signal },
+      'the API server did not answer',
+      work,
+    )
   }
 
   /** Sends a request. Like the official clients, it honors `Retry-After` from an overloaded server and retries. */
-  async #ask(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
+  async #request(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
     const overload = this.#overload
-    const giveUpAt = this.#clock.now() + MAX_WAIT
+    const giveUpAt = this.#clock.now() + MAX_OVERLOAD_WAIT_MS
 
     for (;;) {
       if (overload.refusal !== undefined && overload.until > giveUpAt) throw overload.refusal
       const wait = overload.until - this.#clock.now()
       if (wait > 0) await pause(wait, this.#clock, limit, { keepAlive: true })
       try {
-        return await this.#askOnce(path, limit)
+        return await this.#requestOnce(path, limit)
       } catch (error) {
         if (!(error instanceof ApiError) || error.retryAfter === undefined) throw error
         overload.refusal = error
@@ -117,14 +125,14 @@ export class KubernetesApi {
   }
 
   /** Sends a request, and retries once after a 401 if the token has been rotated. */
-  async #askOnce(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
+  async #requestOnce(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
     const access = await abortable(this.#source(), limit)
     const response = await send(access, path, limit)
-    if (response.statusCode !== 401) return await accepted(response, limit)
+    if (response.statusCode !== 401) return await checkStatus(response, limit)
     const renewed = await abortable(this.#source(), limit)
-    if (authorization(renewed) === authorization(access)) return await accepted(response, limit)
+    if (authorization(renewed) === authorization(access)) return await checkStatus(response, limit)
     response.destroy()
-    return await accepted(await send(renewed, path, limit), limit)
+    return await checkStatus(await send(renewed, path, limit), limit)
   }
 }
 
@@ -141,14 +149,14 @@ async function send(
   limit.throwIfAborted()
   const headers = { accept: 'application/json', 'user-agent': 'tsunagi', ...(options.headers as object) }
   // Without an agent, the connection closes after the response.
-  const place = { headers, path: `${options.path ?? ''}${path(namespace)}`, signal: limit }
+  const overrides = { headers, path: `${options.path ?? ''}${path(namespace)}`, signal: limit }
 
   try {
     return await new Promise((resolve, reject) => {
-      const asked = request({ agent: false, ...options, ...place }, resolve)
+      const outgoing = request({ agent: false, ...options, ...overrides }, resolve)
       // Errors during the response are also emitted on the response, which reports them.
-      asked.on('error', reject)
-      asked.end()
+      outgoing.on('error', reject)
+      outgoing.end()
     })
   } catch (cause) {
     limit.throwIfAborted()
@@ -156,12 +164,12 @@ async function send(
   }
 }
 
-async function accepted(response: IncomingMessage, limit: AbortSignal): Promise<IncomingMessage> {
+async function checkStatus(response: IncomingMessage, limit: AbortSignal): Promise<IncomingMessage> {
   const { statusCode = 0, statusMessage = '' } = response
   if (statusCode === 200) return response
-  const body = await bodyOf(addAbortSignal(limit, response), MAX_REASON_BYTES).catch(() => '')
+  const body = await readBody(addAbortSignal(limit, response), MAX_REASON_BYTES).catch(() => '')
   limit.throwIfAborted()
-  const text = `the API server answered ${statusCode} ${statusMessage}${reasonOf(body)}`
+  const text = `the API server answered ${statusCode} ${statusMessage}${parseStatusMessage(body)}`
   const isOverload = statusCode === 429 || statusCode >= 500
   throw new ApiError(statusCode, text, isOverload ? retryAfter(response.headers['retry-after']) : undefined)
 }
@@ -170,11 +178,11 @@ async function accepted(response: IncomingMessage, limit: AbortSignal): Promise<
 function retryAfter(header: string | undefined): number | undefined {
   if (header === undefined) return undefined
   const wait = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - wallClock()
-  return Number.isNaN(wait) ? undefined : Math.min(Math.max(wait, 500), MAX_RETRY_AFTER)
+  return Number.isNaN(wait) ? undefined : Math.min(Math.max(wait, 500), MAX_RETRY_AFTER_MS)
 }
 
 /** Returns the message of a `Status` object, such as which user lacks which permission. */
-function reasonOf(body: string): string {
+function parseStatusMessage(body: string): string {
   try {
     const { message } = JSON.parse(body) as { message?: unknown }
     return typeof message === 'string' && message !== '' ? `: ${message.slice(0, 1000)}` : ''
@@ -183,16 +191,16 @@ function reasonOf(body: string): string {
   }
 }
 
-async function whole(response: IncomingMessage): Promise<string> {
+async function readResponse(response: IncomingMessage): Promise<string> {
   try {
-    return await bodyOf(response, MAX_LIST_BYTES)
+    return await readBody(response, MAX_LIST_BYTES)
   } catch (cause) {
     if (cause instanceof TsunagiError) throw cause
     throw new TsunagiError('ERR_DISCOVERY', 'the API server closed the connection during its reply', { cause })
   }
 }
 
-async function bodyOf(response: IncomingMessage, max: number): Promise<string> {
+async function readBody(response: IncomingMessage, max: number): Promise<string> {
   const parts: Buffer[] = []
   let size = 0
   for await (const part of response as AsyncIterable<Buffer>) {
@@ -203,7 +211,7 @@ async function bodyOf(response: IncomingMessage, max: number): Promise<string> {
   return Buffer.concat(parts).toString('utf8')
 }
 
-async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
+async function* readLines(response: IncomingMessage): AsyncGenerator<string> {
   response.setEncoding('utf8')
   let rest: string[] = []
   let length = 0
@@ -248,15 +256,15 @@ export interface Resource<T> {
 }
 
 /** A watch that lasts at least this long resets the reconnect backoff. */
-const SHORT = 5000
+const STABLE_WATCH_MS = 5000
 /**
  * Minimum server-side timeout for a watch. The actual timeout is randomized up to twice this, so that nodes don't all
  * reconnect together. An idle watch sends no data, so a dead connection goes unnoticed until the timeout.
  */
-const WATCH_SECONDS = 30
+const MIN_WATCH_SECONDS = 30
 /** Extra time allowed for the server to close a watch before the client does. */
-const GRACE = 5000
-const PAGE = 500
+const WATCH_GRACE_MS = 5000
+const PAGE_SIZE = 500
 /** Guards against endless pagination. No real cluster needs this number of pages. */
 const MAX_PAGES = 1000
 
@@ -281,9 +289,9 @@ export async function* followObjects<T>(
 
     let at: string | undefined = version
     while (at !== undefined) {
-      const began = clock.now()
+      const startedAt = clock.now()
       at = yield* watch(api, resource, objects, at, signal)
-      if (clock.now() - began >= SHORT) backoff.reset()
+      if (clock.now() - startedAt >= STABLE_WATCH_MS) backoff.reset()
       await pause(backoff.next(), clock, signal)
     }
 
@@ -291,7 +299,7 @@ export async function* followObjects<T>(
   }
 }
 
-interface Listed<T> {
+interface ListResult<T> {
   readonly objects: Map<string, T>
   readonly version: string
 }
@@ -301,14 +309,14 @@ async function list<T>(
   resource: Resource<T>,
   from: 'cache' | 'pages' | 'whole',
   signal: AbortSignal,
-): Promise<Listed<T>> {
+): Promise<ListResult<T>> {
   const { path, selector, read } = resource
   const objects = new Map<string, T>()
   let next: string | undefined
   for (let page = 0; page < MAX_PAGES; page++) {
     const query = new URLSearchParams({ labelSelector: selector })
     if (from === 'cache') query.set('resourceVersion', '0')
-    if (from === 'pages') query.set('limit', `${PAGE}`)
+    if (from === 'pages') query.set('limit', `${PAGE_SIZE}`)
     if (next !== undefined) query.set('continue', next)
 
     let answer: unknown
@@ -327,7 +335,7 @@ async function list<T>(
     }
 
     for (const item of items) {
-      const key = keyOf(item)
+      const key = objectKey(item)
       if (key !== undefined) objects.set(key, read(item as KubeObject))
     }
 
@@ -346,8 +354,8 @@ async function* watch<T>(
   signal: AbortSignal,
 ): AsyncGenerator<ReadonlyMap<string, T>, string | undefined> {
   let at = from
-  const seconds = Math.round(WATCH_SECONDS * (1 + Math.random()))
-  const longest = seconds * 1000 + GRACE
+  const seconds = Math.round(MIN_WATCH_SECONDS * (1 + Math.random()))
+  const maxDurationMs = seconds * 1000 + WATCH_GRACE_MS
   const query = new URLSearchParams({
     labelSelector: selector,
     watch: 'true',
@@ -357,7 +365,7 @@ async function* watch<T>(
   })
 
   try {
-    for await (const event of api.follow((namespace) => `${path(namespace)}?${query}`, longest, signal)) {
+    for await (const event of api.follow((namespace) => `${path(namespace)}?${query}`, maxDurationMs, signal)) {
       const { type, object } = fields(event)
       if (type === 'ERROR') {
         const { code, message } = fields(object)
@@ -368,7 +376,7 @@ async function* watch<T>(
 
       const version = fields(fields(object).metadata).resourceVersion
       if (typeof version === 'string' && version !== '') at = version
-      const key = keyOf(object)
+      const key = objectKey(object)
       if (type === 'BOOKMARK' || key === undefined) continue
       if (type === 'DELETED') objects.delete(key)
       else if (type === 'ADDED' || type === 'MODIFIED') objects.set(key, read(object as KubeObject))
@@ -382,7 +390,7 @@ async function* watch<T>(
   return at
 }
 
-function keyOf(object: unknown): string | undefined {
+function objectKey(object: unknown): string | undefined {
   const { name, namespace } = fields(fields(object).metadata)
   return typeof name === 'string' ? `${typeof namespace === 'string' ? namespace : ''}/${name}` : undefined
 }
@@ -404,20 +412,25 @@ export type AccessSource = () => Promise<Access>
  */
 export function serviceAccount(directory: string, server: URL | undefined): AccessSource {
   return async () => {
-    const url = server ?? serverOfPod()
+    const url = server ?? inClusterServer()
     const [token, ca, namespace] = await Promise.all([
       read(directory, 'token'),
       read(directory, 'ca.crt'),
       read(directory, 'namespace'),
     ])
     return {
-      options: { ...addressOf(url), ca, headers: { authorization: `Bearer ${token}` }, rejectUnauthorized: true },
+      options: {
+        ...toRequestOptions(url),
+        ca,
+        headers: { authorization: `Bearer ${token}` },
+        rejectUnauthorized: true,
+      },
       namespace,
     }
   }
 }
 
-function serverOfPod(): URL {
+function inClusterServer(): URL {
   const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port = '443' } = process.env
   if (host === undefined || host === '') {
     const text = 'not running in a Kubernetes pod (KUBERNETES_SERVICE_HOST is not set): use the option kubeconfig'
@@ -438,7 +451,7 @@ async function read(directory: string, name: string): Promise<string> {
 }
 
 /** Removes the brackets of an IPv6 address, which only URLs need. */
-function addressOf(url: URL): RequestOptions {
+function toRequestOptions(url: URL): RequestOptions {
   const path = url.pathname.replace(/\/$/, '')
   return { host: url.hostname.replace(/^\[|\]$/g, ''), port: url.port === '' ? 443 : Number(url.port), path }
 }
@@ -494,7 +507,7 @@ export function kubeconfig(file: string | undefined, context: string | undefined
     const options: RequestOptions = { headers: {} }
     await config.applyToHTTPSOptions(options)
     return {
-      options: { ...options, ...addressOf(url) },
+      options: { ...options, ...toRequestOptions(url) },
       namespace: config.getContextObject(current)?.namespace ?? 'default',
     }
   }

@@ -19,7 +19,7 @@ export interface Pace {
  */
 export class LiveNames {
   readonly #context: StrategyContext
-  readonly #pace: Pace
+  readonly #timing: Pace
   /** The time of each name's last heartbeat. */
   readonly #names = new Map<string, number>()
   #listeningSince: number
@@ -30,16 +30,16 @@ export class LiveNames {
   #failure: Error | undefined
   readonly #changes = new Callbacks<[]>()
 
-  constructor(context: StrategyContext, pace: Pace) {
+  constructor(context: StrategyContext, timing: Pace) {
     this.#context = context
-    this.#pace = pace
+    this.#timing = timing
     this.#listeningSince = context.clock.now()
   }
 
   /** Records a heartbeat. A new name is ignored if `maxNames` has been reached. */
   heartbeat(name: string): void {
     const isNew = !this.#names.has(name)
-    if (isNew && this.#names.size >= this.#pace.maxNames) return this.#warnOfLimit(name)
+    if (isNew && this.#names.size >= this.#timing.maxNames) return this.#warnAboutLimit(name)
     this.#names.set(name, this.#context.clock.now())
     if (isNew) this.changed()
   }
@@ -47,7 +47,7 @@ export class LiveNames {
   /** Removes expired names. Call it regularly. */
   expire(): void {
     const { size } = this.#names
-    const limit = this.#context.clock.now() - this.#pace.silence
+    const limit = this.#context.clock.now() - this.#timing.silence
     for (const [name, at] of this.#names) if (at <= limit) this.#names.delete(name)
     if (this.#names.size < size || this.#isComplete !== this.#wasComplete) this.changed()
   }
@@ -76,7 +76,7 @@ export class LiveNames {
    * @throws the error given to {@link fail}, or the signal's reason
    */
   async *answers(problems: () => readonly Error[] = () => []): AsyncGenerator<PartialAnswer> {
-    const hasNews = (): boolean => {
+    const hasUpdate = (): boolean => {
       if (!this.#hasChanged && this.#failure !== undefined) throw this.#failure
       return this.#hasChanged
     }
@@ -86,16 +86,16 @@ export class LiveNames {
       this.#wasComplete = this.#isComplete
       const errors = problems()
       yield { nodes: [...this.#names.keys()], errors, whole: this.#wasComplete && errors.length === 0 }
-      await until(hasNews, (changed) => this.#changes.add(changed), this.#context.signal)
+      await until(hasUpdate, (changed) => this.#changes.add(changed), this.#context.signal)
     }
   }
 
   get #isComplete(): boolean {
-    return this.#context.clock.now() - this.#listeningSince >= this.#pace.silence
+    return this.#context.clock.now() - this.#listeningSince >= this.#timing.silence
   }
 
-  #warnOfLimit(name: string): void {
-    const text = `found more than ${this.#pace.maxNames} nodes (maxNames): ${name} and others are ignored`
+  #warnAboutLimit(name: string): void {
+    const text = `found more than ${this.#timing.maxNames} nodes (maxNames): ${name} and others are ignored`
     topologyLogger(this.#context)[this.#wasFull ? 'debug' : 'warn']({ node: name }, text)
     this.#wasFull = true
   }

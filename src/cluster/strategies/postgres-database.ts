@@ -66,13 +66,13 @@ const ENVIRONMENT: Readonly<Record<string, readonly string[]>> = {
 }
 
 /** Security settings that the `postgres` package does not support. Ignoring them would be unsafe, so they fail. */
-const REFUSED = ['require_auth', 'requirepeer', 'sslcrl', 'sslcrldir']
+const UNSUPPORTED_SETTINGS = ['require_auth', 'requirepeer', 'sslcrl', 'sslcrldir']
 
 /**
  * libpq settings that the package does not support, and the package's pool settings, which are irrelevant for two
  * permanent connections.
  */
-const IGNORED = [
+const IGNORED_SETTINGS = [
   ...['service', 'servicefile', 'client_encoding', 'replication', 'load_balance_hosts', 'tcp_user_timeout'],
   ...['keepalives_interval', 'keepalives_count', 'sslcompression', 'sslcertmode', 'sslsni', 'sslkeylogfile'],
   ...['gssencmode', 'gssdelegation', 'gsslib', 'krbsrvname', 'min_protocol_version', 'max_protocol_version'],
@@ -94,15 +94,15 @@ type Settings = Map<string, string>
  * @throws TsunagiError `ERR_DISCOVERY`. The message never includes values, which could contain a password
  */
 export async function readDatabase(connection: Connection, env = process.env): Promise<Database> {
-  const settings = new Map([...environment(env), ...(typeof connection === 'string' ? settingsOf(connection) : [])])
+  const settings = new Map([...environment(env), ...(typeof connection === 'string' ? parseUrl(connection) : [])])
   const { host, hostname, port, path, user, username, pass, password, database, db, target_session_attrs, ...own } =
     typeof connection === 'object' ? connection : {}
 
-  const refused = REFUSED.find((name) => settings.has(name))
-  if (refused !== undefined) throw wrong(`the package postgres does not support ${refused}`)
+  const refused = UNSUPPORTED_SETTINGS.find((name) => settings.has(name))
+  if (refused !== undefined) throw invalidConnection(`the package postgres does not support ${refused}`)
   const target = target_session_attrs ?? take(settings, 'target_session_attrs') ?? 'any'
   if (!TARGETS.includes(target as string)) {
-    throw wrong(
+    throw invalidConnection(
       `target_session_attrs must be one of ${TARGETS.join(', ')}, because only a primary supports LISTEN and NOTIFY`,
     )
   }
@@ -110,20 +110,21 @@ export async function readDatabase(connection: Connection, env = process.env): P
   const ports = list(port ?? take(settings, 'port'))
   const addresses = list(take(settings, 'hostaddr'))
   const named = list(hostname ?? host ?? take(settings, 'host'))
-  const hosts = typeof path === 'string' ? [{ host: 'localhost', port: 5432, path }] : hostsOf(named, addresses, ports)
+  const hosts =
+    typeof path === 'string' ? [{ host: 'localhost', port: 5432, path }] : parseHosts(named, addresses, ports)
 
   const login = {
-    user: user ?? username ?? take(settings, 'user') ?? ownName(),
+    user: user ?? username ?? take(settings, 'user') ?? osUserName(),
     database: database ?? db ?? take(settings, 'dbname'),
     pass: pass ?? password ?? take(settings, 'password'),
   }
   const file = take(settings, 'passfile') ?? homeFile('.pgpass')
   const passwords = login.pass === undefined && file !== undefined ? await readPasswords(file) : []
 
-  const ssl = await tlsOf(settings)
+  const ssl = await resolveTls(settings)
   const idle = seconds(settings, 'keepalives_idle')
   const keepAlive = seconds(settings, 'keep_alive') ?? idle ?? 60
-  const ignored = IGNORED.filter((name) => settings.delete(name))
+  const ignored = IGNORED_SETTINGS.filter((name) => settings.delete(name))
   if (passwords === undefined) ignored.push(`${file} (readable by other users)`)
 
   return {
@@ -150,7 +151,7 @@ export async function readDatabase(connection: Connection, env = process.env): P
 }
 
 /** @throws TsunagiError */
-function settingsOf(url: string): [string, string][] {
+function parseUrl(url: string): [string, string][] {
   const parts = /^postgres(?:ql)?:\/\/(?:([^/?]*)@)?([^/?]*)(?:\/([^?]*))?(?:\?(.*))?$/s.exec(url) ?? []
   const [login = '', host = '', dbname = '', query = ''] = parts.slice(1)
   const [user = '', password = ''] = login.split(/:(.*)/s)
@@ -162,7 +163,7 @@ function settingsOf(url: string): [string, string][] {
     const more = [...new URLSearchParams(query)].map(([name, value]) => [name === 'ssl' ? 'sslmode' : name, value])
     return [...written, ...more].filter(([, value]) => value !== '') as [string, string][]
   } catch {
-    throw wrong('it contains a "%" without a percent-encoded character')
+    throw invalidConnection('it contains a "%" without a percent-encoded character')
   }
 }
 
@@ -182,7 +183,7 @@ function take(settings: Settings, name: string): string | undefined {
 /** Zero means no limit. @throws TsunagiError */
 function seconds(settings: Settings, name: string): number | undefined {
   const value = take(settings, name)
-  if (value !== undefined && !/^[+-]?\d+$/.test(value)) throw wrong(`${name} is not a number of seconds`)
+  if (value !== undefined && !/^[+-]?\d+$/.test(value)) throw invalidConnection(`${name} is not a number of seconds`)
   return value === undefined ? undefined : Math.max(0, Number(value))
 }
 
@@ -192,39 +193,40 @@ function list(value: unknown): readonly string[] {
 }
 
 /** @throws TsunagiError */
-function hostsOf(names: readonly string[], addresses: readonly string[], ports: readonly string[]): DatabaseHost[] {
-  const places = names.length > 0 ? names : addresses.length > 0 ? addresses : ['localhost']
-  if (addresses.length > 0 && addresses.length !== places.length)
-    throw wrong('the numbers of hosts and hostaddr differ')
+function parseHosts(names: readonly string[], addresses: readonly string[], ports: readonly string[]): DatabaseHost[] {
+  const servers = names.length > 0 ? names : addresses.length > 0 ? addresses : ['localhost']
+  if (addresses.length > 0 && addresses.length !== servers.length)
+    throw invalidConnection('the numbers of hosts and hostaddr differ')
 
-  if (ports.length > 1 && ports.length !== places.length) throw wrong('the numbers of hosts and ports differ')
-  return places.map((place, i) => {
+  if (ports.length > 1 && ports.length !== servers.length)
+    throw invalidConnection('the numbers of hosts and ports differ')
+  return servers.map((server, i) => {
     const common = ports[i] ?? ports[0]
     // The directory of a Unix socket. Its name may contain colons, as with Cloud SQL.
-    if (place.startsWith('/')) {
-      const port = portOf(common)
-      return { host: 'localhost', port, path: `${place}/.s.PGSQL.${port}` }
+    if (server.startsWith('/')) {
+      const port = parsePort(common)
+      return { host: 'localhost', port, path: `${server}/.s.PGSQL.${port}` }
     }
 
-    const [, bracketed, plain, port] = /^(?:\[(.*)\]|([^:[\]]*))(?::(\d*))?$/.exec(place) ?? []
-    const host = bracketed ?? plain ?? (isIPv6(place) ? place : undefined)
+    const [, bracketed, plain, port] = /^(?:\[(.*)\]|([^:[\]]*))(?::(\d*))?$/.exec(server) ?? []
+    const host = bracketed ?? plain ?? (isIPv6(server) ? server : undefined)
     if (host === undefined || (bracketed !== undefined && !isIPv6(bracketed))) {
-      throw wrong('a host or its port is invalid. Special characters in passwords must be percent-encoded')
+      throw invalidConnection('a host or its port is invalid. Special characters in passwords must be percent-encoded')
     }
     const address = addresses[i]
-    return { host: host || 'localhost', port: portOf(port || common), ...(address === undefined ? {} : { address }) }
+    return { host: host || 'localhost', port: parsePort(port || common), ...(address === undefined ? {} : { address }) }
   })
 }
 
 /** @throws TsunagiError */
-function portOf(text = '5432'): number {
+function parsePort(text = '5432'): number {
   const port = Number(text || 5432)
   if (Number.isInteger(port) && port > 0 && port < 65536) return port
-  throw wrong('a port is not a number from 1 to 65535')
+  throw invalidConnection('a port is not a number from 1 to 65535')
 }
 
 /** Undefined if the system has no name for this user, as in some containers. */
-function ownName(): string | undefined {
+function osUserName(): string | undefined {
   try {
     return userInfo().username
   } catch {
@@ -233,7 +235,7 @@ function ownName(): string | undefined {
 }
 
 /** Builds the `postgres` package's `ssl` option. @throws TsunagiError */
-async function tlsOf(settings: Settings): Promise<ConnectionOptions | 'prefer' | false> {
+async function resolveTls(settings: Settings): Promise<ConnectionOptions | 'prefer' | false> {
   const [ca, cert, key] = ['sslrootcert', 'sslcert', 'sslkey'].map((name) => take(settings, name))
   const passphrase = take(settings, 'sslpassword')
   const minVersion = take(settings, 'ssl_min_protocol_version')
@@ -246,7 +248,8 @@ async function tlsOf(settings: Settings): Promise<ConnectionOptions | 'prefer' |
   if (mode === 'disable' || mode === 'false') return false
   if (mode === 'allow' || mode === 'prefer') return 'prefer'
   // `no-verify` is specific to the `pg` package, which often shares the same URL.
-  if (!['no-verify', 'require', 'verify-ca', 'verify-full', 'true'].includes(mode)) throw wrong('unknown sslmode')
+  if (!['no-verify', 'require', 'verify-ca', 'verify-full', 'true'].includes(mode))
+    throw invalidConnection('unknown sslmode')
 
   const files = Object.entries({ ca: ca === 'system' ? undefined : ca, cert, key })
   const read = files.map(async ([name, file]) => (file === undefined ? [] : [[name, await readFile(file)]]))
@@ -266,15 +269,15 @@ async function tlsOf(settings: Settings): Promise<ConnectionOptions | 'prefer' |
 async function readPasswords(file: string): Promise<string[][] | undefined> {
   try {
     if (process.platform !== 'win32' && ((await stat(file)).mode & 0o077) !== 0) return undefined
-    const lines = (await readFile(file, 'utf8')).split(/\r?\n/).filter((line) => !line.startsWith('#'))
+    const lines = (await readFile(file, 'utf8')).split(/\r?\n/).filter((client) => !client.startsWith('#'))
     // A backslash escapes a colon or a backslash.
-    return lines.map((line) => (line.match(/(?:\\.|[^\\:])+/g) ?? []).map((field) => field.replace(/\\(.)/g, '$1')))
+    return lines.map((client) => (client.match(/(?:\\.|[^\\:])+/g) ?? []).map((field) => field.replace(/\\(.)/g, '$1')))
   } catch {
     return []
   }
 }
 
-function wrong(what: string): TsunagiError {
+function invalidConnection(what: string): TsunagiError {
   return new TsunagiError('ERR_DISCOVERY', `the option connection: ${what}`)
 }
 
@@ -296,7 +299,7 @@ interface Sql {
 }
 
 /** How long to wait for a server before also trying the next one. */
-const HEAD_START = 1000
+const HEAD_START_MS = 1000
 
 /**
  * Connects to the primary server. Like libpq, it tries the servers in order, and each IP address of a host name
@@ -311,11 +314,12 @@ export async function openLine(
   { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
 ): Promise<NotifyLine> {
   const { default: postgres } = await loadOptional('postgres', 'the strategy postgres', () => import('postgres'))
-  const places = options.socket === undefined ? await abortable(Promise.all(hosts.map(addressesOf)), signal) : [hosts]
+  const servers =
+    options.socket === undefined ? await abortable(Promise.all(hosts.map(resolveAddresses)), signal) : [hosts]
 
   try {
-    return await staggeredRace(places.flat(), { headStart: HEAD_START, clock, signal }, async (place, limit) => {
-      const open = (given: Database['options']) => NotifyLine.open(postgres, place, given, channels, listener, limit)
+    return await staggeredRace(servers.flat(), { headStart: HEAD_START_MS, clock, signal }, async (server, limit) => {
+      const open = (given: Database['options']) => NotifyLine.open(postgres, server, given, channels, listener, limit)
       try {
         return await open(options)
       } catch (error) {
@@ -328,7 +332,7 @@ export async function openLine(
     })
   } catch (error) {
     signal.throwIfAborted()
-    throw failureOf(error)
+    throw toDiscoveryError(error)
   }
 }
 
@@ -336,11 +340,11 @@ export async function openLine(
 const REFUSED_WITH_TLS = /^(28000|ECONNRESET|EPROTO|ERR_SSL|ERR_TLS)/
 
 /** Resolves a host to its IP addresses, each of which may be a different server. */
-async function addressesOf(place: DatabaseHost): Promise<DatabaseHost[]> {
-  if (place.path !== undefined || place.address !== undefined || isIP(place.host) !== 0) return [place]
+async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
+  if (server.path !== undefined || server.address !== undefined || isIP(server.host) !== 0) return [server]
   // If there are none, the connection attempt reports the error.
-  const found = await lookup(place.host, { all: true }).catch(() => [])
-  return found.length === 0 ? [place] : found.map(({ address }) => ({ ...place, address }))
+  const found = await lookup(server.host, { all: true }).catch(() => [])
+  return found.length === 0 ? [server] : found.map(({ address }) => ({ ...server, address }))
 }
 
 /**
@@ -348,13 +352,13 @@ async function addressesOf(place: DatabaseHost): Promise<DatabaseHost[]> {
  * drops. The other sends notifications.
  */
 export class NotifyLine {
-  readonly #place: DatabaseHost
+  readonly #server: DatabaseHost
   readonly #sockets = new Set<Socket>()
   #sql: Sql | undefined
   #state: 'opening' | 'open' | 'closed' = 'opening'
 
-  private constructor(place: DatabaseHost) {
-    this.#place = place
+  private constructor(server: DatabaseHost) {
+    this.#server = server
   }
 
   /**
@@ -364,26 +368,26 @@ export class NotifyLine {
    */
   static async open(
     postgres: (options: object) => Sql,
-    place: DatabaseHost,
+    server: DatabaseHost,
     options: Database['options'],
     channels: readonly string[],
     listener: LineListener,
     signal: AbortSignal,
   ): Promise<NotifyLine> {
     signal.throwIfAborted()
-    const line = new NotifyLine(place)
-    listenToAbort(signal, () => void line.close())
+    const client = new NotifyLine(server)
+    listenToAbort(signal, () => void client.close())
 
     try {
-      const sql = postgres(line.#options(options, listener))
-      line.#sql = sql
+      const sql = postgres(client.#options(options, listener))
+      client.#sql = sql
       const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
       await abortable(Promise.all(listening), signal)
-      line.#state = 'open'
-      return line
+      client.#state = 'open'
+      return client
     } catch (error) {
-      await line.close()
-      const { host, port } = place
+      await client.close()
+      const { host, port } = server
       // The package destroys the connection if the server is not a primary.
       if ((error as { code?: string }).code !== 'CONNECTION_DESTROYED') throw error
       throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is a standby, which supports neither LISTEN nor NOTIFY`)
@@ -395,7 +399,7 @@ export class NotifyLine {
     try {
       await (this.#sql as Sql).notify(channel, payload)
     } catch (error) {
-      throw failureOf(error)
+      throw toDiscoveryError(error)
     }
   }
 
@@ -411,7 +415,7 @@ export class NotifyLine {
   }
 
   #options(given: Database['options'], listener: LineListener): object {
-    const { host, port, path, password } = this.#place
+    const { host, port, path, password } = this.#server
     return {
       ...given,
       ...(password === undefined ? {} : { pass: password }),
@@ -456,7 +460,7 @@ export class NotifyLine {
   }
 
   #dial(): Socket {
-    const { host, port, address = host, path } = this.#place
+    const { host, port, address = host, path } = this.#server
     const socket = connect(path === undefined ? { host: address, port } : { path })
     // The package verifies the certificate against `host`, and uses both in its errors.
     return Object.assign(
@@ -470,14 +474,14 @@ export class NotifyLine {
  * Converts a driver error to a TsunagiError. The package attaches the query to its errors, including the channel name,
  * which may be the cookie. To avoid leaking it, the `cause` is a copy with only the message and code.
  */
-function failureOf(error: unknown): Error {
+function toDiscoveryError(error: unknown): Error {
   if (error instanceof TsunagiError) return error
   const { code, message, errors } = error as { code?: string; message?: string; errors?: readonly Error[] }
   // If several servers failed, there are several errors.
   const text =
     errors === undefined
       ? message || code || String(error)
-      : [...new Set(errors.map((one) => failureOf(one).message))].join('; ')
+      : [...new Set(errors.map((one) => toDiscoveryError(one).message))].join('; ')
   const cause = Object.assign(new Error(text), code === undefined ? {} : { code })
   return new TsunagiError('ERR_DISCOVERY', text, { cause })
 }
