@@ -35,10 +35,10 @@ type Callback<T> = (error: unknown, result?: T) => void
 type CreateSession = SessionStoreType['createSession']
 type SessionEntry = StoreEntry<string>
 
-/** A `request.session` as its request last loaded or saved it, to detect what that request has changed since. */
+/** A snapshot of `request.session` when it was last loaded or saved, used to detect changes made by the request. */
 interface Baseline {
   readonly cookie: CookieSettings
-  /** The entry that it was loaded from, unless it has been saved since. */
+  /** The store entry that the session was loaded from. Undefined once the session has been saved. */
   readonly entry?: SessionEntry
 }
 
@@ -113,8 +113,8 @@ export class TsunagiSessionStore extends SessionStore {
   }
 
   /**
-   * Extends the lifetime of a session. The stored data is kept, because another request may have changed it. So is the
-   * stored cookie, unless this request has changed it.
+   * Extends the lifetime of a session. The stored data is preserved, because another request may have changed it. The
+   * stored cookie is also preserved, unless this request changed it.
    */
   override touch(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
     const baseline = this.#baselines.get(session)
@@ -124,14 +124,14 @@ export class TsunagiSessionStore extends SessionStore {
       const { cookie } = session
 
       if (baseline !== undefined && isSameCookie(baseline.cookie, cookieSettings(session))) {
-        // The common case needs no round trip: any write that this node has missed has renewed the session anyway.
+        // The common case needs no round trip: any write that this node missed has already renewed the session.
         const entry = await find(sessions, key)
         return entry && replace(sessions, key, entry, renewed(entry, this.#ttl))
       }
 
       const touched = (entry: SessionEntry): EncodedSession => {
         const next = encodeSession({ ...JSON.parse(entry.value), cookie }, this.#ttl)
-        // Outside a request, nothing shows whether the cookie is newer than the stored one. Like Redis, keep it.
+        // Outside a request, we cannot tell which cookie is newer. Keep the stored cookie, as connect-redis does.
         return baseline === undefined ? { ...next, text: entry.value } : next
       }
       await this.#access.update(
@@ -180,7 +180,7 @@ export class TsunagiSessionStore extends SessionStore {
   #run<T>(done: Callback<T> | undefined, work: (sessions: Store) => Promise<T>): Promise<T> {
     const result = this.#open().then(({ store }) => work(store))
     if (done !== undefined) callbackify(() => result)(done as never)
-    // `request.session.destroy()` ignores the promise.
+    // Log the error, because `request.session.destroy()` ignores the promise.
     else result.catch((error) => this.#failed(error))
     return result
   }
@@ -203,7 +203,7 @@ function attempt<T>(compute: () => T): () => T {
   }
 }
 
-/** Also finds a session that a node with `keep: 'used'` has dropped from memory. */
+/** Returns a session's entry, reloading it if a node with `keep: 'used'` has evicted it from memory. */
 async function find(sessions: Store, key: string): Promise<SessionEntry | undefined> {
   await sessions.get(key)
   return sessions.entry<string>(key)

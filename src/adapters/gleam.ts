@@ -15,7 +15,7 @@ import {
   tuple,
 } from '../term/term.ts'
 
-// biome-ignore lint/suspicious/noExplicitAny: the constructors of custom types take anything
+// biome-ignore lint/suspicious/noExplicitAny: the constructors of custom types take any arguments
 type Class = new (...fields: any[]) => object
 
 type Kind = abstract new (...fields: never[]) => object
@@ -38,7 +38,7 @@ interface DictModule {
   new$(): object
 }
 
-/** A value of Gleam's `Subject`, or the name under which a process of a node is registered. */
+/** A Gleam `Subject`, or the registered name of a process on a node. */
 export type GleamSubject = Tuple | readonly unknown[] | NamedAddress
 
 const SUBJECT = atom('subject')
@@ -47,7 +47,7 @@ const UNDEFINED = atom('undefined')
 const DEFAULT_TIMEOUT = 5000
 
 /**
- * Returns a new `Subject` of Gleam for a process. What Gleam sends to it arrives there as `{Tag, Message}`.
+ * Creates a Gleam `Subject` for a process. The process receives messages sent to the subject as `{Tag, Message}`.
  *
  * @example
  * const prices = subject(self.pid) // Gleam: process.call(prices, 1000, Price("tea", _))
@@ -59,7 +59,7 @@ export function subject(pid: Pid): Tuple {
 }
 
 /**
- * Converts values between Gleam's JavaScript and Gleam's Erlang target, and talks to processes that Gleam runs there.
+ * Converts values between Gleam's JavaScript and Erlang targets, and communicates with Gleam processes on the BEAM.
  *
  * @example
  * const gleam = new Gleam(prelude, counter)
@@ -69,18 +69,19 @@ export class Gleam {
   readonly #prelude: GleamPrelude
   readonly #dict: DictModule | undefined
   readonly #atoms = new Map<unknown, Atom>()
-  /** By name and number of fields. Undefined if several modules have one. */
+  /** Constructors by name and arity. The value is undefined if several modules define the same constructor. */
   readonly #classes = new Map<string, Class | undefined>()
 
   /**
    * @param prelude `build/dev/javascript/prelude.mjs`
-   * @param modules those of the custom types that arrive, and `gleam/dict` if there are dictionaries
+   * @param modules the modules that define the custom types you receive, plus `gleam/dict` if you use dictionaries
    */
   constructor(prelude: GleamPrelude, ...modules: readonly object[]) {
     this.#prelude = prelude
     this.#dict = modules.find((it): it is DictModule => 'from_list' in it && 'to_list' in it && 'new$' in it)
     this.#add('Ok', prelude.Ok)
     this.#add('Error', prelude.Error)
+
     for (const [name, value] of modules.flatMap((it) => Object.entries(it))) {
       if (typeof value === 'function' && value.prototype instanceof prelude.CustomType) this.#add(name, value)
     }
@@ -95,23 +96,26 @@ export class Gleam {
   }
 
   /**
-   * Returns the term that a value has in Erlang.
+   * Converts a Gleam value to its Erlang representation.
    *
-   * @throws TypeError for functions and others that Gleam on Erlang has no value for
+   * @throws TypeError for functions and other values that have no representation on Gleam's Erlang target
    */
   toTerm(value: unknown): Term {
     if (value === undefined || value === null) return NIL
     if (typeof value === 'function' || typeof value === 'symbol') return refuse(value)
     if (typeof value !== 'object') return value as Term
+
     const { BitArray, CustomType, List, UtfCodepoint } = this.#prelude
     if (Array.isArray(value)) return tuple(...value.map((it) => this.toTerm(it)))
     if (isTermObject(value)) return value as Term
     if (value instanceof List) return Array.from(value as unknown as Iterable<unknown>, (it) => this.toTerm(it))
+
     if (value instanceof CustomType) {
       const tag = this.#atoms.get(value.constructor) ?? atom(erlangName(value.constructor.name))
       const fields = Object.values(value)
       return fields.length === 0 ? tag : tuple(tag, ...fields.map((it) => this.toTerm(it)))
     }
+
     if (value instanceof BitArray) return bitsOf(value as unknown as BitArrayFields)
     if (value instanceof UtfCodepoint) return (value as { value: number }).value
     if (this.#dict !== undefined && value instanceof this.#dict.new$().constructor) {
@@ -121,15 +125,16 @@ export class Gleam {
   }
 
   /**
-   * Returns the value that a term has in Gleam's JavaScript. Pids, references and atoms that are no custom type stay as
-   * they are.
+   * Converts an Erlang term to a value for Gleam's JavaScript target. Pids, references and atoms that do not match a
+   * custom type are returned unchanged.
    *
-   * @throws TypeError for a map without `gleam/dict`, and for a custom type that several modules have
+   * @throws TypeError for a map without `gleam/dict`, and for a custom type that several modules define
    */
   toGleam(term: Term): unknown {
     if (term === null || term === NIL) return undefined
     if (term === undefined) return this.toGleam(UNDEFINED)
     if (typeof term !== 'object') return term
+
     const { BitArray, toList } = this.#prelude
     if (isTuple(term)) {
       const [tag, ...fields] = term
@@ -137,12 +142,14 @@ export class Gleam {
       if (made !== undefined) return new made(...fields.map((it) => this.toGleam(it)))
       return Array.from(term, (it) => this.toGleam(it))
     }
+
     if (Array.isArray(term)) return toList(term.map((it) => this.toGleam(it)))
     if (isAtom(term)) {
       const made = this.#classOf(term, 0)
       if (made !== undefined) return new made()
       return term === UNDEFINED ? undefined : term
     }
+
     if (isBytes(term)) return new BitArray(term)
     if (term instanceof Bitstring) return new BitArray(term.bytes, term.bitLength)
     if (term instanceof Float) return term.value
@@ -150,9 +157,9 @@ export class Gleam {
   }
 
   /**
-   * Calls a process as `process.call` does, and returns its reply as a value of Gleam.
+   * Calls a process like `process.call`, and returns the reply as a Gleam value.
    *
-   * @param request returns the message for the subject that the reply goes to, like a constructor of Gleam:
+   * @param request builds the message from the reply subject. Usually a Gleam constructor, such as
    *   `Message$Get`
    * @throws CallError like `node.call`; TsunagiError `ERR_TIMEOUT`
    */
@@ -164,12 +171,14 @@ export class Gleam {
   ): Promise<unknown> {
     const { address, tag } = addressOf(to)
     const { timeout = DEFAULT_TIMEOUT } = options
+
     return new Promise((resolve, reject) => {
       node.spawn(async (self) => {
         try {
-          // The monitor is also what marks the reply.
+          // The monitor reference doubles as the reply tag.
           const monitor = self.monitor(address)
           self.send(address, tuple(tag, this.toTerm(request(tuple(SUBJECT, self.pid, monitor)))))
+
           const isAnswer = (it: Term): it is Tuple => isTuple(it) && (monitor.equals(it[0]) || monitor.equals(it[1]))
           const answer = await self.receive(isAnswer, { timeout })
           if (monitor.equals(answer[0])) resolve(this.toGleam(answer[1]))
@@ -191,19 +200,20 @@ export class Gleam {
     const key = `${tag.name}/${size}`
     const made = this.#classes.get(key)
     if (made === undefined && this.#classes.has(key)) {
-      throw new TypeError(`several of the modules have a constructor for ${key}: use a Gleam for each module`)
+      throw new TypeError(`several of the modules have a constructor for ${key}: use one Gleam instance per module`)
     }
     return made
   }
 
   #toDict(map: MapLike): unknown {
-    if (this.#dict === undefined) throw new TypeError('a map arrived: pass the module gleam/dict, too')
+    if (this.#dict === undefined)
+      throw new TypeError('cannot convert a map: pass the module gleam/dict to the constructor')
     const pairs = Array.from(entries(map), ([key, item]) => [this.toGleam(key), this.toGleam(item)])
     return this.#dict.from_list(this.#prelude.toList(pairs))
   }
 }
 
-/** `HTTPLink` is `h_t_t_p_link`. */
+/** Converts a constructor name to snake case as the Gleam compiler does: `HTTPLink` becomes `h_t_t_p_link`. */
 function erlangName(name: string): string {
   return name.replace(/(?!^)[A-Z]/g, '_$&').toLowerCase()
 }
@@ -233,7 +243,7 @@ function addressOf(to: GleamSubject): { address: Pid | NamedAddress; tag: Term }
   if ('name' in to) return { address: to, tag: atom(String(to.name)) }
   const [kind, pid, tag] = to as readonly Term[]
   if (kind === SUBJECT && pid instanceof Pid) return { address: pid, tag }
-  throw new TypeError('expected a subject with a pid. A named subject does not say its node: use { name, node }')
+  throw new TypeError('expected a subject with a pid. A named subject does not identify its node: use { name, node }')
 }
 
 function errorOf(address: Pid | NamedAddress, reason: Term): CallError {

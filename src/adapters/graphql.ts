@@ -12,14 +12,14 @@ const { PubSubEngine } = requireOptional<typeof import('graphql-subscriptions')>
   () => require('graphql-subscriptions'),
 )
 
-/** Options of {@link TsunagiPubSub}: those of `node.pubsub`, and its name. */
+/** Options for {@link TsunagiPubSub}: the `node.pubsub` options, plus `name`. */
 export interface TsunagiPubSubOptions extends PubSubOptions {
-  /** Nodes share what they publish under the same name. Default `'graphql'`. */
+  /** The name of the pub/sub. Nodes that use the same name share events. Default `'graphql'`. */
   readonly name?: string
 }
 
 /**
- * Publishes the events of GraphQL subscriptions on all nodes. A payload arrives as JSON represents it.
+ * Publishes GraphQL subscription events to all nodes. Payloads are serialized as JSON.
  *
  * @example
  * const pubsub = new TsunagiPubSub(node)
@@ -32,7 +32,7 @@ export class TsunagiPubSub extends PubSubEngine {
   /** A broker routes events only to known subscribers, whereas the mesh sends every event to every node. */
   readonly #hasBroker: boolean
   #lastId = 0
-  /** The last message with its payload, which all subscribers of this node share. */
+  /** The most recent delivery and its parsed payload, cached so that all local subscribers share one parse. */
   #last: { readonly delivery: Delivery; readonly payload: unknown } | undefined
 
   /**
@@ -55,7 +55,7 @@ export class TsunagiPubSub extends PubSubEngine {
     pubsub.broadcast(text(trigger), JSON.stringify(payload))
   }
 
-  /** Resolves when events that are published afterwards, on any node, reach the subscriber. */
+  /** Resolves once the subscription is active, so that it receives later events from any node. */
   async subscribe(trigger: string, onMessage: (payload: unknown) => void): Promise<number> {
     const { pubsub } = await this.#opened
     const id = ++this.#lastId

@@ -9,7 +9,7 @@ export function text(given: unknown): string {
   return String(given).toWellFormed()
 }
 
-/** Returns the key itself, or its hash if a store does not take it: if it is empty, contains U+0000, or is too long. */
+/** Returns the key, or its hash if the store would reject it because it is empty, contains U+0000 or is too long. */
 export function storeKey(values: Values, given: unknown): string {
   const key = text(given)
   try {

@@ -11,7 +11,7 @@ export type { ConsistentStoreOptions } from './ordered-access.ts'
 
 checkPackage('keyv', 'tsunagi/keyv')
 
-/** An entry as Keyv 6 gives it, with a time in `expires`, or as Keyv 5 does, with a duration in `ttl`. */
+/** An entry passed to `setMany`. Keyv 6 sets the `expires` timestamp, and Keyv 5 sets the `ttl` duration. */
 interface KeyvEntry {
   readonly key: string
   readonly value: unknown
@@ -19,13 +19,16 @@ interface KeyvEntry {
   readonly ttl?: number | undefined
 }
 
-/** Values arrive as they were written, whatever the options of the node are. */
+/** Term options that make values round-trip unchanged, regardless of the node's options. */
 const JSON_TERMS = { binaries: 'string', maps: 'object', floats: 'number', keys: 'strings' } as const
 
-/** Keyv 6 passes a timestamp, and other callers a duration. Values from here on (2001, or 31 years) are timestamps. */
+/**
+ * Keyv 6 passes a timestamp, and other callers pass a duration. Values at or above this threshold (the year 2001, or 31
+ * years) are treated as timestamps.
+ */
 const MIN_TIMESTAMP_MS = 1e12
 
-/** What Keyv 6 writes between a namespace and a key, if several Keyvs share the adapter. */
+/** The separator that Keyv 6 puts between a namespace and a key when several Keyv instances share the adapter. */
 const SEPARATOR = '::'
 
 /**
@@ -43,13 +46,13 @@ export class KeyvTsunagi extends EventEmitter {
   declare namespace: string | undefined
   readonly #open: ReturnType<typeof openStore>
   readonly #access: OrderedAccess
-  /** The namespace that was used last. */
+  /** The most recently used namespace. */
   #last: { readonly name: unknown; readonly values: Values } | undefined
-  /** Those of each Keyv 5 that has this adapter. */
+  /** The namespaces of the Keyv 5 instances that use this adapter. */
   readonly #namespacesOfKeyv5 = new Set<string | undefined>()
-  /** How many Keyv 6 have this adapter. */
+  /** The number of Keyv 6 instances that use this adapter. */
   #keyvs = 0
-  /** The namespace of the first Keyv 6, if others share the adapter. */
+  /** The namespace of the first Keyv 6 instance, saved when a second instance starts to share the adapter. */
   #first: string | undefined
 
   /**
@@ -65,8 +68,9 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   /**
-   * Keyv 5 reads this when it gets the adapter, to see whether it can iterate: it knows a list of dialects. Keyv 6
-   * never does. So this also tells which of them calls: version 5 expects one result of `deleteMany`, and some errors.
+   * Keyv 5 reads this property when it is given the adapter, and enables iteration only for known dialects. Keyv 6
+   * never reads it, so the read also identifies the caller as version 5, which expects a single result from
+   * `deleteMany` and expects some errors to be thrown.
    */
   get opts(): { readonly dialect: string } {
     this.#namespacesOfKeyv5.add(this.namespace)
@@ -74,9 +78,10 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   /**
-   * Keyv 6 reads this when it gets the adapter. If `set` takes the time at which a value expires, Keyv sets `namespace`
-   * and calls with bare keys. Nothing would tell two of them apart, so only the first one gets that answer. Without it,
-   * and without a namespace here, Keyv writes its own before each key.
+   * Keyv 6 reads this property when it is given the adapter. If `expires` is true, Keyv passes expiry timestamps to
+   * `set`, sets `namespace` on the adapter and passes unprefixed keys. Two such instances would be indistinguishable,
+   * so only the first gets `expires: true`. Later instances, which also find no `namespace` on the adapter, prefix each
+   * key with their own namespace.
    */
   get capabilities(): { readonly expires: boolean } {
     const expires = this.#keyvs++ === 0
@@ -87,10 +92,7 @@ export class KeyvTsunagi extends EventEmitter {
     return { expires }
   }
 
-  /**
-   * @param options `raw` also returns when the value expires. cache-manager needs that if it has the adapter without a
-   *   Keyv
-   */
+  /** @param options `raw` also returns the expiry time, which cache-manager needs when it uses the adapter directly */
   get(key: string, { raw = false }: { readonly raw?: boolean } = {}): Promise<unknown> {
     return this.#attempt('get', undefined, () =>
       this.#at('read', key, async (values, own) => {
@@ -116,14 +118,15 @@ export class KeyvTsunagi extends EventEmitter {
     return (await this.getMany(keys)).map((value) => value !== undefined)
   }
 
-  /** @param expiry milliseconds from now, or since 1970; none if it is 0 or missing */
+  /** @param expiry a duration or a Unix timestamp, in milliseconds. The value never expires if this is 0 or omitted */
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
     return this.#attempt('write', false, () =>
       this.#at('write', key, async (values, own) => {
         const time = milliseconds(expiry, 'ttl')
         const isTimestamp = time !== undefined && time >= MIN_TIMESTAMP_MS && (this.#keyvs > 0 || !this.#isKeyv5)
         const ttl = isTimestamp ? time - Date.now() : time
-        // Keyv gives a string, unless its serialization is off.
+
+        // Keyv passes a string unless serialization is disabled.
         const written = typeof value === 'string' ? value : JSON.parse(JSON.stringify(value))
         if (ttl !== undefined && ttl <= 0) await values.delete(own)
         else await values.put(own, written, { ttl })
@@ -147,36 +150,40 @@ export class KeyvTsunagi extends EventEmitter {
     return this.#isKeyv5 ? deleted.includes(true) : deleted
   }
 
-  /** Deletes the keys of the namespace, or those without one. */
+  /** Deletes all keys in the current namespace or, if no namespace is set, the keys outside any namespace. */
   async clear(): Promise<void> {
     const namespace = this.#bare
     await this.#attempt('write', 0, async () => {
       const { node, store } = await this.#open()
+
       if (this.#namespacesOfKeyv5.size > 1) {
         const names = [...this.#namespacesOfKeyv5].join(', ')
         node.logger.warn(
           { namespaces: names },
-          `keyv: clear() empties ${names}, because these caches share one KeyvTsunagi. Give each of them its own`,
+          `keyv: clear() empties ${names}, because these caches share one KeyvTsunagi. Use one adapter per cache`,
         )
       }
+
       await this.#access.beforeScan(store)
       return await this.#in(store, namespace).clear()
     })
   }
 
-  /** @param namespace given by a Keyv 6 that shares the adapter, and by Keyv 5 */
+  /** @param namespace passed by Keyv 5, and by Keyv 6 instances that share the adapter */
   async *iterator(namespace?: string): AsyncGenerator<[string, unknown], void> {
     const isPrefix = namespace !== undefined && !this.#isKeyv5
     const name = isPrefix ? namespace : this.#bare
+
     const values = await this.#attempt('getMany', undefined, async () => {
       const { store } = await this.#open()
       await this.#access.beforeScan(store)
       return this.#in(store, name)
     })
     if (values === undefined) return
+
     for (const key of values.keys()) {
       const value = await this.#attempt('getMany', undefined, () => values.get(key))
-      // It was deleted in the meantime.
+      // Skip keys that were deleted during the iteration.
       if (value !== undefined) yield [isPrefix ? `${namespace}${SEPARATOR}${key}` : key, value]
     }
   }
@@ -214,8 +221,8 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   /**
-   * @param kind Keyv 5 catches the errors of writes and of `get`, and throws them again with `throwOnErrors`. Only
-   *   those of writes it also emits
+   * @param kind Keyv 5 catches errors from writes and from `get`, and rethrows them if `throwOnErrors` is set. It emits
+   * `error` only for writes, so the adapter emits it for reads
    */
   async #attempt<T>(kind: 'get' | 'getMany' | 'write', otherwise: T, work: () => Promise<T>): Promise<T> {
     try {

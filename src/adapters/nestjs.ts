@@ -21,28 +21,28 @@ const { BaseRpcContext, ClientProxy, Server } = requireOptional<typeof import('@
   () => require('@nestjs/microservices'),
 )
 
-/** Options of {@link TsunagiClient}, which also takes the promise of a node. */
+/** Options for {@link TsunagiClient}. The client also accepts a promise of a node. */
 export interface TsunagiClientOptions<Node = TsunagiNode> {
   /** Returned by `startNode`, with or without `await`. */
   readonly node: Node
-  /** Clients reach the servers with the same name. Default `'nestjs'`. */
+  /** Clients send only to servers with the same name. Default `'nestjs'`. */
   readonly name?: string
   readonly serializer?: Serializer
   readonly deserializer?: Deserializer
 }
 
-/** Options of {@link TsunagiServer}, which also takes the promise of a node. */
+/** Options for {@link TsunagiServer}. The server also accepts a promise of a node. */
 export interface TsunagiServerOptions<Node = TsunagiNode> extends TsunagiClientOptions<Node> {
-  /** Whether `close` waits for the handlers that are running. Needs Nest 12. Default false. */
+  /** Whether `close` waits for in-flight handlers. Requires Nest 12. Default false. */
   readonly gracefulShutdown?: boolean
-  /** How long it waits for them, in milliseconds. Default 10,000. */
+  /** How long `close` waits for in-flight handlers, in milliseconds. Default 10,000. */
   readonly gracePeriod?: number
 }
 
-/** For handlers that only serve {@link TsunagiServer}: `@MessagePattern('sum', TSUNAGI)`. */
+/** Transport ID that restricts a handler to {@link TsunagiServer}: `@MessagePattern('sum', TSUNAGI)`. */
 export const TSUNAGI: unique symbol = Symbol.for('tsunagi')
 
-/** The events of a node, as `on` takes them. */
+/** The listener signatures for node events, as accepted by `on`. */
 type NodeListeners = { [K in keyof LocalNodeEvents]: (...args: LocalNodeEvents[K]) => void }
 
 /** The process that sends and receives for a client or a server. */
@@ -51,28 +51,28 @@ interface Running {
   readonly process: Process
 }
 
-/** What a client sends: itself, the pattern, and the packet as JSON. It gets its replies as JSON, too. */
+/** A client's message: its pid, the pattern and the JSON-encoded packet. Replies are also JSON-encoded. */
 type Message = Term & readonly [client: Pid, pattern: string, packet: string]
 
-/** What handlers get from `@Ctx()`. */
+/** The context that `@Ctx()` injects into handlers. */
 export class TsunagiContext extends BaseRpcContext<[pattern: string, node: string, metadata: unknown]> {
   getPattern(): string {
     return this.args[0]
   }
 
-  /** Returns the name of the node that has sent the message. */
+  /** Returns the name of the node that sent the message. */
   getNode(): string {
     return this.args[1]
   }
 
-  /** Returns what the client's `setOnDispatchHook` has added to the message. Needs Nest 12. */
+  /** Returns the metadata that the client's `setOnDispatchHook` added to the message. Requires Nest 12. */
   getMetadata(): unknown {
     return this.args[2]
   }
 }
 
 /**
- * Receives the messages for a Nest microservice. One node handles a request, and all nodes handle an event.
+ * A transport for Nest microservices. Each request is handled by one node, and each event by all nodes.
  *
  * @example
  * app.connectMicroservice({ strategy: new TsunagiServer({ node }) })
@@ -98,6 +98,7 @@ export class TsunagiServer extends Server<NodeListeners> {
       const node = await this.#started
       const process = await receive(node, this._status$, (message) => this.#handle(node, message as Message))
       this.#running = { node, process }
+
       for (const pattern of this.messageHandlers.keys()) {
         node.pg().join(groupOf(pattern, this.#options.name), process)
       }
@@ -112,18 +113,19 @@ export class TsunagiServer extends Server<NodeListeners> {
     const running = this.#running
     this.#running = undefined
     if (running === undefined || running.node.closed) return
+
     const { node, process } = running
     for (const pattern of this.messageHandlers.keys()) node.pg().leave(groupOf(pattern, name), process)
     if (gracefulShutdown) await this.waitForHandlersInFlight?.(gracePeriod)
     node.exit(process.pid, SHUTDOWN)
   }
 
-  /** Listens to an event of the node, such as `nodeup`. */
+  /** Adds a listener for a node event, such as `nodeup`. */
   override on<K extends keyof NodeListeners>(event: K, listener: NodeListeners[K]): void {
     void onNode(this.#options.node, (node) => node.on(event, listener as never))
   }
 
-  /** Returns the node as it was given, which can be its promise. */
+  /** Returns the `node` option as it was passed, which may be a promise. */
   override unwrap<T = TsunagiNode>(): T {
     return this.#options.node as T
   }
@@ -132,24 +134,27 @@ export class TsunagiServer extends Server<NodeListeners> {
     const packet: Partial<IncomingRequest> & ReadPacket = await this.deserializer.deserialize(JSON.parse(text), {
       channel: pattern,
     })
+
     const context = new TsunagiContext([pattern, client.node, packet.metadata])
     const { id } = packet
     if (id === undefined) return this.handleEvent(pattern, packet, context)
+
     const reply = (response: WritePacket): boolean =>
       node.send(client, JSON.stringify(this.serializer.serialize({ ...response, id })))
     const respond = async (response: WritePacket): Promise<void> => {
       try {
         if (!reply(response)) await node.drained(client.node)
       } catch (err) {
-        // A result that JSON cannot represent, for example. Nest 11 would let the client wait.
+        // For example, the result cannot be serialized as JSON. Nest 11 would leave the client waiting.
         logFailure(node, err, `the reply to ${pattern} could not be sent`)
         reply({ err: { status: 'error', message: 'Internal server error' }, isDisposed: true })
       }
     }
+
     const handler = this.getHandlerByPattern(pattern)
     if (handler === null) return respond({ err: `there is no handler for ${pattern}`, isDisposed: true })
     const handle = async () => this.transformToObservable(await handler(packet.data, context))
-    // Nest 11 does not have it.
+    // Nest 11 has no `handleRequest`.
     if (this.handleRequest === undefined) this.send(await handle(), respond)
     else this.handleRequest(context, handle, respond)
   }
@@ -169,7 +174,7 @@ interface Request {
  */
 export class TsunagiClient extends ClientProxy<NodeListeners> {
   readonly #options: TsunagiClientOptions<TsunagiNode | Promise<TsunagiNode>>
-  /** Requests that wait for their last reply, by ID. */
+  /** Pending requests by ID. A request stays pending until its final reply. */
   readonly #requests = new Map<string, Request>()
   /** The keys of the servers that `#process` monitors. */
   readonly #monitored = new Set<string>()
@@ -199,12 +204,12 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     this.#fail(() => true, new TsunagiError('ERR_CLOSED', 'the client was closed'))
   }
 
-  /** Listens to an event of the node, such as `nodeup`. */
+  /** Adds a listener for a node event, such as `nodeup`. */
   override on<K extends keyof NodeListeners>(event: K, listener: NodeListeners[K]): void {
     void onNode(this.#options.node, (node) => node.on(event, listener as never))
   }
 
-  /** Returns the node as it was given, which can be its promise. */
+  /** Returns the `node` option as it was passed, which may be a promise. */
   override unwrap<T = TsunagiNode>(): T {
     return this.#options.node as T
   }
@@ -217,9 +222,10 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
       if (server === undefined) {
         throw new TsunagiError('ERR_NOPROC', `no node handles the pattern ${this.normalizePattern(packet.pattern)}`)
       }
+
       this.#requests.set(id, { server, callback })
       this.#monitor(server)
-      // As with Redis, all microservices of a process that have the handler reply.
+      // As with the Redis transport, every microservice on the chosen node that handles the pattern replies.
       for (const other of servers) if (other.node === server.node) send(other)
     } catch (err) {
       this.#requests.delete(id)
@@ -238,10 +244,12 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     } catch (error) {
       errors.push(error)
     }
-    // Nest subscribes to the result a little later, and would miss one that is there already.
+
+    // Nest subscribes to the result asynchronously, and would miss a result that is already available.
     await yieldToEventLoop()
     if (errors.length === 0) return undefined as never
-    // Most programs ignore the result.
+
+    // Log the error, because most applications ignore the result.
     logFailure(await this.#started, errors[0], 'an event could not be sent')
     throw errors[0]
   }
@@ -249,7 +257,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   async #connect(): Promise<void> {
     const node = await this.#started
     this.#running = { node, process: await receive(node, this._status$, (message) => this.#receive(message)) }
-    // Opened first, so that the groups of the other nodes are known after the next line.
+    // Open `pg` first, so that remote group memberships are known once discovery completes.
     node.pg()
     await node.discovered()
   }
@@ -275,10 +283,11 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
       this.#requests.get(id)?.callback({ err, response, isDisposed: isDisposed || Boolean(err) })
       return
     }
+
     // {'DOWN', Ref, process, Pid, Reason}
     const server = (message as Tuple)[3] as Pid
     this.#monitored.delete(server.key)
-    const error = new TsunagiError('ERR_NOCONNECTION', `the microservice on ${server.node} ended before it replied`)
+    const error = new TsunagiError('ERR_NOCONNECTION', `the microservice on ${server.node} stopped before it replied`)
     this.#fail((request) => request.server.equals(server), error)
   }
 
@@ -301,7 +310,7 @@ function logFailure(node: TsunagiNode, err: unknown, what: string): void {
   node.logger.error({ err }, `nestjs: ${what}: ${messageOf(err)}`)
 }
 
-/** Starts a process that handles messages until it is ended, or its node closes. */
+/** Spawns a process that handles messages until it is stopped or its node closes. */
 function receive(
   node: TsunagiNode,
   status: { next(status: string): void },

@@ -6,18 +6,18 @@ import { openStore } from './open-store.ts'
 
 checkPackage('node-cron', 'tsunagi/node-cron')
 
-/** Decides for node-cron whether this process runs a task. */
+/** Tells node-cron whether this process should run a task. */
 export interface TsunagiRunCoordinator {
-  /** @param lease milliseconds for which no other node can run it */
+  /** @param lease how long other nodes are locked out of this run, in milliseconds */
   shouldRun(run: string, lease: number): Promise<boolean>
 }
 
 /**
- * Runs each task of node-cron that is `distributed` on one node of the cluster. If the store has no loader or no
- * majority, node-cron logs the error and skips the run.
+ * Runs each `distributed` node-cron task on one node of the cluster. If the store has no loader or no majority,
+ * node-cron logs the error and skips the run.
  *
  * @param node returned by `startNode`, with or without `await`
- * @param options those of `node.store`; `name` is `node-cron` by default
+ * @param options the `node.store` options; `name` is `node-cron` by default
  * @throws like `node.store`
  * @example
  * setRunCoordinator(createRunCoordinator(node))

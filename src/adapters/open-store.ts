@@ -3,25 +3,26 @@ import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
 
 /**
- * The option `lag` for stores that count the requests of clients: the loader counts exactly, and the other nodes need
- * the number only when the client comes to them.
+ * The `lag` option for rate limiter stores. The loader's count is always exact, and another node needs the count only
+ * when the client sends a request to that node.
  */
 export const LIMIT_LAG = 10
 
-/** The store of an adapter, and its node. */
+/** An adapter's store and the node that it belongs to. */
 export interface OpenStore {
   readonly node: TsunagiNode
   readonly store: Store
 }
 
 /**
- * Opens the store of an adapter. The returned function resolves when the node has the values of the others. If that
- * takes longer than `store.ready` waits, it rejects: from then on at once, until the node has them.
+ * Opens an adapter's store. The returned function resolves once the node has synced with its peers. If `store.ready`
+ * times out, the function rejects, and later calls reject immediately until the sync completes.
  *
  * @throws like `node.store`
  */
 export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions): () => Promise<OpenStore> {
   const opened = onNode(given, (node) => ({ node, store: node.store(options) }))
+
   let ready = opened.then(async (it) => {
     await it.node.discovered()
     try {
@@ -37,7 +38,8 @@ export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: St
     }
     return it
   })
-  // The calls say why.
+
+  // Each adapter call reports this rejection, so avoid an unhandled rejection here.
   ready.catch(() => {})
   return () => ready
 }

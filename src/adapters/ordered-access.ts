@@ -25,8 +25,9 @@ interface Lock {
  * Gives an adapter the ordering of a Redis connection: a read sees all earlier writes, and none that this process
  * started after it.
  *
- * The first half is `store.catchUp()`. Because that takes time, a later write could overtake the read, and
- * `Promise.all([get(key), delete(key)])` would find nothing. So a write waits for the pending reads of its key.
+ * `store.catchUp()` provides the first guarantee. Because catching up takes time, a later write could overtake the
+ * read, and `Promise.all([get(key), delete(key)])` would find nothing. A write therefore waits for pending reads of the
+ * same key.
  */
 export class OrderedAccess {
   readonly #isConsistent: boolean
@@ -50,7 +51,7 @@ export class OrderedAccess {
     }
   }
 
-  /** Calls `write` after the earlier operations on the key. Later ones do not wait for its acknowledgement. */
+  /** Calls `write` after earlier operations on the key. Later operations do not wait for its acknowledgment. */
   async write<T>(key: string, write: () => Promise<T>): Promise<T> {
     if (!this.#locks.has(key)) return write()
 

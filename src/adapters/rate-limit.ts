@@ -7,23 +7,23 @@ import { LIMIT_LAG, openStore } from './open-store.ts'
 
 checkPackage('express-rate-limit', 'tsunagi/rate-limit')
 
-/** Options of {@link TsunagiRateLimitStore}: those of `node.store`, and `prefix`. */
+/** Options for {@link TsunagiRateLimitStore}: the `node.store` options, plus `prefix`. */
 export interface TsunagiRateLimitOptions extends StoreOptions {
-  /** Separates the counters of several rate limiters. Each needs its own. Default `'rl:'`. */
+  /** Key prefix. Each rate limiter needs a unique prefix to keep its counters separate. Default `'rl:'`. */
   readonly prefix?: string
 }
 
-/** The hits of one client, and when they are forgotten. */
+/** A client's hit count, and the time when the count resets. */
 export interface RateLimitHits {
   readonly totalHits: number
   readonly resetTime: Date | undefined
 }
 
 /**
- * Counts the requests of express-rate-limit over all nodes. A window begins with the first request of a client.
+ * An express-rate-limit store that counts requests across all nodes. A window starts with a client's first request.
  *
- * While there is no loader or no majority, each request fails, unless the rate limiter has the option
- * `passOnStoreError`.
+ * While the store has no loader or no majority, every request fails unless the rate limiter's `passOnStoreError` option
+ * is set.
  *
  * @example
  * app.use(rateLimit({ windowMs: 60_000, limit: 100, store: new TsunagiRateLimitStore(node) }))
@@ -62,21 +62,22 @@ export class TsunagiRateLimitStore {
   }
 
   /**
-   * Takes a hit back, unless there is none: the window of a slow request can be over. express-rate-limit does not wait
-   * for it, so a failure is logged instead of thrown.
+   * Decrements the hit count, unless it is already zero because the window expired during a slow request.
+   * express-rate-limit does not await this call, so failures are logged instead of thrown.
    */
   async decrement(client: string): Promise<void> {
     const opened = await this.#of(client).catch(() => undefined)
-    // Nothing was counted either.
+    // If the store failed to open, the hit was never counted.
     if (opened === undefined) return
+
     const { node, hits, key } = opened
     if (!hits.peek(key)) return
     try {
       const left = await hits.increment(key, -1, { ttl: this.#window })
-      // Others have taken the last hit back at the same time.
+      // A concurrent request already decremented the counter to zero, so undo this decrement.
       if (left < 0) await hits.increment(key, 1, { ttl: this.#window })
     } catch (err) {
-      node.logger.warn({ err, client }, 'rate limit: a request could not be uncounted')
+      node.logger.warn({ err, client }, 'rate limit: failed to decrement the hit count')
     }
   }
 
@@ -87,7 +88,7 @@ export class TsunagiRateLimitStore {
 
   async resetAll(): Promise<void> {
     const hits = this.#hits((await this.#open()).store)
-    // Otherwise the counters that have not reached this node yet would survive.
+    // Catch up first, or counters that have not been replicated to this node yet would survive.
     await hits.catchUp()
     await hits.clear()
   }

@@ -14,11 +14,11 @@ const { RateLimiterRedis, RateLimiterRes } = requireOptional<typeof import('rate
   'tsunagi/rate-limiter-flexible',
   () => require('rate-limiter-flexible'),
 )
-/** What all its limiters with a store extend. The package declares it, and does not export it. */
+/** The base class of the package's store-backed limiters. The package declares its type but does not export it. */
 const RateLimiterStore: typeof import('rate-limiter-flexible').RateLimiterStoreAbstract =
   Object.getPrototypeOf(RateLimiterRedis)
 
-/** Options of {@link RateLimiterTsunagi}: those of all limiters of rate-limiter-flexible, and `store`. */
+/** Options for {@link RateLimiterTsunagi}: the common rate-limiter-flexible options, plus `store`. */
 export interface RateLimiterTsunagiOptions
   extends Omit<ConstructorParameters<typeof RateLimiterStore>[0], 'storeClient'> {
   /** Returned by `startNode`, with or without `await`. */
@@ -27,17 +27,14 @@ export interface RateLimiterTsunagiOptions
   readonly store?: StoreOptions
 }
 
-/** The points of a key, and the milliseconds until they are forgotten; -1: never. */
+/** A key's consumed points, and the milliseconds until they expire (-1 if they never do). */
 type Consumed = readonly [points: number, left: number]
 
-/**
- * A century in milliseconds, for keys that never expire. Without a lifetime, a counter would get that of the next
- * increment.
- */
+/** A century, used for keys that never expire. A counter without a TTL would inherit the TTL of the next increment. */
 const ENDLESS = 3.2e12
 
 /**
- * A limiter of rate-limiter-flexible that counts over all nodes.
+ * A rate-limiter-flexible limiter that counts across all nodes.
  *
  * @example
  * const limiter = new RateLimiterTsunagi({ storeClient: node, points: 5, duration: 60 })
@@ -92,7 +89,7 @@ function keyIn(store: Store, given: unknown): string {
   return storeKey(store, given ?? '')
 }
 
-/** @param ttl for a counter that has expired since */
+/** @param ttl the fallback for a counter that has already expired */
 function leftOf(expiresAt: number | undefined, ttl = 0): number {
   const left = expiresAt === undefined ? ttl : remainingMs(expiresAt)
   return left > ENDLESS / 2 ? -1 : left

@@ -11,12 +11,12 @@ const MAX_AGE_DRIFT_MS = 1000
 
 export type CookieSettings = Readonly<Record<string, unknown>>
 
-/** A session as it is written. */
+/** A session serialized for the store. */
 export interface EncodedSession {
   readonly text: string
   /** The time until the cookie expires. If it is not positive, the session is deleted. */
   readonly lifetimeMs: number
-  /** How much longer the entry lives, so that requests within that time need not extend it. */
+  /** Extra lifetime for the entry, so that requests within this period do not have to extend it. */
   readonly graceMs: number
 }
 
@@ -47,7 +47,7 @@ export function decodeSession({ value, expiresAt }: StoreEntry<string>): Session
   return session
 }
 
-/** The stored session, with the stored cookie's full lifetime. */
+/** Returns the stored session with its lifetime reset to the stored cookie's full max age. */
 export function renewed({ value }: StoreEntry<string>, defaultLifetimeMs: number): EncodedSession {
   const { cookie }: Partial<SessionData> = JSON.parse(value)
   const lifetimeMs = cookie?.originalMaxAge ?? defaultLifetimeMs
@@ -59,7 +59,7 @@ export function cookieSettings({ cookie }: SessionData): CookieSettings {
   return JSON.parse(JSON.stringify(cookie))
 }
 
-/** Whether two cookies differ in nothing but their time of expiry. */
+/** Whether two cookies are equal apart from their expiry time. */
 export function isSameCookie(a: CookieSettings, b: CookieSettings): boolean {
   return Object.keys({ ...a, ...b }).every((name) => {
     const [first, second] = [a[name], b[name]]

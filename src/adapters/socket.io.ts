@@ -38,20 +38,20 @@ export interface TsunagiAdapterOptions extends ClusterAdapterOptions {
   readonly engine?: EngineFactory
 }
 
-/** How payloads are sent, whatever the options of the node: as JSON would, and with any text as a key. */
+/** Term options that make payloads behave like JSON, with arbitrary string keys, regardless of the node's options. */
 const TERMS = { keys: 'strings', maps: 'object', binaries: 'auto', floats: 'number' } as const
 
-/** Characters of JSON that leave together at most, unless a single message has more. */
+/** A batch is flushed as soon as its JSON exceeds this many characters. */
 const TOGETHER = 16_384
 
-/** How long a server that starts holds back its messages until it knows the other servers, in milliseconds. */
+/** How long a starting server buffers its messages while it discovers the other servers. */
 const FIRST_CONTACT = 2_000
 
 /**
  * Connects the Socket.IO servers of all nodes of a cluster, so that rooms, broadcasts and `fetchSockets` span them.
  *
- * @param node returned by `startNode`, with or without `await`. Until it has started, the clients of this server get
- *   events at once, and other servers get them later
+ * @param node returned by `startNode`, with or without `await`. While the node is starting, local clients receive
+ * events immediately, and messages to other servers are buffered
  * @throws OptionError
  * @example
  * io.adapter(createAdapter(node))
@@ -73,7 +73,7 @@ function checkArguments(node: unknown, options: TsunagiAdapterOptions): void {
   knownOnly(options, ['name', 'engine', 'heartbeatInterval', 'heartbeatTimeout'])
 }
 
-/** The event by which a server asks the others for a session that it does not have. */
+/** The server-side event that requests a session from the other servers. */
 const RESTORE = 'tsunagi:restore'
 
 /** The timers of Socket.IO's adapter. */
@@ -89,7 +89,7 @@ interface Operation {
   readonly close?: boolean
 }
 
-/** How an adapter reaches the others. */
+/** The node, pub/sub and subscriptions through which an adapter reaches its peers. */
 interface Connection {
   readonly node: TsunagiNode
   readonly pubsub: PubSub
@@ -101,23 +101,23 @@ interface Connection {
 export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** Undefined until the node has started. */
   #connection: Connection | undefined
-  /** What waits for that. Undefined if the node did not start. */
+  /** Messages buffered until the node has started. Undefined if the node failed to start. */
   #unsent: Term[] | undefined = []
   /** The node of each other server, by the server's ID. */
   readonly #servers = new Map<string, string>()
   readonly #recovery: ClientRecovery | undefined
-  /** The messages of this turn of the event loop, as JSON. One broadcast for all of them costs much less than many. */
+  /** The current batch of JSON messages. One broadcast per batch is much cheaper than one per message. */
   #outgoing = ''
-  /** Resolves when broadcasts reach all nodes. Undefined after that. */
+  /** Resolves once broadcasts reach all nodes, and is then reset to undefined. */
   #connecting: Promise<void> | undefined
-  /** Whether messages wait for that. The mesh keeps the first ones itself, for the nodes that it finds. */
+  /** Whether to buffer messages until `#connecting` resolves. The mesh engine buffers early messages itself. */
   readonly #holdsFirst: boolean
   /** Resolves when the servers of all nodes are known. Rejects if the node did not start. */
   readonly #acquainted: Promise<void>
   #isInitialized = false
-  /** Why the event that is being emitted cannot be sent. */
+  /** The serialization error for the event that is currently being emitted. */
   #refusal: { readonly error: unknown } | undefined
-  /** The problems that were logged. Each is logged once. */
+  /** Errors that were already logged, so that each is logged only once. */
   readonly #logged = new Set<string>()
 
   /** @throws OptionError */
@@ -128,27 +128,30 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       heartbeatInterval: duration(heartbeatInterval, 'heartbeatInterval'),
       heartbeatTimeout: duration(heartbeatTimeout, 'heartbeatTimeout'),
     })
+
     const { connectionStateRecovery } = this.nsp.server.opts
     if (connectionStateRecovery) {
       this.#recovery = new ClientRecovery(this.uid, connectionStateRecovery)
       this.nsp.on(RESTORE, this.#answerRestore)
     }
+
     const opened = onNode(node, (node) =>
       this.#open(node, node.pubsub(name, { ...TERMS, ...(engine !== undefined && { engine }) })),
     )
     const connecting = this.#connect(opened)
     this.#connecting = connecting
     this.#holdsFirst = engine !== undefined
-    // Nodes answer in order: what they send to a new server comes before their count.
+
+    // Nodes reply in order, so their heartbeats to a new server arrive before their reply to `count`.
     this.#acquainted = opened.then(({ pubsub }) =>
       connecting.then(() => pubsub.count(namespace.name, { timeout: FIRST_CONTACT })).then(noop, noop),
     )
     this.#acquainted.catch(noop)
-    // Socket.IO calls it only since 4.8.2.
+    // Socket.IO versions before 4.8.2 do not call `init`.
     queueMicrotask(() => this.init())
   }
 
-  /** Introduces this server to the others. */
+  /** Announces this server to its peers. */
   override init(): void {
     if (this.#isInitialized) return
     this.#isInitialized = true
@@ -159,15 +162,16 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     cleanupTimer?.unref()
   }
 
-  /** @throws the error that Socket.IO throws without other servers, if JSON cannot represent the event */
+  /** @throws the same error as a standalone Socket.IO server if the event cannot be serialized as JSON */
   override broadcast(packet: unknown, opts: BroadcastOptions): Promise<void> {
     this.#refusal = undefined
     const done = super.broadcast(packet, this.#sendToOthers(MessageType.BROADCAST, opts, { packet } as Operation))
     const refusal = this.#refusal as { readonly error: unknown } | undefined
     // Socket.IO ignores the promise.
     if (refusal === undefined) return done.catch((error) => this.#failed(error))
+
     done.catch(noop)
-    // Another parser may know more than JSON. Then the clients of this server get the event.
+    // A custom parser may support non-JSON values, so local clients still get the event.
     if (this.nsp.server.opts.parser !== undefined) return done
     throw refusal.error
   }
@@ -223,12 +227,13 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     await super.serverSideEmit(packet)
   }
 
-  /** Leaves the pub/sub, after everything that was sent before. */
+  /** Flushes pending messages and unsubscribes from the pub/sub. */
   override async close(): Promise<void> {
     if (this.#connecting !== undefined) await this.#connecting
     super.close()
     this.#flush()
     this.nsp.off(RESTORE, this.#answerRestore)
+
     if (this.#connection === undefined) return
     const { pubsub, messages, responses } = this.#connection
     messages.close()
@@ -236,7 +241,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     pubsub.off('nodeup', this.#greet).off('nodedown', this.#nodeDown).off('leaving', this.#flush)
   }
 
-  /** Keeps what a client needs to continue on any server. */
+  /** Replicates the session, so that the client can resume on any server. */
   override persistSession(data: SavedSession): void {
     this.publish({ type: SESSION, data } as never)
   }
@@ -245,13 +250,17 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     const restored = this.#recovery?.restore(pid, offset) ?? (await this.#askRestore(pid, offset))
     // Null makes Socket.IO start a new session, although the type does not say so.
     if (restored === undefined) return null as unknown as Session
+
     const { session, missed } = restored
-    // Only with the last event has the client all that the server knows.
+    // Only the last event carries the new offset, because only then has the client caught up.
     const missedPackets = missed.map((data, i) => [...data, i === missed.length - 1 ? restored.offset : offset])
     return { ...session, missedPackets }
   }
 
-  /** This server has started after the client disconnected, or after an event that it missed. Another may know more. */
+  /**
+   * Asks the other servers for a session. This is needed if this server started after the client disconnected, or after
+   * an event that the client missed.
+   */
   async #askRestore(pid: string, offset: string): Promise<Restored | undefined> {
     const answers = await new Promise<(Restored | null)[]>((resolve) => {
       void this.serverSideEmit([
@@ -261,9 +270,10 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
         (_error: unknown, answers: (Restored | null)[]) => resolve(answers),
       ])
     })
+
     const known = answers.find((answer) => answer !== null)
     if (known === undefined) return undefined
-    // What was emitted since the other server has answered.
+    // Add the events that were emitted after the other server replied.
     const since = this.#recovery?.restore(pid, known.offset, known.session)
     return since === undefined ? undefined : { ...since, missed: [...known.missed, ...since.missed] }
   }
@@ -289,7 +299,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     return this.#holdsFirst && this.#connecting !== undefined
   }
 
-  /** A message that is kept must be a copy, because the application may modify the payload afterwards. */
+  /** Copies a message before it is buffered, because the application may modify the payload afterwards. */
   #copy(message: Message): Message {
     return fromTerm(this.#term(message))
   }
@@ -310,7 +320,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     return offset
   }
 
-  /** Sends a message together with the others of this turn. */
+  /** Adds a message to the current batch, which is flushed in a microtask. */
   #collect(json: string): void {
     if (this.#outgoing === '') {
       this.#outgoing = json
@@ -363,10 +373,11 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       await node.discovered(limit).catch(noop)
       await pubsub.ready({ nodes: 0, ...limit }).catch(noop)
     } catch {
-      // This server is alone, and `onNode` has logged why.
+      // The node failed to start, and `onNode` has logged the error. This server runs standalone.
       this.#unsent = undefined
     }
-    // Messages that have waited for this are sent before later ones.
+
+    // Yield first, so that buffered messages are sent before newer ones.
     void yieldToEventLoop().then(() => {
       this.#connecting = undefined
     })
@@ -384,7 +395,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       case SESSION:
         return
       case MessageType.INITIAL_HEARTBEAT:
-        // Socket.IO would answer to all servers.
+        // Reply only to the sender's node. Socket.IO would reply to all servers.
         this.#greet(node)
         return this.onMessage({ ...message, type: MessageType.HEARTBEAT })
       case MessageType.ADAPTER_CLOSE:
@@ -395,7 +406,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     }
   }
 
-  /** Tells the servers of a node that this one exists. */
+  /** Announces this server to the servers on a node. */
   readonly #greet = (node: string): void => {
     const heartbeat: Message = { type: MessageType.HEARTBEAT, uid: this.uid, nsp: this.nsp.name }
     this.#recovery?.note(heartbeat)
@@ -414,14 +425,14 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       return toTerm(message)
     } catch (error) {
       if (message.type !== MessageType.BROADCAST) {
-        return jsonTerm(sendable(message, (reason) => this.#failed(reason, 'is sent without a part')))
+        return jsonTerm(sendable(message, (reason) => this.#failed(reason, 'was sent with a value omitted')))
       }
       this.#refusal = { error }
       throw error
     }
   }
 
-  /** Logs what Socket.IO only says with `DEBUG=socket.io-adapter`. */
+  /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */
   #failed(err: unknown, what = 'cannot be sent'): void {
     const namespace = this.nsp.name
     const text = `socket.io: a message of ${namespace} ${what}: ${messageOf(err)}`

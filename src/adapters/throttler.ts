@@ -13,7 +13,7 @@ checkPackage('@nestjs/throttler', 'tsunagi/throttler')
  */
 const BLOCKED_OFFSET = 2 ** 40
 
-/** The requests of one client. Times are in seconds. */
+/** A client's throttling state. Times are in seconds. */
 export interface ThrottledRequests {
   readonly totalHits: number
   readonly timeToExpire: number
@@ -22,8 +22,8 @@ export interface ThrottledRequests {
 }
 
 /**
- * Counts the requests of Nest's throttler over all nodes. A window begins with the first request of a client. Requests
- * of a client that is blocked are not counted, so they cost no write.
+ * Storage for Nest's throttler that counts requests across all nodes. A window starts with a client's first request.
+ * Requests from a blocked client are not counted, so they cause no writes.
  *
  * @example
  * ThrottlerModule.forRoot({ throttlers: [{ ttl: 60_000, limit: 100 }], storage: new TsunagiThrottlerStorage(node) })
@@ -33,7 +33,7 @@ export class TsunagiThrottlerStorage {
 
   /**
    * @param node returned by `startNode`, with or without `await`
-   * @param options those of `node.store`; `name` is `throttler` by default
+   * @param options the `node.store` options; `name` is `throttler` by default
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions = {}) {

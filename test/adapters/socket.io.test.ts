@@ -280,7 +280,7 @@ describe('the Socket.IO servers of three nodes', () => {
       photo: Buffer.from('photo'),
       since: '1970-01-01T00:00:00.000Z',
     })
-    expect(nodes[1]?.log.messages('error').join()).toMatch(/is sent without a part: .*contains itself/)
+    expect(nodes[1]?.log.messages('error').join()).toMatch(/was sent with a value omitted: .*contains itself/)
   })
 
   it('throw and log what they cannot send', async () => {

@@ -1,12 +1,12 @@
 import { monotonicNow } from '../../base/timers.ts'
 import { type BroadcastMessage, isEvent, type Message, MessageType, type SavedSession, SESSION } from './messages.ts'
 
-/** What a client gets that comes back. */
+/** The state restored for a reconnecting client. */
 export interface Restored {
   readonly session: SavedSession
-  /** The events that it has missed, without offsets. */
+  /** The events that the client missed, without offsets. */
   readonly missed: readonly (readonly unknown[])[]
-  /** Says that the client has all of them. */
+  /** The client's offset once it has received all missed events. */
   readonly offset: string
 }
 
@@ -21,14 +21,14 @@ interface MissableEvent {
   readonly at: number
 }
 
-/** What this server knows of the events of one server. */
+/** The range of events received from one server. */
 interface Sender {
-  /** The first event of an unbroken row up to `last`. Clients that lack an earlier one cannot be recovered here. */
+  /** The start of the gap-free range that runs to `last`. Clients missing an earlier event cannot recover here. */
   first: number
   last: number
-  /** Whether the server has gone. */
+  /** Whether the server has left the cluster. */
   gone: boolean
-  /** When it was last heard of. */
+  /** When the server was last seen. */
   at: number
 }
 
@@ -36,8 +36,9 @@ interface Sender {
  * Connection state recovery on any server. Each server keeps the events of all servers for `maxDisconnectionDuration`,
  * and the sessions of the clients that have disconnected.
  *
- * Servers receive events in different orders. So the offset that a client gets with each event says how far its server
- * had heard each other server: `1f0c77a9:12,9be5d02e:7`. By that, any server knows what the client has missed.
+ * Servers receive events in different orders, so the offset sent with each event is a vector clock. It holds the last
+ * sequence number that the client's server had received from each server: `1f0c77a9:12,9be5d02e:7`. From that offset,
+ * any server can determine which events the client missed.
  */
 export class ClientRecovery {
   readonly #self: string
@@ -53,24 +54,26 @@ export class ClientRecovery {
     this.#senders.set(this.#self, { first: 1, last: 0, gone: false, at: 0 })
   }
 
-  /** Which events this server has, by their senders. */
+  /** This server's vector clock: the last sequence number from each sender. */
   get offset(): string {
     return Array.from(this.#senders, ([name, { last }]) => `${name}:${last}`).join()
   }
 
   /**
-   * Notes a message that this server sends or has received. Numbers own events, and returns the offset of an event that
-   * clients can get later.
+   * Records a message that this server sends or receives, and assigns sequence numbers to its own events. Returns the
+   * offset if the message is a recoverable event.
    */
   note(message: Message): string | undefined {
     const now = monotonicNow()
     this.#sweep(now)
+
     const name = senderOf(message.uid)
     const sender = this.#senders.get(name)
     if (sender !== undefined) {
       sender.gone = message.type === MessageType.ADAPTER_CLOSE
       sender.at = now
     }
+
     switch (message.type) {
       case SESSION:
         this.#sessions.delete(message.data.pid)
@@ -91,17 +94,19 @@ export class ClientRecovery {
   }
 
   /**
-   * Returns undefined if this server does not know the session, or not all that the client has missed.
+   * Returns undefined if this server does not have the session, or lacks some of the events that the client missed.
    *
-   * @param session if another server has found it
+   * @param session the session, if it was retrieved from another server
    */
   restore(pid: string, offset: string, session = this.#sessionOf(pid)): Restored | undefined {
     if (session === undefined) return undefined
+
     const oldest = monotonicNow() - this.#keep
     const seen = readOffset(offset)
     for (const [name, { first, gone, at }] of this.#senders) {
       if (first > (seen.get(name) ?? 0) + 1 && !(gone && at < oldest)) return undefined
     }
+
     const rooms = new Set(session.rooms)
     const missed = this.#events.filter(
       (event) =>
@@ -127,7 +132,7 @@ export class ClientRecovery {
     return this.offset
   }
 
-  /** Another server says which events it has. What this one has not heard of, it has missed. */
+  /** Merges the vector clock from another server's heartbeat. Events that never arrived here are marked as a gap. */
   #learn(from: string, heard: string, at: number): void {
     for (const [name, last] of readOffset(heard)) {
       const known = this.#senders.get(name)
@@ -136,16 +141,18 @@ export class ClientRecovery {
     }
   }
 
-  /** Forgets what is too old, a few times in each `maxDisconnectionDuration`. */
+  /** Evicts expired events, senders and sessions, at most ten times per `maxDisconnectionDuration`. */
   #sweep(now: number): void {
     if (now < this.#nextSweep) return
     this.#nextSweep = now + this.#keep / 10
+
     const oldest = now - this.#keep
     const firstKept = this.#events.findIndex(({ at }) => at >= oldest)
     for (const { sender, number } of this.#events.splice(0, firstKept === -1 ? this.#events.length : firstKept)) {
       const known = this.#senders.get(sender)
       if (known !== undefined && known.first <= number) known.first = number + 1
     }
+
     for (const [name, { gone, at }] of this.#senders) if (gone && at < oldest) this.#senders.delete(name)
     for (const [pid, { at }] of this.#sessions) {
       if (at >= oldest) break
@@ -154,7 +161,7 @@ export class ClientRecovery {
   }
 }
 
-/** A part of the server's ID, because the offset goes to clients with each event. */
+/** Shortens a server ID, because the offset is sent to clients with every event. */
 function senderOf(uid: string): string {
   return uid.slice(0, 8)
 }

@@ -1,4 +1,4 @@
-// What the Socket.IO servers of a namespace send to each other, and how it is sent.
+// The messages that the Socket.IO servers of a namespace exchange, and their encoding.
 import { createRequire } from 'node:module'
 import { types } from 'node:util'
 import type { ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
@@ -13,35 +13,35 @@ export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<type
   () => require('socket.io-adapter'),
 )
 
-/** Sent when a client has disconnected. All other types of messages are Socket.IO's. */
+/** The message type sent when a client disconnects. All other message types are defined by Socket.IO. */
 export const SESSION = 'session'
 
 export type SavedSession = Omit<Session, 'missedPackets'>
 
-/** What the servers of a namespace send to each other. */
+/** A message between the servers of a namespace. */
 export type Message = { readonly uid: string; readonly nsp: string } & (
   | { readonly type: typeof SESSION; readonly data: SavedSession }
   | (ClusterMessage & Recoverable)
 )
 
-/** What `ClientRecovery` adds to a message. */
+/** The fields that `ClientRecovery` adds to a message. */
 interface Recoverable {
-  /** The number of an event that clients can get later. Each server counts its own. */
+  /** The sequence number of a recoverable event. Each server has its own sequence. */
   number?: number
-  /** In heartbeats: which events the sender has, see `ClientRecovery.offset`. */
+  /** The sender's vector clock, sent in heartbeats. See `ClientRecovery.offset`. */
   heard?: string
 }
 
-/** The type of packets that carry events, in the protocol of Socket.IO. */
+/** The packet type for events in the Socket.IO protocol. */
 const EVENT = 2
 
-/** How deep a value is searched for bytes. */
+/** The maximum nesting depth when searching a value for binary data. */
 const DEEPEST = 200
 
 /**
- * JSON, which V8 writes and reads faster than anything else, or a term if there are bytes in the message.
+ * Encodes a message as JSON, which is the fastest format in V8, or as a term if the message contains binary data.
  *
- * Most messages are events for clients. Without names, they take half the time.
+ * Most messages are events for clients. These are encoded as arrays without field names, which halves the time.
  */
 export function toTerm(message: Message | ClusterResponse): Term {
   try {
@@ -51,24 +51,26 @@ export function toTerm(message: Message | ClusterResponse): Term {
       return JSON.stringify(isEvent(message) ? shortened(message) : message)
     }
   } catch (error) {
-    // An event that contains itself: `jsonTerm` says where.
+    // The event has a circular reference. Fall through to `jsonTerm`, whose error includes the path.
     if (!(error instanceof RangeError) || message.type !== MessageType.BROADCAST) throw error
   }
   return jsonTerm(message)
 }
 
 /**
- * Returns a value without what no other process can have, such as a timer in `socket.data`.
+ * Returns a copy of a value without the parts that cannot be serialized, such as a timer in `socket.data`.
  *
- * @param onLoss called for each object that contains itself, and is therefore left out
+ * @param onLoss called for each object that is omitted because it has a circular reference
  */
 export function sendable(value: unknown, onLoss: (error: unknown) => void, above: readonly unknown[] = []): unknown {
   if (typeof value !== 'object' || value === null) return value
-  // Timers and connections keep a process running. They lead to all others of their kind.
+  // Skip cycles, and handles such as timers and sockets, which reference all other handles of their kind.
   if (above.includes(value) || 'unref' in value) return undefined
+
   const next = (part: unknown): unknown => sendable(part, onLoss, [...above, value])
   if (Array.isArray(value)) return value.map(next)
   if (isPlainObject(value)) return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, next(part)]))
+
   try {
     return jsonTerm(value)
   } catch (error) {
@@ -77,9 +79,7 @@ export function sendable(value: unknown, onLoss: (error: unknown) => void, above
   }
 }
 
-/**
- * Each server of a node gets the same term, and an object of its own: Socket.IO changes the messages that it receives.
- */
+/** Decodes a message into a new object. Servers on one node share the term, and Socket.IO mutates received messages. */
 export function fromTerm<T>(term: Term): T {
   return typeof term === 'string' ? whole<T>(JSON.parse(term)) : (withBuffers(jsonTerm(term)) as T)
 }
@@ -87,7 +87,7 @@ export function fromTerm<T>(term: Term): T {
 export type BroadcastMessage = Extract<Message, { readonly type: (typeof MessageType)['BROADCAST'] }>
 type Options = BroadcastMessage['data']['opts']
 
-/** An event for clients that need not acknowledge it. */
+/** The compact encoding of an event that needs no acknowledgment. */
 type ShortEvent = [
   uid: string,
   nsp: string,
@@ -122,11 +122,12 @@ export function whole<T>(received: ShortEvent | T): T {
   return (number === undefined ? message : { ...message, number }) as T
 }
 
-/** @throws RangeError for what is so deep that it probably contains itself */
+/** @throws RangeError if the value is nested so deeply that it is probably circular */
 function hasBytes(value: unknown, depth = 0): boolean {
   if (typeof value !== 'object' || value === null) return false
   if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)) return true
   if (depth === DEEPEST) throw new RangeError('too deep')
+
   const { toJSON } = value as { readonly toJSON?: unknown }
   if (typeof toJSON === 'function') return hasBytes(toJSON.call(value), depth + 1)
   if (Array.isArray(value)) return value.some((item) => hasBytes(item, depth + 1))
