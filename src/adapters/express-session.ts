@@ -54,7 +54,7 @@ interface Baseline {
 export class TsunagiSessionStore extends SessionStore {
   readonly #open: ReturnType<typeof openStore>
   readonly #access: OrderedAccess
-  readonly #ttl: number
+  readonly #ttlMs: number
   /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
   readonly #results = new WeakMap<object, SessionEntry>()
   readonly #baselines = new WeakMap<object, Baseline>()
@@ -68,7 +68,7 @@ export class TsunagiSessionStore extends SessionStore {
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ConsistentStoreOptions = {}) {
     super()
     const { ttl, consistent, ...storeOptions } = options
-    this.#ttl = milliseconds(ttl, 'ttl') ?? DEFAULT_TTL_MS
+    this.#ttlMs = milliseconds(ttl, 'ttl') ?? DEFAULT_TTL_MS
     this.#access = new OrderedAccess(options)
     this.#open = openStore(node, { name: 'express-session', binaries: 'string', ...storeOptions })
   }
@@ -98,7 +98,7 @@ export class TsunagiSessionStore extends SessionStore {
     // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
     const encoded = attempt(() => {
       if (session instanceof Session) this.#baselines.set(session, { cookie: cookieSettings(session) })
-      return encodeSession(session, this.#ttl)
+      return encodeSession(session, this.#ttlMs)
     })
 
     return this.#run(done, async (sessions) => {
@@ -126,11 +126,11 @@ export class TsunagiSessionStore extends SessionStore {
       if (baseline !== undefined && isSameCookie(baseline.cookie, cookieSettings(session))) {
         // The common case needs no round trip: any write that this node missed has already renewed the session.
         const entry = await find(sessions, key)
-        return entry && replace(sessions, key, entry, renewed(entry, this.#ttl))
+        return entry && replace(sessions, key, entry, renewed(entry, this.#ttlMs))
       }
 
       const touched = (entry: SessionEntry): EncodedSession => {
-        const next = encodeSession({ ...JSON.parse(entry.value), cookie }, this.#ttl)
+        const next = encodeSession({ ...JSON.parse(entry.value), cookie }, this.#ttlMs)
         // Outside a request, we cannot tell which cookie is newer. Keep the stored cookie, as connect-redis does.
         return baseline === undefined ? { ...next, text: entry.value } : next
       }
@@ -181,11 +181,11 @@ export class TsunagiSessionStore extends SessionStore {
     const result = this.#open().then(({ store }) => work(store))
     if (done !== undefined) callbackify(() => result)(done as never)
     // Log the error, because `request.session.destroy()` ignores the promise.
-    else result.catch((error) => this.#failed(error))
+    else result.catch((error) => this.#logFailure(error))
     return result
   }
 
-  async #failed(err: unknown): Promise<void> {
+  async #logFailure(err: unknown): Promise<void> {
     const opened = await this.#open().catch(() => undefined)
     opened?.node.logger.warn({ err }, `express-session: a call without a callback failed: ${messageOf(err)}`)
   }
@@ -211,9 +211,9 @@ async function find(sessions: Store, key: string): Promise<SessionEntry | undefi
 
 /** Whether the entry has this content and lives long enough, so that writing it again is unnecessary. */
 function isUpToDate({ value, expiresAt }: SessionEntry, { text, lifetimeMs, graceMs }: EncodedSession): boolean {
-  const left = remainingMs(expiresAt ?? Number.POSITIVE_INFINITY)
+  const ttlMs = remainingMs(expiresAt ?? Number.POSITIVE_INFINITY)
   // The upper bound applies when the lifetime was shortened, or a clock was set back.
-  return value === text && lifetimeMs > 0 && left >= lifetimeMs && left <= lifetimeMs + 2 * graceMs
+  return value === text && lifetimeMs > 0 && ttlMs >= lifetimeMs && ttlMs <= lifetimeMs + 2 * graceMs
 }
 
 function write(sessions: Store, key: string, next: EncodedSession, expected?: SessionEntry['version']) {

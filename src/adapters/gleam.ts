@@ -18,16 +18,16 @@ import {
 // biome-ignore lint/suspicious/noExplicitAny: the constructors of custom types take any arguments
 type Class = new (...fields: any[]) => object
 
-type Kind = abstract new (...fields: never[]) => object
+type AbstractClass = abstract new (...fields: never[]) => object
 
 /** `prelude.mjs` of a Gleam project that was compiled to JavaScript. */
 export interface GleamPrelude {
-  readonly CustomType: Kind
-  readonly List: Kind
+  readonly CustomType: AbstractClass
+  readonly List: AbstractClass
   readonly Ok: Class
   readonly Error: Class
   readonly BitArray: Class
-  readonly UtfCodepoint: Kind
+  readonly UtfCodepoint: AbstractClass
   toList(items: readonly unknown[]): unknown
 }
 
@@ -44,7 +44,7 @@ export type GleamSubject = Tuple | readonly unknown[] | NamedAddress
 const SUBJECT = atom('subject')
 const NIL = atom('nil')
 const UNDEFINED = atom('undefined')
-const DEFAULT_TIMEOUT = 5000
+const DEFAULT_TIMEOUT_MS = 5000
 
 /**
  * Creates a Gleam `Subject` for a process. The process receives messages sent to the subject as `{Tag, Message}`.
@@ -53,8 +53,12 @@ const DEFAULT_TIMEOUT = 5000
  * const prices = subject(self.pid) // Gleam: process.call(prices, 1000, Price("tea", _))
  */
 export function subject(pid: Pid): Tuple {
-  const most = 2 ** 32
-  const tag = new Reference(pid.nodeAtom, [randomInt(2 ** 18), randomInt(most), randomInt(most)], pid.creation)
+  const wordRange = 2 ** 32
+  const tag = new Reference(
+    pid.nodeAtom,
+    [randomInt(2 ** 18), randomInt(wordRange), randomInt(wordRange)],
+    pid.creation,
+  )
   return tuple(SUBJECT, pid, tag)
 }
 
@@ -87,12 +91,12 @@ export class Gleam {
     }
   }
 
-  #add(name: string, made: Class): void {
-    if (this.#atoms.has(made)) return
+  #add(name: string, type: Class): void {
+    if (this.#atoms.has(type)) return
     const tag = atom(erlangName(name))
-    const key = `${tag.name}/${made.length}`
-    this.#atoms.set(made, tag)
-    this.#classes.set(key, this.#classes.has(key) ? undefined : made)
+    const key = `${tag.name}/${type.length}`
+    this.#atoms.set(type, tag)
+    this.#classes.set(key, this.#classes.has(key) ? undefined : type)
   }
 
   /**
@@ -102,7 +106,7 @@ export class Gleam {
    */
   toTerm(value: unknown): Term {
     if (value === undefined || value === null) return NIL
-    if (typeof value === 'function' || typeof value === 'symbol') return refuse(value)
+    if (typeof value === 'function' || typeof value === 'symbol') return throwUnsupported(value)
     if (typeof value !== 'object') return value as Term
 
     const { BitArray, CustomType, List, UtfCodepoint } = this.#prelude
@@ -116,12 +120,12 @@ export class Gleam {
       return fields.length === 0 ? tag : tuple(tag, ...fields.map((it) => this.toTerm(it)))
     }
 
-    if (value instanceof BitArray) return bitsOf(value as unknown as BitArrayFields)
+    if (value instanceof BitArray) return bitArrayToTerm(value as unknown as BitArrayFields)
     if (value instanceof UtfCodepoint) return (value as { value: number }).value
     if (this.#dict !== undefined && value instanceof this.#dict.new$().constructor) {
       return new Map(Array.from(this.#dict.to_list(value), ([key, item]) => [this.toTerm(key), this.toTerm(item)]))
     }
-    return refuse(value)
+    return throwUnsupported(value)
   }
 
   /**
@@ -138,15 +142,15 @@ export class Gleam {
     const { BitArray, toList } = this.#prelude
     if (isTuple(term)) {
       const [tag, ...fields] = term
-      const made = isAtom(tag) && fields.length > 0 ? this.#classOf(tag, fields.length) : undefined
-      if (made !== undefined) return new made(...fields.map((it) => this.toGleam(it)))
+      const type = isAtom(tag) && fields.length > 0 ? this.#findClass(tag, fields.length) : undefined
+      if (type !== undefined) return new type(...fields.map((it) => this.toGleam(it)))
       return Array.from(term, (it) => this.toGleam(it))
     }
 
     if (Array.isArray(term)) return toList(term.map((it) => this.toGleam(it)))
     if (isAtom(term)) {
-      const made = this.#classOf(term, 0)
-      if (made !== undefined) return new made()
+      const type = this.#findClass(term, 0)
+      if (type !== undefined) return new type()
       return term === UNDEFINED ? undefined : term
     }
 
@@ -169,8 +173,8 @@ export class Gleam {
     request: (reply: Tuple) => unknown,
     options: CallOptions = {},
   ): Promise<unknown> {
-    const { address, tag } = addressOf(to)
-    const { timeout = DEFAULT_TIMEOUT } = options
+    const { address, tag } = resolveSubject(to)
+    const { timeout = DEFAULT_TIMEOUT_MS } = options
 
     return new Promise((resolve, reject) => {
       node.spawn(async (self) => {
@@ -179,10 +183,10 @@ export class Gleam {
           const monitor = self.monitor(address)
           self.send(address, tuple(tag, this.toTerm(request(tuple(SUBJECT, self.pid, monitor)))))
 
-          const isAnswer = (it: Term): it is Tuple => isTuple(it) && (monitor.equals(it[0]) || monitor.equals(it[1]))
-          const answer = await self.receive(isAnswer, { timeout })
-          if (monitor.equals(answer[0])) resolve(this.toGleam(answer[1]))
-          else reject(errorOf(address, answer[4]))
+          const isReply = (it: Term): it is Tuple => isTuple(it) && (monitor.equals(it[0]) || monitor.equals(it[1]))
+          const reply = await self.receive(isReply, { timeout })
+          if (monitor.equals(reply[0])) resolve(this.toGleam(reply[1]))
+          else reject(toCallError(address, reply[4]))
         } catch (error) {
           reject(error)
         }
@@ -192,17 +196,17 @@ export class Gleam {
 
   /** Sends a message as `process.send` does. Returns what `node.send` returns. */
   send(node: TsunagiNode, to: GleamSubject, message: unknown): boolean {
-    const { address, tag } = addressOf(to)
+    const { address, tag } = resolveSubject(to)
     return node.send(address, tuple(tag, this.toTerm(message)))
   }
 
-  #classOf(tag: Atom, size: number): Class | undefined {
+  #findClass(tag: Atom, size: number): Class | undefined {
     const key = `${tag.name}/${size}`
-    const made = this.#classes.get(key)
-    if (made === undefined && this.#classes.has(key)) {
+    const type = this.#classes.get(key)
+    if (type === undefined && this.#classes.has(key)) {
       throw new TypeError(`several of the modules have a constructor for ${key}: use one Gleam instance per module`)
     }
-    return made
+    return type
   }
 
   #toDict(map: MapLike): unknown {
@@ -224,7 +228,7 @@ interface BitArrayFields {
   readonly bitOffset: number
 }
 
-function bitsOf({ rawBuffer, bitSize, bitOffset }: BitArrayFields): Term {
+function bitArrayToTerm({ rawBuffer, bitSize, bitOffset }: BitArrayFields): Term {
   const bytes = new Uint8Array(Math.ceil(bitSize / 8))
   for (let i = 0; i < bytes.length; i++) {
     const pair = ((rawBuffer[i] as number) << 8) | (rawBuffer[i + 1] ?? 0)
@@ -233,20 +237,20 @@ function bitsOf({ rawBuffer, bitSize, bitOffset }: BitArrayFields): Term {
   return bitSize % 8 === 0 ? bytes : new Bitstring(bytes, bitSize % 8)
 }
 
-function refuse(value: unknown): never {
+function throwUnsupported(value: unknown): never {
   throw new TypeError(
     `Gleam on Erlang has no value for ${typeof value === 'object' ? value?.constructor.name : typeof value}`,
   )
 }
 
-function addressOf(to: GleamSubject): { address: Pid | NamedAddress; tag: Term } {
+function resolveSubject(to: GleamSubject): { address: Pid | NamedAddress; tag: Term } {
   if ('name' in to) return { address: to, tag: atom(String(to.name)) }
   const [kind, pid, tag] = to as readonly Term[]
   if (kind === SUBJECT && pid instanceof Pid) return { address: pid, tag }
   throw new TypeError('expected a subject with a pid. A named subject does not identify its node: use { name, node }')
 }
 
-function errorOf(address: Pid | NamedAddress, reason: Term): CallError {
+function toCallError(address: Pid | NamedAddress, reason: Term): CallError {
   const to = address instanceof Pid ? address : { name: atom(String(address.name)), node: atom(String(address.node)) }
   const name = isAtom(reason) ? reason.name : ''
   if (name === 'noproc') return new CallError('ERR_NOPROC', 'there is no such process', to, reason)

@@ -47,13 +47,13 @@ export class KeyvTsunagi extends EventEmitter {
   readonly #open: ReturnType<typeof openStore>
   readonly #access: OrderedAccess
   /** The most recently used namespace. */
-  #last: { readonly name: unknown; readonly values: Values } | undefined
+  #lastNamespace: { readonly name: unknown; readonly values: Values } | undefined
   /** The namespaces of the Keyv 5 instances that use this adapter. */
-  readonly #namespacesOfKeyv5 = new Set<string | undefined>()
+  readonly #keyv5Namespaces = new Set<string | undefined>()
   /** The number of Keyv 6 instances that use this adapter. */
-  #keyvs = 0
+  #keyv6Count = 0
   /** The namespace of the first Keyv 6 instance, saved when a second instance starts to share the adapter. */
-  #first: string | undefined
+  #firstNamespace: string | undefined
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -73,7 +73,7 @@ export class KeyvTsunagi extends EventEmitter {
    * `deleteMany` and expects some errors to be thrown.
    */
   get opts(): { readonly dialect: string } {
-    this.#namespacesOfKeyv5.add(this.namespace)
+    this.#keyv5Namespaces.add(this.namespace)
     return { dialect: 'redis' }
   }
 
@@ -84,9 +84,9 @@ export class KeyvTsunagi extends EventEmitter {
    * key with their own namespace.
    */
   get capabilities(): { readonly expires: boolean } {
-    const expires = this.#keyvs++ === 0
+    const expires = this.#keyv6Count++ === 0
     if (!expires) {
-      this.#first = this.namespace ?? this.#first
+      this.#firstNamespace = this.namespace ?? this.#firstNamespace
       Reflect.deleteProperty(this, 'namespace')
     }
     return { expires }
@@ -95,10 +95,10 @@ export class KeyvTsunagi extends EventEmitter {
   /** @param options `raw` also returns the expiry time, which cache-manager needs when it uses the adapter directly */
   get(key: string, { raw = false }: { readonly raw?: boolean } = {}): Promise<unknown> {
     return this.#attempt('get', undefined, () =>
-      this.#at('read', key, async (values, own) => {
-        const value = await values.get(own)
+      this.#withKey('read', key, async (values, storedKey) => {
+        const value = await values.get(storedKey)
         if (!raw || value === undefined) return value
-        const expiresAt = values.entry(own)?.expiresAt
+        const expiresAt = values.entry(storedKey)?.expiresAt
         return { value, expires: expiresAt && toApplicationTime(expiresAt) }
       }),
     )
@@ -106,7 +106,7 @@ export class KeyvTsunagi extends EventEmitter {
 
   getMany(keys: readonly string[]): Promise<unknown[]> {
     const none = keys.map(() => undefined)
-    const read = (key: string) => this.#at('read', key, (values, own) => values.get(own))
+    const read = (key: string) => this.#withKey('read', key, (values, storedKey) => values.get(storedKey))
     return this.#attempt('getMany', none, () => Promise.all(keys.map(read)))
   }
 
@@ -121,15 +121,15 @@ export class KeyvTsunagi extends EventEmitter {
   /** @param expiry a duration or a Unix timestamp, in milliseconds. The value never expires if this is 0 or omitted */
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
     return this.#attempt('write', false, () =>
-      this.#at('write', key, async (values, own) => {
+      this.#withKey('write', key, async (values, storedKey) => {
         const time = milliseconds(expiry, 'ttl')
-        const isTimestamp = time !== undefined && time >= MIN_TIMESTAMP_MS && (this.#keyvs > 0 || !this.#isKeyv5)
+        const isTimestamp = time !== undefined && time >= MIN_TIMESTAMP_MS && (this.#keyv6Count > 0 || !this.#isKeyv5)
         const ttl = isTimestamp ? time - Date.now() : time
 
         // Keyv passes a string unless serialization is disabled.
         const written = typeof value === 'string' ? value : JSON.parse(JSON.stringify(value))
-        if (ttl !== undefined && ttl <= 0) await values.delete(own)
-        else await values.put(own, written, { ttl })
+        if (ttl !== undefined && ttl <= 0) await values.delete(storedKey)
+        else await values.put(storedKey, written, { ttl })
         return true
       }),
     )
@@ -140,24 +140,26 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   delete(key: string): Promise<boolean> {
-    return this.#attempt('write', false, () => this.#at('write', key, (values, own) => values.delete(own)))
+    return this.#attempt('write', false, () =>
+      this.#withKey('write', key, (values, storedKey) => values.delete(storedKey)),
+    )
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
     const none = keys.map(() => false)
-    const remove = (key: string) => this.#at('write', key, (values, own) => values.delete(own))
+    const remove = (key: string) => this.#withKey('write', key, (values, storedKey) => values.delete(storedKey))
     const deleted = await this.#attempt('write', none, () => Promise.all(keys.map(remove)))
     return this.#isKeyv5 ? deleted.includes(true) : deleted
   }
 
   /** Deletes all keys in the current namespace or, if no namespace is set, the keys outside any namespace. */
   async clear(): Promise<void> {
-    const namespace = this.#bare
+    const namespace = this.#defaultNamespace
     await this.#attempt('write', 0, async () => {
       const { node, store } = await this.#open()
 
-      if (this.#namespacesOfKeyv5.size > 1) {
-        const names = [...this.#namespacesOfKeyv5].join(', ')
+      if (this.#keyv5Namespaces.size > 1) {
+        const names = [...this.#keyv5Namespaces].join(', ')
         node.logger.warn(
           { namespaces: names },
           `keyv: clear() empties ${names}, because these caches share one KeyvTsunagi. Use one adapter per cache`,
@@ -165,19 +167,19 @@ export class KeyvTsunagi extends EventEmitter {
       }
 
       await this.#access.beforeScan(store)
-      return await this.#in(store, namespace).clear()
+      return await this.#inNamespace(store, namespace).clear()
     })
   }
 
   /** @param namespace passed by Keyv 5, and by Keyv 6 instances that share the adapter */
   async *iterator(namespace?: string): AsyncGenerator<[string, unknown], void> {
     const isPrefix = namespace !== undefined && !this.#isKeyv5
-    const name = isPrefix ? namespace : this.#bare
+    const name = isPrefix ? namespace : this.#defaultNamespace
 
     const values = await this.#attempt('getMany', undefined, async () => {
       const { store } = await this.#open()
       await this.#access.beforeScan(store)
-      return this.#in(store, name)
+      return this.#inNamespace(store, name)
     })
     if (values === undefined) return
 
@@ -192,46 +194,50 @@ export class KeyvTsunagi extends EventEmitter {
   async disconnect(): Promise<void> {}
 
   get #isKeyv5(): boolean {
-    return this.#namespacesOfKeyv5.size > 0
+    return this.#keyv5Namespaces.size > 0
   }
 
   /** The namespace of keys without a prefix. */
-  get #bare(): string | undefined {
-    return this.namespace ?? this.#first
+  get #defaultNamespace(): string | undefined {
+    return this.namespace ?? this.#firstNamespace
   }
 
-  #in(store: Store, name: string | undefined): Values {
-    if (this.#last === undefined || this.#last.name !== name) {
-      this.#last = { name, values: name ? store.namespace(text(name)) : store }
+  #inNamespace(store: Store, name: string | undefined): Values {
+    if (this.#lastNamespace === undefined || this.#lastNamespace.name !== name) {
+      this.#lastNamespace = { name, values: name ? store.namespace(text(name)) : store }
     }
-    return this.#last.values
+    return this.#lastNamespace.values
   }
 
   /** Reads or writes a key once this node is ready. The namespace is resolved first, because Keyv can change it. */
-  async #at<T>(kind: 'read' | 'write', given: unknown, work: (values: Values, key: string) => Promise<T>): Promise<T> {
+  async #withKey<T>(
+    kind: 'read' | 'write',
+    given: unknown,
+    work: (values: Values, key: string) => Promise<T>,
+  ): Promise<T> {
     const key = text(given)
-    const end = this.#keyvs > 1 ? key.indexOf(SEPARATOR) : -1
-    const name = end > 0 ? key.slice(0, end) : this.#bare
+    const end = this.#keyv6Count > 1 ? key.indexOf(SEPARATOR) : -1
+    const name = end > 0 ? key.slice(0, end) : this.#defaultNamespace
 
     const { store } = await this.#open()
-    const values = this.#in(store, name)
-    const own = storeKey(values, end > 0 ? key.slice(end + SEPARATOR.length) : key)
-    const run = (): Promise<T> => work(values, own)
-    return await (kind === 'read' ? this.#access.read(store, own, run) : this.#access.write(own, run))
+    const values = this.#inNamespace(store, name)
+    const storedKey = storeKey(values, end > 0 ? key.slice(end + SEPARATOR.length) : key)
+    const run = (): Promise<T> => work(values, storedKey)
+    return await (kind === 'read' ? this.#access.read(store, storedKey, run) : this.#access.write(storedKey, run))
   }
 
   /**
    * @param kind Keyv 5 catches errors from writes and from `get`, and rethrows them if `throwOnErrors` is set. It emits
    * `error` only for writes, so the adapter emits it for reads
    */
-  async #attempt<T>(kind: 'get' | 'getMany' | 'write', otherwise: T, work: () => Promise<T>): Promise<T> {
+  async #attempt<T>(kind: 'get' | 'getMany' | 'write', fallback: T, work: () => Promise<T>): Promise<T> {
     try {
       return await work()
     } catch (error) {
       const isCaught = this.#isKeyv5 && kind !== 'getMany'
       if (!isCaught || kind === 'get') this.emit('error', error)
       if (isCaught) throw error
-      return otherwise
+      return fallback
     }
   }
 }

@@ -46,7 +46,7 @@ export const TSUNAGI: unique symbol = Symbol.for('tsunagi')
 type NodeListeners = { [K in keyof LocalNodeEvents]: (...args: LocalNodeEvents[K]) => void }
 
 /** The process that sends and receives for a client or a server. */
-interface Running {
+interface Endpoint {
   readonly node: TsunagiNode
   readonly process: Process
 }
@@ -82,7 +82,7 @@ export class TsunagiServer extends Server<NodeListeners> {
   override transportId: Transport | symbol = TSUNAGI
   readonly #options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>
   readonly #started: Promise<TsunagiNode>
-  #running: Running | undefined
+  #running: Endpoint | undefined
 
   /** @throws OptionError */
   constructor(options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>) {
@@ -96,11 +96,11 @@ export class TsunagiServer extends Server<NodeListeners> {
   override async listen(callback: (error?: unknown) => void): Promise<void> {
     try {
       const node = await this.#started
-      const process = await receive(node, this._status$, (message) => this.#handle(node, message as Message))
+      const process = await spawnReceiver(node, this._status$, (message) => this.#handle(node, message as Message))
       this.#running = { node, process }
 
       for (const pattern of this.messageHandlers.keys()) {
-        node.pg().join(groupOf(pattern, this.#options.name), process)
+        node.pg().join(groupName(pattern, this.#options.name), process)
       }
       callback()
     } catch (error) {
@@ -115,7 +115,7 @@ export class TsunagiServer extends Server<NodeListeners> {
     if (running === undefined || running.node.closed) return
 
     const { node, process } = running
-    for (const pattern of this.messageHandlers.keys()) node.pg().leave(groupOf(pattern, name), process)
+    for (const pattern of this.messageHandlers.keys()) node.pg().leave(groupName(pattern, name), process)
     if (gracefulShutdown) await this.waitForHandlersInFlight?.(gracePeriod)
     node.exit(process.pid, SHUTDOWN)
   }
@@ -160,7 +160,7 @@ export class TsunagiServer extends Server<NodeListeners> {
   }
 }
 
-interface Request {
+interface PendingRequest {
   readonly server: Pid
   readonly callback: (reply: WritePacket) => void
 }
@@ -175,11 +175,11 @@ interface Request {
 export class TsunagiClient extends ClientProxy<NodeListeners> {
   readonly #options: TsunagiClientOptions<TsunagiNode | Promise<TsunagiNode>>
   /** Pending requests by ID. A request stays pending until its final reply. */
-  readonly #requests = new Map<string, Request>()
+  readonly #requests = new Map<string, PendingRequest>()
   /** The keys of the servers that `#process` monitors. */
   readonly #monitored = new Set<string>()
   readonly #started: Promise<TsunagiNode>
-  #running: Running | undefined
+  #running: Endpoint | undefined
   #connected: Promise<void> | undefined
 
   /** @throws OptionError */
@@ -214,7 +214,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     return this.#options.node as T
   }
 
-  protected override publish(packet: ReadPacket, callback: Request['callback']): () => void {
+  protected override publish(packet: ReadPacket, callback: PendingRequest['callback']): () => void {
     const { id } = this.assignPacketId(packet)
     try {
       const { servers, send } = this.#prepare(packet)
@@ -256,7 +256,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   async #connect(): Promise<void> {
     const node = await this.#started
-    this.#running = { node, process: await receive(node, this._status$, (message) => this.#receive(message)) }
+    this.#running = { node, process: await spawnReceiver(node, this._status$, (message) => this.#receive(message)) }
     // Open `pg` first, so that remote group memberships are known once discovery completes.
     node.pg()
     await node.discovered()
@@ -267,7 +267,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     const { node, process } = this.#running
     const pattern = this.normalizePattern(packet.pattern)
     const message = tuple(process.pid, pattern, JSON.stringify(this.serializer.serialize(packet as never)))
-    const servers = node.pg().members(groupOf(pattern, this.#options.name))
+    const servers = node.pg().members(groupName(pattern, this.#options.name))
     return { servers, send: (server) => void node.send(server, message) }
   }
 
@@ -291,9 +291,9 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     this.#fail((request) => request.server.equals(server), error)
   }
 
-  #fail(concerns: (request: Request) => boolean, err: TsunagiError): void {
+  #fail(matches: (request: PendingRequest) => boolean, err: TsunagiError): void {
     for (const [id, request] of this.#requests) {
-      if (!concerns(request)) continue
+      if (!matches(request)) continue
       this.#requests.delete(id)
       request.callback({ err })
     }
@@ -302,7 +302,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
 const SHUTDOWN = atom('shutdown')
 
-function groupOf(pattern: string, name = 'nestjs'): string {
+function groupName(pattern: string, name = 'nestjs'): string {
   return `${name}:${pattern}`
 }
 
@@ -311,7 +311,7 @@ function logFailure(node: TsunagiNode, err: unknown, what: string): void {
 }
 
 /** Spawns a process that handles messages until it is stopped or its node closes. */
-function receive(
+function spawnReceiver(
   node: TsunagiNode,
   status: { next(status: string): void },
   handle: (message: Term) => Promise<void>,

@@ -33,7 +33,7 @@ export class TsunagiRateLimitStore {
   readonly localKeys = false
   readonly prefix: string
   readonly #open: ReturnType<typeof openStore>
-  #window = 60_000
+  #windowMs = 60_000
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -47,18 +47,18 @@ export class TsunagiRateLimitStore {
 
   /** Called by express-rate-limit with its options. */
   init({ windowMs }: { readonly windowMs: number }): void {
-    this.#window = milliseconds(windowMs, 'windowMs') ?? this.#window
+    this.#windowMs = milliseconds(windowMs, 'windowMs') ?? this.#windowMs
   }
 
   async increment(client: string): Promise<RateLimitHits> {
-    const { hits, key } = await this.#of(client)
-    return resultOf(hits, key, await hits.increment(key, 1, { ttl: this.#window }))
+    const { hits, key } = await this.#locateCounter(client)
+    return toHits(hits, key, await hits.increment(key, 1, { ttl: this.#windowMs }))
   }
 
   async get(client: string): Promise<RateLimitHits | undefined> {
-    const { hits, key } = await this.#of(client)
+    const { hits, key } = await this.#locateCounter(client)
     const totalHits = hits.peek<number>(key)
-    return totalHits === undefined ? undefined : resultOf(hits, key, totalHits)
+    return totalHits === undefined ? undefined : toHits(hits, key, totalHits)
   }
 
   /**
@@ -66,23 +66,23 @@ export class TsunagiRateLimitStore {
    * express-rate-limit does not await this call, so failures are logged instead of thrown.
    */
   async decrement(client: string): Promise<void> {
-    const opened = await this.#of(client).catch(() => undefined)
+    const opened = await this.#locateCounter(client).catch(() => undefined)
     // If the store failed to open, the hit was never counted.
     if (opened === undefined) return
 
     const { node, hits, key } = opened
     if (!hits.peek(key)) return
     try {
-      const left = await hits.increment(key, -1, { ttl: this.#window })
+      const remaining = await hits.increment(key, -1, { ttl: this.#windowMs })
       // A concurrent request already decremented the counter to zero, so undo this decrement.
-      if (left < 0) await hits.increment(key, 1, { ttl: this.#window })
+      if (remaining < 0) await hits.increment(key, 1, { ttl: this.#windowMs })
     } catch (err) {
       node.logger.warn({ err, client }, 'rate limit: failed to decrement the hit count')
     }
   }
 
   async resetKey(client: string): Promise<void> {
-    const { hits, key } = await this.#of(client)
+    const { hits, key } = await this.#locateCounter(client)
     await hits.delete(key)
   }
 
@@ -97,14 +97,14 @@ export class TsunagiRateLimitStore {
     return this.prefix === '' ? store : store.namespace(this.prefix)
   }
 
-  async #of(client: string) {
+  async #locateCounter(client: string) {
     const { node, store } = await this.#open()
     const hits = this.#hits(store)
     return { node, hits, key: storeKey(hits, client) }
   }
 }
 
-function resultOf(hits: Values, key: string, totalHits: number): RateLimitHits {
+function toHits(hits: Values, key: string, totalHits: number): RateLimitHits {
   const expiresAt = hits.entry(key)?.expiresAt
   return { totalHits, resetTime: expiresAt === undefined ? undefined : new Date(toApplicationTime(expiresAt)) }
 }

@@ -31,7 +31,7 @@ export interface RateLimiterTsunagiOptions
 type Consumed = readonly [points: number, left: number]
 
 /** A century, used for keys that never expire. A counter without a TTL would inherit the TTL of the next increment. */
-const ENDLESS = 3.2e12
+const NO_EXPIRY_TTL_MS = 3.2e12
 
 /**
  * A rate-limiter-flexible limiter that counts across all nodes.
@@ -61,22 +61,22 @@ export class RateLimiterTsunagi extends RateLimiterStore {
     if (!Number.isSafeInteger(points)) throw new OptionError('points', givenPoints, 'an integer')
 
     const { store } = await this.#open()
-    const key = keyIn(store, given)
-    const ttl = duration > 0 ? duration : ENDLESS
-    if (!isSet) return [await store.increment(key, points, { ttl }), leftOf(store.entry(key)?.expiresAt, ttl)]
+    const key = toStoreKey(store, given)
+    const ttl = duration > 0 ? duration : NO_EXPIRY_TTL_MS
+    if (!isSet) return [await store.increment(key, points, { ttl }), timeToExpiry(store.entry(key)?.expiresAt, ttl)]
     await store.put(key, points, { ttl })
-    return [points, leftOf(undefined, ttl)]
+    return [points, timeToExpiry(undefined, ttl)]
   }
 
   async _get(given: string): Promise<Consumed | null> {
     const { store } = await this.#open()
-    const entry = store.entry<number>(keyIn(store, given))
-    return entry === undefined ? null : [entry.value, leftOf(entry.expiresAt)]
+    const entry = store.entry<number>(toStoreKey(store, given))
+    return entry === undefined ? null : [entry.value, timeToExpiry(entry.expiresAt)]
   }
 
   async _delete(given: string): Promise<boolean> {
     const { store } = await this.#open()
-    return await store.delete(keyIn(store, given))
+    return await store.delete(toStoreKey(store, given))
   }
 
   _getRateLimiterRes(_key: string, added: number, [points, left]: Consumed): Result {
@@ -85,12 +85,12 @@ export class RateLimiterTsunagi extends RateLimiterStore {
 }
 
 /** Without a `keyPrefix`, a missing key arrives unconverted. ioredis sends it as an empty string. */
-function keyIn(store: Store, given: unknown): string {
+function toStoreKey(store: Store, given: unknown): string {
   return storeKey(store, given ?? '')
 }
 
 /** @param ttl the fallback for a counter that has already expired */
-function leftOf(expiresAt: number | undefined, ttl = 0): number {
+function timeToExpiry(expiresAt: number | undefined, ttl = 0): number {
   const left = expiresAt === undefined ? ttl : remainingMs(expiresAt)
-  return left > ENDLESS / 2 ? -1 : left
+  return left > NO_EXPIRY_TTL_MS / 2 ? -1 : left
 }

@@ -39,13 +39,13 @@ export interface TsunagiAdapterOptions extends ClusterAdapterOptions {
 }
 
 /** Term options that make payloads behave like JSON, with arbitrary string keys, regardless of the node's options. */
-const TERMS = { keys: 'strings', maps: 'object', binaries: 'auto', floats: 'number' } as const
+const TERM_OPTIONS = { keys: 'strings', maps: 'object', binaries: 'auto', floats: 'number' } as const
 
 /** A batch is flushed as soon as its JSON exceeds this many characters. */
-const TOGETHER = 16_384
+const MAX_BATCH_CHARS = 16_384
 
 /** How long a starting server buffers its messages while it discovers the other servers. */
-const FIRST_CONTACT = 2_000
+const DISCOVERY_TIMEOUT_MS = 2_000
 
 /**
  * Connects the Socket.IO servers of all nodes of a cluster, so that rooms, broadcasts and `fetchSockets` span them.
@@ -107,16 +107,16 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   readonly #servers = new Map<string, string>()
   readonly #recovery: ClientRecovery | undefined
   /** The current batch of JSON messages. One broadcast per batch is much cheaper than one per message. */
-  #outgoing = ''
+  #batch = ''
   /** Resolves once broadcasts reach all nodes, and is then reset to undefined. */
   #connecting: Promise<void> | undefined
   /** Whether to buffer messages until `#connecting` resolves. The mesh engine buffers early messages itself. */
-  readonly #holdsFirst: boolean
+  readonly #buffersUntilConnected: boolean
   /** Resolves when the servers of all nodes are known. Rejects if the node did not start. */
-  readonly #acquainted: Promise<void>
+  readonly #peersDiscovered: Promise<void>
   #isInitialized = false
   /** The serialization error for the event that is currently being emitted. */
-  #refusal: { readonly error: unknown } | undefined
+  #encodeFailure: { readonly error: unknown } | undefined
   /** Errors that were already logged, so that each is logged only once. */
   readonly #logged = new Set<string>()
 
@@ -132,21 +132,21 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     const { connectionStateRecovery } = this.nsp.server.opts
     if (connectionStateRecovery) {
       this.#recovery = new ClientRecovery(this.uid, connectionStateRecovery)
-      this.nsp.on(RESTORE, this.#answerRestore)
+      this.nsp.on(RESTORE, this.#handleRestore)
     }
 
     const opened = onNode(node, (node) =>
-      this.#open(node, node.pubsub(name, { ...TERMS, ...(engine !== undefined && { engine }) })),
+      this.#open(node, node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) })),
     )
     const connecting = this.#connect(opened)
     this.#connecting = connecting
-    this.#holdsFirst = engine !== undefined
+    this.#buffersUntilConnected = engine !== undefined
 
     // Nodes reply in order, so their heartbeats to a new server arrive before their reply to `count`.
-    this.#acquainted = opened.then(({ pubsub }) =>
-      connecting.then(() => pubsub.count(namespace.name, { timeout: FIRST_CONTACT })).then(noop, noop),
+    this.#peersDiscovered = opened.then(({ pubsub }) =>
+      connecting.then(() => pubsub.count(namespace.name, { timeout: DISCOVERY_TIMEOUT_MS })).then(noop, noop),
     )
-    this.#acquainted.catch(noop)
+    this.#peersDiscovered.catch(noop)
     // Socket.IO versions before 4.8.2 do not call `init`.
     queueMicrotask(() => this.init())
   }
@@ -164,16 +164,16 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   /** @throws the same error as a standalone Socket.IO server if the event cannot be serialized as JSON */
   override broadcast(packet: unknown, opts: BroadcastOptions): Promise<void> {
-    this.#refusal = undefined
+    this.#encodeFailure = undefined
     const done = super.broadcast(packet, this.#sendToOthers(MessageType.BROADCAST, opts, { packet } as Operation))
-    const refusal = this.#refusal as { readonly error: unknown } | undefined
+    const failure = this.#encodeFailure as { readonly error: unknown } | undefined
     // Socket.IO ignores the promise.
-    if (refusal === undefined) return done.catch((error) => this.#failed(error))
+    if (failure === undefined) return done.catch((error) => this.#logFailure(error))
 
     done.catch(noop)
     // A custom parser may support non-JSON values, so local clients still get the event.
     if (this.nsp.server.opts.parser !== undefined) return done
-    throw refusal.error
+    throw failure.error
   }
 
   override addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
@@ -197,7 +197,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
    */
   #sendToOthers(type: ClusterMessage['type'], opts: BroadcastOptions, operation: Operation): BroadcastOptions {
     const { rooms, except = [], flags } = opts
-    if (flags?.local || this.#isHolding) return opts
+    if (flags?.local || this.#isBuffering) return opts
 
     const data = { ...operation, opts: { rooms: [...rooms], except: [...except], flags } }
     try {
@@ -205,21 +205,21 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       // Clients read the recovery offset from the event's last argument.
       if (offset !== undefined) operation.packet?.data.push(offset)
     } catch (error) {
-      this.#failed(error)
+      this.#logFailure(error)
     }
     return { ...opts, flags: { ...flags, local: true } }
   }
 
   /** The number of servers with this namespace. The first call waits until the servers of all nodes are known. */
   override async serverCount(): Promise<number> {
-    await this.#acquainted
+    await this.#peersDiscovered
     return await super.serverCount()
   }
 
   override async serverSideEmit(packet: unknown[]): Promise<void> {
     const answer = packet.at(-1)
     try {
-      if (typeof answer === 'function') await this.#acquainted
+      if (typeof answer === 'function') await this.#peersDiscovered
     } catch (error) {
       // Socket.IO ignores the promise.
       return (answer as (error: unknown, answers: unknown[]) => void)(error, [])
@@ -232,13 +232,13 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     if (this.#connecting !== undefined) await this.#connecting
     super.close()
     this.#flush()
-    this.nsp.off(RESTORE, this.#answerRestore)
+    this.nsp.off(RESTORE, this.#handleRestore)
 
     if (this.#connection === undefined) return
     const { pubsub, messages, responses } = this.#connection
     messages.close()
     responses.close()
-    pubsub.off('nodeup', this.#greet).off('nodedown', this.#nodeDown).off('leaving', this.#flush)
+    pubsub.off('nodeup', this.#announce).off('nodedown', this.#nodeDown).off('leaving', this.#flush)
   }
 
   /** Replicates the session, so that the client can resume on any server. */
@@ -247,7 +247,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
-    const restored = this.#recovery?.restore(pid, offset) ?? (await this.#askRestore(pid, offset))
+    const restored = this.#recovery?.restore(pid, offset) ?? (await this.#restoreFromPeers(pid, offset))
     // Null makes Socket.IO start a new session, although the type does not say so.
     if (restored === undefined) return null as unknown as Session
 
@@ -261,7 +261,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
    * Asks the other servers for a session. This is needed if this server started after the client disconnected, or after
    * an event that the client missed.
    */
-  async #askRestore(pid: string, offset: string): Promise<Restored | undefined> {
+  async #restoreFromPeers(pid: string, offset: string): Promise<Restored | undefined> {
     const answers = await new Promise<(Restored | null)[]>((resolve) => {
       void this.serverSideEmit([
         RESTORE,
@@ -278,41 +278,41 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     return since === undefined ? undefined : { ...since, missed: [...known.missed, ...since.missed] }
   }
 
-  readonly #answerRestore = (pid: string, offset: string, answer: (restored: Restored | null) => void): void => {
+  readonly #handleRestore = (pid: string, offset: string, answer: (restored: Restored | null) => void): void => {
     answer(this.#recovery?.restore(pid, offset) ?? null)
   }
 
   protected override async doPublish(message: ClusterMessage): Promise<string> {
     try {
-      if (!this.#isHolding || message.type === MessageType.INITIAL_HEARTBEAT) return this.#publish(message) ?? ''
+      if (!this.#isBuffering || message.type === MessageType.INITIAL_HEARTBEAT) return this.#publish(message) ?? ''
       const copy = this.#copy(message)
       await this.#connecting
       return this.#publish(copy) ?? ''
     } catch (error) {
-      this.#failed(error)
+      this.#logFailure(error)
       throw error
     }
   }
 
   /** Whether messages are held back, because the engine has not connected yet. */
-  get #isHolding(): boolean {
-    return this.#holdsFirst && this.#connecting !== undefined
+  get #isBuffering(): boolean {
+    return this.#buffersUntilConnected && this.#connecting !== undefined
   }
 
   /** Copies a message before it is buffered, because the application may modify the payload afterwards. */
   #copy(message: Message): Message {
-    return fromTerm(this.#term(message))
+    return fromTerm(this.#encode(message))
   }
 
   /** Returns the offset of an event that clients can recover. */
   #publish(given: Message): string | undefined {
     const message = this.#recovery === undefined ? given : this.#copy(given)
     const isClosed = this.#connection?.pubsub.closed === true
-    if (isClosed && given.type === MessageType.BROADCAST) this.#failed(new Error('the node is closed'))
+    if (isClosed && given.type === MessageType.BROADCAST) this.#logFailure(new Error('the node is closed'))
     const offset = this.#recovery?.note(message)
 
-    const term = this.#term(message)
-    if (typeof term === 'string') this.#collect(term)
+    const term = this.#encode(message)
+    if (typeof term === 'string') this.#addToBatch(term)
     else {
       this.#flush()
       this.#send(term)
@@ -321,22 +321,22 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   /** Adds a message to the current batch, which is flushed in a microtask. */
-  #collect(json: string): void {
-    if (this.#outgoing === '') {
-      this.#outgoing = json
+  #addToBatch(json: string): void {
+    if (this.#batch === '') {
+      this.#batch = json
       queueMicrotask(this.#flush)
-    } else this.#outgoing += `,${json}`
-    if (this.#outgoing.length > TOGETHER) this.#flush()
+    } else this.#batch += `,${json}`
+    if (this.#batch.length > MAX_BATCH_CHARS) this.#flush()
   }
 
   readonly #flush = (): void => {
-    const messages = this.#outgoing
-    this.#outgoing = ''
+    const messages = this.#batch
+    this.#batch = ''
     if (messages === '') return
     try {
       this.#send(`[${messages}]`)
     } catch (error) {
-      this.#failed(error)
+      this.#logFailure(error)
     }
   }
 
@@ -350,9 +350,9 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     const node = this.#servers.get(uid)
     this.#flush()
     try {
-      if (node !== undefined) this.#connection?.pubsub.directBroadcast(node, uid, this.#term(response))
+      if (node !== undefined) this.#connection?.pubsub.directBroadcast(node, uid, this.#encode(response))
     } catch (error) {
-      this.#failed(error)
+      this.#logFailure(error)
     }
   }
 
@@ -360,14 +360,14 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     const messages = pubsub.subscribe(this.nsp.name, { onMessage: this.#receive })
     const responses = pubsub.subscribe(this.uid, { onMessage: (response) => this.onResponse(fromTerm(response)) })
     // Each namespace adds listeners, so there is no sensible limit.
-    pubsub.setMaxListeners(0).on('nodeup', this.#greet).on('nodedown', this.#nodeDown).on('leaving', this.#flush)
+    pubsub.setMaxListeners(0).on('nodeup', this.#announce).on('nodedown', this.#nodeDown).on('leaving', this.#flush)
     this.#connection = { node, pubsub, messages, responses }
     for (const term of this.#unsent?.splice(0) ?? []) this.#send(term)
     return this.#connection
   }
 
   async #connect(opened: Promise<Connection>): Promise<void> {
-    const limit = { timeout: FIRST_CONTACT }
+    const limit = { timeout: DISCOVERY_TIMEOUT_MS }
     try {
       const { node, pubsub } = await opened
       await node.discovered(limit).catch(noop)
@@ -384,11 +384,11 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   readonly #receive = (term: Term, { node = '' }: Delivery): void => {
-    if (typeof term !== 'string' || !term.startsWith('[')) return this.#take(fromTerm(term), node)
-    for (const message of JSON.parse(term)) this.#take(whole<Message>(message), node)
+    if (typeof term !== 'string' || !term.startsWith('[')) return this.#handleMessage(fromTerm(term), node)
+    for (const message of JSON.parse(term)) this.#handleMessage(whole<Message>(message), node)
   }
 
-  #take(message: Message, node: string): void {
+  #handleMessage(message: Message, node: string): void {
     const offset = this.#recovery?.note(message)
     this.#servers.set(message.uid, node)
     switch (message.type) {
@@ -396,7 +396,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
         return
       case MessageType.INITIAL_HEARTBEAT:
         // Reply only to the sender's node. Socket.IO would reply to all servers.
-        this.#greet(node)
+        this.#announce(node)
         return this.onMessage({ ...message, type: MessageType.HEARTBEAT })
       case MessageType.ADAPTER_CLOSE:
         this.#servers.delete(message.uid)
@@ -407,33 +407,33 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   /** Announces this server to the servers on a node. */
-  readonly #greet = (node: string): void => {
+  readonly #announce = (node: string): void => {
     const heartbeat: Message = { type: MessageType.HEARTBEAT, uid: this.uid, nsp: this.nsp.name }
     this.#recovery?.note(heartbeat)
     this.#flush()
-    this.#connection?.pubsub.directBroadcast(node, this.nsp.name, this.#term(heartbeat))
+    this.#connection?.pubsub.directBroadcast(node, this.nsp.name, this.#encode(heartbeat))
   }
 
   readonly #nodeDown = (name: string): void => {
     for (const [uid, node] of this.#servers) {
-      if (node === name) this.#take({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.nsp.name }, node)
+      if (node === name) this.#handleMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.nsp.name }, node)
     }
   }
 
-  #term(message: Message | ClusterResponse): Term {
+  #encode(message: Message | ClusterResponse): Term {
     try {
       return toTerm(message)
     } catch (error) {
       if (message.type !== MessageType.BROADCAST) {
-        return jsonTerm(sendable(message, (reason) => this.#failed(reason, 'was sent with a value omitted')))
+        return jsonTerm(sendable(message, (reason) => this.#logFailure(reason, 'was sent with a value omitted')))
       }
-      this.#refusal = { error }
+      this.#encodeFailure = { error }
       throw error
     }
   }
 
   /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */
-  #failed(err: unknown, what = 'cannot be sent'): void {
+  #logFailure(err: unknown, what = 'cannot be sent'): void {
     const namespace = this.nsp.name
     const text = `socket.io: a message of ${namespace} ${what}: ${messageOf(err)}`
     if (this.#logged.has(text) || this.#logged.size === 1000) return

@@ -11,7 +11,7 @@ export interface Restored {
 }
 
 /** An event that clients may have missed. */
-interface MissableEvent {
+interface RecoverableEvent {
   readonly sender: string
   readonly number: number
   readonly rooms: readonly string[]
@@ -42,15 +42,15 @@ interface Sender {
  */
 export class ClientRecovery {
   readonly #self: string
-  readonly #keep: number
+  readonly #retentionMs: number
   readonly #senders = new Map<string, Sender>()
   readonly #sessions = new Map<string, { readonly session: SavedSession; readonly at: number }>()
-  #events: MissableEvent[] = []
+  #events: RecoverableEvent[] = []
   #nextSweep = 0
 
   constructor(uid: string, { maxDisconnectionDuration = 120_000 }: { readonly maxDisconnectionDuration?: number }) {
-    this.#self = senderOf(uid)
-    this.#keep = maxDisconnectionDuration
+    this.#self = shortServerId(uid)
+    this.#retentionMs = maxDisconnectionDuration
     this.#senders.set(this.#self, { first: 1, last: 0, gone: false, at: 0 })
   }
 
@@ -67,7 +67,7 @@ export class ClientRecovery {
     const now = monotonicNow()
     this.#sweep(now)
 
-    const name = senderOf(message.uid)
+    const name = shortServerId(message.uid)
     const sender = this.#senders.get(name)
     if (sender !== undefined) {
       sender.gone = message.type === MessageType.ADAPTER_CLOSE
@@ -81,12 +81,12 @@ export class ClientRecovery {
         return undefined
       case MessageType.HEARTBEAT:
         if (name === this.#self) message.heard = this.offset
-        else if (message.heard !== undefined) this.#learn(name, message.heard, now)
+        else if (message.heard !== undefined) this.#mergeOffset(name, message.heard, now)
         return undefined
       case MessageType.BROADCAST: {
-        if (!isMissable(message)) return undefined
+        if (!isRecoverable(message)) return undefined
         if (name === this.#self) message.number = (sender?.last ?? 0) + 1
-        return message.number === undefined ? undefined : this.#remember(name, message.number, message, now)
+        return message.number === undefined ? undefined : this.#recordEvent(name, message.number, message, now)
       }
       default:
         return undefined
@@ -98,11 +98,11 @@ export class ClientRecovery {
    *
    * @param session the session, if it was retrieved from another server
    */
-  restore(pid: string, offset: string, session = this.#sessionOf(pid)): Restored | undefined {
+  restore(pid: string, offset: string, session = this.#findSession(pid)): Restored | undefined {
     if (session === undefined) return undefined
 
-    const oldest = monotonicNow() - this.#keep
-    const seen = readOffset(offset)
+    const oldest = monotonicNow() - this.#retentionMs
+    const seen = parseOffset(offset)
     for (const [name, { first, gone, at }] of this.#senders) {
       if (first > (seen.get(name) ?? 0) + 1 && !(gone && at < oldest)) return undefined
     }
@@ -117,12 +117,12 @@ export class ClientRecovery {
     return { session, missed: missed.map(({ data }) => data), offset: this.offset }
   }
 
-  #sessionOf(pid: string): SavedSession | undefined {
+  #findSession(pid: string): SavedSession | undefined {
     const saved = this.#sessions.get(pid)
-    return saved === undefined || saved.at < monotonicNow() - this.#keep ? undefined : saved.session
+    return saved === undefined || saved.at < monotonicNow() - this.#retentionMs ? undefined : saved.session
   }
 
-  #remember(sender: string, number: number, { data: { packet, opts } }: BroadcastMessage, at: number): string {
+  #recordEvent(sender: string, number: number, { data: { packet, opts } }: BroadcastMessage, at: number): string {
     const known = this.#senders.get(sender)
     if (known !== undefined && known.last === number - 1) known.last = number
     else this.#senders.set(sender, { first: number, last: number, gone: false, at })
@@ -133,8 +133,8 @@ export class ClientRecovery {
   }
 
   /** Merges the vector clock from another server's heartbeat. Events that never arrived here are marked as a gap. */
-  #learn(from: string, heard: string, at: number): void {
-    for (const [name, last] of readOffset(heard)) {
+  #mergeOffset(from: string, heard: string, at: number): void {
+    for (const [name, last] of parseOffset(heard)) {
       const known = this.#senders.get(name)
       if (known === undefined) this.#senders.set(name, { first: last + 1, last, gone: name !== from, at })
       else if (name === from && last > known.last) Object.assign(known, { first: last + 1, last })
@@ -144,9 +144,9 @@ export class ClientRecovery {
   /** Evicts expired events, senders and sessions, at most ten times per `maxDisconnectionDuration`. */
   #sweep(now: number): void {
     if (now < this.#nextSweep) return
-    this.#nextSweep = now + this.#keep / 10
+    this.#nextSweep = now + this.#retentionMs / 10
 
-    const oldest = now - this.#keep
+    const oldest = now - this.#retentionMs
     const firstKept = this.#events.findIndex(({ at }) => at >= oldest)
     for (const { sender, number } of this.#events.splice(0, firstKept === -1 ? this.#events.length : firstKept)) {
       const known = this.#senders.get(sender)
@@ -162,11 +162,11 @@ export class ClientRecovery {
 }
 
 /** Shortens a server ID, because the offset is sent to clients with every event. */
-function senderOf(uid: string): string {
+function shortServerId(uid: string): string {
   return uid.slice(0, 8)
 }
 
-function readOffset(offset: string): Map<string, number> {
+function parseOffset(offset: string): Map<string, number> {
   return new Map(
     offset.split(',').map((part) => {
       const [name = '', number] = part.split(':')
@@ -176,6 +176,6 @@ function readOffset(offset: string): Map<string, number> {
 }
 
 /** Whether Socket.IO adds an offset to this event. */
-function isMissable(message: BroadcastMessage): boolean {
+function isRecoverable(message: BroadcastMessage): boolean {
   return isEvent(message) && message.data.opts.flags.volatile === undefined
 }

@@ -36,7 +36,7 @@ interface Recoverable {
 const EVENT = 2
 
 /** The maximum nesting depth when searching a value for binary data. */
-const DEEPEST = 200
+const MAX_DEPTH = 200
 
 /**
  * Encodes a message as JSON, which is the fastest format in V8, or as a term if the message contains binary data.
@@ -48,7 +48,7 @@ export function toTerm(message: Message | ClusterResponse): Term {
     if (message.type !== MessageType.BROADCAST) {
       if (!hasBytes(message)) return JSON.stringify(message)
     } else if (!hasBytes(message.data.packet)) {
-      return JSON.stringify(isEvent(message) ? shortened(message) : message)
+      return JSON.stringify(isEvent(message) ? compactEvent(message) : message)
     }
   } catch (error) {
     // The event has a circular reference. Fall through to `jsonTerm`, whose error includes the path.
@@ -62,12 +62,16 @@ export function toTerm(message: Message | ClusterResponse): Term {
  *
  * @param onLoss called for each object that is omitted because it has a circular reference
  */
-export function sendable(value: unknown, onLoss: (error: unknown) => void, above: readonly unknown[] = []): unknown {
+export function sendable(
+  value: unknown,
+  onLoss: (error: unknown) => void,
+  ancestors: readonly unknown[] = [],
+): unknown {
   if (typeof value !== 'object' || value === null) return value
   // Skip cycles, and handles such as timers and sockets, which reference all other handles of their kind.
-  if (above.includes(value) || 'unref' in value) return undefined
+  if (ancestors.includes(value) || 'unref' in value) return undefined
 
-  const next = (part: unknown): unknown => sendable(part, onLoss, [...above, value])
+  const next = (part: unknown): unknown => sendable(part, onLoss, [...ancestors, value])
   if (Array.isArray(value)) return value.map(next)
   if (isPlainObject(value)) return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, next(part)]))
 
@@ -88,7 +92,7 @@ export type BroadcastMessage = Extract<Message, { readonly type: (typeof Message
 type Options = BroadcastMessage['data']['opts']
 
 /** The compact encoding of an event that needs no acknowledgment. */
-type ShortEvent = [
+type CompactEvent = [
   uid: string,
   nsp: string,
   data: readonly unknown[],
@@ -103,16 +107,16 @@ export function isEvent({ data }: BroadcastMessage): boolean {
   return type === EVENT && id === undefined && data.requestId === undefined
 }
 
-function shortened({ uid, nsp, data: { packet, opts }, number }: BroadcastMessage): ShortEvent {
+function compactEvent({ uid, nsp, data: { packet, opts }, number }: BroadcastMessage): CompactEvent {
   const { data } = packet as { readonly data: readonly unknown[] }
-  const event: ShortEvent = [uid, nsp, data, opts.rooms, opts.except, opts.flags]
+  const event: CompactEvent = [uid, nsp, data, opts.rooms, opts.except, opts.flags]
   if (number !== undefined) event.push(number)
   return event
 }
 
-export function whole<T>(received: ShortEvent | T): T {
+export function whole<T>(received: CompactEvent | T): T {
   if (!Array.isArray(received)) return received as T
-  const [uid, nsp, data, rooms, except, flags, number] = received as ShortEvent
+  const [uid, nsp, data, rooms, except, flags, number] = received as CompactEvent
   const message = {
     uid,
     nsp,
@@ -126,7 +130,7 @@ export function whole<T>(received: ShortEvent | T): T {
 function hasBytes(value: unknown, depth = 0): boolean {
   if (typeof value !== 'object' || value === null) return false
   if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)) return true
-  if (depth === DEEPEST) throw new RangeError('too deep')
+  if (depth === MAX_DEPTH) throw new RangeError('too deep')
 
   const { toJSON } = value as { readonly toJSON?: unknown }
   if (typeof toJSON === 'function') return hasBytes(toJSON.call(value), depth + 1)
