@@ -12,7 +12,7 @@ jobs:
   long:
     name: What takes long, on Debian 12
     runs-on: ubuntu-latest
-    timeout-minutes: 190
+    timeout-minutes: 310
     container:
       image: node:20-bookworm
       # For chroot, and for the network namespaces of the days.
