@@ -7,7 +7,7 @@ import { loadOptional } from '../base/optional-package.ts'
 import { instance, plainObject, type Resolved, type Rules, resolveOptions, withoutNulls } from '../base/options.ts'
 import { pause } from '../base/wait.ts'
 
-/** Options that the engine sets itself, because it reconnects endlessly and ignores its own messages. */
+/** Options that the engine sets itself, because it reconnects indefinitely and ignores its own messages. */
 const ENGINE_CONTROLLED = [
   'ignoreAuthErrorAbort',
   'maxReconnectAttempts',
@@ -21,13 +21,14 @@ const ENGINE_CONTROLLED = [
 ] as const satisfies readonly (keyof NodeConnectionOptions)[]
 
 /**
- * Options of `connect` in `@nats-io/transport-node`, such as `servers`, `user`, `pass`, `token`, `authenticator`,
- * `tls`, except those that limit reconnecting. The defaults of `timeout` and `pingInterval` are 5,000 ms and 20,000 ms.
+ * The `connect` options of `@nats-io/transport-node`, such as `servers`, `user`, `pass`, `token`, `authenticator` and
+ * `tls`, without the options that limit reconnects. `timeout` defaults to 5,000 ms and `pingInterval` to 20,000 ms.
  */
 export interface NatsConnectionOptions extends Omit<NodeConnectionOptions, (typeof ENGINE_CONTROLLED)[number]> {
   /**
-   * An existing connection to use instead of a new one. No other connection option is allowed then. The engine does not
-   * close it. Create it with `maxReconnectAttempts: -1`, and with `noEcho: true` unless something else needs the echo.
+   * An existing connection to use instead of opening a new one. It cannot be combined with other connection options,
+   * and the engine does not close it. Create it with `maxReconnectAttempts: -1`, and with `noEcho: true` unless other
+   * code needs the echo.
    */
   readonly connection?: NatsConnection
 }
@@ -55,12 +56,12 @@ const CONNECTION_OPTIONS = [
   'verbose',
 ] as const satisfies readonly (keyof NatsConnectionOptions)[]
 
-/** The own options of an engine, and the origin of its connection. */
+/** The engine-specific options, and where the engine gets its connection. */
 export type NatsSetup<R extends Rules> = Resolved<R> & { readonly source: Source }
 
 /**
- * Checks the options of an engine: its own by their rules, and those of its connection. Error messages do not contain
- * values of the latter, because some are secrets.
+ * Validates the engine-specific options against `rules`, and the connection options. Error messages omit the values of
+ * connection options, because some are secrets.
  *
  * @throws OptionError
  */
@@ -101,14 +102,14 @@ function checkConnection(connection: NatsConnection, others: object): NatsConnec
 /** An existing connection, or the options for a new one. */
 export type Source = { readonly connection: NatsConnection } | { readonly options: NodeConnectionOptions }
 
-/** What the factories of both engines have in common. */
+/** Members shared by the pub/sub and store engine factories. */
 export interface NatsFactory<Setup> {
   readonly name: 'nats'
   readonly setup: Setup
   same(other: { readonly name: string }): boolean
 }
 
-/** Another factory creates the same engine if it is set up in the same way, for the same connection. */
+/** Creates the shared part of a factory. Two factories are equivalent if their settings and connection match. */
 export function natsFactory<Setup extends { readonly source: Source }>(setup: Setup): NatsFactory<Setup> {
   const same = (other: { readonly name: string }): boolean => {
     if (other.name !== 'nats' || !('setup' in other)) return false
@@ -125,35 +126,35 @@ function sameSource(a: Source, b: Source): boolean {
 
 /** Callbacks of a {@link NatsSession}. They must not throw. */
 export interface SessionListener {
-  /** Connected. After a reconnect it is the same object, and the server still has its subscriptions. */
+  /** Called once connected. After a reconnect, `connection` is the same object and keeps its subscriptions. */
   up(connection: NatsConnection): void
-  /** Not connected. Called again when a further attempt fails for another reason. */
+  /** Called when disconnected, and again whenever a connection attempt fails for a different reason. */
   down(error: TsunagiError): void
   /** The server denied an operation. The connection stays open. */
   refused(error: NatsError, operation: string | undefined): void
 }
 
 const PACKAGE = '@nats-io/transport-node'
-/** Milliseconds to wait in `close` until published messages have been sent. */
+/** How long `close` waits for published messages to be flushed. */
 const DRAIN_TIMEOUT = 2000
-/** Milliseconds until an attempt to connect fails. */
+/** Default timeout for one connection attempt. */
 const TIMEOUT = 5000
 /**
- * Milliseconds between pings. After two unanswered pings the connection counts as lost, about as fast as a link between
- * nodes.
+ * Default ping interval. The connection is considered lost after two unanswered pings, which takes about as long as
+ * detecting a dead connection between nodes.
  */
 const PING_INTERVAL = 20_000
 
-/** Missing in the return type of `status()`. */
+/** A method that the return type of `status()` does not declare. */
 interface Stoppable {
   stop(): void
 }
 
 /**
- * A connection to NATS that reconnects endlessly and reports why it fails. nats.js itself gives up if the first attempt
- * fails, after ten attempts, or when it was refused twice, and does not report why an attempt has failed.
+ * A NATS connection that reconnects indefinitely and reports why it fails. On its own, nats.js gives up if the first
+ * attempt fails, after ten attempts, or after being rejected twice, and does not report why an attempt failed.
  *
- * An existing connection that was passed in is used as long as it is open, and is not closed here.
+ * A caller-supplied connection is used for as long as it is open, and the session never closes it.
  */
 export class NatsSession {
   readonly #source: Source
@@ -164,9 +165,7 @@ export class NatsSession {
   #connection: NatsConnection | undefined
   #statuses: Stoppable | undefined
   #up = false
-  /**
-   * Why there will never be a connection again: the package is missing, or the connection that was passed in is closed.
-   */
+  /** A permanent failure: the package is missing, or the caller-supplied connection was closed. */
   failure: TsunagiError | undefined
 
   constructor(source: Source, clock: Clock, listener: SessionListener) {
@@ -181,7 +180,7 @@ export class NatsSession {
     return this.#up ? this.#connection : undefined
   }
 
-  /** The servers for logs and errors, without user names and passwords. */
+  /** The server addresses for logs and errors, without credentials. */
   get servers(): string {
     const { connection } = this
     if (connection !== undefined) return connection.getServer()
@@ -191,7 +190,7 @@ export class NatsSession {
     return all.length > 0 ? all.join(', ') : `127.0.0.1:${port ?? 4222}`
   }
 
-  /** Sends what was published and closes the connection, unless it was passed in. */
+  /** Flushes published messages and closes the connection, unless the caller supplied it. */
   async close(): Promise<void> {
     if (this.#abort.signal.aborted) return
     const connection = this.#connection
@@ -248,14 +247,14 @@ export class NatsSession {
     }
   }
 
-  /** Reports changes until the connection is closed permanently. @throws NatsError */
+  /** Reports status changes until the connection is closed permanently. @throws NatsError */
   async #follow(connection: NatsConnection): Promise<never> {
     this.#connection = connection
     if (connection.isClosed()) throw await this.#ended(connection)
     const statuses = connection.status() as AsyncIterable<Status> & Stoppable
     this.#statuses = statuses
     if ('connection' in this.#source) {
-      // Only an answer of the server shows whether the connection is up.
+      // Only a round trip to the server shows whether the connection is up.
       connection.flush().then(
         () => this.#connected(connection),
         () => {},
@@ -287,7 +286,7 @@ export class NatsSession {
     throw await this.#ended(connection)
   }
 
-  /** Returns the reason why the connection is closed. */
+  /** Returns the reason why the connection was closed. */
   async #ended(connection: NatsConnection): Promise<NatsError> {
     const cause = this.#abort.signal.aborted ? undefined : await connection.closed()
     const closed = 'the connection to NATS was closed'
@@ -311,8 +310,8 @@ export class NatsSession {
 }
 
 /**
- * Why there is no connection to a NATS server. `unauthorized` needs a change of the configuration; the others may
- * resolve themselves.
+ * Why there is no connection to a NATS server. `unauthorized` requires a configuration change; the other reasons may be
+ * transient.
  */
 export type NatsErrorReason = 'closed' | 'lost' | 'refused' | 'timeout' | 'unauthorized' | 'failed'
 
@@ -334,8 +333,8 @@ export class NatsError extends TsunagiError {
 }
 
 /**
- * Translates an error of the NATS client. Compares names instead of classes, because several copies of the package may
- * be installed.
+ * Translates a NATS client error. Compares names instead of classes, because several copies of the package may be
+ * installed.
  */
 export function natsError(server: string, cause: unknown): NatsError {
   const { name = '', message = String(cause) } = (cause ?? {}) as Partial<Error>

@@ -8,11 +8,11 @@ const STRUCT = '__struct__'
 const MAX_DEPTH = 500
 const BROADCAST: Atom = atom('Elixir.Phoenix.Socket.Broadcast')
 
-/** A message of a Phoenix channel or `Endpoint.broadcast`: `%Phoenix.Socket.Broadcast{}`. */
+/** A message from a Phoenix channel or `Endpoint.broadcast`: `%Phoenix.Socket.Broadcast{}`. */
 export interface Broadcast {
   readonly topic: string
   readonly event: string
-  /** Maps whose keys are all text or atoms are plain objects in it, whatever the subscription's decode options are. */
+  /** The payload. Maps with only string or atom keys become plain objects, regardless of the decode options. */
   readonly payload: Term
 }
 
@@ -27,7 +27,7 @@ export function readBroadcast(message: Term): Broadcast | undefined {
   return typeof topic === 'string' && typeof event === 'string' ? { topic, event, payload: plain(payload) } : undefined
 }
 
-/** Converts maps to plain objects where all keys are text or atoms. */
+/** Recursively converts maps with only string or atom keys to plain objects. */
 function plain(value: Term): Term {
   if (isList(value)) return value.map(plain)
   if (value instanceof Map) {
@@ -40,7 +40,7 @@ function plain(value: Term): Term {
 }
 
 /**
- * Creates a `Phoenix.Socket.Broadcast` with a payload that Phoenix can convert to JSON: keys become strings, like in
+ * Creates a `Phoenix.Socket.Broadcast` with a payload that Phoenix can convert to JSON: keys become strings, as in
  * `JSON.stringify`. {@link PubSub.channelBroadcast} calls this for you.
  *
  * @throws EncodeError with the path to a value that JSON cannot represent, such as bytes.
@@ -58,7 +58,7 @@ export function broadcastTerm(topic: string, event: string, payload: Term): Term
 
 /**
  * Checks that Phoenix.Channel.Server can convert the payload of a broadcast to JSON. Otherwise the dispatching process
- * on each Phoenix node would crash. Accepts all other messages, which that dispatcher only passes on.
+ * on each Phoenix node would crash. Any other message is accepted, because that dispatcher forwards it unchanged.
  *
  * @throws EncodeError
  */
@@ -77,7 +77,7 @@ export function checkBroadcast(message: Term): void {
 /** The fields of a `Phoenix.Socket.Broadcast`; undefined for other terms. */
 function fieldsOf(message: Term): readonly [topic: Term, event: Term, payload: Term] | undefined {
   if (message instanceof Map) {
-    // With `atoms: 'strings'`, keys are strings, too.
+    // With `atoms: 'strings'`, the keys are also strings.
     const field = (name: string): Term => message.get(atom(name)) ?? message.get(name)
     return isStruct(field(STRUCT)) ? [field('topic'), field('event'), field('payload')] : undefined
   }
@@ -90,7 +90,7 @@ function isStruct(name: Term): boolean {
   return name === BROADCAST || name === BROADCAST.name
 }
 
-/** Checks that a BEAM node can convert this term to JSON as it is. `payloadTerm` would convert it first. */
+/** Checks that a BEAM node can convert this term to JSON. Unlike `payloadTerm`, it does not convert anything. */
 function checkJson(value: Term, path: string, depth = 0): void {
   if (depth > MAX_DEPTH) throw tooDeep()
   if (typeof value !== 'object' || value === null || isAtom(value) || value instanceof Float) return

@@ -5,11 +5,11 @@ export const PHOENIX_PUBSUB: Atom = atom('Elixir.Phoenix.PubSub')
 /** The dispatcher of Phoenix channels and of `Endpoint.broadcast`. */
 export const PHOENIX_CHANNEL: Atom = atom('Elixir.Phoenix.Channel.Server')
 
-/** A message as the subscribers of one node get it. They share the object and the message in it. */
+/** A delivered message. All subscribers on a node share this object and the message in it. */
 export interface Delivery {
   readonly topic: string
   readonly message: Term
-  /** The node that broadcast it, which may be this one. Undefined when the engine does not know. */
+  /** The node that broadcast the message, possibly the local node. Undefined if the engine does not know. */
   readonly node: string | undefined
   /** True for a retained value that was broadcast earlier; see `replay`. */
   readonly replayed: boolean
@@ -30,18 +30,18 @@ export interface Recipient {
 }
 
 /**
- * Decides which subscribers of a topic get which message. The default is that of Phoenix.PubSub: all get the same one.
- * `recipients` does not include subscribers that `broadcastFrom` excludes. Must be synchronous.
+ * Decides which subscribers of a topic get which message. By default, as in Phoenix.PubSub, all subscribers get the
+ * same message. `recipients` does not include subscribers that `broadcastFrom` excludes. Must be synchronous.
  */
 export type Dispatcher = (recipients: readonly Recipient[], delivery: Delivery) => void
 
-/** What happens to a new message when the buffer of a message stream is full. */
+/** The policy for a new message when the buffer of a message stream is full. */
 export type Overflow = 'drop-newest' | 'drop-oldest' | 'close'
 
-/** Decodes a message from another node again, with other options. @throws DecodeError if they cannot represent it */
+/** Decodes a remote message again with different options. @throws DecodeError if they cannot represent it */
 export type DecodeAs = (terms: DecodeOptions) => Term
 
-/** Decode options with which every term can be encoded again without loss. */
+/** Decode options that let every term be re-encoded without loss. */
 export const LOSSLESS = {
   binaries: 'auto',
   maps: 'map',
@@ -49,7 +49,7 @@ export const LOSSLESS = {
   atoms: 'atoms',
 } as const satisfies DecodeOptions
 
-/** Returns the error instead of throwing it. */
+/** Decodes a message, and returns a `DecodeError` instead of throwing it. */
 export function tryDecode(terms: DecodeOptions, as: DecodeAs): Term | DecodeError {
   try {
     return as(terms)

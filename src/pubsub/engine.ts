@@ -9,15 +9,15 @@ import type { RetainedStamp, RetainedValues, RetainOptions } from './retained.ts
 
 /** Why messages were lost. */
 export type DropCause =
-  /** More than `limits.linkMax` bytes wait for a node, or the engine's connection accepts no more. */
+  /** More than `limits.linkMax` bytes are queued for a node, or the engine's connection is full. */
   | 'link-full'
-  /** A node has used up its share of atoms: `limits.peerAtoms`, `limits.keyAtoms`. */
+  /** A node has used up its atom quota: `limits.peerAtoms`, `limits.keyAtoms`. */
   | 'atom-limit'
   /** The buffer of a subscription was full. */
   | 'slow-subscriber'
   /** The subscribed process has terminated, for example because its mailbox was full. */
   | 'no-process'
-  /** The message is malformed or its topic is not text, or a subscription with `maps: 'object'` cannot represent it. */
+  /** The message is malformed, its topic is not a string, or a `maps: 'object'` subscription cannot represent it. */
   | 'undecodable'
   /** The message names a dispatcher that the receiving node does not have. */
   | 'unknown-dispatcher'
@@ -25,7 +25,7 @@ export type DropCause =
   | 'invalid'
   /** The engine has no connection, or lost messages on it. */
   | 'disconnected'
-  /** The engine's server denies permission. */
+  /** The engine's server denied permission. */
   | 'refused'
   /** The message is larger than the engine's server accepts. */
   | 'too-large'
@@ -38,7 +38,7 @@ export interface DropDetail {
   readonly error?: unknown
 }
 
-/** The optional features of an engine. Using one that it does not have throws `ERR_UNSUPPORTED`. */
+/** The optional features of an engine. Using an unsupported feature throws `ERR_UNSUPPORTED`. */
 export interface EngineCapabilities {
   /** A broadcast can name the dispatcher that receiving nodes use. */
   readonly dispatchers: boolean
@@ -46,7 +46,7 @@ export interface EngineCapabilities {
   readonly directBroadcast: boolean
   /** Other nodes can be asked for their number of subscribers. */
   readonly counts: boolean
-  /** Retained values are replicated, so that late subscribers on every node can get the last one. */
+  /** Retained values are replicated, so that late subscribers on every node can get the latest value. */
   readonly retained: boolean
   /** Presence works over this engine. Requires direct broadcasts, `nodeUp` and `nodeDown`. */
   readonly presence: boolean
@@ -60,7 +60,7 @@ export interface Outgoing {
   readonly dispatcher: Atom | undefined
   /** Whether keys of plain objects are encoded as binaries instead of atoms. */
   readonly stringKeys: boolean
-  /** Set if nodes are to retain the message. */
+  /** Set if the receiving nodes should retain the message. */
   readonly retained: RetainedStamp | undefined
 }
 
@@ -69,7 +69,7 @@ export interface Incoming {
   readonly topic: string
   /** Decoded with {@link EngineContext.terms}. */
   readonly message: Term
-  /** The sending node according to the connection, not to the message. Undefined if the engine cannot verify it. */
+  /** The sending node, taken from the connection rather than the message. Undefined if it cannot be verified. */
   readonly node: string | undefined
   /** Undefined for the default dispatcher. */
   readonly dispatcher: Atom | undefined
@@ -77,7 +77,7 @@ export interface Incoming {
   /** Size on the wire. Counts against the mailbox limits of subscribed processes. */
   readonly bytes: number
   /**
-   * Decodes the message again, for a subscription with decode options of its own. Only called before `deliver` returns.
+   * Decodes the message again, for a subscription with its own decode options. Only called before `deliver` returns.
    *
    * @throws DecodeError if these options cannot represent the message
    */
@@ -90,7 +90,7 @@ export interface ResolvedPubSubOptions {
   readonly publishOnly: boolean
   readonly capacity: number
   readonly overflow: Overflow
-  /** Undefined when no values are retained here. */
+  /** Undefined if this node does not retain values. */
   readonly retain: Required<RetainOptions> | undefined
   readonly dispatchers: ReadonlyMap<string, Dispatcher>
   readonly terms: Required<TermOptions>
@@ -104,7 +104,7 @@ export type PubSubHost = Pick<
 
 /** The pub/sub, as its engine sees it. None of the methods throws. */
 export interface EngineContext {
-  /** The name of the pub/sub without the prefix `Elixir.`: `MyApp.PubSub`. */
+  /** The name of the pub/sub without the `Elixir.` prefix: `MyApp.PubSub`. */
   readonly name: string
   /** The local node. */
   readonly host: PubSubHost
@@ -115,9 +115,9 @@ export interface EngineContext {
   readonly terms: DecodeOptions
   /** Delivers a message to the subscribers of this node. */
   deliver(incoming: Incoming): void
-  /** Reports lost messages. They are counted, emitted as `dropped`, and logged at increasing intervals. */
+  /** Reports lost messages. They are counted, emitted as `dropped`, and logged with rate limiting. */
   dropped(cause: DropCause, count: number, detail?: DropDetail): void
-  /** Reports that the engine's connection is up or down. For engines that have a connection; it is down at first. */
+  /** Reports that the engine's connection, if it has one, is up or down. The initial state is down. */
   connected(up: boolean, error?: TsunagiError): void
   /** Reports that another node has joined this pub/sub. */
   nodeUp(name: string): void
@@ -125,7 +125,7 @@ export interface EngineContext {
   nodeDown(name: string): void
   /** Whether a topic or a matching pattern has a subscription on this node. */
   hasSubscribers(topic: string): boolean
-  /** The number of subscriptions to a topic on this node, without those to patterns. */
+  /** The number of subscriptions to a topic on this node, excluding pattern subscriptions. */
   localCount(topic: string): number
   /** The retained values of this node. Undefined when it keeps none. */
   readonly retained: RetainedValues | undefined
@@ -136,7 +136,7 @@ export interface EngineContext {
   restored(topic: string, stamp: RetainedStamp, message: Term): boolean
 }
 
-/** Options of `pubsub.ready`. */
+/** Options for `pubsub.ready`. */
 export interface ReadyOptions extends WaitOptions {
   /**
    * The number of other nodes to wait for. Default 1 for the mesh, 0 for an engine with a connection. See
@@ -147,24 +147,25 @@ export interface ReadyOptions extends WaitOptions {
 
 /**
  * Carries the messages of one pub/sub between nodes. The pub/sub itself delivers messages to local subscribers,
- * including those that were broadcast on the same node.
+ * including messages that were broadcast on the same node.
  */
 export interface Engine {
   /**
-   * Resolves when `nodes` other nodes take part (mesh), or when the connection is up. Rejects with `ERR_TIMEOUT`,
+   * Resolves when `nodes` other nodes have joined (mesh), or when the connection is up. Rejects with `ERR_TIMEOUT`,
    * `ERR_CLOSED`.
    */
   ready(options: ReadyOptions): Promise<void>
   /**
    * Called with `on: true` for the first subscription to a topic or pattern on this node, and with `on: false` after
-   * the last one has closed. For engines whose broker filters by topic. Patterns are those of `subscribe`: `sensor:*`.
+   * the last subscription closes. For engines whose broker filters by topic. Patterns use the `subscribe` syntax:
+   * `sensor:*`.
    */
   interest?(kind: 'topic' | 'pattern', topic: string, on: boolean): void
   /**
    * Sends a message to all other nodes. Returns false when a link or connection is over its high-water mark, like
    * `node.send`. Losses are reported with `context.dropped`.
    *
-   * @throws EncodeError with the path to the value. The message was then sent to no node.
+   * @throws EncodeError with the path to the value, before the message is sent to any node
    */
   broadcast(outgoing: Outgoing): boolean
   /** Sends a message to one other node. @throws EncodeError */
@@ -174,13 +175,13 @@ export interface Engine {
    * returned false. Rejects with `ERR_TIMEOUT`, `ERR_CLOSED`.
    */
   drained(options: WaitOptions): Promise<void>
-  /** The names of the other nodes that take part. */
+  /** The names of the other nodes in the pub/sub. */
   nodes(): readonly string[]
-  /** The number of subscriptions to a topic on each other node. Nodes that do not answer in time are missing. */
+  /** The number of subscriptions to a topic on each other node. Nodes that do not reply in time are omitted. */
   count?(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>>
-  /** Resolves when no broadcast waits for nodes that may take part. Must not reject. */
+  /** Resolves when no broadcast is waiting for node discovery. Must not reject. */
   flush?(): Promise<void>
-  /** Stops receiving. Messages that are broadcast here are still sent. Called when the node is about to stop. */
+  /** Stops receiving. Local broadcasts are still sent to other nodes. Called when the node is about to stop. */
   withdraw?(): void
   /** Releases all resources. Idempotent. */
   close(): Promise<void> | void

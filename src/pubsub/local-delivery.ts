@@ -20,12 +20,12 @@ import type { Subscription } from './subscription.ts'
 /** Excludes subscriptions from a broadcast. */
 export type Except = (subscription: Subscription) => boolean
 
-/** A message for the subscribers of this node. A class because one is created for each message. */
+/** A message for the subscribers on this node. This is a class because one is allocated per message. */
 export class Dispatch {
   readonly delivery: Delivery
-  /** Size on the wire; 0 for a message of this node. */
+  /** Size on the wire; 0 for a local message. */
   readonly bytes: number
-  /** Undefined for a message of this node, which all subscribers get as it is. */
+  /** Undefined for a local message, which all subscribers get unchanged. */
   readonly as: DecodeAs | undefined
   readonly except: Except | undefined
   /** Undefined for the default dispatcher. */
@@ -40,13 +40,13 @@ export class Dispatch {
   }
 }
 
-/** Queued messages that are delivered before the event loop gets a turn. */
+/** The number of queued messages to deliver before yielding to the event loop. */
 const BATCH = 1_000
 
 /**
- * Delivers messages to the subscribers of this node, one after the other. A message that a subscriber broadcasts while
- * it receives one is queued, so that all subscribers see both in the same order. Subscribers that answer each other
- * endlessly do not block the event loop.
+ * Delivers messages to the subscribers on this node, one at a time. A message that a subscriber broadcasts while
+ * handling another message is queued, so that all subscribers see both in the same order. The queue is drained in
+ * batches, so subscribers that keep replying to each other cannot block the event loop.
  */
 export class LocalDelivery {
   readonly #subscribers: Subscribers
@@ -60,7 +60,7 @@ export class LocalDelivery {
   /** Deliveries to subscriptions so far: a message with three subscribers counts three times. */
   delivered = 0
 
-  /** @param limits of the queue */
+  /** @param limits the size limits of the queue */
   constructor(
     subscribers: Subscribers,
     dispatchers: ReadonlyMap<string, Dispatcher>,
@@ -73,7 +73,7 @@ export class LocalDelivery {
     this.#reports = reports
   }
 
-  /** @param bytes the size on the wire, and `as`: only for a message from another node, see {@link Dispatch} */
+  /** `bytes` and `as` are set only for a message from another node; see {@link Dispatch}. */
   deliver(
     delivery: Delivery,
     module: Atom | undefined,
@@ -119,11 +119,11 @@ export class LocalDelivery {
       this.#queuedBytes -= next.bytes
       this.delivered += this.#subscribers.dispatch(next)
     }
-    // `#busy` stays true, so new messages are queued behind those that are left.
+    // `#busy` stays true, so new messages are queued behind the remaining ones.
     setImmediate(this.#drain)
   }
 
-  /** Reports what a user's dispatcher throws. Subscribers that it had not reached yet do not get the message. */
+  /** Wraps a custom dispatcher to report its errors. Subscribers that it had not reached yet miss the message. */
   #catching(dispatcher: Dispatcher): Dispatcher {
     return (recipients, delivery) => {
       const failed = (error: unknown): void => this.#reports.dispatcherFailed(delivery, error)
@@ -144,7 +144,7 @@ export class LocalDelivery {
     }
     this.#queuedBytes += bytes
     if (as === undefined) this.#queue.push(dispatch)
-    // A message from a link can only be decoded again until its frame has been handled.
+    // A remote message can be decoded again only while its frame is being handled, so decode it now.
     else
       this.#queue.push(new Dispatch(delivery, bytes, this.#subscribers.decodeAhead(delivery, as), except, dispatcher))
   }
@@ -166,7 +166,7 @@ export interface TopicCount {
   readonly subscriptions: number
 }
 
-/** Called for the first subscription to a topic or pattern, and after the last one has ended. */
+/** Called for the first subscription to a topic or pattern, and after the last subscription closes. */
 export type OnInterest = (kind: 'topic' | 'pattern', topic: string, on: boolean) => void
 
 /** The subscriptions to a pattern. */
@@ -179,7 +179,7 @@ interface PatternGroup {
 export class Subscribers {
   readonly #topics = new Map<string, SubscriberGroup>()
   readonly #patterns = new Map<string, PatternGroup>()
-  /** Subscriptions with decode options of their own. While there are none, messages take a fast path. */
+  /** The number of subscriptions with their own decode options. While it is 0, messages take a fast path. */
   #special = 0
   readonly #onInterest: OnInterest
   readonly #forDispatchers: DecodeOptions
@@ -225,7 +225,7 @@ export class Subscribers {
     this.#onInterest(pattern ? 'pattern' : 'topic', topic, false)
   }
 
-  /** Decodes a message now in all ways that its current subscribers need, so that it can be dispatched later. */
+  /** Eagerly decodes a message in every form that its current subscribers need, so it can be dispatched later. */
   decodeAhead(delivery: Delivery, as: DecodeAs): DecodeAs {
     const decodings = new Decodings(delivery, as)
     decodings.for(this.#forDispatchers)
@@ -235,12 +235,12 @@ export class Subscribers {
     return decodings.cached
   }
 
-  /** The number of subscriptions to a topic, without those to patterns. */
+  /** The number of subscriptions to a topic, excluding pattern subscriptions. */
   count(topic: string): number {
     return this.#topics.get(topic)?.size ?? 0
   }
 
-  /** Whether a topic has subscriptions, including those to patterns. */
+  /** Whether a topic has subscriptions, including pattern subscriptions. */
   has(topic: string): boolean {
     if (this.#topics.has(topic)) return true
     for (const { matches } of this.#patterns.values()) if (matches(topic)) return true
@@ -252,7 +252,7 @@ export class Subscribers {
     for (const [topic, { group }] of this.#patterns) yield { topic, pattern: true, subscriptions: group.size }
   }
 
-  /** The subscriptions to a topic, without those to patterns. */
+  /** The subscriptions to a topic, excluding pattern subscriptions. */
   of(topic: string): Iterable<Subscription> {
     return this.#topics.get(topic) ?? []
   }
@@ -262,7 +262,7 @@ export class Subscribers {
     for (const { group } of [...this.#patterns.values()]) yield* group
   }
 
-  /** Delivers a message to the subscriptions to its topic, then to matching patterns. Returns their number. */
+  /** Delivers a message to its topic's subscriptions, then to matching patterns. Returns the number of recipients. */
   dispatch({ delivery, bytes, as, except, dispatcher }: Dispatch): number {
     // The usual case: every subscription gets the same object.
     const isShared = dispatcher === undefined && (this.#special === 0 || as === undefined)
@@ -282,7 +282,7 @@ export class Subscribers {
       )
       return chosen.length
     }
-    // Decode for all subscribers before calling the first one: it may do something that reuses the message's buffer.
+    // Decode for all subscribers before calling any of them, because a subscriber may cause the buffer to be reused.
     const own = chosen.map(({ terms }) => usual ?? decodings.for(terms))
     for (const [i, subscription] of chosen.entries()) {
       if (!subscription.closed) deliver(subscription, own[i] as Delivery | DecodeError, delivery, bytes)
@@ -307,7 +307,7 @@ function recipient(subscription: Subscription, delivery: Delivery, bytes: number
   }
 }
 
-/** A subscription whose decode options cannot represent the message loses it. The others get it. */
+/** Delivers a message to one subscription, or drops it there if the subscription's options could not decode it. */
 function deliver(
   subscription: Subscription,
   own: Delivery | DecodeError,
@@ -342,7 +342,7 @@ class Decodings {
     return other
   }
 
-  /** Returns what {@link Decodings.for} has decoded before; for other options the message as the engine decoded it. */
+  /** Returns a result cached by {@link Decodings.for}, or the engine's decoding if `terms` is not in the cache. */
   readonly cached: DecodeAs = (terms) => {
     const other = this.#others.get(keyOf(terms)) ?? this.#usual
     if (other instanceof DecodeError) throw other
@@ -359,7 +359,7 @@ class SubscriberGroup {
   /** Deleted subscriptions leave holes, which are removed when there are many. */
   #places: (Subscription | undefined)[] = []
   #size = 0
-  /** Running loops over `#places`. Holes cannot be removed during a loop. */
+  /** The number of active loops over `#slots`. The array cannot be compacted during a loop. */
   #loops = 0
 
   get size(): number {
@@ -385,7 +385,7 @@ class SubscriberGroup {
     for (const subscription of [...this.#places]) if (subscription?.closed === false) yield subscription
   }
 
-  /** Delivers a message to each subscription, except those that are added or closed meanwhile. Returns their number. */
+  /** Delivers a message, skipping subscriptions added or closed during delivery. Returns the number of recipients. */
   dispatch(delivery: Delivery, bytes: number, except: Except | undefined): number {
     const places = this.#places
     const end = places.length

@@ -22,12 +22,12 @@ export function matcher(pattern: string): (topic: string) => boolean {
   }
 }
 
-/** The text that every matching topic starts with. */
+/** Returns the literal prefix that every matching topic starts with. */
 export function literalStart(pattern: string): string {
   return split(pattern)[0] as string
 }
 
-/** The literal text between the stars. */
+/** Splits a pattern into the literal parts between its wildcards. */
 function split(pattern: string): string[] {
   const parts = ['']
   for (let i = 0; i < pattern.length; i++) {

@@ -7,7 +7,7 @@ import type { Dispatcher, OnMessage, Overflow } from './delivery.ts'
 import type { EngineFactory, ResolvedPubSubOptions } from './engine.ts'
 import type { RetainOptions } from './retained.ts'
 
-/** Options of `node.pubsub`. */
+/** Options for `node.pubsub`. */
 export interface PubSubOptions extends TermOptions {
   /**
    * Carries messages between nodes. Default `mesh()`: the node's own links, compatible with Phoenix.PubSub's PG2
@@ -16,18 +16,18 @@ export interface PubSubOptions extends TermOptions {
   readonly engine?: EngineFactory
   /** Only broadcast: other nodes send no messages here, and `subscribe` throws `ERR_UNSUPPORTED`. Default false. */
   readonly publishOnly?: boolean
-  /** Messages that a message stream buffers for a slow reader. Default 1024. */
+  /** The number of messages that a message stream buffers for a slow reader. Default 1024. */
   readonly capacity?: number
   /**
-   * What happens when that buffer is full: the new message is dropped (`'drop-newest'`, default), the oldest one is
-   * dropped (`'drop-oldest'`), or the subscription closes (`'close'`).
+   * The policy when that buffer is full: drop the new message (`'drop-newest'`, default), drop the oldest message
+   * (`'drop-oldest'`), or close the subscription (`'close'`).
    */
   readonly overflow?: Overflow
   /** Limits of the retained values kept on this node; `false` keeps none. */
   readonly retain?: RetainOptions | false
   /**
-   * The dispatchers of this node by module name: `{ 'Elixir.MyApp.Dispatcher': (recipients, delivery) => … }`.
-   * Those of Phoenix.PubSub and Phoenix.Channel.Server are built in.
+   * This node's dispatchers by module name: `{ 'Elixir.MyApp.Dispatcher': (recipients, delivery) => … }`. The
+   * Phoenix.PubSub and Phoenix.Channel.Server dispatchers are built in.
    */
   readonly dispatchers?: Readonly<Record<string, Dispatcher>>
 }
@@ -68,7 +68,7 @@ export function differingOption(a: ResolvedPubSubOptions, b: ResolvedPubSubOptio
   return firstDifference(a, { ...b, engine: a.engine })
 }
 
-/** Compares options of which some are term options. */
+/** Returns the name of the first option that differs, comparing the term options individually. */
 export function firstDifference<T extends { readonly terms: TermOptions }>(a: T, b: T): string | undefined {
   const flat = ({ terms, ...others }: T): Readonly<Record<string, unknown>> => ({ ...others, ...terms })
   const theirs = flat(b)
@@ -85,7 +85,7 @@ function checkDispatchers(given: unknown, option: string): ReadonlyMap<string, D
   return dispatchers
 }
 
-/** The options of broadcasts by Tsunagi's own protocols, whose messages are not converted. */
+/** Broadcast options that mark a message from an internal protocol, which is sent without conversion. */
 export const OWN_PROTOCOL: BroadcastOptions = Object.freeze({})
 
 /** The closest options that can represent every term: `maps: 'object'` cannot represent all keys. */
@@ -108,8 +108,8 @@ export function unsupported(feature: string, engine: string): TsunagiError {
 }
 
 /**
- * Options of every `pubsub.subscribe`. Decode options apply to messages from other nodes; default: those of the
- * pub/sub.
+ * Options for every form of `pubsub.subscribe`. Decode options apply to messages from other nodes, and default to the
+ * pub/sub's options.
  */
 export interface SubscribeOptions extends DecodeOptions {
   /**
@@ -124,43 +124,43 @@ export interface SubscribeOptions extends DecodeOptions {
    * as soon as another node sends it. Default false.
    */
   readonly replay?: boolean
-  /** Closes the subscription when it aborts. */
+  /** Closes the subscription when aborted. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** Options of a subscription that is read with `for await`. */
+/** Options for a subscription that is read with `for await`. */
 export interface StreamOptions extends SubscribeOptions {
   /**
    * Messages buffered for a slow reader. Default: the pub/sub's. `limits.mailboxBytes` also limits the size of messages
    * from other nodes.
    */
   readonly capacity?: number
-  /** What happens when the buffer is full. Default: the pub/sub's. */
+  /** The policy when the buffer is full. Default: the pub/sub's. */
   readonly overflow?: Overflow
 }
 
-/** Options of a subscription that calls a function. */
+/** Options for a subscription that calls a function. */
 export interface CallbackOptions<T = Term> extends SubscribeOptions {
   /** Called synchronously with each message. */
   readonly onMessage: OnMessage<T>
 }
 
-/** Options of a subscription that sends messages to a process. */
+/** Options for a subscription that sends messages to a process. */
 export interface ProcessOptions extends SubscribeOptions {
   /** A process of this node. It receives the messages themselves, without an envelope. */
   readonly to: Pid
 }
 
-/** Options of a broadcast. */
+/** Options for a broadcast. */
 export interface BroadcastOptions {
   /**
    * The module that dispatches the message on each node, such as `Elixir.Phoenix.Channel.Server`. BEAM nodes without
-   * this module do not get the message. Default: that of Phoenix.PubSub.
+   * this module do not get the message. Default: the Phoenix.PubSub dispatcher.
    */
   readonly dispatcher?: Atom | string
   /**
-   * Keep the message as the last value of its topic on all Tsunagi nodes, for subscriptions with `replay`. Of two
-   * simultaneous broadcasts the one with the later publisher's clock wins on every node. Broadcasting `undefined`
+   * Keep the message as the last value of its topic on all Tsunagi nodes, for subscriptions with `replay`. If two
+   * broadcasts are concurrent, the one with the later publisher timestamp wins on every node. Broadcasting `undefined`
    * removes the value. Default false.
    */
   readonly retain?: boolean

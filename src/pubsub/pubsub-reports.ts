@@ -13,7 +13,7 @@ import type { Subscription } from './subscription.ts'
 /** Publishes each {@link PubSubEvent} together with the names of the node and the pub/sub. */
 const eventChannel = channel('tsunagi:pubsub:event')
 
-/** The maximum number of `dropped` events that wait to be emitted. Further losses are only counted and logged. */
+/** The maximum number of queued `dropped` events. Losses beyond this limit are only counted and logged. */
 const MAX_PENDING = 1_000
 
 /** Reports what happens in a pub/sub: emits events, counts losses, and logs. */
@@ -26,7 +26,7 @@ export class PubSubReports {
   readonly #losses = new Map<DropCause, LogThrottle>()
   readonly #subscriberFailures = new LogThrottle()
   readonly #dispatcherFailures = new LogThrottle()
-  /** Losses that listeners of `dropped` have caused themselves. */
+  /** Losses caused by the `dropped` listeners themselves. */
   readonly #pending: Dropped[] = []
   #emitting = false
   /**
@@ -105,15 +105,15 @@ export class PubSubReports {
     this.#emit({ type: 'leaving' })
   }
 
-  /** Emits `closed` and ends the iterators, which still yield what they have buffered. */
+  /** Emits `closed` and closes the iterators, which still yield what they have buffered. */
   closed(): void {
     this.#emit({ type: 'closed' })
     this.#hub.close()
   }
 
   /**
-   * Emits `dropped`. A listener may broadcast a message that is lost, too. Such losses are emitted in later turns of
-   * the event loop, so that they cannot recurse endlessly.
+   * Emits `dropped`. A listener may broadcast a message that is also lost. Such losses are emitted in later turns of
+   * the event loop, to prevent infinite recursion.
    */
   #emitDropped(dropped: Dropped): void {
     this.#emitting = true
@@ -184,7 +184,7 @@ export interface PubSubEvents {
   nodedown: [node: string]
   /** The pub/sub is about to leave. Messages that are broadcast now are still sent. Emitted once. */
   leaving: []
-  /** The pub/sub was closed, or its node. */
+  /** The pub/sub or its node was closed. */
   closed: []
 }
 
@@ -203,9 +203,9 @@ export type PubSubEvent =
 export interface PubSubStats {
   /** The current number of subscriptions. */
   readonly subscriptions: number
-  /** The current number of topics with subscriptions, without patterns. */
+  /** The current number of topics with subscriptions, excluding patterns. */
   readonly topics: number
-  /** Messages that this node broadcast to all or single other nodes. */
+  /** Messages that this node sent to other nodes, including direct broadcasts. */
   readonly published: number
   /** Messages received from other nodes. */
   readonly received: number
@@ -217,7 +217,7 @@ export interface PubSubStats {
   readonly retained: { readonly topics: number; readonly bytes: number }
 }
 
-/** Milliseconds between log lines about frequent events: the first interval, doubled each time up to the maximum. */
+/** The initial interval between rate-limited log lines. It doubles with each line, up to the maximum. */
 const FIRST_INTERVAL = 1_000
 const MAX_INTERVAL = 60_000
 

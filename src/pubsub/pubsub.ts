@@ -53,7 +53,7 @@ import { SubscriptionFactory } from './subscription-factory.ts'
  * ```
  */
 export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposable {
-  /** The name without the prefix `Elixir.`. */
+  /** The name without the `Elixir.` prefix. */
   readonly name: string
   readonly #host: LocalNode
   readonly #options: ResolvedPubSubOptions
@@ -62,14 +62,14 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   readonly #subscribers: Subscribers
   readonly #subscriptions: SubscriptionFactory
   readonly #local: LocalDelivery
-  /** Undefined when this node retains no values; then `#replay` is, too. */
+  /** Undefined, along with `#replay`, if this node does not retain values. */
   readonly #retained: RetainedValues | undefined
   readonly #replay: Replay | undefined
   readonly #engine: Engine
   readonly #presences: Presences
   #published = 0
   #received = 0
-  /** Broadcasts by topic; undefined while nobody asks. */
+  /** The number of broadcasts by topic; undefined while counting is off. */
   #topicCounts: Map<string, number> | undefined
   #withdrawn = false
   #closed = false
@@ -126,7 +126,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#host.name
   }
 
-  /** The names of the other nodes that take part, as far as the engine knows them. */
+  /** The names of the other nodes in the pub/sub, as far as the engine knows. */
   nodes(): string[] {
     return [...this.#engine.nodes()]
   }
@@ -143,7 +143,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     }
   }
 
-  /** @internal How often this node has broadcast to each topic since the last call. Counts from now on, or no more. */
+  /** @internal Returns this node's broadcasts per topic since the last call, and turns counting on or off. */
   countTopics(on: boolean): ReadonlyMap<string, number> {
     const counts = this.#topicCounts ?? new Map()
     this.#topicCounts = on ? new Map() : undefined
@@ -156,9 +156,9 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /**
-   * Resolves when `nodes` other nodes take part (default 1). With 0, it resolves when it is known which of the
-   * connected nodes take part, so that a broadcast reaches them all. With an engine that has a connection, resolves
-   * when the connection is up and `nodes` other nodes take part (default 0).
+   * Resolves when `nodes` other nodes have joined (default 1). With 0, it resolves when the membership of every
+   * connected node is known, so that a broadcast reaches all members. With an engine that has a connection, it resolves
+   * when the connection is up and `nodes` other nodes have joined (default 0).
    *
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
    */
@@ -174,7 +174,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * Subscribes to a topic. The subscription is in effect when this returns. Read it with `for await`, or pass
    * `onMessage` to have a function called for each message, or `to` to have messages sent to a process of this node.
    *
-   * @throws OptionError; TsunagiError `ERR_CLOSED`; `ERR_UNSUPPORTED` if the pub/sub has the option `publishOnly`;
+   * @throws OptionError; TsunagiError `ERR_CLOSED`; `ERR_UNSUPPORTED` if the pub/sub has the `publishOnly` option;
    *   `ERR_NOPROC` if the process has terminated
    */
   subscribe<T = Term>(topic: string, options: CallbackOptions<T>): Subscription
@@ -185,8 +185,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /**
-   * Closes the subscriptions to a topic and returns their number. With `to` it closes those of that process, otherwise
-   * all except those of processes. Subscriptions to patterns stay open.
+   * Closes the subscriptions to a topic and returns how many it closed. With `to`, it closes that process's
+   * subscriptions; otherwise it closes all stream and callback subscriptions. Pattern subscriptions stay open.
    *
    * @throws OptionError
    */
@@ -204,8 +204,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /**
-   * Returns a topic whose messages have a type. With a schema (of any library that follows Standard Schema),
-   * subscribers only get messages that it accepts.
+   * Returns a typed topic. With a schema (from any library that implements Standard Schema), subscribers get only the
+   * messages that the schema accepts.
    *
    * @example
    * const sensors = pubsub.topic<{ celsius: number }>('sensors')
@@ -224,7 +224,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * like `node.send`: then wait for {@link PubSub.drained}. A node whose link is full does not get the message, which
    * is counted as lost.
    *
-   * @throws EncodeError with the path to a value that Erlang cannot represent. No subscriber has got the message then.
+   * @throws EncodeError with the path to a value that Erlang cannot represent, before any subscriber gets the message;
    *   OptionError if the topic is invalid; TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED`
    */
   broadcast(topic: string, message: Sendable, options?: BroadcastOptions): boolean {
@@ -247,8 +247,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /**
-   * Sends a message to the subscribers on one node. If that node does not take part, nothing happens and nothing is
-   * thrown, like in Phoenix.PubSub.
+   * Sends a message to the subscribers on one node. As in Phoenix.PubSub, the message is silently discarded if that
+   * node is not in the pub/sub.
    */
   directBroadcast(node: string, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
     const outgoing = this.#outgoing(topic, this.#sent(message, options), options, false)
@@ -275,7 +275,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   channelBroadcast(topic: string, event: string, payload: object, from?: Subscription | Pid): boolean {
     const message = makeBroadcast({ topic: checkTopic(topic), event: string(event, 'event'), payload })
     const outgoing = this.#outgoing(topic, message as Term, { dispatcher: PHOENIX_CHANNEL })
-    // The keys of a struct are atoms, even if the pub/sub has the option `keys: 'strings'`.
+    // The keys of a struct are atoms, even if the pub/sub uses `keys: 'strings'`.
     return this.#broadcast({ ...outgoing, stringKeys: false }, from === undefined ? undefined : exceptFor(from))
   }
 
@@ -293,8 +293,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /**
-   * Returns the number of subscriptions to a topic on this and other Tsunagi nodes, by node. Nodes that do not answer
-   * in time are missing, and so are BEAM nodes. Subscriptions to patterns are not counted.
+   * Returns the number of subscriptions to a topic on this and other Tsunagi nodes, by node. BEAM nodes and nodes that
+   * do not reply in time are omitted. Pattern subscriptions are not counted.
    *
    * @throws TsunagiError `ERR_UNSUPPORTED`, `ERR_CLOSED`; the signal's reason
    */
@@ -313,7 +313,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * `Phoenix.Presence` or `Phoenix.Tracker` of the same name on BEAM nodes. Another call with the same name returns the
    * same object.
    *
-   * @throws OptionError, also if the options differ from those of the first call; TsunagiError `ERR_CLOSED`,
+   * @throws OptionError, including when the options differ from the first call; TsunagiError `ERR_CLOSED`,
    *   `ERR_UNSUPPORTED`
    */
   presence(options: PresenceOptions): Presence {
@@ -327,7 +327,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#reports.events(options.signal)
   }
 
-  /** @internal Resolves when the first broadcasts have been sent to all nodes that were found since. */
+  /** @internal Resolves when the broadcasts buffered during discovery have been sent to the discovered nodes. */
   async flush(): Promise<void> {
     await this.#engine.flush?.()
   }
@@ -346,7 +346,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   /** Closes all subscriptions and presences, then the engine. Idempotent. */
   close(): Promise<void> {
     if (this.#closing === undefined) {
-      // Set before any listener runs, because a listener may call `close`, too.
+      // Set before any listener runs, because a listener may also call `close`.
       const { promise, resolve } = deferred()
       this.#closing = promise
       resolve(this.#close())
@@ -483,7 +483,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 }
 
-/** The most topics whose broadcasts are counted between two calls of `countTopics`. */
+/** The maximum number of topics whose broadcasts are counted between two calls to `countTopics`. */
 const MAX_COUNTED = 1000
 
 /** Excludes a subscription, or the subscriptions of a process. @throws OptionError */
@@ -497,9 +497,8 @@ function exceptFor(from: Subscription | Pid): Except {
 type Plain<Options> = Omit<Options, 'pattern'>
 
 /**
- * A topic whose messages have a type. Created by `pubsub.topic`. With a schema, subscribers only get messages that it
- * accepts, in the form that it returns. This includes messages from other nodes. Other messages are dropped as
- * `invalid`.
+ * A typed topic, created by `pubsub.topic`. With a schema, every message is validated, including messages from other
+ * nodes, and subscribers get the schema's output. Messages that fail validation are dropped as `invalid`.
  */
 export class Topic<T = Term> {
   readonly name: string

@@ -16,13 +16,14 @@ export class PubSubs {
 
   constructor(host: LocalNode) {
     this.#host = host
-    // Before the node closes its links, so that messages already broadcast are still sent.
+    // Close before the node closes its connections, so that pending broadcasts are still sent.
     host.serviceHost.closeFirst(() => this.close())
   }
 
   /**
-   * Returns the open pub/sub of this name or opens it. @throws OptionError, TsunagiError `ERR_CLOSED`; see
-   * `node.pubsub`
+   * Returns the pub/sub with this name, opening it if necessary. See `node.pubsub`.
+   *
+   * @throws OptionError, TsunagiError `ERR_CLOSED`
    */
   get(given: string, options?: PubSubOptions): PubSub {
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#host.name} is closed`)

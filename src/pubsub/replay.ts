@@ -10,7 +10,7 @@ export class Replay {
   readonly #values: RetainedValues
   readonly #terms: DecodeOptions
 
-  /** @param terms how to decode for subscriptions without decode options of their own */
+  /** @param terms the decode options for subscriptions that do not have their own */
   constructor(values: RetainedValues, terms: DecodeOptions) {
     this.#values = values
     this.#terms = terms
@@ -30,8 +30,8 @@ export class Replay {
   }
 
   /**
-   * Keeps a value that another node broadcasts now. If that node is new, the value may have been restored from it
-   * before: then returns which subscriptions have got it.
+   * Stores the retained value from a live broadcast. If the sender has just joined, the same value may already have
+   * been restored from it. In that case, returns a filter for the subscriptions that have already received the value.
    */
   learn(topic: string, stamp: RetainedStamp, as: DecodeAs): Except | undefined {
     const known = this.#values.get(topic)?.stamp

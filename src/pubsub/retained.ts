@@ -5,7 +5,7 @@ import { type DecodeOptions, decode, type Term } from '../term/index.ts'
 
 /** Orders the retained values of a topic: by `time`, then by `node`. The greatest one is kept. */
 export interface RetainedStamp {
-  /** Milliseconds since 1970 by the publisher's clock, raised above the stamps of all values it has stored. */
+  /** Unix time in milliseconds by the publisher's clock, raised above the stamps of all values it has stored. */
   readonly time: number
   /** The publisher. */
   readonly node: string
@@ -13,9 +13,9 @@ export interface RetainedStamp {
 
 /** Limits of the retained values that a node keeps. */
 export interface RetainOptions {
-  /** Topics with a retained value. Above this limit the value stored longest ago is removed. Default 1000. */
+  /** The maximum number of topics with a retained value. Beyond that, the oldest value is evicted. Default 1000. */
   readonly topics?: number
-  /** Bytes of all retained values in encoded form. Default 16 MiB. */
+  /** The maximum encoded size of all retained values, in bytes. Default 16 MiB. */
   readonly bytes?: number
 }
 
@@ -26,9 +26,9 @@ export interface Retained {
   readonly encoded: EncodedTerm
 }
 
-/** Milliseconds a stamp may be ahead of this node's clock. A value from the far future could never be replaced. */
+/** How far a stamp may be ahead of this node's clock. A value from the far future could never be replaced. */
 const MAX_AHEAD = 24 * 3600 * 1000
-/** Bytes that each value counts in addition to its topic and its encoded form. */
+/** The size charged for each value in addition to its topic and its encoded form. */
 const OVERHEAD = 256
 
 const VERSION = Buffer.from([131])
@@ -70,7 +70,7 @@ export class RetainedValues {
   }
 
   /**
-   * Stores a value. One that exceeds the limit on bytes by itself only removes the value before it.
+   * Stores a value. A value that is larger than the byte limit is not stored, but still removes the previous value.
    *
    * @returns false if the known value is newer
    * @throws EncodeError
@@ -98,7 +98,7 @@ export class RetainedValues {
     return known === undefined || isLater(stamp, known.stamp)
   }
 
-  /** Values that are newer than the `known` ones, until they exceed `maxBytes`. `more`: there are further ones. */
+  /** Returns values newer than the `known` stamps, until they exceed `maxBytes`. `more` is true if some remain. */
   laterThan(
     known: ReadonlyMap<string, RetainedStamp>,
     maxBytes: number,

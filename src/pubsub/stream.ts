@@ -14,7 +14,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   readonly #overflow: Overflow
   /** A ring buffer whose oldest message is at `#head`. */
   #held: (Delivery | undefined)[] = []
-  /** The size of each message in `#held` on the wire. */
+  /** The wire size of each message in `#buffer`. */
   #sizes: number[] = []
   #bytes = 0
   #head = 0

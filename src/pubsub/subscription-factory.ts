@@ -31,13 +31,13 @@ import {
 
 const KNOWN = ['pattern', 'metadata', 'replay', 'signal', ...DECODE_OPTIONS]
 
-/** Creates the subscriptions of a pub/sub and removes them when they end. */
+/** Creates the subscriptions of a pub/sub and removes them when they close. */
 export class SubscriptionFactory {
   readonly #host: LocalNode
   readonly #options: ResolvedPubSubOptions
   readonly #subscribers: Subscribers
   readonly #owner: SubscriptionOwner
-  /** Functions that stop following the signals of subscriptions. */
+  /** Functions that remove each subscription's abort listener. */
   readonly #ignores = new Map<Subscription, () => void>()
 
   constructor(host: LocalNode, options: ResolvedPubSubOptions, subscribers: Subscribers, reports: PubSubReports) {

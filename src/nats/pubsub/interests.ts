@@ -7,16 +7,17 @@ import type { Sequences } from './receiver.ts'
 export type Receive = (message: Msg) => void
 
 interface Wanted {
-  /** The number of topics and patterns that need it. */
+  /** The number of topics and patterns that need this subject. */
   count: number
   subscription: Subscription | undefined
-  /** Whether the server has refused the subscription. */
+  /** Whether the server rejected the subscription. */
   refused: boolean
 }
 
 /**
- * The subscriptions at the NATS server: a subject for each topic, and wildcards for each pattern. A subject that a
- * wildcard covers is not subscribed separately. While both exist, {@link Sequences} recognise the duplicates.
+ * Manages the subscriptions on the NATS server: one subject per topic, and wildcards for each pattern. A subject that a
+ * wildcard covers is not subscribed to separately. While both subscriptions exist, {@link Sequences} filters out the
+ * duplicates.
  */
 export class NatsInterests {
   readonly #subjects: Subjects
@@ -33,9 +34,7 @@ export class NatsInterests {
     this.#receive = receive
   }
 
-  /**
-   * Subscribes over a new connection. Over the same connection, repeats the subscriptions that the server has closed.
-   */
+  /** Subscribes on a new connection. On the same connection, restores the subscriptions that the server closed. */
   open(connection: NatsConnection): void {
     const fresh = connection !== this.#connection
     this.#connection = connection
@@ -67,7 +66,7 @@ export class NatsInterests {
     this.#want(subject, false)
   }
 
-  /** Ends the subscriptions of all topics and patterns. */
+  /** Unsubscribes from all topics and patterns. */
   withdraw(): void {
     for (const [subject, { subscription }] of this.#wanted) {
       if (this.#kept.has(subject)) continue
@@ -100,8 +99,7 @@ export class NatsInterests {
       if (!this.#isWanted(subject)) this.#sequences.forget(subject)
       return
     }
-    // Subscribe to the subjects that only this wildcard covered. Draining still delivers messages that are on their
-    // way.
+    // Subscribe to the subjects that only this wildcard covered. Draining still delivers in-flight messages.
     this.#uncover(subject)
     wanted.subscription?.drain().catch(() => {})
     this.#sequences.forgetAll((known) => covers(subject, known) && !this.#isWanted(known))
@@ -111,7 +109,7 @@ export class NatsInterests {
     if (wanted.subscription !== undefined || this.#connection === undefined || this.#isCovered(subject)) return
     const callback = (error: Error | null, message: Msg): void => {
       if (error !== null) {
-        // The session reports the error. The subjects that the wildcard covered may be allowed.
+        // The session reports the error. The individual subjects under the wildcard may still be permitted.
         wanted.refused = true
         this.#uncover(subject)
       } else if (wanted.count > 0 || this.#isWanted(message.subject)) this.#receive(message)

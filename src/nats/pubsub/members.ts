@@ -6,18 +6,18 @@ import type { EngineContext } from '../../pubsub/engine.ts'
 import { encode, type Term } from '../../term/index.ts'
 import { header, type Packet, type Subjects, sized } from './packet.ts'
 
-/** Maximum number of known nodes, and of remembered answers. */
+/** Maximum number of known nodes, and of remembered replies. */
 const MAX_MEMBERS = 10_000
 
-/** To all nodes: request for HERE. */
+/** To all nodes: asks each node to reply with HERE. */
 const ASK = 1
-/** Heartbeat to all nodes, and the answer to ASK. */
+/** The heartbeat to all nodes, and the reply to ASK. */
 const HERE = 2
-/** To all nodes: the sender leaves the pub/sub. */
+/** To all nodes: the sender is leaving the pub/sub. */
 const BYE = 3
 /** To all nodes: `[Id, Topic]` asks for the number of subscriptions to a topic. */
 const COUNT = 4
-/** To one node: `[Id, Number]` answers COUNT. */
+/** To one node: `[Id, Number]` is the reply to COUNT. */
 const COUNTED = 5
 
 interface Member {
@@ -36,18 +36,18 @@ export interface MembersOptions {
   readonly context: EngineContext
   readonly sender: number
   readonly subjects: Subjects
-  /** In milliseconds. */
+  /** Time between heartbeats, in milliseconds. */
   readonly heartbeatInterval: number
   readonly silentHeartbeats: number
-  /** Drops the packet while there is no connection. */
+  /** Sends a packet, or drops it while there is no connection. */
   send(subject: string, packet: Buffer): void
   /** Called when a node has joined. */
   joined(): void
 }
 
 /**
- * The nodes that take part. Each node sends heartbeats to all others. It is removed when it announces that it leaves,
- * or after it has missed `silentHeartbeats`.
+ * Tracks the members of the pub/sub. Each node broadcasts heartbeats. A node is removed when it announces that it is
+ * leaving, or after it misses `silentHeartbeats` heartbeats.
  */
 export class NatsMembers {
   readonly #options: MembersOptions
@@ -55,13 +55,13 @@ export class NatsMembers {
   readonly #members = new Map<string, Member>()
   readonly #questions = new Map<number, Question>()
   /**
-   * Starts at a random number, because with {@link NatsMembers.refused} answers go to all nodes, and must match only
-   * one question.
+   * The last query id. Starts at a random number, because replies may be broadcast to all nodes (see
+   * {@link NatsMembers.refused}) and must not match another node's query.
    */
   #lastQuestion = randomInt(2 ** 47)
-  /** Recent answers to single nodes, which the server may still refuse. */
+  /** Recent direct replies, which the server may still reject. */
   #answers: { readonly subject: string; readonly packet: Buffer; readonly at: number }[] = []
-  /** False if the server lets this node publish to all nodes, but not to single ones. */
+  /** False if the server's permissions allow this node to broadcast, but not to publish to individual nodes. */
   #mayAnswerOne = true
   #timer: Timer | undefined
   #warned = false
@@ -80,7 +80,7 @@ export class NatsMembers {
   }
 
   /**
-   * Called after each connect. Asks for the other nodes only the first time. After that, nodes announce themselves when
+   * Called after each connect. Only the first call asks which nodes exist; after that, nodes announce themselves when
    * they reconnect.
    */
   open(): void {
@@ -90,7 +90,7 @@ export class NatsMembers {
     this.#schedule()
   }
 
-  /** Handles a packet of another member. Returns false if it is invalid. */
+  /** Handles a packet from another member. Returns false if the packet is invalid. */
   take(packet: Packet, term: () => Term): boolean {
     const { kind, node } = packet
     if (node === this.#context.host.name) this.#warnOfDuplicate()
@@ -104,7 +104,7 @@ export class NatsMembers {
     return true
   }
 
-  /** Asks all members. Those that do not answer in time are missing. @throws the signal's reason */
+  /** Asks all members for their subscription count, omitting any that time out. @throws the signal's reason */
   async count(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>> {
     const answers = new Map<string, number>()
     if (this.#members.size === 0) return answers
@@ -124,8 +124,8 @@ export class NatsMembers {
   }
 
   /**
-   * Handles a refused publish. If it was an answer to a single node, that answer and all later ones are sent to all
-   * nodes. Returns false for other messages.
+   * Handles a publish that the server rejected. If it was a direct reply, that reply and all later replies are
+   * broadcast instead. Returns false for any other message.
    */
   refused(subject: string): boolean {
     const at = this.#answers.findIndex((answer) => answer.subject === subject)
@@ -136,7 +136,7 @@ export class NatsMembers {
     return true
   }
 
-  /** Announces that this node leaves. It still follows the others. */
+  /** Announces that this node is leaving. It keeps tracking the other members. */
   leave(): void {
     if (!this.#announces) return
     this.#send(BYE)

@@ -26,19 +26,17 @@ import { NatsOutbox, NatsPublisher } from './publisher.ts'
 import { NatsReceiver, Sequences } from './receiver.ts'
 
 interface OwnOptions {
-  /** The first tokens of all subjects. Clusters that share a server need different prefixes. Default `tsunagi`. */
+  /** The prefix of all subjects. Clusters that share a server need different prefixes. Default `tsunagi`. */
   readonly prefix?: string
-  /**
-   * Bytes of messages that wait while there is no connection. Further messages are dropped and counted. Default 8 MiB.
-   */
+  /** Bytes to buffer while disconnected. Messages beyond this limit are dropped and counted. Default 8 MiB. */
   readonly buffer?: number
-  /** Milliseconds between heartbeats to the other nodes. Default 10,000. */
+  /** The heartbeat interval, in milliseconds. Default 10,000. */
   readonly heartbeatInterval?: number
-  /** Another node leaves the pub/sub after this many missed heartbeats. Default 3. */
+  /** The number of missed heartbeats after which a node is removed from the pub/sub. Default 3. */
   readonly silentHeartbeats?: number
 }
 
-/** Options of {@link nats}: its own, and those of its connection. */
+/** Options for {@link nats}, including the connection options. */
 export interface NatsOptions extends NatsConnectionOptions, OwnOptions {}
 
 const DAY = 24 * 60 * 60 * 1000
@@ -59,14 +57,14 @@ const capabilities: EngineCapabilities = Object.freeze({
 })
 
 /**
- * Carries messages over a NATS server or cluster: for more nodes than a mesh can have, or for nodes that cannot reach
- * each other. Nodes need no links between them, and can connect to different servers of a NATS cluster. Only Tsunagi
- * nodes take part.
+ * Carries messages over a NATS server or cluster. Use it for clusters that are too large for a full mesh, or for nodes
+ * that cannot reach each other. Nodes need no direct connections, and can connect to different servers of a NATS
+ * cluster. Only Tsunagi nodes can participate.
  *
- * The engine reconnects endlessly, even if the first attempt fails; `pubsub.ready()` rejects with the reason. A message
- * arrives at most once, and messages from one node arrive in order.
+ * The engine reconnects indefinitely, even if the first attempt fails; `pubsub.ready()` rejects with the reason.
+ * Delivery is at most once, and messages from one node arrive in order.
  *
- * Requires the package `@nats-io/transport-node`, version 3, and NATS server 2.9 or later.
+ * Requires version 3 of the `@nats-io/transport-node` package, and NATS server 2.9 or later.
  *
  * @throws OptionError. If the package is missing, `pubsub.ready()` rejects with `ERR_PACKAGE_MISSING`.
  *
@@ -89,8 +87,8 @@ function subjectPrefix(value: unknown): string {
 class NatsEngine implements Engine {
   readonly #context: EngineContext
   /**
-   * Identifies this start of the engine. Others then know that its sequence numbers start again, and the engine
-   * recognises its own echo.
+   * Identifies this engine instance, so that receivers can tell when its sequence numbers restart, and so that the
+   * engine can ignore its own echo.
    */
   readonly #sender = randomInt(1, SENDERS)
   readonly #outbox: NatsOutbox
@@ -216,9 +214,7 @@ class NatsEngine implements Engine {
       this.#context.logger.warn({ name: this.#context.name, error }, `pub/sub ${this.#context.name}: ${error.message}`)
   }
 
-  /**
-   * Sends a message between members. It is dropped while there is no connection, because it would be outdated later.
-   */
+  /** Sends a membership message. It is dropped while disconnected, because it would be stale after a reconnect. */
   #sendToMembers(subject: string, packet: Buffer): void {
     try {
       this.#session.connection?.publish(subject, packet)
@@ -234,7 +230,7 @@ class NatsEngine implements Engine {
       const changed = this.#change.promise
       const { connection } = this.#session
       if (connection !== undefined && this.#members.names.length >= nodes) {
-        // The server answers after it has read all earlier messages, including the subscriptions.
+        // The server replies only after it has processed all earlier messages, including the subscriptions.
         const answered = await abortable(
           connection.flush().then(
             () => true,

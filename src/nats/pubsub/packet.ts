@@ -7,9 +7,9 @@ import { createHash } from 'node:crypto'
  * | bytes | |
  * |---|---|
  * | 1 | version of the format, 1 |
- * | 1 | kind: 0 for messages; `members.ts` has the others |
- * | 1 | flags: 1 the packet contains the topic, 2 the sequence starts again |
- * | 6 | sender: a random number that identifies this start of the engine |
+ * | 1 | kind: 0 for messages; `members.ts` defines the other kinds |
+ * | 1 | flags: 1 the packet contains the topic, 2 the sequence restarts |
+ * | 6 | sender: a random number that identifies the engine instance |
  * | 6 | sequence: the number of the first message, counted for each sender and subject |
  * | 1, n | the sender's node name, UTF-8 |
  * | 4, n | with flag 1: the topic, UTF-8 |
@@ -19,7 +19,7 @@ export interface Packet {
   readonly kind: number
   readonly sender: number
   readonly sequence: number
-  /** Whether the sender's sequence starts again, so that a gap before it is not a loss. */
+  /** Whether the sender's sequence restarts here, in which case a gap before this packet is not a loss. */
   readonly first: boolean
   readonly node: string
   /** Undefined if the subject contains the topic. */
@@ -41,7 +41,7 @@ const KIND = 1
 const FLAGS = 2
 const SENDER = 3
 const SEQUENCE = 9
-/** Sender numbers are less than this. */
+/** The exclusive upper bound of sender ids. */
 export const SENDERS = 2 ** 48
 
 /** Returns a header without a sequence number. @param topic only if the subject does not contain it */
@@ -55,7 +55,7 @@ export function header(kind: number, sender: number, node: string, topic: string
   return Buffer.concat([fixed, name, ...(topic === undefined ? [] : [sized(Buffer.from(topic))])])
 }
 
-/** Returns bytes with their length in front. */
+/** Prefixes `bytes` with their 32-bit length. */
 export function sized(bytes: Buffer): Buffer {
   const length = Buffer.alloc(4)
   length.writeUInt32BE(bytes.length)
@@ -95,7 +95,7 @@ export function readPacket(bytes: Buffer): Packet | undefined {
   }
 }
 
-/** Returns the number of messages in a packet; undefined if the last one is cut off. */
+/** Returns the number of messages in a packet, or undefined if the last message is truncated. */
 export function countEntries(bytes: Buffer, body: number): number | undefined {
   let count = 0
   let at = body
@@ -143,8 +143,8 @@ export interface Address {
  * | `<prefix>.<name>.d.<node>` | to a single node |
  * | `<prefix>.<name>.m` | between members, to all nodes |
  *
- * Tokens are escaped like in URLs, and also `.` and `*`, which have a meaning in subjects. An empty token is `%`. So
- * every topic has exactly one subject, and the pattern `sensor:*` becomes `….sensor.>`.
+ * Tokens are percent-encoded as in URLs, including `.` and `*`, which are special in subjects. An empty token is `%`.
+ * Every topic therefore has exactly one subject, and the pattern `sensor:*` becomes `….sensor.>`.
  */
 export class Subjects {
   /** The subject for messages between members. */
@@ -169,7 +169,7 @@ export class Subjects {
     return { subject: this.#long + createHash('sha256').update(topic).digest('base64url'), named: true }
   }
 
-  /** Returns the topic of a subject; undefined if it is not a result of `ofTopic` that contains the topic. */
+  /** The inverse of `ofTopic`. Returns undefined for a hashed subject, or one that `ofTopic` cannot produce. */
   topicOf(subject: string): string | undefined {
     if (!subject.startsWith(this.#topics)) return undefined
     try {
@@ -180,7 +180,7 @@ export class Subjects {
     }
   }
 
-  /** Returns subjects with wildcards that cover every topic which starts with `start`. They may cover others, too. */
+  /** Returns wildcard subjects that cover every topic with the prefix `start`, and possibly more topics. */
   beginningWith(start: string): readonly string[] {
     const parts = start.split(':').slice(0, -1)
     const subject = `${this.#topics}${parts.map((part) => `${token(part)}.`).join('')}>`
@@ -193,7 +193,7 @@ export class Subjects {
   }
 }
 
-/** Whether `wildcard` matches `subject`. The only wildcard in it must be a `*` or `>` at the end. */
+/** Whether `wildcard` matches `subject`. Only a trailing `*` or `>` is supported. */
 export function covers(wildcard: string, subject: string): boolean {
   return subject.startsWith(wildcard.slice(0, -1)) && subject.length >= wildcard.length
 }

@@ -10,11 +10,11 @@ import type { Term } from '../../term/index.ts'
 import { Writer } from '../../term/writer.ts'
 import { header, MESSAGES, type Subjects, stamp } from './packet.ts'
 
-/** Maximum size of a packet with several messages, in bytes. */
+/** Maximum size of a packet that holds several messages. */
 const FULL = 32 * 1024
 /** A buffer that has grown beyond this size is replaced by a small one. */
 const KEEP = 4 * FULL
-/** Subjects whose sequence numbers are remembered. */
+/** Maximum number of subjects whose sequence numbers are remembered. */
 const ROUTES = 16_384
 const TERM_VERSION = 131
 
@@ -22,14 +22,14 @@ interface Route {
   readonly subject: string
   /** Whether the packet contains the topic, because it cannot be derived from the subject. */
   readonly named: boolean
-  /** The number of the next message. */
+  /** The sequence number of the next message. */
   sequence: number
   first: boolean
 }
 
 /** Settings of a {@link NatsPublisher}. */
 export interface PublisherOptions {
-  /** Identifies this start of the engine. */
+  /** Identifies this engine instance. */
   readonly sender: number
   /** The node's name. */
   readonly node: string
@@ -38,13 +38,16 @@ export interface PublisherOptions {
 }
 
 /**
- * Packs messages into packets. Consecutive messages to the same subject share a packet if they are published in the
- * same turn of the event loop. This reduces the work of the server and the receivers, and needs no timer.
+ * Batches messages into packets. Consecutive messages to the same subject share a packet if they are published in the
+ * same turn of the event loop. This reduces the load on the server and the receivers, and needs no timer.
  */
 export class NatsPublisher {
   readonly #options: PublisherOptions
   readonly #topics = new Map<string, Route>()
-  /** By subject instead of topic, because these topics can be very long, or differ for each message to a node. */
+  /**
+   * Routes whose packets contain the topic. Keyed by subject, because such topics can be very long, and direct messages
+   * to one node can have many different topics.
+   */
   readonly #named = new Map<string, Route>()
   readonly #scratch = new Writer(4096)
   readonly #encoder = new Encoder(this.#scratch)
@@ -52,8 +55,8 @@ export class NatsPublisher {
   readonly #packet = new Writer(4096)
   readonly #plainHeader: Buffer
   /**
-   * Messages published so far. A new sequence starts with this number, so it is greater than all earlier numbers on the
-   * same subject.
+   * The number of messages published so far. A new sequence starts at this number, so it is greater than all earlier
+   * sequence numbers on the same subject.
    */
   #total = 0
   #route: Route | undefined
@@ -66,7 +69,7 @@ export class NatsPublisher {
     this.#plainHeader = header(MESSAGES, options.sender, options.node, undefined)
   }
 
-  /** Sends to all subscribers of a topic. @throws EncodeError; TsunagiError `ERR_LIMIT`. Nothing was sent then. */
+  /** Sends to all subscribers of a topic. @throws EncodeError; TsunagiError `ERR_LIMIT`, before sending anything */
   publish(topic: string, message: Term, stringKeys: boolean): void {
     const known = this.#topics.get(topic)
     if (known !== undefined) return this.#add(known, topic, message, stringKeys)
@@ -77,7 +80,7 @@ export class NatsPublisher {
     this.#add(route, topic, message, stringKeys)
   }
 
-  /** Sends to one node. @throws EncodeError; TsunagiError `ERR_LIMIT`. Nothing was sent then. */
+  /** Sends to one node. @throws EncodeError; TsunagiError `ERR_LIMIT`, before sending anything */
   publishTo(node: string, topic: string, message: Term, stringKeys: boolean): void {
     this.#add(this.#namedRoute(this.#options.subjects.ofNode(node)), topic, message, stringKeys)
   }
@@ -133,7 +136,7 @@ export class NatsPublisher {
     this.#total++
   }
 
-  /** The result is valid until the next call. */
+  /** Encodes into the scratch buffer. The result is valid only until the next call. */
   #encode(message: Term, stringKeys: boolean): Buffer {
     const out = this.#scratch
     if (out.bytes.length > KEEP) out.bytes = Buffer.allocUnsafe(4096)
@@ -152,7 +155,7 @@ export class NatsPublisher {
   }
 }
 
-/** For a message that is published while another one is encoded, by a getter in it. */
+/** Encodes into a separate buffer, for when a getter publishes a message while the scratch buffer is in use. */
 function encodeApart(message: Term, stringKeys: boolean): Buffer {
   const { bytes } = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true })
   return Buffer.concat([Uint8Array.of(TERM_VERSION), bytes])
@@ -163,7 +166,7 @@ function tooLong(bytes: number, max: number): TsunagiError {
   return new TsunagiError('ERR_LIMIT', text)
 }
 
-/** Unconfirmed bytes at which the server is asked for a confirmation, or the high-water mark if that is lower. */
+/** Ask the server for a confirmation once this many bytes are unconfirmed, or at the high-water mark if lower. */
 const CONFIRM_AFTER = 64 * 1024
 /** The default `max_payload` of a NATS server. */
 const MAX_PAYLOAD = 1024 * 1024
@@ -171,7 +174,7 @@ const MAX_PAYLOAD = 1024 * 1024
 /** Settings of a {@link NatsOutbox}. */
 export interface OutboxOptions {
   readonly limits: Limits
-  /** Maximum bytes that wait for a connection. */
+  /** Maximum number of bytes to buffer while disconnected. */
   readonly buffer: number
   dropped(cause: DropCause, messages: number): void
 }
@@ -183,9 +186,9 @@ interface Packet {
 }
 
 /**
- * Limits the bytes on their way to the server. nats.js buffers without a limit, and drops its buffer when a connection
- * ends. The outbox regularly asks the server for a confirmation to know how much has not arrived yet. While there is no
- * connection, packets wait up to `buffer` bytes. Further ones are dropped and counted.
+ * Limits the bytes in flight to the server. nats.js buffers without limit, and discards its buffer when a connection
+ * closes. The outbox regularly asks the server for a confirmation, to track how much data is still in flight. While
+ * disconnected, it buffers up to `buffer` bytes; packets beyond that are dropped and counted.
  */
 export class NatsOutbox {
   readonly #options: OutboxOptions
@@ -196,7 +199,7 @@ export class NatsOutbox {
   #unconfirmed = 0
   #confirming = false
   readonly #confirmAfter: number
-  /** Resolve the promises of `room`. */
+  /** Resolvers of the pending `whenWritable` promises. */
   #waiters: (() => void)[] = []
   #maxBytes = MAX_PAYLOAD
 
@@ -205,7 +208,7 @@ export class NatsOutbox {
     this.#confirmAfter = Math.min(CONFIRM_AFTER, options.limits.linkHighWater)
   }
 
-  /** The maximum size of a packet that the server accepts, or that the last server accepted. */
+  /** The maximum packet size of the current server, or of the last server while disconnected. */
   get maxBytes(): number {
     return this.#connection?.info?.max_payload ?? this.#maxBytes
   }
@@ -245,14 +248,14 @@ export class NatsOutbox {
     this.#wake()
   }
 
-  /** Called when there will be no further connection. Drops the waiting packets. */
+  /** Called when the engine shuts down. Drops the buffered packets. */
   end(): void {
     for (const { messages } of this.#waiting.splice(0)) this.#options.dropped('disconnected', messages)
     this.#waitingBytes = 0
     this.close()
   }
 
-  /** Sends a packet, which the caller does not change afterwards. `messages` is their number in the packet. */
+  /** Sends a packet that contains `messages` messages. The caller must not modify `bytes` afterward. */
   send(subject: string, bytes: Buffer, messages: number): void {
     const packet = { subject, bytes, messages }
     if (this.#connection === undefined) this.#wait(packet)
@@ -281,7 +284,7 @@ export class NatsOutbox {
     if (this.#unconfirmed > this.#confirmAfter && !this.#confirming) this.#confirm(connection)
   }
 
-  /** Asks for one confirmation at a time. It covers everything sent before. */
+  /** Requests a confirmation for everything sent so far. Only one request is in flight at a time. */
   #confirm(connection: NatsConnection): void {
     const asked = this.#unconfirmed
     this.#confirming = true

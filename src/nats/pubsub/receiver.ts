@@ -12,7 +12,7 @@ const none = Buffer.alloc(0)
 /** Settings of a {@link NatsReceiver}. */
 export interface NatsReceiverOptions {
   readonly context: EngineContext
-  /** Identifies this start of the engine, and thereby its own echo. */
+  /** Identifies this engine instance, so that its own echo can be ignored. */
   readonly sender: number
   readonly subjects: Subjects
   readonly sequences: Sequences
@@ -35,7 +35,7 @@ export class NatsReceiver {
     this.#mine = options.subjects.ofNode(host.name)
   }
 
-  /** Never throws. */
+  /** Handles a message from the server. Never throws. */
   readonly take = (message: Msg): void => {
     const { context, members, sender, sequences, subjects } = this.#options
     const { subject, data } = message
@@ -54,7 +54,7 @@ export class NatsReceiver {
     const count = countEntries(bytes, packet.body)
     if (topic === undefined || count === undefined || count === 0) return this.#undecodable(packet)
     const lost = sequences.take(stream, packet.sender, packet.sequence, count, packet.first)
-    // A duplicate: both a topic's and a pattern's subscription have received it.
+    // A duplicate: the packet arrived through both a topic subscription and a pattern subscription.
     if (lost < 0) return
     if (lost > 0) context.dropped('disconnected', lost, { topic, node: packet.node })
     if (!context.hasSubscribers(topic)) return
@@ -62,8 +62,8 @@ export class NatsReceiver {
   }
 
   /**
-   * Returns the topic that a packet contains. It must belong to the subject, because the server only checks permissions
-   * for subjects.
+   * Validates the topic that a packet contains. The topic must match the subject, because the server checks permissions
+   * only for subjects.
    */
   #namedTopic(topic: string, subject: string, mine: boolean): string | undefined {
     if (mine) return topic
@@ -118,7 +118,7 @@ export class NatsReceiver {
   }
 }
 
-/** Maximum number of remembered pairs of sender and subject; at most twice as many. */
+/** Maximum number of sender and subject pairs per generation. Two generations are kept. */
 const PAIRS = 65_536
 
 /** A subject on which messages arrive. */
@@ -130,11 +130,11 @@ export interface Stream {
 }
 
 /**
- * The expected sequence number of each sender on each subject. A gap means that messages were lost, for example because
- * this node was disconnected or read too slowly. A number that was already seen means a duplicate, received through a
- * second subscription that covers the subject.
+ * Tracks the expected sequence number of each sender on each subject. A gap means that messages were lost, for example
+ * because this node was disconnected or read too slowly. A number that was already seen is a duplicate, received
+ * through a second subscription that covers the subject.
  *
- * The least recently used subjects are forgotten, so memory use is limited.
+ * The least recently used subjects are evicted to bound memory use.
  */
 export class Sequences {
   readonly #topicOf: (subject: string) => string | undefined
@@ -171,7 +171,7 @@ export class Sequences {
     return expected === undefined || first ? 0 : sequence - expected
   }
 
-  /** Forgets a subject, so that the next message on it does not count as a gap. */
+  /** Forgets a subject, so that its next message is not treated as a gap. */
   forget(subject: string): void {
     this.#young.delete(subject)
     this.#old.delete(subject)

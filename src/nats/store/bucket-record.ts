@@ -5,16 +5,17 @@ import { decode, encode, type Term } from '../../term/index.ts'
 export interface RecordValue {
   /** In the External Term Format. */
   readonly bytes: Uint8Array
-  /** In milliseconds since 1970, by the clock of the node that wrote the value. */
+  /** Unix time in milliseconds, by the clock of the node that wrote the value. */
   readonly staleAt: number | undefined
   readonly expiresAt: number | undefined
   /**
-   * The revision in which the value was written. Undefined: the record's own. A later revision can have added a lease.
+   * The revision that wrote the value, if a later revision only changed the lease. Undefined means the record's own
+   * revision.
    */
   readonly revision: number | undefined
 }
 
-/** A node computes the value of the key. */
+/** A lease held by the node that is computing the key's value. */
 export interface RecordLease {
   readonly id: string
   readonly node: string
@@ -26,15 +27,15 @@ export interface RecordFailure extends RecordLease {
 }
 
 /**
- * One revision of a key in the bucket. It has both the value and the lease, so that one conditional write can change
- * both.
+ * One revision of a key in the bucket. It holds both the value and the lease, so that one conditional write can change
+ * both atomically.
  */
 export interface BucketRecord {
   readonly value: RecordValue | undefined
   readonly lease: RecordLease | undefined
-  /** The last failed computation. It stays for a while, so that slow nodes can read it. */
+  /** The last failed computation. It is kept for a while, so that slow nodes can read it. */
   readonly failure: RecordFailure | undefined
-  /** The key, if the bucket only has its digest. */
+  /** The original key, if the bucket key is only its digest. */
   readonly key: string | undefined
 }
 
@@ -51,7 +52,7 @@ export function encodeRecord({ value, lease, failure, key }: BucketRecord): Buff
   ])
 }
 
-/** Decodes a record. Returns undefined for anything else, because other programs can write to the bucket. */
+/** Decodes a record. Returns undefined for invalid data, which other applications can write to the bucket. */
 export function decodeRecord(bytes: Uint8Array): BucketRecord | undefined {
   let list: Term
   try {
@@ -95,15 +96,13 @@ function isTime(given: unknown): given is number | undefined {
   return given === undefined || (typeof given === 'number' && given >= 0)
 }
 
-/**
- * Longer keys are replaced by their digest, because NATS refuses protocol lines of more than 4,096 bytes by default.
- */
+/** Longer keys are replaced by their digest, because by default NATS rejects protocol lines over 4,096 bytes. */
 const MAX_LENGTH = 512
 
 /**
- * Converts a store's key to a key of JetStream KV, which allows only `[-/_=.a-zA-Z0-9]`. Letters, digits, `-` and `_`
- * stay as they are. Every other byte of UTF-8 becomes `=` and two hexadecimal digits. If the result is too long, it is
- * `==` and the key's SHA-256.
+ * Converts a store key to a JetStream KV key, which allows only `[-/_=.a-zA-Z0-9]`. Letters, digits, `-` and `_` are
+ * unchanged. Every other UTF-8 byte becomes `=` followed by two hex digits. If the result is too long, the KV key is
+ * `==` followed by the SHA-256 of the store key.
  */
 export function bucketKey(key: string): string {
   const text = key.replace(/[^\w-]/gu, (character) => {
@@ -112,7 +111,7 @@ export function bucketKey(key: string): string {
   return text.length <= MAX_LENGTH ? text : `==${createHash('sha256').update(key).digest('base64url')}`
 }
 
-/** Reverses {@link bucketKey}. Returns undefined for a digest, whose record has the key, and for any other text. */
+/** Reverses {@link bucketKey}. Returns undefined for a digest, whose record holds the key, and for invalid input. */
 export function storeKey(text: string): string | undefined {
   if (text === '' || !/^(?:[\w-]|=[0-9a-f]{2})+$/.test(text)) return undefined
   const key = Buffer.from(text.replaceAll('=', '%').replace(/%([0-9a-f]{2})|./g, toByte), 'latin1').toString()

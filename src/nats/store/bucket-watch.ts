@@ -9,20 +9,20 @@ import { StoreError } from '../../store/store-error.ts'
 import { isForbidden, isTemporary, isUnanswered, type OpenBucket } from './open-bucket.ts'
 
 const SECOND = 1_000_000_000
-/** Seconds between two heartbeats of the server while there are no messages. */
+/** Interval between the server's heartbeats while there are no messages. */
 const HEARTBEAT = 5
-/** Seconds without any message after which the watch has failed. */
+/** The watch fails if no message arrives for this long. */
 const TIMEOUT = 30
-/** Seconds for which a request for messages is valid. */
+/** How long a pull request remains valid. */
 const REQUEST_EXPIRY = 60
-/** Seconds after which the server deletes an unused consumer. */
+/** The server deletes a consumer that has been inactive for this long. */
 const CONSUMER_EXPIRY = 30
-/** Messages in the first request, and the limit for later ones. */
+/** The number of messages in the first pull request, and the limit for later requests. */
 const FIRST_BATCH = 4
 const LARGEST_BATCH = 4096
-/** In milliseconds. After a faster batch, the next one is larger. */
+/** The batch size doubles after a batch that arrives faster than this. */
 const FAST_BATCH = 500
-/** In milliseconds. After a slower batch, the next one is smaller. */
+/** During the initial load, the batch size is halved after a batch that takes longer than this. */
 const SLOW_BATCH = 2000
 
 /** One revision of one key. */
@@ -42,30 +42,30 @@ export interface Revision {
  */
 export type WatchMode = 'pull' | 'push'
 
-/** A property of connections that their type does not declare. */
+/** A connection property that `NatsConnection` does not declare. */
 interface Configured {
   readonly options?: { readonly inboxPrefix?: string }
 }
 
 /** Receives the messages of a watch. Its methods must not throw. */
 export interface WatchListener {
-  /** Called for the last revision of each key, and then for all new revisions, in order. A revision can come twice. */
+  /** Called for the last revision of each key, then for every new revision, in order. Revisions may be repeated. */
   revision(revision: Revision): void
   /** Called once, when all keys of the bucket have been received. */
   complete(): void
-  /** Called once a second after that, with the state of the stream. */
+  /** Called with the stream state once per second, after `complete`. */
   state(state: StreamState): Promise<void>
 }
 
 /**
  * Reads all keys of a bucket and then all changes, until the signal aborts.
  *
- * It does not use the consumers of `@nats-io/jetstream`, because they notice a deleted consumer only by missing
+ * The `@nats-io/jetstream` consumers are not used, because they detect a deleted consumer only through missed
  * heartbeats, although the server reports it immediately. Requests do not set `max_bytes`, because nats-server 2.9
- * skips messages that do not fit. Instead, the size of a batch depends on the speed of the connection, so that the
- * server can send each batch in time.
+ * skips messages that do not fit. Instead, the batch size adapts to the speed of the connection, so that the server can
+ * send each batch in time.
  *
- * @throws StoreError if the watch has failed and must be started again; errors of nats.js
+ * @throws StoreError if the watch failed and must be restarted; nats.js errors
  */
 export async function watchBucket(
   bucket: OpenBucket,
@@ -81,7 +81,7 @@ export async function watchBucket(
   const name = `tsunagi-${randomUUID()}`
   const inbox = createInbox((connection as Configured).options?.inboxPrefix)
   const { promise: failure, reject: fail } = deferred<never>()
-  // It can reject before it is awaited.
+  // The promise can reject before it is awaited.
   failure.catch(() => {})
   const failed = (reason: string): void => {
     fail(new StoreError('ERR_NO_LOADER', `the watch of ${stream} failed: ${reason}`))
@@ -94,7 +94,7 @@ export async function watchBucket(
     listener.complete()
   }
 
-  /** The size of the current batch, how many of its messages are missing, and when it was requested. */
+  /** The size of the current batch, how many of its messages are outstanding, and when it was requested. */
   let batch = FIRST_BATCH
   let left = 0
   let requestedAt = 0
@@ -106,19 +106,19 @@ export async function watchBucket(
     connection.publish(`$JS.API.CONSUMER.MSG.NEXT.${stream}.${name}`, JSON.stringify(wanted), { reply: inbox })
   }
 
-  /** The number of messages of the consumer, and the last revision of the stream. */
+  /** The number of messages that the consumer has delivered, and the last known revision of the stream. */
   let delivered = 0
   let lastRevision = 0
   /** Seconds since the last message. */
   let silent = 0
-  /** Whether the consumer has not answered a request since then. */
+  /** Whether a consumer info request has timed out since the last message. */
   let isUnresponsive = false
 
   const takeStatus = ({ headers, reply }: Msg): void => {
     const stalled = headers?.get('Nats-Consumer-Stalled')
     if (headers?.code === 408) request()
     else if (headers?.code !== 100) failed(`the server has ended it: ${headers?.code} ${headers?.description}`)
-    // Flow control. The server repeats it in its heartbeats until it is answered.
+    // Flow control. The server repeats the request in its heartbeats until it gets a reply.
     else if (reply || stalled) connection.publish(reply || (stalled as string))
   }
 
@@ -130,7 +130,7 @@ export async function watchBucket(
     if (delivery !== ++delivered) return failed('a message is missing')
     lastRevision = position.revision
     const { headers, data, subject } = message
-    // A marker replaces an entry that was deleted or has expired. Unknown operations are treated like it.
+    // A marker (tombstone) replaces a deleted or expired entry. Unknown operations are treated as markers.
     const isMarker = (headers?.get('KV-Operation') || headers?.get('Nats-Marker-Reason') || 'PUT') !== 'PUT'
     listener.revision({ key: subject.slice(prefix.length), bytes: isMarker ? undefined : data, ...position })
     if (pending === 0 && lastRevision >= last) completed()
@@ -141,10 +141,10 @@ export async function watchBucket(
     request()
   }
 
-  /** Finds changes for which there are no messages: purged entries, and a deleted consumer. */
+  /** Detects changes that produce no message: purged entries, and a deleted consumer. */
   const checkStream = async (): Promise<void> => {
     const { state } = await jsm.streams.info(stream)
-    // The reply came over the same connection, so all earlier messages have arrived, too.
+    // The reply used the same connection, so all earlier messages have already arrived.
     if (isUnresponsive) return failed('its server is not available')
     if (complete) await listener.state(state)
     if (silent < 2 || (complete && state.last_seq <= lastRevision)) return
@@ -174,7 +174,7 @@ export async function watchBucket(
   try {
     const { num_pending: pending } = await jsm.consumers.add(stream, {
       name,
-      // These are enums of a package that must only be loaded when it is needed.
+      // String literals instead of enums, because the package that defines the enums is loaded lazily.
       deliver_policy: 'last_per_subject' as DeliverPolicy,
       ack_policy: 'none' as AckPolicy,
       filter_subject: `${prefix}>`,
@@ -197,8 +197,8 @@ export async function watchBucket(
 }
 
 /**
- * Reads the position of a message from its reply subject: `$JS.ACK.<stream>.<consumer>.…`, or with domain and account
- * before them.
+ * Parses a message's position from its reply subject: `$JS.ACK.<stream>.<consumer>.…`, optionally with a domain and an
+ * account before the stream.
  */
 function positionOf(reply: string) {
   const tokens = reply.split('.')
@@ -213,23 +213,23 @@ function positionOf(reply: string) {
 }
 
 /**
- * Milliseconds until a marker is purged, which is far longer than a watch can be behind. A new watch does not need
- * markers.
+ * How long a marker is kept before it is purged. This is far longer than a watch can lag behind, and a new watch does
+ * not need markers.
  */
 const MARKER_AGE = 30 * 60_000
-/** Milliseconds between two runs. */
+/** Interval between purge runs. */
 const INTERVAL = 60_000
-/** Markers that are purged in one run. */
+/** Maximum number of markers purged in one run. */
 const MAX_PURGED = 1000
 
 /**
- * Purges the markers that deletions leave in a bucket. The node that has deleted a key does it. If that node has ended
- * before, the next node that starts does it.
+ * Purges the markers (tombstones) that deletions leave in a bucket. The node that deleted a key purges its marker. If
+ * that node stops first, the next node to start takes over.
  */
 export class Markers {
   readonly #clock: Clock
   readonly #purge: (key: string, revision: number) => Promise<void>
-  /** Markers in the order in which they are to be purged. */
+  /** Pending markers, ordered by when they are due. */
   readonly #due = new Map<string, { readonly revision: number; readonly at: number }>()
   #timer: Timer | undefined
   #closed = false
@@ -246,7 +246,7 @@ export class Markers {
   }
 
   /**
-   * Adds a marker that existed when this node started. Young ones are ignored, because the node that made them may
+   * Adds a marker that existed when this node started. Recent markers are ignored, because the node that wrote them may
    * still be running.
    */
   addOld(key: string, revision: number, age: number): void {
@@ -274,8 +274,8 @@ export class Markers {
     for (const [key, { revision, at }] of this.#due) {
       if (at > this.#clock.now() || left-- === 0 || this.#closed) return
       this.#due.delete(key)
-      // If this fails, the next node that starts purges the marker. A node without permission to write leaves all
-      // markers to others.
+      // If this fails, the next node to start purges the marker. A node without write permission leaves all markers to
+      // other nodes.
       await this.#purge(key, revision).catch((error: unknown) => {
         if (isForbidden(error)) this.#due.clear()
       })
@@ -283,7 +283,7 @@ export class Markers {
   }
 }
 
-/** The last revision of a copy, and the callers that wait for a later one. */
+/** Tracks the last revision of the local copy, and the callers that are waiting for a later revision. */
 export class RevisionTracker {
   #revision = 0
   readonly #waiting = new Map<number, Deferred<void>>()
@@ -292,12 +292,12 @@ export class RevisionTracker {
     return this.#revision
   }
 
-  /** The copy has this revision. */
+  /** Records that the local copy has reached `revision`, and wakes the waiting callers. */
   advance(revision: number): void {
     const before = this.#revision
     if (revision <= before) return
     this.#revision = revision
-    // Whichever visits fewer revisions.
+    // Iterate over the new revisions or over the waiters, whichever is shorter.
     if (revision - before <= this.#waiting.size) {
       for (let next = before + 1; next <= revision; next++) this.#wake(next)
     } else {
@@ -305,12 +305,12 @@ export class RevisionTracker {
     }
   }
 
-  /** The bucket was replaced, and its revisions start again. */
+  /** Called when the bucket was replaced, which restarts its revision numbers. */
   restart(): void {
     this.#revision = 0
   }
 
-  /** Resolves when the copy has this revision or a later one. @throws the signal's reason */
+  /** Resolves when the local copy has reached `revision`. @throws the signal's reason */
   wait(revision: number, signal: AbortSignal): Promise<void> {
     return abortable(getOrAdd(this.#waiting, revision, deferred<void>).promise, signal)
   }

@@ -27,7 +27,7 @@ import {
   openBucket,
 } from './open-bucket.ts'
 
-/** Options of a {@link Bucket}. */
+/** Options for a {@link Bucket}. */
 export interface BucketSetup extends Omit<BucketOptions, 'name'> {
   readonly source: Source
   /** The name of the bucket. Default: the store's name. */
@@ -38,7 +38,7 @@ export interface BucketSetup extends Omit<BucketOptions, 'name'> {
 export interface Slot {
   readonly key: string
   readonly revision: number
-  /** Undefined: another program has written something that is not a record. */
+  /** Undefined if another application wrote data that is not a valid record. */
   readonly record: BucketRecord | undefined
   /** When the revision was received, by this node's monotonic clock. */
   readonly at: number
@@ -47,47 +47,47 @@ export interface Slot {
 /** Receives the changes of a bucket. Its methods must not throw. */
 export interface BucketListener {
   /**
-   * A key has a new record, or none. `cause` is only set if the record does not show it: `resync` for changes that were
-   * found when the watch started, `expire` for entries that have reached the bucket's `max_age`.
+   * Called when a key's record changes or is removed. `cause` is set only if it cannot be derived from the record:
+   * `resync` for changes found when the watch started, `expire` for entries that reached the bucket's `max_age`.
    */
   changed(key: string, slot: Slot | undefined, cause: 'resync' | 'expire' | undefined): void
-  /** Another program has written something that is not a record. */
+  /** Called when another application wrote data that is not a valid record. */
   dropped(key: string): void
-  /** The watch has failed; undefined: it works again, and the copy is complete. */
+  /** Called when the watch fails, and with undefined once it has recovered and the local copy is complete. */
   failed(error: TsunagiError | undefined): void
 }
 
-/** Bytes of a message besides the value and a long key: the lease and headers. */
+/** Space reserved in a message for the lease and the headers, in addition to the value and a long key. */
 const OVERHEAD = 512
 /**
- * Milliseconds until the keys of the bucket can be listed again. The time doubles after each list in which no value was
- * missing.
+ * Minimum interval between listings of the bucket's keys. The interval doubles after each listing that finds no missing
+ * value.
  */
 const MIN_LIST_INTERVAL = 1000
 const MAX_LIST_INTERVAL = 5 * 60_000
-/** Subjects of a stream in one reply. */
+/** The number of subjects that the server lists in one reply. */
 const PAGE = 100_000
-/** Milliseconds after which a write without a reply is sent again, because its server may have failed. */
+/** A write with no reply after this long is retried, because its server may have failed. */
 const WRITE_TIMEOUT = 3000
 
 /**
- * A bucket of JetStream KV with a complete copy in memory. A watch keeps the copy up to date, in the order of
- * revisions. When the node connects again, or the watch fails, a new watch reads the whole bucket. Keys that it does
- * not find were deleted in the meantime. NATS sends no messages for entries that are purged, or reach the bucket's
- * `max_age`. The state of the stream shows that they are missing.
+ * A JetStream KV bucket with a complete copy in memory. A watch keeps the copy up to date, in revision order. After a
+ * reconnect or a failed watch, a new watch reads the whole bucket; any key that it does not find has been deleted. NATS
+ * sends no message for entries that are purged or reach the bucket's `max_age`, so their removal is detected from the
+ * stream state.
  */
 export class Bucket {
   readonly #options: BucketOptions
   readonly #clock: Clock
   readonly #listener: BucketListener
-  /** Records by their keys in the bucket, in the order of their revisions. */
+  /** Records by bucket key, in revision order. */
   readonly #slots = new Map<string, Slot>()
-  /** Entries that are not values, in the same order: markers of deleted keys, and entries of other programs. */
+  /** Entries that are not values, in revision order: deletion markers, and entries from other applications. */
   readonly #others = new Map<string, Pick<Slot, 'revision'>>()
-  /** The last pending write of each key, except for conditional ones. */
+  /** The last pending unconditional write of each key. */
   readonly #writes = new Map<string, object>()
   readonly #revisions = new RevisionTracker()
-  /** The prefix of the ids of its writes, which end with a count. */
+  /** The prefix of this instance's message ids, which is followed by a counter. */
   readonly #id = randomBytes(9).toString('base64url')
   #count = 0
   readonly #markers: Markers
@@ -99,12 +99,12 @@ export class Bucket {
   #created: string | undefined
   #synced = false
   #reason: TsunagiError | undefined
-  /** A temporary error of the server, until a request succeeds. */
+  /** The last transient server error. Cleared when a request succeeds. */
   #refusal: TsunagiError | undefined
   #mode: WatchMode = 'pull'
   #listInterval = MIN_LIST_INTERVAL
   #nextListAt = 0
-  /** An earlier state of the stream, until the copy has reached it. */
+  /** A snapshot of the stream state, kept until the local copy catches up with it. */
   #state: StreamState | undefined
   /** Callbacks for the next change of the connection or of `#synced`. */
   readonly #changes = new Callbacks<[]>()
@@ -125,7 +125,7 @@ export class Bucket {
     return this.#abort.signal.aborted
   }
 
-  /** Whether the copy is complete. */
+  /** Whether the local copy is complete. */
   get synced(): boolean {
     return this.#synced
   }
@@ -135,7 +135,7 @@ export class Bucket {
     return this.#reason ?? this.#refusal
   }
 
-  /** The last revision that the copy has. */
+  /** The last revision applied to the local copy. */
   get applied(): number {
     return this.#revisions.revision
   }
@@ -144,7 +144,7 @@ export class Bucket {
     return this.#slots.get(bucketKey(key))
   }
 
-  /** Resolves when the copy is complete. @throws TsunagiError if it never can be; the signal's reason */
+  /** Resolves when the local copy is complete. @throws TsunagiError on a permanent failure; the signal's reason */
   async ready(signal: AbortSignal): Promise<void> {
     await this.#until(() => this.#synced, signal)
   }
@@ -155,17 +155,16 @@ export class Bucket {
   }
 
   /**
-   * Writes a record. Resolves with its revision, which the copy may not have yet: see {@link Bucket.reached}.
+   * Writes a record. Resolves with its revision, which the local copy may not have yet: see {@link Bucket.reached}.
    *
-   * @param previous write only if the key has this revision; 0: only if it has none
-   * @throws TsunagiError `ERR_LIMIT`; errors of nats.js
+   * @param previous write only if the key has this revision; 0 means only if the key does not exist
+   * @throws TsunagiError `ERR_LIMIT`; nats.js errors
    */
   async put(key: string, record: BucketRecord, signal: AbortSignal, previous?: number): Promise<number> {
     const text = bucketKey(key)
     const bytes = encodeRecord(storeKey(text) === undefined ? { ...record, key } : record)
     if (previous !== undefined) return this.#publish(text, bytes, signal, previous)
-    // If there is a later write of the same key, this one must not be sent again, because it would overwrite the later
-    // one.
+    // Do not retry this write once a later write to the same key has started: the retry would overwrite it.
     const write = {}
     this.#writes.set(text, write)
     const isLast = (): boolean => this.#writes.get(text) === write
@@ -187,10 +186,10 @@ export class Bucket {
   }
 
   /**
-   * Brings the copy of a key up to date. Returns the server's revision, which can be that of a marker; 0 if there is
-   * none.
+   * Brings the local copy of a key up to date. Returns the key's revision on the server, which may belong to a marker,
+   * or 0 if the key does not exist.
    *
-   * @throws errors of nats.js
+   * @throws nats.js errors
    */
   async catchUp(key: string, signal: AbortSignal): Promise<number> {
     const latest = await this.#latest(key, signal)
@@ -198,7 +197,7 @@ export class Bucket {
     return latest
   }
 
-  /** Brings the whole copy up to date. @throws errors of nats.js */
+  /** Brings the entire local copy up to date. @throws nats.js errors */
   async catchUpAll(signal: AbortSignal): Promise<void> {
     const { state } = await this.#request(signal, ({ jsm, stream }) => jsm.streams.info(stream))
     await this.ready(signal)
@@ -208,22 +207,22 @@ export class Bucket {
   async #latest(key: string, signal: AbortSignal): Promise<number> {
     const text = bucketKey(key)
     const slot = this.#slots.get(text)
-    // This request goes to the leader of the stream. Other servers can be behind.
+    // This request goes to the stream leader, because other servers may lag behind.
     const found = await this.#request(signal, ({ jsm, stream, prefix }) => {
       return jsm.streams.getMessage(stream, { last_by_subj: prefix + text })
     })
-    // The entry was purged or has expired, for which there is no message.
+    // The entry was purged or has expired; the server sends no message for either.
     if (found === null && slot !== undefined && this.#slots.get(text) === slot) this.#forget(text)
     return found?.seq ?? 0
   }
 
-  /** Resolves when the copy has this revision or a later one. */
+  /** Resolves when the local copy has reached `revision`. */
   async reached(revision: number, signal: AbortSignal): Promise<void> {
     if (this.applied < revision) await this.#revisions.wait(revision, signal)
   }
 
   /**
-   * Does nothing if the limit of the server is not known yet.
+   * Checks a value against the server's size limit. Does nothing if the limit is not known yet.
    *
    * @throws TsunagiError `ERR_LIMIT` if the value is too large
    */
@@ -234,7 +233,7 @@ export class Bucket {
     throw new TsunagiError('ERR_LIMIT', `the value has ${bytes} bytes, but the NATS server accepts only ${most}`)
   }
 
-  /** Also closes the connection, unless it was passed in the options. Idempotent. */
+  /** Stops the watch and closes the connection, unless the caller supplied it. Idempotent. */
   async close(): Promise<void> {
     if (this.closed) return
     this.#abort.abort(new TsunagiError('ERR_CLOSED', 'the store is closed'))
@@ -283,7 +282,7 @@ export class Bucket {
 
   async #follow(open: OpenBucket, signal: AbortSignal, started: () => void): Promise<void> {
     const { created, last } = open
-    // The bucket was replaced or restored from a backup. The same revision numbers belong to other writes now.
+    // If the bucket was replaced or restored from a backup, the same revision numbers now refer to different writes.
     const isAnother = this.#created !== undefined && (this.#created !== created || last < this.applied)
     this.#created = created
     if (isAnother) this.#revisions.restart()
@@ -326,7 +325,7 @@ export class Bucket {
       if (revision >= first) break
       this.#others.delete(text)
     }
-    // The stream has one message per subject. Its state does not include those that came later.
+    // The stream holds one message per subject. The snapshot does not count messages written after it was taken.
     const unknown = Math.max(0, this.applied - last)
     if (this.#slots.size + this.#others.size - unknown <= messages || this.#clock.now() < this.#nextListAt) return
     const { subjects = {}, ...listed } = (await jsm.streams.info(stream, { subjects_filter: `${prefix}>` })).state
@@ -335,7 +334,7 @@ export class Bucket {
     for (const [text, { key, revision }] of this.#slots) {
       if (!isMissing(text, revision)) continue
       found = true
-      // With several pages, an entry that is written in between can be in none of them.
+      // If the listing has several pages, an entry that is written concurrently may be missing from all of them.
       if (listed.messages > PAGE) await this.#latest(key, this.#abort.signal)
       else this.#forget(text)
     }
@@ -391,7 +390,7 @@ export class Bucket {
     mayRepeat?: () => boolean,
   ): Promise<number> {
     const headers = bytes === undefined ? { headers: await deletion() } : {}
-    // If a write is sent again, the servers recognize it by this id, and return the first result.
+    // The servers deduplicate a retried write by this id, and return the first result.
     const msgID = `${this.#id}${++this.#count}`
     let isSent = false
     return this.#request(
@@ -416,8 +415,8 @@ export class Bucket {
   }
 
   /**
-   * Called if a repeated write conflicts. It can conflict with its own first attempt, because a new leader can receive
-   * that after the second. Then the write has succeeded, and this returns its revision.
+   * Called when a retried write conflicts. The retry can conflict with its own first attempt, which a new leader may
+   * receive late. In that case the write succeeded, and this method returns its revision.
    */
   async #findWritten({ jsm, stream, prefix }: OpenBucket, text: string, id: string): Promise<number> {
     const found = await jsm.streams.getMessage(stream, { last_by_subj: prefix + text })
@@ -427,13 +426,13 @@ export class Bucket {
 
   async #purge(text: string, revision: number): Promise<void> {
     await this.#request(this.#abort.signal, ({ jsm, stream, prefix }) => {
-      // Only up to the marker, so that a later value stays.
+      // Purge only up to the marker, so that a later value is kept.
       return jsm.streams.purge(stream, { filter: prefix + text, seq: revision + 1 })
     })
     if (this.#others.get(text)?.revision === revision) this.#others.delete(text)
   }
 
-  /** Sends a request, and repeats it as long as the server does not answer, has no leader, or is too busy. */
+  /** Sends a request, and retries while the server does not respond, has no leader, or is overloaded. */
   async #request<T>(
     signal: AbortSignal,
     request: (open: OpenBucket) => Promise<T>,
@@ -454,7 +453,7 @@ export class Bucket {
     }
   }
 
-  /** Handles missing permissions for the watch, by using the other mode. Other requests get their errors themselves. */
+  /** Switches the watch mode if the current mode is not permitted. Other requests receive their errors directly. */
   #refused(error: NatsError): void {
     const { subject = '' } = error.cause as { subject?: string }
     if (!/^\$JS\.(?:FC|API\.CONSUMER\.MSG\.NEXT)\./.test(subject)) return
@@ -469,7 +468,7 @@ export class Bucket {
     this.#changes.call()
   }
 
-  /** Whether connecting again is useless: a package is missing, or the connection from the options was closed. */
+  /** Whether reconnecting cannot help: a package is missing, or the caller-supplied connection was closed. */
   #isFinal(): boolean {
     return this.#session.failure !== undefined || this.#reason?.code === 'ERR_PACKAGE_MISSING'
   }
@@ -492,7 +491,7 @@ async function deletion() {
   return list
 }
 
-/** The value of a record, for a new revision that only changes the lease. The value keeps its version. */
+/** Carries a record's value over to a new revision that only changes the lease. The value keeps its version. */
 export function carried(slot: Slot | undefined): RecordValue | undefined {
   const value = slot?.record?.value
   return value === undefined ? undefined : { ...value, revision: value.revision ?? slot?.revision }

@@ -32,7 +32,7 @@ import { Bucket, type BucketSetup, carried, type Slot } from './bucket.ts'
 import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bucket-record.ts'
 import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
 
-/** Writes of a batch that are sent before the first is acknowledged. */
+/** Maximum number of unacknowledged writes in a batch. */
 const WINDOW = 256
 
 /** The result of one write. */
@@ -42,7 +42,7 @@ interface Written {
 }
 
 /**
- * Keeps a store in a bucket of NATS JetStream KV. Every node has a copy of the bucket in memory, and NATS orders the
+ * Keeps a store in a NATS JetStream KV bucket. Every node has a copy of the bucket in memory, and NATS orders the
  * writes.
  */
 export class NatsStoreEngine implements StoreEngine {
@@ -101,7 +101,7 @@ export class NatsStoreEngine implements StoreEngine {
       for (const [i, { key }] of writes.entries()) this.bucket.checkSize(key, encoded[i]?.bytes.length ?? 0)
       const done: Written[] = []
       for (let begin = 0; begin < writes.length; ) {
-        // Writes without an expected version can be sent together, because the server applies them in order.
+        // Writes without an expected version can be pipelined, because the server applies them in order.
         let end = begin + 1
         while (isPlain(writes[end - 1]) && isPlain(writes[end]) && end - begin < WINDOW) end++
         const window = writes.slice(begin, end).map((write, i) => {
@@ -130,7 +130,7 @@ export class NatsStoreEngine implements StoreEngine {
     const { hold = 30_000, newerThan, wait = true, timeout, signal } = options
     const id = randomUUID()
     return this.within({ ...(timeout === undefined ? {} : { timeout }), signal }, async (signal) => {
-      // Only a computation that fails from now on concerns this request.
+      // Ignore any failure that was recorded before this request started.
       const before = this.bucket.slot(key)?.record?.failure?.id
       for (;;) {
         await this.bucket.ready(signal)
@@ -173,7 +173,7 @@ export class NatsStoreEngine implements StoreEngine {
     for (const change of this.#changes.values()) change.resolve()
   }
 
-  /** Converts a value for its record. @throws EncodeError; TsunagiError `ERR_LIMIT` */
+  /** Encodes a value and its lifetime for a record. @throws EncodeError; TsunagiError `ERR_LIMIT` */
   encode({ key, value, ttl, stale = 0 }: Omit<Put, 'kind'>): RecordValue {
     const bytes = encodeValue(value, this.context.terms)
     this.bucket.checkSize(key, bytes.length)
@@ -186,8 +186,8 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   /**
-   * Runs `work` with a signal that aborts after the timeout, and converts errors of nats.js. The error of a timeout
-   * says whether the write can still take effect: if it was never sent, it cannot.
+   * Runs `work` with a signal that aborts after the timeout, and translates nats.js errors. On a timeout, the error
+   * code indicates whether the write can still take effect: a write that was never sent cannot.
    */
   async within<T>(
     options: WaitOptions,
@@ -208,7 +208,7 @@ export class NatsStoreEngine implements StoreEngine {
         },
       )
     } catch (error) {
-      // A caller that aborts gets its own reason.
+      // If the caller aborted, rethrow its abort reason unchanged.
       if (signal?.aborted && error === signal.reason) throw error
       throw this.bucket.closed ? closed() : bucketError(error)
     }
@@ -229,7 +229,10 @@ export class NatsStoreEngine implements StoreEngine {
     return expected === undefined ? write() : this.#compareAndSet(key, expected, signal, write)
   }
 
-  /** Copies the part that a put keeps from the current entry. The write's revision check confirms that entry. */
+  /**
+   * Copies the part named by `keep` from the current entry. The write's revision check ensures that the entry is still
+   * current.
+   */
   #keeping(keep: Put['keep'], key: string, value: RecordValue): RecordValue {
     const current = keep === undefined ? undefined : this.#entries.get(key)
     if (current === undefined) return value
@@ -241,7 +244,7 @@ export class NatsStoreEngine implements StoreEngine {
     return this.#compareAndSet(key, expected ?? 'any', signal, async (previous) => {
       const changed = this.#live(key) !== undefined
       const { lease, failure } = this.bucket.slot(key)?.record ?? {}
-      // A computation continues, because a lease is not a value.
+      // Keep the lease: deleting the value does not cancel a running computation.
       const revision = await (lease === undefined
         ? this.bucket.remove(key, previous, signal)
         : this.bucket.put(key, { ...record(undefined), lease, failure }, signal, previous))
@@ -270,7 +273,7 @@ export class NatsStoreEngine implements StoreEngine {
       try {
         if (holds) return await write(slot?.revision ?? latest ?? 0)
       } catch (error) {
-        // Another write was faster. It may only have been a lease.
+        // Another write won the race, although it may have changed only the lease.
         if (!isConflict(error)) throw error
         latest = undefined
       }
@@ -307,7 +310,7 @@ export class NatsStoreEngine implements StoreEngine {
     }
   }
 
-  /** Resolves when a key has changed, or after so many milliseconds. */
+  /** Resolves when a key changes, or after `timeout` ms. */
   async #nextChange(key: string, timeout: number, signal: AbortSignal): Promise<void> {
     const { promise } = getOrAdd(this.#changes, key, deferred<void>)
     await withTimeout({ timeout, clock: this.context.clock, signal }, 'no change', promise).catch(() => {})
@@ -337,7 +340,7 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   /**
-   * Returns the previous entry if only the lease in the record has changed. Returns undefined for bytes that are not a
+   * Returns the entry for a slot: `previous` if only the lease has changed, or undefined if the bytes are not a valid
    * term.
    */
   #entry(slot: Slot, value: RecordValue, previous: StoredEntry | undefined): StoredEntry | undefined {
@@ -383,26 +386,26 @@ function closed(): TsunagiError {
 }
 
 /**
- * A holder writes its lease again every 1.5 s. After 5 s without that, another node takes the lease. Each node measures
- * this time itself, so that clocks need not agree.
+ * The holder renews its lease every 1.5 s. After 5 s without a renewal, another node can take the lease. Each node
+ * measures this time locally, so clocks do not need to be synchronized.
  */
 const LEASE_RENEWAL = 1500
 const LEASE_TIMEOUT = 5000
 
-/** Milliseconds for which a key cannot be computed by another node, unless its holder renews the lease. */
+/** Returns the milliseconds until another node can take the lease, unless the holder renews it. */
 function leaseLeft(slot: Slot | undefined, now: number): number {
   return slot?.record?.lease === undefined ? 0 : Math.max(0, slot.at + LEASE_TIMEOUT - now)
 }
 
-/** Milliseconds for which the record of a failed computation stays, so that slow nodes can read it. */
+/** How long the record of a failed computation is kept, so that slow nodes can read it. */
 const FAILURE_KEPT = 10_000
 
-/** Returns the record that replaces one with this value and this failure. */
+/** Builds the next record from the current record's value and failure. */
 type MadeRecord = (value: RecordValue | undefined, failure?: RecordFailure) => BucketRecord
 
 /**
- * A lease that is stored in the record of its key. The value is written only in place of the lease's last revision, so
- * that at most one result is accepted.
+ * A lease stored in the record of its key. The value is written with a compare-and-set on the lease's last revision, so
+ * at most one result is accepted.
  */
 class NatsLease implements Lease {
   readonly key: string
@@ -411,7 +414,7 @@ class NatsLease implements Lease {
   /** Aborts if the lease is lost. */
   readonly #lost = new AbortController()
   readonly #over = new AbortController()
-  /** The last write of this lease. The next one must wait for it, because it replaces its revision. */
+  /** The last write of this lease. Writes are serialized, because each one replaces the previous revision. */
   #writing: Promise<unknown> = Promise.resolve()
 
   constructor(engine: NatsStoreEngine, key: string, lease: RecordLease, hold: number) {
@@ -451,7 +454,7 @@ class NatsLease implements Lease {
     void this.#finish(record)
   }
 
-  /** Ends the lease in the record. Deletes the record later, if it has no value and no other lease by then. */
+  /** Removes the lease from the record. Later deletes the record if it has no value and no new lease. */
   async #finish(made: MadeRecord): Promise<void> {
     const { bucket, context } = this.#engine
     this.#end()
@@ -468,8 +471,8 @@ class NatsLease implements Lease {
   }
 
   /**
-   * Replaces the record if it still has this lease. Returns the new revision, or undefined if the lease was lost. Tries
-   * again if another node has written the key.
+   * Replaces the record if it still holds this lease, retrying on a conflict with another node's write. Returns the new
+   * revision, or undefined if the lease was lost.
    */
   #write(made: MadeRecord, signal: AbortSignal): Promise<number | undefined> {
     const write = this.#writing.then(() => this.#tryToWrite(made, signal))
@@ -495,7 +498,7 @@ class NatsLease implements Lease {
     }
   }
 
-  /** Renews the lease until it ends. */
+  /** Renews the lease until it is completed, released or lost. */
   async #renew(hold: number): Promise<void> {
     const { clock } = this.#engine.context
     const until = clock.now() + hold
@@ -511,7 +514,7 @@ class NatsLease implements Lease {
         return
       }
       const renewed = this.#write((value, failure) => ({ ...record(value), lease: this.#lease, failure }), signal)
-      // If there is no answer, the lease is not lost: only its record decides.
+      // A failed request does not mean that the lease is lost: only the stored record is authoritative.
       const kept = await renewed.catch(() => 0)
       if (kept !== undefined || signal.aborted) continue
       this.#end(new StoreError('ERR_COMPUTE_TIMEOUT', 'another node has taken the lease', { key: this.key }))
@@ -529,23 +532,21 @@ function record(value: RecordValue | undefined): BucketRecord {
   return { value, lease: undefined, failure: undefined, key: undefined }
 }
 
-/**
- * Each node waits for a random part of this time before it removes expired values. Also the time until it tries again.
- */
+/** Maximum random jitter before a node removes expired values. Also the delay before a retry. */
 const SWEEP_DELAY = 1000
-/** The longest time between two runs, because the wall clock may be set in the meantime. */
+/** Maximum time between runs, because the wall clock may be adjusted while the timer is pending. */
 const MAX_SWEEP_DELAY = 60_000
-/** Values that are removed in one run. */
+/** Maximum number of values removed in one run. */
 const MAX_REMOVED = 1000
 
-/** Removes expired values from the bucket. All nodes try, at slightly different times, and the first one succeeds. */
+/** Removes expired values from the bucket. Every node tries, with jitter, and the first attempt wins. */
 export class Sweep {
   readonly #context: EngineContext
   readonly #bucket: Bucket
   readonly #entry: (key: string) => StoredEntry | undefined
   readonly #expiries = new Expiries()
   #timer: Timer | undefined
-  /** The time of the next run, in milliseconds since 1970. */
+  /** When the next run is due, as Unix time in milliseconds. */
   #at = Number.POSITIVE_INFINITY
   #running = false
   #closed = false
@@ -569,7 +570,7 @@ export class Sweep {
     this.#expiries.clear()
   }
 
-  /** @param delay the shortest time until the next run, in milliseconds */
+  /** @param delay the minimum time until the next run, in milliseconds */
   #schedule(delay: number): void {
     const { clock, wallClock } = this.#context
     const { next } = this.#expiries
@@ -595,11 +596,11 @@ export class Sweep {
       const entry = this.#entry(key)
       const slot = this.#bucket.slot(key)
       if (entry === undefined || slot === undefined || !version.equals(entry.version)) continue
-      // A stale value that is being computed again stays until the computation ends.
+      // A stale value that is being recomputed is kept until the computation finishes.
       if (isUnreachable || leaseLeft(slot, this.#context.clock.now()) > 0) again.push(entry)
       else {
         await this.#bucket.remove(key, slot.revision).catch((error: unknown) => {
-          // If this node may not write, the others remove the values.
+          // A node without write permission leaves the removal to other nodes.
           if (isForbidden(error)) return this.close()
           isUnreachable = !isConflict(error)
           again.push(entry)

@@ -11,15 +11,15 @@ interface OwnOptions {
    * name.
    */
   readonly bucket?: string
-  /** For a new bucket: the number of servers that keep it, 1, 3 or 5. Default 1. */
+  /** The number of servers that replicate a newly created bucket: 1, 3 or 5. Default 1. */
   readonly replicas?: 1 | 3 | 5
-  /** For a new bucket: where the servers keep it. Default `'file'`. */
+  /** The storage type of a newly created bucket. Default `'file'`. */
   readonly storage?: 'file' | 'memory'
 }
 
 const RULES = { bucket: [bucketName], replicas: [replicasOf, 1], storage: [oneOf('file', 'memory'), 'file'] } as const
 
-/** Options of {@link nats}, including those of the connection. */
+/** Options for {@link nats}, including the connection options. */
 export interface NatsStoreOptions extends NatsConnectionOptions, OwnOptions {}
 
 const capabilities: StoreCapabilities = Object.freeze({
@@ -34,15 +34,15 @@ const capabilities: StoreCapabilities = Object.freeze({
 })
 
 /**
- * Keeps a store in a bucket of NATS JetStream KV. Every node has a copy in memory, and NATS orders the writes. The
- * nodes need no connections to each other. Only Tsunagi nodes can use such a store.
+ * Keeps a store in a NATS JetStream KV bucket. Every node has a copy in memory, and NATS orders the writes. The nodes
+ * need no connections to each other. Only Tsunagi nodes can use such a store.
  *
- * The engine always connects again, also if the first attempt fails; `store.ready()` then rejects with the reason.
- * Without a connection, values can be read, and writes wait. After their `timeout`, they reject with `ERR_NO_LOADER` if
- * they were never sent, and with `ERR_TIMEOUT` if they can still take effect.
+ * The engine always reconnects, even if the first attempt fails; `store.ready()` then rejects with the reason. While
+ * disconnected, reads still work and writes wait. After their `timeout`, writes reject with `ERR_NO_LOADER` if they
+ * were never sent, and with `ERR_TIMEOUT` if they can still take effect.
  *
- * Needs the packages `@nats-io/kv`, `@nats-io/jetstream` and `@nats-io/transport-node`, version 3, and a NATS server
- * with JetStream, version 2.9 or newer.
+ * Requires version 3 of the `@nats-io/kv`, `@nats-io/jetstream` and `@nats-io/transport-node` packages, and NATS server
+ * 2.9 or later with JetStream.
  *
  * @throws OptionError. If a package is missing, `store.ready()` rejects with `ERR_PACKAGE_MISSING`
  *

@@ -4,41 +4,38 @@ import { TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { StoreError } from '../../store/store-error.ts'
 
-/** The properties of a bucket. All but the name only matter when it is created. */
+/** Bucket settings. Except for the name, they apply only when the bucket is created. */
 export interface BucketOptions {
   readonly name: string
-  /** The number of servers that keep it. */
+  /** The number of servers that replicate the bucket. */
   readonly replicas: number
   readonly storage: 'file' | 'memory'
 }
 
-/** An open bucket of JetStream KV. */
+/** An open JetStream KV bucket. */
 export interface OpenBucket {
   readonly connection: NatsConnection
   readonly js: JetStreamClient
   readonly jsm: JetStreamManager
   /** The stream behind the bucket. */
   readonly stream: string
-  /** The prefix of the subjects of its keys. */
+  /** The subject prefix of the bucket's keys. */
   readonly prefix: string
-  /**
-   * The time of its creation, and its last revision. They show whether the bucket was replaced by another one of the
-   * same name.
-   */
+  /** The bucket's creation time and last revision, used to detect that it was replaced by a bucket of the same name. */
   readonly created: string
   readonly last: number
-  /** Nanoseconds after which the server deletes an entry; 0: never. */
+  /** The age at which the server deletes an entry, in nanoseconds; 0 means never. */
   readonly maxAge: number
 }
 
 const WHAT = 'A store on NATS'
-/** The oldest supported server. Earlier versions create consumers in another way. */
+/** The oldest supported server version. Earlier versions have a different API for creating consumers. */
 const OLDEST = [2, 9] as const
 
 /**
  * Opens a bucket, and creates it if it does not exist.
  *
- * @throws TsunagiError `ERR_PACKAGE_MISSING`; errors of nats.js
+ * @throws TsunagiError `ERR_PACKAGE_MISSING`; nats.js errors
  */
 export async function openBucket(connection: NatsConnection, options: BucketOptions): Promise<OpenBucket> {
   const { jetstream, jetstreamManager } = await loadOptional('@nats-io/jetstream', WHAT, () => {
@@ -47,7 +44,7 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
   const { Kvm } = await loadOptional('@nats-io/kv', WHAT, () => import('@nats-io/kv'))
   checkVersion(connection)
   const { name, replicas, storage } = options
-  // `storage` is an enum of a package that must only be loaded when it is needed.
+  // `storage` is cast because its enum type comes from a package that is loaded lazily.
   const bucket = await new Kvm(connection).create(name, { history: 1, replicas, storage: storage as never })
   const { streamInfo } = await bucket.status()
   const { config, created, state } = streamInfo
@@ -77,26 +74,26 @@ function checkVersion({ info }: NatsConnection): void {
   )
 }
 
-/** JetStream: "wrong last sequence". The first code comes with the correct sequence, the second one without. */
+/** JetStream: "wrong last sequence". Only the first of these errors includes the current sequence. */
 const WRONG_SEQUENCE: readonly unknown[] = [10071, 10164]
-/** JetStream: "system temporarily unavailable", for example if its servers have no majority. */
+/** JetStream: "system temporarily unavailable", for example if its servers have no quorum. */
 const UNAVAILABLE = 10008
-/** Errors of JetStream while it elects a leader, restarts or is busy. The request had no effect. */
+/** JetStream errors during a leader election, a restart or an overload. The request had no effect. */
 const TEMPORARY: readonly unknown[] = [
   UNAVAILABLE,
   10004, // incomplete results
   10009, // cluster can not handle request: not the leader
-  10023, // insufficient resources: too much is under way
+  10023, // insufficient resources: too many requests in flight
   10118, // stream is offline
   10119, // consumer is offline
-  10158, // duplicate message id is in process: the first attempt of this write has not ended yet
+  10158, // duplicate message id is in process: the first attempt of this write is still pending
   10163, // expected last sequence per subject temporarily unavailable
   10167, // too many requests
 ]
 /** JetStream: "message size exceeds maximum allowed", because of the bucket's own limit. */
 const TOO_LARGE = 10054
 
-/** Whether a conditional write failed because the key has another revision. */
+/** Whether a conditional write failed because the key has a different revision. */
 export function isConflict(error: unknown): boolean {
   return WRONG_SEQUENCE.includes((error as { code?: unknown }).code)
 }
@@ -106,7 +103,7 @@ export function isUnanswered(error: unknown): boolean {
   return (error as { name?: unknown }).name === 'TimeoutError'
 }
 
-/** Whether the same request can succeed soon. */
+/** Whether the error is transient, so that the request can be retried. */
 export function isTemporary(error: unknown): boolean {
   return TEMPORARY.includes((error as { code?: unknown }).code) || isUnavailable(error) || isUnanswered(error)
 }
@@ -116,12 +113,12 @@ export function isForbidden(error: unknown): boolean {
   return (unwrapped(error) as { name?: unknown }).name === 'PermissionViolationError'
 }
 
-/** Whether no server handles the request: the bucket was deleted, or has no majority of its servers. */
+/** Whether no server is handling the request: the bucket was deleted, or its servers have no quorum. */
 function isUnavailable(error: unknown): boolean {
   return ['JetStreamNotEnabled', 'NoResponders'].includes(String((unwrapped(error) as { name?: unknown }).name))
 }
 
-/** Converts an error of nats.js. Errors are compared by name, because several copies of nats.js can be installed. */
+/** Translates a nats.js error. Errors are compared by name, because several copies of nats.js may be installed. */
 export function bucketError(error: unknown): TsunagiError {
   if (error instanceof TsunagiError) return error
   const {
@@ -151,7 +148,7 @@ export function bucketError(error: unknown): TsunagiError {
   }
 }
 
-/** A failed request has a `RequestError`, whose cause is the actual error. */
+/** Returns the underlying error, which nats.js wraps in a `RequestError` when a request fails. */
 function unwrapped(error: unknown): unknown {
   const { name, cause } = (error ?? {}) as Partial<Error>
   return name === 'RequestError' && cause instanceof Error ? cause : error

@@ -16,12 +16,12 @@ const SCOPE = 'tsunagi.pubsub'
 const COUNT = atom('count')
 const RETAINED = atom('retained')
 const ERROR = atom('error')
-/** Maximum size of the retained values in one answer. The asking node then requests the rest. */
+/** Maximum size of the retained values in one reply. The requesting node then asks for the rest. */
 const ANSWER_BYTES = 1024 * 1024
 
 /**
- * Counts of subscribers and retained values, which Phoenix.PubSub's protocol lacks. Tsunagi nodes exchange them between
- * processes in a pg scope of their own. BEAM nodes do not take part.
+ * Adds subscriber counts and retained values, which the Phoenix.PubSub protocol lacks. Tsunagi nodes exchange them
+ * between processes in a separate pg scope. BEAM nodes do not participate.
  *
  *     call  {count, Topic}                                       → Count
  *     call  {retained, [{Topic, Time, Node}]} (known values)     → {More, [{Topic, Message, {Time, Node}}]} (newer values)
@@ -33,7 +33,7 @@ export class TsunagiExtension {
   readonly #release: () => void
   readonly #stop: () => void
   readonly #byNode = new Map<Atom, Pid>()
-  /** Nodes to request retained values from. They are asked one after the other, because most have the same values. */
+  /** Nodes to request retained values from. They are queried one at a time, because most have the same values. */
   readonly #queue = new Set<Atom>()
   #requesting = false
   readonly #closing = new AbortController()
@@ -58,7 +58,7 @@ export class TsunagiExtension {
     scope.join(name, this.#process.pid)
   }
 
-  /** The number of subscriptions to a topic on each other node. Nodes that do not answer are missing. */
+  /** The number of subscriptions to a topic on each other node. Nodes that do not reply are omitted. */
   async count(topic: string, options: WaitOptions): Promise<Map<string, number>> {
     // Nodes that have just connected may not be in the scope yet.
     await this.#scope.ready(options).catch(() => {})
@@ -133,8 +133,8 @@ export class TsunagiExtension {
       try {
         await this.#request(node)
       } catch (error) {
-        // The node has left or does not answer. Other nodes have the same values, and it is asked again when it
-        // returns.
+        // The node has left or is not responding. Other nodes have the same values, and this one is queried again when
+        // it rejoins.
         const { logger, name } = this.#context
         logger.debug(
           { err: error, pubsub: name, node: node.name },
@@ -148,7 +148,7 @@ export class TsunagiExtension {
   async #request(node: Atom): Promise<void> {
     const { retained, host } = this.#context
     if (retained === undefined) return
-    // Request no more than this node can keep. Otherwise a node that keeps more values would be asked endlessly.
+    // Request no more than this node can keep. Otherwise, syncing with a node that keeps more would never finish.
     for (let left = retained.maxBytes; left > 0; left -= ANSWER_BYTES) {
       const pid = this.#byNode.get(node)
       if (pid === undefined) return
@@ -157,7 +157,7 @@ export class TsunagiExtension {
       if (!isTuple(answer) || answer.length !== 2 || !isList(answer[1])) return
       let news = 0
       for (const value of answer[1]) if (this.#restore(value)) news++
-      // If all values were known, the next answer would be the same.
+      // If all values were already known, the next reply would be the same.
       if (answer[0] !== true || news === 0) return
     }
   }
@@ -179,8 +179,8 @@ interface SharedScope {
 const sharedScopes = new WeakMap<PubSubHost['serviceHost'], Map<string, SharedScope>>()
 
 /**
- * Opens a pg scope that all pub/subs of a node share. It is closed with the last of them, unless it was already open
- * before.
+ * Opens a pg scope that all pub/subs of a node share. The scope closes with the last pub/sub, unless it was already
+ * open.
  *
  * @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`
  */
@@ -188,7 +188,7 @@ export function shareScope(host: PubSubHost, name: string): { readonly scope: Pg
   const ofNode = getOrAdd(sharedScopes, host.serviceHost, () => new Map())
   let use = ofNode.get(name)
   if (use === undefined || use.scope.closed) {
-    // If the program has opened the scope itself, it also closes it.
+    // If the application opened the scope, the application is responsible for closing it.
     const users = host.whereis(name) === undefined ? 0 : 1
     // Each pub/sub adds listeners, so there is no sensible limit.
     use = { scope: host.pg(name).setMaxListeners(0), users }

@@ -5,26 +5,26 @@ import { LOSSLESS } from '../delivery.ts'
 import type { Outgoing } from '../engine.ts'
 import { messageOf } from '../retained.ts'
 
-/** The most messages and bytes that are kept. Nodes that are found later miss what comes after them. */
+/** Limits on the buffer. Nodes that are discovered later miss any messages beyond these limits. */
 const MAX_MESSAGES = 10_000
 const MAX_BYTES = 16 * 1024 * 1024
 
 interface Kept {
   readonly outgoing: Outgoing
-  /** A copy, because the program may change the message. */
+  /** A copy, because the application may modify the message. */
   readonly encoded: EncodedTerm
   /** The only receiver; undefined for a broadcast. */
   readonly to: Atom | undefined
 }
 
 /**
- * The messages of a pub/sub that has just been opened. It takes a moment to learn which nodes take part. Those that had
- * done so before a message was sent get it then.
+ * Buffers the messages of a newly opened pub/sub while it discovers its members. A node that was already a member when
+ * a message was sent receives that message as soon as it is discovered.
  */
 export class FirstBroadcasts {
   readonly #kept: Kept[] = []
   #bytes = 0
-  /** The nodes of which it is known whether they take part. */
+  /** The nodes whose membership status is known. */
   readonly #known = new Set<Atom>()
 
   get isEmpty(): boolean {
@@ -39,12 +39,12 @@ export class FirstBroadcasts {
     this.#bytes += encoded.bytes.length
   }
 
-  /** It is known now whether a node takes part. If it does so later, it gets later messages only. */
+  /** Records that a node's membership status is known. If it joins later, it gets only later messages. */
   known(node: Atom): void {
     this.#known.add(node)
   }
 
-  /** The messages that a node has missed, of which it has just become known that it takes part. */
+  /** Returns the messages that a newly discovered member has missed. */
   missedBy(node: Atom): Outgoing[] {
     const missed = this.#known.has(node) ? [] : this.#kept.filter(({ to }) => to === undefined || to === node)
     this.#known.add(node)

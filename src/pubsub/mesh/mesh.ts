@@ -12,7 +12,7 @@ import { FirstBroadcasts } from './first-broadcasts.ts'
 import { GroupNames, MAX_POOL, payloadOf, readForward } from './messages.ts'
 import { PeerDispatchers, PubSubPeer, PubSubPeers, Sender } from './peers.ts'
 
-/** Options of {@link mesh}. */
+/** Options for {@link mesh}. */
 export interface MeshOptions {
   /**
    * The minimum number of groups to join, like Phoenix.PubSub's `pool_size`. This node joins more if another node has a
@@ -21,7 +21,7 @@ export interface MeshOptions {
   readonly poolSize?: number
   /**
    * The number of another node's groups to choose from, like Phoenix.PubSub's `broadcast_pool_size`. This node always
-   * sends to the same group of a node, to keep messages in order. Default: all groups of the other node.
+   * sends to the same group on each node, to keep messages in order. Default: all of the other node's groups.
    */
   readonly broadcastPoolSize?: number
 }
@@ -29,8 +29,8 @@ export interface MeshOptions {
 const RULES = { poolSize: [integer(1, MAX_POOL), 1], broadcastPoolSize: [integer(1, MAX_POOL)] } as const
 
 /**
- * Carries messages over the links between nodes, in the protocol of Phoenix.PubSub's PG2 adapter. BEAM nodes need no
- * changes, and there is no broker. For clusters of up to about a hundred nodes.
+ * Carries messages over the connections between nodes, using the protocol of Phoenix.PubSub's PG2 adapter. BEAM nodes
+ * need no changes, and there is no broker. Suitable for clusters of up to about a hundred nodes.
  *
  * @throws OptionError
  */
@@ -64,7 +64,7 @@ class MeshFactory implements EngineFactory {
   }
 }
 
-/** How long a new pub/sub waits for nodes that do not say whether they take part, in milliseconds. */
+/** How long a new pub/sub waits for connected nodes to report whether they are members. */
 const PATIENCE = 2000
 
 /** The pg scope of Phoenix.PubSub. */
@@ -81,7 +81,7 @@ export class MeshEngine implements Engine {
   readonly #release: () => void
   /** Pending checks of {@link MeshEngine.ready}. */
   readonly #changed = new Callbacks<[]>()
-  /** Undefined when all nodes are known. */
+  /** Undefined once discovery has finished. */
   #first: FirstBroadcasts | undefined
   readonly #nodesKnown: Promise<void>
   #closed = false
@@ -187,7 +187,7 @@ export class MeshEngine implements Engine {
     this.#workers.leave()
   }
 
-  /** Its names are free at once. The first broadcasts are still sent. */
+  /** Releases the registered names immediately. Broadcasts that are buffered during discovery are still sent. */
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
@@ -201,12 +201,12 @@ export class MeshEngine implements Engine {
 
   async #awaitNodes(): Promise<void> {
     const { surroundings } = this.#context.host.serviceHost
-    // It rejects when the node closes, or when one of the others hangs.
+    // Discovery rejects if this node closes or another node does not respond.
     await surroundings.explore(() => this.#scope.ready({ timeout: PATIENCE })).catch(() => {})
     this.#first = undefined
   }
 
-  /** Sends a node what it has missed. Later messages have to wait, because its other groups are known in a moment. */
+  /** Sends a node the messages it missed. Sending is deferred briefly, until the node's other groups are known. */
   #catchUp(peer: PubSubPeer): void {
     const missed = this.#first?.missedBy(peer.node) ?? []
     if (missed.length > 0) this.#sender.sendLater(peer, missed)
@@ -233,9 +233,9 @@ export class MeshEngine implements Engine {
 }
 
 /**
- * The processes that receive broadcasts from other nodes: one in each pg group, registered under the group's name, to
- * which direct broadcasts are sent. With `publishOnly` there is a single unregistered process, which is only used as a
- * sender.
+ * The processes that receive broadcasts from other nodes: one in each pg group. Each is registered under its group's
+ * name, which is where direct broadcasts are sent. With `publishOnly` there is a single unregistered process, which is
+ * used only as a sender.
  */
 class Workers {
   readonly #context: EngineContext
@@ -245,7 +245,7 @@ class Workers {
   readonly #processes: ServiceProcess[] = []
   #size = 0
 
-  /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`. All processes have ended then. */
+  /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`, after stopping any processes that were started */
   constructor(
     context: EngineContext,
     where: { readonly scope: PgScope; readonly names: GroupNames; readonly poolSize: number },
@@ -273,7 +273,7 @@ class Workers {
     return (this.#processes[0] as ServiceProcess).pid
   }
 
-  /** Joins further groups when another node has a pool of this size, because that node may send to any of them. */
+  /** Joins more groups when another node has a pool of this size, because that node may send to any of them. */
   follow(size: number): void {
     if (this.#size === 0 || size <= this.#size || size > MAX_POOL) return
     try {

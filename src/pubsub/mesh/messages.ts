@@ -24,7 +24,7 @@ export function forward(topic: string, message: Term, dispatcher: Atom, retained
     : tuple(FORWARD, topic, message, dispatcher, tuple(retained.time, retained.node))
 }
 
-/** Returns undefined if the message is malformed or its topic is not text. `as` decodes the whole message again. */
+/** Returns undefined if the message is malformed or its topic is not a string. `as` decodes the message again. */
 export function readForward(message: Term, as: (terms: DecodeOptions) => Term): Forward | undefined {
   if (!isTuple(message) || message[0] !== FORWARD || (message.length !== 4 && message.length !== 5)) return undefined
   const topic = topicOf(message[1], as)
@@ -35,12 +35,12 @@ export function readForward(message: Term, as: (terms: DecodeOptions) => Term): 
   return retained === undefined ? undefined : { topic, message: message[2], dispatcher, retained }
 }
 
-/** The broadcast message in a forward that was decoded again. */
+/** Extracts the broadcast message from a `forward_to_local` tuple. */
 export function payloadOf(message: Term): Term {
   return (message as Tuple)[2]
 }
 
-/** A topic is a binary with valid UTF-8, whatever the decode options for binaries are. */
+/** Reads a topic, which must be a valid UTF-8 binary regardless of the decode options. */
 function topicOf(topic: Term, as: (terms: DecodeOptions) => Term): string | undefined {
   if (typeof topic === 'string' && !topic.includes('\uFFFD')) return topic
   if (typeof topic !== 'string' && !(topic instanceof Uint8Array)) return undefined
@@ -57,11 +57,11 @@ export function readStamp(stamp: Term): RetainedStamp | undefined {
   return typeof node === 'string' && node.length <= MAX_NODE ? { time, node } : undefined
 }
 
-/** Groups of larger pools are not joined. Such pools are unlikely, and each group takes a process. */
+/** The largest pool whose groups are joined. Larger pools are unlikely, and each group needs a process. */
 export const MAX_POOL = 64
 
 /**
- * The pg groups of a pub/sub, named like in Phoenix.PubSub's PG2 adapter. Each member of a pool has a group. Every node
+ * The pg groups of a pub/sub, named as in Phoenix.PubSub's PG2 adapter. Each member of a pool has a group. Every node
  * has one process in each group, registered under the group's name.
  *
  * | Phoenix.PubSub | groups |
@@ -77,7 +77,7 @@ export const MAX_POOL = 64
 export class GroupNames {
   readonly #base: string
 
-  /** @param name the name of the pub/sub without the prefix `Elixir.` */
+  /** @param name the name of the pub/sub without the `Elixir.` prefix */
   constructor(name: string) {
     this.#base = `Elixir.${name}.Adapter`
   }

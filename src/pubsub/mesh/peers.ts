@@ -18,7 +18,7 @@ export interface PubSubPeersEvents {
   pool(member: number): void
 }
 
-/** The other nodes that take part, according to the pg scope. */
+/** The other nodes in the pub/sub, according to the pg scope. */
 export class PubSubPeers {
   readonly #scope: PgScope
   readonly #names: GroupNames
@@ -37,7 +37,7 @@ export class PubSubPeers {
     this.#self = scope.pid.nodeAtom
   }
 
-  /** Follows the scope. Reports the nodes that are already there. */
+  /** Starts watching the scope, and reports the nodes that have already joined. */
   start(): void {
     this.#stop = follow<PgScopeEvents>(this.#scope, { join: this.#joined, leave: this.#left })
     for (const group of this.#scope.groups()) this.#joined(group, this.#scope.members(group))
@@ -49,7 +49,7 @@ export class PubSubPeers {
     this.#list = []
   }
 
-  /** All nodes. The array is replaced, never changed. */
+  /** All peers. The array is replaced, never mutated. */
   get list(): readonly PubSubPeer[] {
     return this.#list
   }
@@ -92,8 +92,8 @@ export class PubSubPeers {
 }
 
 /**
- * Messages that wait until a node has answered whether it has a dispatcher. All later messages to it wait, too, to keep
- * their order.
+ * Messages held until a node reports whether it has a dispatcher. Later messages to that node are also held, to
+ * preserve their order.
  */
 export interface Held {
   readonly messages: { readonly outgoing: Outgoing; readonly form: Tuple; readonly bytes: number }[]
@@ -111,7 +111,7 @@ export class PubSubPeer {
   readonly #poolSize: number
 
   /**
-   * @param spread a constant of this node, by which it chooses one of the peer's groups
+   * @param spread a hash of this node's name, used to pick one of the peer's groups
    * @param poolSize the number of groups to choose from
    */
   constructor(node: Atom, dispatchers: PeerDispatchers, spread: number, poolSize: number) {
@@ -134,15 +134,15 @@ export class PubSubPeer {
     if (this.#target?.equals(pid) === true) this.#target = undefined
   }
 
-  /** Whether it has left all groups. */
+  /** Whether the peer has left all groups. */
   get gone(): boolean {
     return this.#workers.size === 0
   }
 
   /**
-   * The process that receives this node's broadcasts. It stays the same while it exists, because Erlang only keeps
-   * messages between two processes in order. It is chosen when it is first needed: by then all groups of an existing
-   * node are known.
+   * The process that receives this node's broadcasts. It stays the same for as long as it exists, because Erlang
+   * guarantees ordering only between a pair of processes. It is chosen lazily, so that all groups of an existing node
+   * are known by then.
    */
   get target(): Pid | undefined {
     this.#target ??= this.#choose()
@@ -164,7 +164,7 @@ export class PubSubPeer {
   }
 }
 
-/** Milliseconds until a node that lacked a dispatcher is asked again. It may have loaded the module since. */
+/** Delay before rechecking a node that lacked a dispatcher, since it may have loaded the module by then. */
 const RETRY_AFTER = 10_000
 /** The maximum number of remembered dispatchers per node. */
 const MAX_KNOWN = 64
@@ -172,10 +172,10 @@ const MAX_KNOWN = 64
 type Knowledge = 'has' | 'asking' | { readonly lacksUntil: number }
 
 /**
- * The dispatchers that a BEAM node has. A missing one would crash the node's dispatching process, and repeated crashes
- * its whole application. Therefore a node is asked (`code:ensure_loaded/1`, `erlang:function_exported/3`) before the
- * first message that names a dispatcher. A node that has used a dispatcher itself is asked, too, because it does not
- * need the module to name it.
+ * Tracks which dispatchers a BEAM node has. A missing dispatcher would crash the node's dispatching process, and
+ * repeated crashes would take down its application. The node is therefore queried (`code:ensure_loaded/1`,
+ * `erlang:function_exported/3`) before the first message that names a dispatcher. This applies even if the node has
+ * named that dispatcher itself, because naming a module does not require having it.
  */
 export class PeerDispatchers {
   readonly #node: Atom
@@ -213,13 +213,13 @@ export class PeerDispatchers {
       if (!isTuple(loaded) || loaded[0] !== atom('module')) return false
       return (await this.#host.rpc(name, 'erlang', 'function_exported', [dispatcher, atom('dispatch'), 3])) === true
     } catch {
-      // A node that cannot be asked may lack the dispatcher, unless it has turned out to be a Tsunagi node meanwhile.
+      // Assume that an unresponsive node lacks the dispatcher, unless it has since been identified as a Tsunagi node.
       return this.#host.serviceHost.isOurs(this.#node)
     }
   }
 }
 
-/** Limits on the messages that wait until a node has answered whether it has a dispatcher. */
+/** Limits on the messages held until a node reports whether it has a dispatcher. */
 const MAX_HELD = 10_000
 const MAX_HELD_BYTES = 16 * 1024 * 1024
 
@@ -241,7 +241,7 @@ export class Sender {
   /**
    * Returns false when a link is over its high-water mark.
    *
-   * @throws EncodeError; TsunagiError `ERR_LIMIT` if the message is too large for a node. Nothing has been sent then
+   * @throws EncodeError; TsunagiError `ERR_LIMIT` if the message is too large for a node, before sending anything
    */
   send(peers: readonly PubSubPeer[], outgoing: Outgoing): boolean {
     const { serviceHost } = this.#context.host
@@ -252,7 +252,7 @@ export class Sender {
       outgoing,
       peers.every(({ node }) => serviceHost.linkTo(node)?.nativeRecords !== false),
     )
-    // Encode all forms before sending any, so that no node gets a message that another one cannot get.
+    // Encode every form before sending any, so that an encoding error cannot cause a partial broadcast.
     if (first === undefined) forms.for(true)
     for (const { node } of peers) {
       forms.for(serviceHost.isOurs(node))
@@ -267,7 +267,7 @@ export class Sender {
     return room
   }
 
-  /** Sends messages to a node in a moment, and those that follow meanwhile after them. */
+  /** Sends messages to a node in a microtask. Messages broadcast before then are queued behind them. */
   sendLater(peer: PubSubPeer, messages: readonly Outgoing[]): void {
     peer.held ??= { messages: [], bytes: 0 }
     for (const outgoing of messages) {
@@ -281,12 +281,12 @@ export class Sender {
     queueMicrotask(() => this.flush(peer))
   }
 
-  /** Sends the messages that were waiting for an answer. */
+  /** Sends the messages that were held for a peer. */
   flush(peer: PubSubPeer): void {
     const { held } = peer
     if (held === undefined) return
     peer.held = undefined
-    // Messages behind one that needs another answer are held again.
+    // If a message needs another dispatcher check, it and all later messages are held again.
     for (const { outgoing, form, bytes } of held.messages) this.#toPeer(peer, outgoing, form, bytes)
     this.#reportLosses()
   }
@@ -375,7 +375,7 @@ export class Sender {
   }
 }
 
-/** One message in the forms for Tsunagi and for BEAM nodes, each encoded when it is first needed. */
+/** One message in its Tsunagi and BEAM forms, each encoded on first use. */
 class Forms {
   readonly #outgoing: Outgoing
   readonly #nativeRecords: boolean

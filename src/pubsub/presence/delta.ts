@@ -18,13 +18,11 @@ import {
 } from './entry.ts'
 import type { ReplicaKey } from './replicas.ts'
 
-/**
- * Something that can be merged into a {@link PresenceState}: seen tags, and those of their entries that still exist.
- */
+/** Data that can be merged into a {@link PresenceState}: the tags seen so far, and the entries that still exist. */
 export interface Mergeable {
   /** All tags up to these clocks have been seen. */
   readonly context: Context
-  /** Single tags beyond the context that have been seen. */
+  /** Individual tags beyond the context that have been seen. */
   readonly clouds: Clouds
   readonly values: Values
 }
@@ -63,7 +61,7 @@ export function mergeDeltas(a: Delta, b: Delta): Delta | undefined {
   }
 }
 
-/** The part of a delta that belongs to the replicas that `known` has. */
+/** Restricts a delta to the replicas in `known`. */
 export function extractDelta(delta: Delta, known: ReplicaSet): Delta {
   return {
     context: noContext,
@@ -92,7 +90,7 @@ export class DeltaGenerations {
     return this.#deltas
   }
 
-  /** Adds a delta. @param pending unsent changes of the own replica, with which new generations start */
+  /** Adds a delta. @param pending the local replica's unsent changes, which seed new generations */
   push(pending: Delta, delta: Delta): void {
     const current = this.#deltas.length === 0 ? this.#sizes.map(() => pending) : this.#deltas
     let previous = delta
@@ -108,9 +106,7 @@ export class DeltaGenerations {
     })
   }
 
-  /**
-   * Returns the smallest delta that adds something to `context` without a gap. Undefined if only the whole state does.
-   */
+  /** Returns the smallest delta that extends `context` without a gap, or undefined if the full state is needed. */
   find(context: Context): Delta | undefined {
     return this.#deltas.find((delta) => {
       const start = restrict(delta.start, context)
@@ -125,7 +121,7 @@ export class DeltaGenerations {
     this.#deltas = this.#deltas.map((delta) => extractDelta(delta, others))
   }
 
-  /** Starts again after a whole state was merged, which the kept deltas do not connect to. */
+  /** Discards all deltas. Called after merging a full state, which the deltas are not contiguous with. */
   clear(): void {
     this.#deltas = []
   }

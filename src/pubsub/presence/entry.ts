@@ -3,7 +3,7 @@ import { termKey } from '../../term/equal.ts'
 import type { Pid, Term } from '../../term/index.ts'
 import type { ReplicaKey } from './replicas.ts'
 
-/** The data of an entry: a process has a key on a topic. */
+/** The data of an entry: a process tracked under a key on a topic. */
 export interface Tracked {
   readonly pid: Pid
   /** A string, unless Elixir code on a BEAM node uses another term. */
@@ -23,7 +23,7 @@ export class Entry implements Tracked {
   readonly topic: Term
   readonly key: Term
   readonly meta: Term
-  /** Equal if and only if the keys are equal. */
+  /** A comparable id for `key`: two ids are equal if and only if the keys are equal. */
   readonly keyId: unknown
 
   /** @throws TsunagiError `ERR_LIMIT` if the key is nested too deeply */
@@ -68,7 +68,7 @@ export function upperBound(a: Context, b: Context): Context {
   return merge(a, b, Math.max)
 }
 
-/** The earlier clock of each replica in `a` or `b`. A replica that only one of them has keeps its clock. */
+/** The earlier clock of each replica in `a` or `b`. A replica that appears in only one context keeps its clock. */
 export function lowerBound(a: Context, b: Context): Context {
   return merge(a, b, Math.min)
 }
@@ -86,8 +86,8 @@ export interface SeenBy {
 }
 
 /**
- * Adds a replica to a list of replicas that together have seen everything, and removes those that are no longer needed.
- * Requesting transfers only from these replicas takes the fewest transfers.
+ * Adds a replica to a list of replicas that together have seen everything, and removes any that become redundant.
+ * Requesting transfers only from the listed replicas minimizes the number of transfers.
  */
 export function keepDominant(seen: readonly SeenBy[], next: SeenBy): readonly SeenBy[] {
   if (next.context.size === 0) return seen
@@ -103,7 +103,7 @@ export function keepDominant(seen: readonly SeenBy[], next: SeenBy): readonly Se
 export type Clouds = ReadonlyMap<ReplicaKey, ReadonlySet<number>>
 export type MutableClouds = Map<ReplicaKey, Set<number>>
 
-/** Some of the replicas. */
+/** A subset of the replicas. */
 export type ReplicaSet = Pick<ReadonlySet<ReplicaKey>, 'has'>
 
 /** Entries by tag: the replica, then its clock. */
@@ -136,7 +136,7 @@ export function* allValues(values: Values): Generator<Entry, void, undefined> {
   for (const own of values.values()) yield* own.values()
 }
 
-/** The items of those replicas that `known` has. */
+/** Restricts a map to the replicas in `known`. */
 export function restrict<T>(map: ReadonlyMap<ReplicaKey, T>, known: ReplicaSet): Map<ReplicaKey, T> {
   return new Map([...map].filter(([replica]) => known.has(replica)))
 }

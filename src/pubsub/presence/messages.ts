@@ -65,7 +65,7 @@ export function gracefulPermdown(replica: ReplicaKey): Term {
 
 /**
  * Reads a message that was decoded with `maps: 'map'` and `floats: 'exact'`. Returns undefined if any part is
- * malformed, or if it contains more than `most` entries, tags and clocks.
+ * malformed, or if it contains more than `maxItems` entries, tags and clocks.
  *
  *     {pub, heartbeat, {Name, Vsn}, empty | Delta, {Replica, Context}}
  *     {pub, transfer_req, Ref, {Name, Vsn}, {Replica, Context}}
@@ -147,7 +147,7 @@ function stateTerm(replica: ReplicaKey, state: Mergeable, shape: MapSetShape): T
   return tuple(term, valuesTerm(state))
 }
 
-/** A Map, so that the keys are encoded as atoms whatever the pub/sub's options are. */
+/** Builds the struct as a Map, so that its keys are encoded as atoms regardless of the pub/sub's options. */
 function struct(fields: Readonly<Record<string, Term>>): Term {
   const term = new Map<Term, Term>([
     [STRUCT, STATE],
@@ -199,7 +199,7 @@ export class StateReader {
   shape: MapSetShape | undefined
   #left: number
 
-  /** @param most maximum number of entries, tags and clocks */
+  /** @param maxItems maximum number of entries, tags and clocks */
   constructor(most: number) {
     this.#left = most
   }
@@ -315,8 +315,8 @@ const MAP = atom('map')
 const VERSION = atom('version')
 
 /**
- * The layout of a `MapSet`, which depends on the Elixir version. All have the field `map`, whose keys are the elements.
- * Elixir up to at least 1.14 also writes `version: 2`; 1.18 and later do not.
+ * The layout of a `MapSet`, which depends on the Elixir version. Every layout has a `map` field, whose keys are the
+ * elements. Elixir up to at least 1.14 also writes `version: 2`; 1.18 and later do not.
  */
 export type MapSetShape = 'versioned' | 'plain'
 

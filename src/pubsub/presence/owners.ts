@@ -15,7 +15,7 @@ import { checkKey, checkMeta, exactCopy, type Meta, PHX_REF, PHX_REF_PREV } from
 /** A process with entries. */
 interface Owner {
   readonly handles: Set<PresenceHandle>
-  /** Watches a process that the program passed as `pid`. */
+  /** Monitors a process that the application passed as `pid`. */
   readonly watch?: Watch
   /** The process that was started for a single handle. */
   readonly process?: ServiceProcess
@@ -50,7 +50,7 @@ export class Owners {
     return this.#owners.get(pid.key)?.handles ?? []
   }
 
-  /** Starts a process for a handle without one. */
+  /** Starts a process for a handle that was created without a `pid`. */
   create(): Pid {
     const process = this.#host.serve(undefined, LOSSLESS, () => {})
     this.#owners.set(process.pid.key, { handles: new Set(), process })
@@ -91,7 +91,7 @@ export class Owners {
   }
 }
 
-/** Converts keys and metadata that the program passes to `track` to the form that is stored and sent. */
+/** Converts the keys and metadata passed to `track` to the form that is stored and sent. */
 export class OwnTerms {
   readonly #anyTerms: boolean
   readonly #options: EncodeOptions
@@ -110,7 +110,7 @@ export class OwnTerms {
   }
 
   /**
-   * Copies metadata, and adds a new `phx_ref` and the `previous` one.
+   * Copies metadata, adds a new `phx_ref`, and stores `previous` as `phx_ref_prev`.
    *
    * @throws OptionError, EncodeError
    */
@@ -136,14 +136,15 @@ export interface HandleOwner {
 }
 
 /**
- * An entry of this node, returned by `presence.track`. It ends with `untrack`, with its process, or with the presence.
+ * A local entry, returned by `presence.track`. The entry is removed by `untrack`, when its process exits, or when the
+ * presence closes.
  */
 export class PresenceHandle implements AsyncDisposable {
   readonly topic: string
   readonly key: Term
   /** The process that the entry belongs to. If `track` was called without `pid`, the handle has its own process. */
   readonly pid: Pid
-  /** @internal The current entry; undefined after the handle has ended. */
+  /** @internal The current entry; undefined once the handle is closed. */
   entry: Entry | undefined
   readonly #owner: HandleOwner
 
@@ -161,19 +162,19 @@ export class PresenceHandle implements AsyncDisposable {
     return this.entry === undefined
   }
 
-  /** The current metadata with `phx_ref`; undefined after the handle has ended. */
+  /** The current metadata with `phx_ref`; undefined once the handle is closed. */
   get meta(): Meta | undefined {
     return this.entry === undefined ? undefined : this.#owner.metaOf(this.entry)
   }
 
-  /** The current `phx_ref`, which changes with each update; undefined after the handle has ended. */
+  /** The current `phx_ref`, which changes with each update; undefined once the handle is closed. */
   get ref(): string | undefined {
     const meta = this.entry?.meta as ReadonlyMap<Term, Term> | undefined
     return meta?.get(PHX_REF) as string | undefined
   }
 
   /**
-   * Replaces the metadata. `meta` can be a function of the current metadata. Returns false if the handle has ended
+   * Replaces the metadata. `meta` can be a function of the current metadata. Returns false if the handle is closed
    * (Phoenix.Tracker: `:nopresence`).
    *
    * @throws EncodeError, OptionError

@@ -6,18 +6,18 @@ import { type Atom, type DecodeOptions, isAtom, type Pid } from '../../term/inde
 import { DECODE_OPTIONS } from '../../term/term.ts'
 
 /**
- * Options of `pubsub.presence`. Times are in milliseconds. `poolSize` must be the same on all nodes, and times should
- * be similar. Defaults are those of Phoenix.Tracker.
+ * Options for `pubsub.presence`. Times are in milliseconds. `poolSize` must be the same on all nodes, and times should
+ * be similar. The defaults match Phoenix.Tracker.
  */
 export interface PresenceOptions extends DecodeOptions {
   /**
-   * The name of the tracker, which is the same on all nodes: a module with or without the prefix `Elixir.`
-   * (`MyApp.Presence`), or another atom that does not start with a capital letter. An `Atom` is used unchanged.
+   * The name of the tracker, which must be the same on all nodes: a module name with or without the `Elixir.` prefix
+   * (`MyApp.Presence`), or any other atom name that does not start with a capital letter. An `Atom` is used unchanged.
    */
   readonly name: string | Atom
   /**
-   * The number of trackers that share the topics. With different values, nodes do not see all entries of each other.
-   * Default 1.
+   * The number of trackers (shards) that the topics are spread over. Nodes with different values miss some of each
+   * other's entries. Default 1.
    */
   readonly poolSize?: number
   /** How often changes are sent to other nodes. Default 1500. */
@@ -25,32 +25,35 @@ export interface PresenceOptions extends DecodeOptions {
   /** The number of periods without changes after which a heartbeat is sent. Default 10. */
   readonly maxSilentPeriods?: number
   /**
-   * How long another node can be silent until its entries are hidden. They return with its next message. At least twice
-   * the `broadcastPeriod`. Default `broadcastPeriod * maxSilentPeriods * 2`: 30 s.
+   * How long another node can be silent before its entries are hidden. They reappear with its next message. Must be at
+   * least twice the `broadcastPeriod`. Default `broadcastPeriod * maxSilentPeriods * 2`: 30 s.
    */
   readonly downPeriod?: number
-  /** How long another node can be silent until it is forgotten. Longer than `downPeriod`. Default 1,200,000: 20 min. */
+  /**
+   * How long another node can be silent before it is forgotten. Must exceed `downPeriod`. Default 1,200,000: 20 min.
+   */
   readonly permdownPeriod?: number
-  /** After how many periods missed changes are requested from other nodes. Default 2. */
+  /** The number of broadcast periods between checks for missed changes. Default 2. */
   readonly clockSamplePeriods?: number
-  /** How many recent changes are kept for nodes that missed them, in several steps. Default `[100, 1000, 10000]`. */
+  /** The sizes of the delta generations kept for nodes that missed changes. Default `[100, 1000, 10000]`. */
   readonly maxDeltaSizes?: readonly number[]
   /**
-   * Whether `close` makes other nodes remove the entries of this node immediately. Otherwise they wait for their
-   * `downPeriod`, so that clients which reconnect to another node in the meantime do not seem to leave. Default false.
+   * Whether `close` makes other nodes remove this node's entries immediately. Otherwise they wait for their
+   * `downPeriod`, so that clients that reconnect to another node do not appear to leave. Default false.
    */
   readonly permdownOnShutdown?: boolean
   /**
-   * The maximum number of entries of all nodes. Messages that would exceed it are refused and counted. Default
+   * The maximum number of entries across all nodes. Messages that would exceed it are rejected and counted. Default
    * 1,000,000.
    */
   readonly maxEntries?: number
   /**
-   * Allows keys other than text, numbers and atoms, and metadata that is not JSON. A Phoenix.Presence crashes when it
-   * shows such an entry to browsers: use this only if no BEAM node has a Phoenix.Presence of this name. Default false.
+   * Allows keys other than strings, numbers and atoms, and metadata that is not JSON. A Phoenix.Presence crashes when
+   * it sends such an entry to browsers, so use this only if no BEAM node has a Phoenix.Presence of this name. Default
+   * false.
    */
   readonly anyTerms?: boolean
-  /** Whether changes are broadcast on this node as `presence_diff`, like in Phoenix.Presence. Default true. */
+  /** Whether changes are broadcast on this node as `presence_diff`, as in Phoenix.Presence. Default true. */
   readonly broadcastDiffs?: boolean
 }
 
@@ -94,7 +97,7 @@ export function resolvePresenceOptions(options: PresenceOptions, terms: DecodeOp
 /** The tracker's name as an atom. */
 export function trackerName(given: unknown): string {
   const name = isAtom(given) ? given.name : given
-  // The longest name of a shard is an atom, which has at most 255 characters.
+  // Shard names add a suffix to this name, and must fit in an atom of at most 255 characters.
   if (typeof name !== 'string' || name === '' || name.length > 230 || !name.isWellFormed()) {
     throw new OptionError('name', given, 'the name of a tracker, such as MyApp.Presence')
   }
@@ -108,7 +111,7 @@ function checkSizes(sizes: unknown): readonly number[] {
   return sizes.map((size, i) => integer(1, most)(size, `maxDeltaSizes[${i}]`))
 }
 
-/** Options of `presence.track`. */
+/** Options for `presence.track`. */
 export interface TrackOptions {
   /**
    * The process that the entry belongs to. The entry is removed when it terminates. Default: a new process for the
@@ -117,21 +120,21 @@ export interface TrackOptions {
   readonly pid?: Pid | HasPid
 }
 
-/** Options of `presence.watch`. */
+/** Options for `presence.watch`. */
 export interface WatchOptions {
   /** Diffs buffered for a slow reader. When the buffer is full, the oldest is dropped. Default 1000. */
   readonly capacity?: number
-  /** Ends the iterator when it aborts. */
+  /** Closes the iterator when aborted. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** Options of `presence.ready`. */
+/** Options for `presence.ready`. */
 export interface PresenceReadyOptions extends WaitOptions {
   /** The number of other nodes whose entries must have arrived. Default 1. */
   readonly nodes?: number
 }
 
-/** Options of `presence.close`. */
+/** Options for `presence.close`. */
 export interface CloseOptions {
   /** Whether other nodes remove the entries of this node immediately. Default: the presence's `permdownOnShutdown`. */
   readonly permdown?: boolean
@@ -142,6 +145,6 @@ export interface PresenceNode {
   readonly name: string
   /** Whether the node has sent something within `downPeriod`. Otherwise its entries are hidden. */
   readonly up: boolean
-  /** Whether all entries that the node had when it appeared have arrived. */
+  /** Whether all entries that the node had when it joined have been received. */
   readonly synced: boolean
 }

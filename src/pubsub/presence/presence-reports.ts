@@ -46,7 +46,7 @@ export class PresenceReports {
     this.#views = views
   }
 
-  /** The number of refused messages, by cause. */
+  /** The number of rejected messages, by cause. */
   get refused(): Partial<Record<RefusalCause, number>> {
     return Object.fromEntries(this.#refused)
   }
@@ -64,7 +64,7 @@ export class PresenceReports {
     return watch
   }
 
-  /** Emits `closed` and ends the iterators, which still yield what they have buffered. */
+  /** Emits `closed` and closes the iterators, which still yield what they have buffered. */
   closed(): void {
     this.#closed = true
     for (const watches of [...this.#watches.values()]) for (const watch of [...watches]) watch.close()
@@ -79,7 +79,7 @@ export class PresenceReports {
       failed: (error, node) => this.#onFailed(error, node),
       replica: (what, node) => {
         if (what === 'synced') return this.#emit('synced', node)
-        // All shards of a node appear and disappear at about the same time. Report only the first one.
+        // All shards of a node appear and disappear at about the same time, so only the first shard reports it.
         if (shard !== 0) return
         if (what === 'permdown') this.#warned.delete(`mismatch ${node}`)
         this.#emit(what === 'up' ? 'nodeup' : what === 'down' ? 'nodedown' : 'nodegone', node)
@@ -158,7 +158,7 @@ export class PresenceReports {
     this.#emit('mismatch', { node, topic })
   }
 
-  /** Returns true the first time it is called with a text. */
+  /** Returns true the first time it is called with a given key. */
   #isFirst(what: string): boolean {
     if (this.#warned.has(what)) return false
     if (this.#warned.size >= MAX_WARNINGS) this.#warned.clear()
@@ -178,7 +178,7 @@ export interface PresenceMismatch {
   readonly topic: string
 }
 
-/** A message of another node's tracker that was refused. */
+/** A rejected message from another node's tracker. */
 export interface PresenceRefusal {
   readonly node: string
   readonly cause: RefusalCause
@@ -193,7 +193,7 @@ export interface PresenceEvents {
    * `phx_ref_prev`.
    */
   leave: [present: Present]
-  /** All changes of a topic that happened at once. Emitted after the `leave` and `join` events. */
+  /** All changes to a topic from one operation or merge. Emitted after the `leave` and `join` events. */
   diff: [diff: PresenceDiff]
   /** Another node's tracker has sent a message for the first time, or again after `nodedown`. */
   nodeup: [node: string]
@@ -204,18 +204,18 @@ export interface PresenceEvents {
    * are removed.
    */
   nodegone: [node: string]
-  /** All entries that another node had when it appeared have arrived. */
+  /** All entries that another node had when it joined have been received. */
   synced: [node: string]
   /** Another node has a different `poolSize`. Emitted once per node. */
   mismatch: [mismatch: PresenceMismatch]
-  /** A message of another node was refused. */
+  /** A message from another node was rejected. */
   refused: [refusal: PresenceRefusal]
   /**
    * The pub/sub threw when a message was sent to a node, or to all if `node` is undefined; for example because the
    * message was too large for the engine. Nodes that missed it request it again.
    */
   'send-failed': [error: unknown, node: string | undefined]
-  /** The presence was closed, or its pub/sub. */
+  /** The presence or its pub/sub was closed. */
   closed: []
 }
 

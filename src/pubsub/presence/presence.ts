@@ -29,9 +29,9 @@ import { type PresenceHost, type RefusalCause, Shard, shardNumber } from './trac
 /**
  * A replicated list of the users on each topic, with metadata. Created by `pubsub.presence`.
  *
- * Every node has the whole list, without a leader. Lists of different nodes differ only while changes are on their way,
- * and are the same again after a partition has healed. The protocol is that of Phoenix.Tracker, so a `Phoenix.Presence`
- * of the same name on a BEAM node shares the list.
+ * Every node has the full list, and there is no leader. The list is eventually consistent: nodes differ only while
+ * changes are in flight, and converge after a partition heals. It uses the Phoenix.Tracker protocol, so a
+ * `Phoenix.Presence` of the same name on a BEAM node shares the list.
  *
  * ```ts
  * const presence = node.pubsub('MyApp.PubSub').presence({ name: 'MyApp.Presence' })
@@ -79,7 +79,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
         return new Shard(number, setup, host, this.#reports.ofShard(number))
       })
     } catch (error) {
-      // The first shard could not subscribe, because the pub/sub has the option `publishOnly`.
+      // The first shard could not subscribe, because the pub/sub has the `publishOnly` option.
       this.#owners.close()
       throw error
     }
@@ -90,7 +90,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     return this.#closed
   }
 
-  /** The number of refused messages from other nodes, by cause. */
+  /** The number of rejected messages from other nodes, by cause. */
   get refused(): Readonly<Partial<Record<RefusalCause, number>>> {
     return this.#reports.refused
   }
@@ -124,7 +124,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   }
 
   /**
-   * Resolves when all entries that `nodes` other nodes had when they appeared have arrived.
+   * Resolves when this node has received the initial entries of `nodes` other nodes.
    *
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
    */
@@ -147,11 +147,11 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
    * Adds an entry to a topic. It stays until its handle is untracked or its process terminates. Different processes can
    * have the same key on a topic.
    *
-   * @param key text, a number or an atom; any term with `anyTerms`.
+   * @param key a string, a number or an atom; any term with `anyTerms`.
    * @param meta a plain object or a Map of JSON values; of any terms with `anyTerms`. It is copied. `phx_ref` and
    *   `phx_ref_prev` in it are replaced.
-   * @throws OptionError, also if the process given as `pid` already has this key on the topic; EncodeError for values
-   *   that JSON or Erlang cannot represent; TsunagiError `ERR_CLOSED`, and `ERR_LIMIT` above `maxEntries`
+   * @throws OptionError, including when the process given as `pid` already has this key on the topic; EncodeError for
+   *   values that JSON or Erlang cannot represent; TsunagiError `ERR_CLOSED`, and `ERR_LIMIT` above `maxEntries`
    */
   track(topic: string, key: Term, meta: Meta = {}, options: TrackOptions = {}): PresenceHandle {
     this.#assertOpen()
@@ -179,7 +179,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     })
   }
 
-  /** Removes all entries of a process. Returns their number. */
+  /** Removes all entries of a process. Returns the number of entries removed. */
   untrack(owner: Pid | HasPid): number {
     const handles = [...this.#owners.of(pidOf(owner))]
     this.#untrack(handles)
@@ -231,8 +231,8 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   }
 
   /**
-   * Ends all handles and iterators. Other nodes remove the entries of this node after their `downPeriod`, or
-   * immediately with `permdownOnShutdown`. Called when the pub/sub closes. Idempotent.
+   * Closes all handles and iterators. Other nodes remove this node's entries after their `downPeriod`, or immediately
+   * with `permdownOnShutdown`. Called when the pub/sub closes. Idempotent.
    */
   close(options: CloseOptions = {}): void {
     knownOnly(options, ['permdown'])

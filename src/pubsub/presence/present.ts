@@ -43,8 +43,7 @@ export const PHX_REF: Atom = atom('phx_ref')
 export const PHX_REF_PREV: Atom = atom('phx_ref_prev')
 
 /**
- * Returns a copy that later changes to `term` do not affect, and that is encoded the same way whatever the encode
- * options are.
+ * Returns a deep copy of `term` that encodes the same way regardless of the encode options.
  *
  * @throws EncodeError if a BEAM node could not represent it. Such a node may join later, and receives all entries in
  *   one message.
@@ -55,9 +54,7 @@ export function exactCopy(term: Term, options: EncodeOptions): Term {
   return typeof term === 'object' && term !== null ? decode(bytes, LOSSLESS) : term
 }
 
-/**
- * Converts stored terms as the decode options of a presence demand. Each meta is converted once, when it is first read.
- */
+/** Converts stored terms according to a presence's decode options. Each meta is converted once, on first read. */
 export class Views {
   readonly #terms: DecodeOptions
   readonly #metas = new WeakMap<Entry, Meta>()
@@ -169,7 +166,7 @@ export interface TopicDiff extends Diff {
   readonly leaves: Entry[]
 }
 
-/** Groups a diff by topic. Skips entries that `accepts` rejects, and those whose topic is not text. */
+/** Groups a diff by topic. Skips entries that `accepts` rejects, and entries whose topic is not a string. */
 export function byTopic(diff: Diff, accepts: (entry: Entry, topic: string) => boolean): Iterable<TopicDiff> {
   const topics = new Map<string, TopicDiff>()
   for (const kind of ['joins', 'leaves'] as const) {

@@ -6,20 +6,20 @@ import type { ResolvedPresenceOptions } from './presence-options.ts'
 export interface Replica {
   readonly key: ReplicaKey
   readonly name: string
-  /** Whether it has sent nothing for `downPeriod`. */
+  /** Whether the tracker has been silent for `downPeriod`. */
   readonly down: boolean
-  /** When it last sent something, by this node's monotonic clock. */
+  /** When the tracker's last message arrived, by this node's monotonic clock. */
   readonly lastSeen: number
 }
 
 /** A change of a replica's state. */
 export interface ReplicaStep {
-  /** `permdown`: it is forgotten. */
+  /** `permdown` means that the replica is removed permanently. */
   readonly step: 'down' | 'up' | 'permdown'
   readonly replica: ReplicaKey
 }
 
-/** In milliseconds. */
+/** The failure detection periods, in milliseconds. */
 export type ReplicaPeriods = Pick<ResolvedPresenceOptions, 'broadcastPeriod' | 'downPeriod' | 'permdownPeriod'>
 
 /**
@@ -83,7 +83,7 @@ export class Replicas {
     return steps
   }
 
-  /** A replica has announced that it leaves permanently. */
+  /** Handles a replica's announcement that it is leaving permanently. */
   leave(key: ReplicaKey): ReplicaStep[] {
     const name = replicaName(key)
     if (this.#replicas.get(name)?.key !== key) return []
@@ -92,8 +92,7 @@ export class Replicas {
   }
 
   /**
-   * If this node itself was suspended, it could not receive anything. That time does not count as silence of the
-   * others.
+   * This node cannot receive anything while it is suspended, so that time must not count as silence from other nodes.
    */
   #discountSuspension(now: number): void {
     const suspended = now - (this.#checkedAt ?? now) - this.#broadcastPeriod
@@ -106,8 +105,8 @@ export class Replicas {
 }
 
 /**
- * One start of a tracker on one node; `{Name, Vsn}` on the wire. A tracker that restarts is a new replica of the same
- * name.
+ * Identifies one incarnation of a tracker on one node; `{Name, Vsn}` on the wire. A restarted tracker is a new replica
+ * with the same name.
  */
 export type ReplicaKey = string
 

@@ -19,7 +19,7 @@ import {
 } from './entry.ts'
 import type { ReplicaKey } from './replicas.ts'
 
-/** The changes of the own replica since the last heartbeat. */
+/** The local replica's changes since the last heartbeat. */
 class OwnChanges {
   readonly clouds: MutableClouds = new Map()
   readonly values: MutableValues = new Map()
@@ -42,7 +42,7 @@ class OwnChanges {
  * Semantics: `Phoenix.Tracker.State`. Deliberate differences:
  * - If an entry is removed before earlier tags have arrived, its tag is remembered, so that a late state cannot restore
  *   it.
- * - Reports of other replicas about the own one are ignored.
+ * - Data about the local replica that comes from other replicas is ignored.
  * - Changes of a replica that is down are not reported until it is up.
  */
 export class PresenceState {
@@ -87,13 +87,13 @@ export class PresenceState {
     return entry
   }
 
-  /** Removes an entry of the own replica. */
+  /** Removes an entry of the local replica. */
   leave(entry: Entry): void {
     this.#remove(entry)
     this.#tick()
   }
 
-  /** Replaces the metadata of an entry of the own replica. */
+  /** Replaces the metadata of an entry of the local replica. */
   update(entry: Entry, meta: Tracked['meta']): Entry {
     this.leave(entry)
     return this.join({ pid: entry.pid, topic: entry.topic, key: entry.key, meta })
@@ -119,19 +119,19 @@ export class PresenceState {
     for (const entry of allValues(this.#values)) if (this.#isVisible(entry)) yield entry
   }
 
-  /** Whether the own replica has changed since {@link PresenceState.takeDelta}. */
+  /** Whether the local replica has changed since {@link PresenceState.takeDelta}. */
   get hasDelta(): boolean {
     return this.#pending.clouds.size > 0
   }
 
-  /** Returns the changes of the own replica since the last call. */
+  /** Returns the local replica's changes since the last call. */
   takeDelta(): Delta {
     const taken = this.peekDelta()
     this.#pending = new OwnChanges(taken.end)
     return taken
   }
 
-  /** Returns the same changes as {@link PresenceState.takeDelta} would, and keeps them. */
+  /** Returns the same changes as {@link PresenceState.takeDelta}, without clearing them. */
   peekDelta(): Delta {
     const { start } = this.#pending
     const clouds = unionClouds(this.#pending.clouds, new Map())
@@ -139,7 +139,7 @@ export class PresenceState {
     return { context: noContext, clouds, values, start, end: new Map([[this.replica, this.#clock]]) }
   }
 
-  /** Returns the state of those replicas that `known` has, to be sent at once: later changes affect it. */
+  /** Returns the state of the replicas in `known`. The result is not a copy, so it must be sent immediately. */
   extract(known: Context): Mergeable {
     return {
       context: restrict(this.#context, known),
@@ -148,7 +148,7 @@ export class PresenceState {
     }
   }
 
-  /** The number of entries that a merge would add at most. */
+  /** The maximum number of entries that a merge would add. */
   countNew(remote: Mergeable): number {
     let count = 0
     for (const entry of allValues(remote.values)) if (!inValues(this.#values, entry)) count++

@@ -22,13 +22,13 @@ import type { ResolvedPresenceOptions } from './presence-options.ts'
 import { type Replica, type ReplicaKey, type ReplicaStep, Replicas, replicaName } from './replicas.ts'
 import { PresenceState } from './state.ts'
 
-/** Why a message from another tracker was refused. */
+/** Why a message from another tracker was rejected. */
 export type RefusalCause =
-  /** It is not a valid tracker message, or it names another node than its sender. */
+  /** The message is not a valid tracker message, or it names a node other than its sender. */
   | 'malformed'
-  /** It would raise the number of entries here above `maxEntries`. */
+  /** The message would raise the number of entries on this node above `maxEntries`. */
   | 'limit'
-  /** Its sender asks for more transfers than it can need. */
+  /** The sender has exceeded the rate limit for transfer requests. */
   | 'flood'
 
 /** Sends messages to the trackers of the same shard on other nodes. */
@@ -55,20 +55,20 @@ export interface TrackerSetup {
   readonly events: TrackerEvents
 }
 
-/** Transfers that a node may request in one broadcast period. A tracker itself requests one in two periods. */
+/** Maximum transfer requests per node and broadcast period. A tracker normally sends one every two periods. */
 const TRANSFERS_PER_PERIOD = 16
 
 /**
  * One shard of a presence. It keeps the entries of this node and a copy of those of all other nodes.
  *
- * In each broadcast period it sends the changes of this node to all others, or a heartbeat after `maxSilentPeriods`
- * without changes. Both contain its vector clock. Every `clockSamplePeriods` it compares the clocks it has received. If
- * other nodes have seen changes that it missed, it requests a transfer from the fewest nodes that have all of them: a
- * delta that covers the gap, or all entries. A node without messages for `downPeriod` is down, and is forgotten after
- * `permdownPeriod`.
+ * In each broadcast period, the tracker broadcasts this node's changes, or a heartbeat after `maxSilentPeriods` without
+ * changes. Both messages contain its vector clock. Every `clockSamplePeriods` it compares the clocks it has received.
+ * If other nodes have seen changes that it missed, it requests a transfer from the smallest set of nodes that has them
+ * all. A transfer is a delta that covers the gap, or the full state. A node that is silent for `downPeriod` is marked
+ * down, and is forgotten after `permdownPeriod`.
  *
- * Behaviour: `Phoenix.Tracker.Shard`. In addition, it requests the entries of a node as soon as that node joins, so
- * they arrive within a round trip. Phoenix.Tracker waits for the next heartbeat, up to 15 s.
+ * The behavior follows `Phoenix.Tracker.Shard`, with one addition: a node's entries are requested as soon as it joins,
+ * so they arrive within a round trip. Phoenix.Tracker waits for the next heartbeat, up to 15 s.
  */
 export class Tracker {
   readonly #setup: TrackerSetup
@@ -110,7 +110,7 @@ export class Tracker {
     return this.#replicas.all
   }
 
-  /** Whether all entries that a node had when it appeared have arrived. */
+  /** Whether all entries that a node had when it joined have been received. */
   isSynced(node: string): boolean {
     return this.#synced.has(node)
   }
@@ -176,7 +176,7 @@ export class Tracker {
       case 'transfer-all':
         this.#discovered(replica, node)
         if (!this.#merge(message.state, node)) return
-        // The old deltas do not connect to the new state.
+        // The old deltas are not contiguous with the new state.
         this.#deltas.clear()
         this.#reportedClocks.set(
           node,
@@ -196,14 +196,14 @@ export class Tracker {
   }
 
   /**
-   * The answer to a first request can arrive before the first heartbeat of a node. That request could not name the
-   * node's replica, so the answer lacks the node's own entries: they are requested now.
+   * The reply to the first transfer request can arrive before a node's first heartbeat. That request could not name the
+   * node's replica, so the reply lacks the node's own entries, which are requested here.
    */
   #discovered(replica: ReplicaKey, node: string): void {
     if (this.#replicas.get(node) === undefined && this.#receivedFrom(replica)) this.#requestAllOf(replica)
   }
 
-  /** Merges a delta and keeps it for nodes that missed it, without changes of unknown replicas and of this node. */
+  /** Merges a delta and keeps it for nodes that missed it, omitting changes by unknown replicas and by this node. */
   #mergeDelta(delta: Delta, node: string): void {
     if (!this.#merge(delta, node)) return
     const known = new Map(this.#state.context)
@@ -251,8 +251,8 @@ export class Tracker {
   }
 
   /**
-   * Requests all entries of a replica itself. The clock in the request is greater than that of any delta, so the
-   * replica answers with its whole state. A delta would lack changes that it has not broadcast yet.
+   * Requests all of a replica's own entries. The clock in the request is ahead of every delta, so the replica replies
+   * with its full state. A delta would lack the changes that it has not broadcast yet.
    */
   #requestAllOf(replica: ReplicaKey): void {
     this.#requestTransfer(replicaName(replica), new Map([[replica, Number.MAX_SAFE_INTEGER]]))
@@ -286,7 +286,7 @@ export class Tracker {
     const own = this.#setup.replica
     const context = this.#state.clocks
     let ahead: readonly SeenBy[] = []
-    // A request only names replicas that are up here, so an answer cannot contain others.
+    // A request names only replicas that this node considers up, so the reply cannot contain any other replica.
     for (const { replica, context: theirs } of this.#clocks.values()) {
       ahead = keepDominant(ahead, { replica, context: restrict(theirs, context) })
     }
@@ -314,8 +314,8 @@ export class Tracker {
   }
 
   /**
-   * The layout for messages to all nodes. Every Elixir version reads both, but older ones write `versioned`, so it is
-   * used as soon as one of them takes part.
+   * The `MapSet` layout for broadcasts. Every Elixir version reads both layouts, but older versions write `versioned`,
+   * so that layout is used as soon as such a node joins.
    */
   #shapeForAll(): MapSetShape {
     for (const shape of this.#shapes.values()) if (shape === 'versioned') return 'versioned'
@@ -363,8 +363,8 @@ export function shardNumber(topic: string, poolSize: number): number {
 }
 
 /**
- * One of the trackers that share the topics of a presence. It talks to those on other nodes over a topic of the
- * pub/sub.
+ * One of the trackers that a presence's topics are spread over. It talks to its counterparts on other nodes over a
+ * pub/sub topic.
  */
 export class Shard {
   readonly number: number
@@ -387,7 +387,7 @@ export class Shard {
       },
     })
     this.#subscription = subscription
-    // A failed message counts as lost, and trackers recover lost messages.
+    // A failed send is treated as a lost message, which the trackers recover from.
     const attempt = (send: () => void, to: string | undefined): void => {
       try {
         send()
