@@ -8,7 +8,7 @@ import { instance, plainObject, type Resolved, type Rules, resolveOptions, witho
 import { pause } from '../base/wait.ts'
 
 /** Options that the engine sets itself, because it reconnects indefinitely and ignores its own messages. */
-const ENGINE_CONTROLLED = [
+const ENGINE_CONTROLLED_OPTIONS = [
   'ignoreAuthErrorAbort',
   'maxReconnectAttempts',
   'noEcho',
@@ -24,7 +24,7 @@ const ENGINE_CONTROLLED = [
  * The `connect` options of `@nats-io/transport-node`, such as `servers`, `user`, `pass`, `token`, `authenticator` and
  * `tls`, without the options that limit reconnects. `timeout` defaults to 5,000 ms and `pingInterval` to 20,000 ms.
  */
-export interface NatsConnectionOptions extends Omit<NodeConnectionOptions, (typeof ENGINE_CONTROLLED)[number]> {
+export interface NatsConnectionOptions extends Omit<NodeConnectionOptions, (typeof ENGINE_CONTROLLED_OPTIONS)[number]> {
   /**
    * An existing connection to use instead of opening a new one. It cannot be combined with other connection options,
    * and the engine does not close it. Create it with `maxReconnectAttempts: -1`, and with `noEcho: true` unless other
@@ -68,7 +68,7 @@ export type NatsSetup<R extends Rules> = Resolved<R> & { readonly source: Source
 export function resolveNatsOptions<const R extends Rules>(options: NatsConnectionOptions, rules: R): NatsSetup<R> {
   const expected = 'an object such as { servers: "127.0.0.1:4222" }'
   plainObject(options, 'options', expected)
-  for (const name of ENGINE_CONTROLLED) {
+  for (const name of ENGINE_CONTROLLED_OPTIONS) {
     if (name in options)
       throw new OptionError(name, undefined, '', `${name}: cannot be set, because the engine reconnects by itself`)
   }
@@ -136,14 +136,14 @@ export interface SessionListener {
 
 const PACKAGE = '@nats-io/transport-node'
 /** How long `close` waits for published messages to be flushed. */
-const DRAIN_TIMEOUT = 2000
+const DRAIN_TIMEOUT_MS = 2000
 /** Default timeout for one connection attempt. */
-const TIMEOUT = 5000
+const CONNECT_TIMEOUT_MS = 5000
 /**
  * Default ping interval. The connection is considered lost after two unanswered pings, which takes about as long as
  * detecting a dead connection between nodes.
  */
-const PING_INTERVAL = 20_000
+const PING_INTERVAL_MS = 20_000
 
 /** A method that the return type of `status()` does not declare. */
 interface Stoppable {
@@ -194,18 +194,19 @@ export class NatsSession {
   async close(): Promise<void> {
     if (this.#abort.signal.aborted) return
     const connection = this.#connection
-    const answers = this.#up
+    const wasConnected = this.#up
     this.#up = false
     this.#abort.abort()
     this.#statuses?.stop()
     if (connection === undefined || 'connection' in this.#source) return
     // Do not wait for a server that is unreachable.
-    if (answers) {
-      const patience = new AbortController()
+    if (wasConnected) {
+      const drainTimer = new AbortController()
       const drained = connection.drain().catch(() => {})
-      await Promise.race([drained, pause(DRAIN_TIMEOUT, this.#clock, patience.signal, { keepAlive: true })]).finally(
-        () => patience.abort(),
-      )
+      await Promise.race([
+        drained,
+        pause(DRAIN_TIMEOUT_MS, this.#clock, drainTimer.signal, { keepAlive: true }),
+      ]).finally(() => drainTimer.abort())
     }
     await connection.close()
   }
@@ -214,7 +215,7 @@ export class NatsSession {
     const { signal } = this.#abort
     while (!signal.aborted) {
       try {
-        await this.#follow(await this.#connect())
+        await this.#monitor(await this.#connect())
       } catch (error) {
         if (signal.aborted) return
         this.#down(error as TsunagiError)
@@ -230,8 +231,8 @@ export class NatsSession {
     try {
       const { connect } = await loadOptional(PACKAGE, 'the engine nats', () => import('@nats-io/transport-node'))
       const connection = await connect({
-        timeout: TIMEOUT,
-        pingInterval: PING_INTERVAL,
+        timeout: CONNECT_TIMEOUT_MS,
+        pingInterval: PING_INTERVAL_MS,
         ...this.#source.options,
         noEcho: true,
         maxReconnectAttempts: -1,
@@ -248,9 +249,9 @@ export class NatsSession {
   }
 
   /** Reports status changes until the connection is closed permanently. @throws NatsError */
-  async #follow(connection: NatsConnection): Promise<never> {
+  async #monitor(connection: NatsConnection): Promise<never> {
     this.#connection = connection
-    if (connection.isClosed()) throw await this.#ended(connection)
+    if (connection.isClosed()) throw await this.#closeReason(connection)
     const statuses = connection.status() as AsyncIterable<Status> & Stoppable
     this.#statuses = statuses
     if ('connection' in this.#source) {
@@ -283,11 +284,11 @@ export class NatsSession {
         else this.#down(error)
       }
     }
-    throw await this.#ended(connection)
+    throw await this.#closeReason(connection)
   }
 
   /** Returns the reason why the connection was closed. */
-  async #ended(connection: NatsConnection): Promise<NatsError> {
+  async #closeReason(connection: NatsConnection): Promise<NatsError> {
     const cause = this.#abort.signal.aborted ? undefined : await connection.closed()
     const closed = 'the connection to NATS was closed'
     const error =

@@ -23,20 +23,22 @@ export interface Broadcast {
  * for await (const message of pubsub.subscribe('room:1')) console.log(readBroadcast(message)?.payload)
  */
 export function readBroadcast(message: Term): Broadcast | undefined {
-  const [topic, event, payload] = fieldsOf(message) ?? []
-  return typeof topic === 'string' && typeof event === 'string' ? { topic, event, payload: plain(payload) } : undefined
+  const [topic, event, payload] = readFields(message) ?? []
+  return typeof topic === 'string' && typeof event === 'string'
+    ? { topic, event, payload: toPlain(payload) }
+    : undefined
 }
 
 /** Recursively converts maps with only string or atom keys to plain objects. */
-function plain(value: Term): Term {
-  if (isList(value)) return value.map(plain)
+function toPlain(value: Term): Term {
+  if (isList(value)) return value.map(toPlain)
   if (value instanceof Map) {
-    const entries = Array.from(value, ([key, item]) => [isAtom(key) ? key.name : key, plain(item)] as const)
+    const entries = Array.from(value, ([key, item]) => [isAtom(key) ? key.name : key, toPlain(item)] as const)
     if (!entries.every(([key]) => typeof key === 'string')) return new Map(entries)
     return Object.fromEntries(entries as [string, Term][])
   }
   if (!isPlainObject(value)) return value
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, plain(item as Term)]))
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, toPlain(item as Term)]))
 }
 
 /**
@@ -63,7 +65,7 @@ export function broadcastTerm(topic: string, event: string, payload: Term): Term
  * @throws EncodeError
  */
 export function checkBroadcast(message: Term): void {
-  const fields = fieldsOf(message)
+  const fields = readFields(message)
   if (fields === undefined) return
   const [topic, event, payload] = fields
   if (typeof topic !== 'string') throw new EncodeError('the topic of a Phoenix.Socket.Broadcast must be text', 'topic')
@@ -75,7 +77,7 @@ export function checkBroadcast(message: Term): void {
 }
 
 /** The fields of a `Phoenix.Socket.Broadcast`; undefined for other terms. */
-function fieldsOf(message: Term): readonly [topic: Term, event: Term, payload: Term] | undefined {
+function readFields(message: Term): readonly [topic: Term, event: Term, payload: Term] | undefined {
   if (message instanceof Map) {
     // With `atoms: 'strings'`, the keys are also strings.
     const field = (name: string): Term => message.get(atom(name)) ?? message.get(name)
@@ -92,7 +94,7 @@ function isStruct(name: Term): boolean {
 
 /** Checks that a BEAM node can convert this term to JSON. Unlike `payloadTerm`, it does not convert anything. */
 function checkJson(value: Term, path: string, depth = 0): void {
-  if (depth > MAX_DEPTH) throw tooDeep()
+  if (depth > MAX_DEPTH) throw tooDeepError()
   if (typeof value !== 'object' || value === null || isAtom(value) || value instanceof Float) return
   if (isList(value)) {
     for (const [i, item] of value.entries()) checkJson(item, `${path}[${i}]`, depth + 1)
@@ -101,15 +103,15 @@ function checkJson(value: Term, path: string, depth = 0): void {
     for (const [key, item] of entries) {
       const name = jsonKey(key, path)
       // Only the receiving node knows whether it can convert a struct to JSON.
-      if (name === STRUCT) throw noJson(path)
+      if (name === STRUCT) throw notJsonError(path)
       checkJson(item, `${path}.${name}`, depth + 1)
     }
-  } else throw noJson(path)
+  } else throw notJsonError(path)
 }
 
 /** Returns a term that a BEAM node converts to the same JSON as `JSON.stringify` does here. */
 function payloadTerm(value: unknown, path: string, depth = 0): Term {
-  if (depth > MAX_DEPTH) throw tooDeep()
+  if (depth > MAX_DEPTH) throw tooDeepError()
   if (value === null || typeof value === 'boolean' || typeof value === 'number' || typeof value === 'bigint')
     return value
   if (typeof value === 'string' || isAtom(value) || value instanceof Float) return value
@@ -121,7 +123,7 @@ function payloadTerm(value: unknown, path: string, depth = 0): Term {
     if (typeof toJSON === 'function') return payloadTerm(toJSON.call(value), path, depth + 1)
     if (isPlainObject(value)) return jsonMap(Object.entries(value), path, depth)
   }
-  throw noJson(path)
+  throw notJsonError(path)
 }
 
 function jsonMap(entries: Iterable<readonly [unknown, unknown]>, path: string, depth: number): Term {
@@ -139,10 +141,10 @@ function jsonKey(key: unknown, path: string): string {
   throw new EncodeError('a Phoenix channel sends JSON, which only allows text as keys', path)
 }
 
-function noJson(path: string): EncodeError {
+function notJsonError(path: string): EncodeError {
   return new EncodeError('a Phoenix channel sends JSON, which has no such value', path)
 }
 
-function tooDeep(): EncodeError {
+function tooDeepError(): EncodeError {
   return new EncodeError('the payload is nested too deeply or contains itself', 'payload')
 }

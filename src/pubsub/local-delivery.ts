@@ -41,7 +41,7 @@ export class Dispatch {
 }
 
 /** The number of queued messages to deliver before yielding to the event loop. */
-const BATCH = 1_000
+const DRAIN_BATCH_SIZE = 1_000
 
 /**
  * Delivers messages to the subscribers on this node, one at a time. A message that a subscriber broadcasts while
@@ -69,7 +69,9 @@ export class LocalDelivery {
   ) {
     this.#limits = limits
     this.#subscribers = subscribers
-    this.#dispatchers = new Map(Array.from(dispatchers, ([name, dispatcher]) => [name, this.#catching(dispatcher)]))
+    this.#dispatchers = new Map(
+      Array.from(dispatchers, ([name, dispatcher]) => [name, this.#withErrorReporting(dispatcher)]),
+    )
     this.#reports = reports
   }
 
@@ -110,7 +112,7 @@ export class LocalDelivery {
   }
 
   readonly #drain = (): void => {
-    for (let i = 0; i < BATCH; i++) {
+    for (let i = 0; i < DRAIN_BATCH_SIZE; i++) {
       const next = this.#queue.shift()
       if (next === undefined || this.#closed) {
         this.#busy = false
@@ -124,7 +126,7 @@ export class LocalDelivery {
   }
 
   /** Wraps a custom dispatcher to report its errors. Subscribers that it had not reached yet miss the message. */
-  #catching(dispatcher: Dispatcher): Dispatcher {
+  #withErrorReporting(dispatcher: Dispatcher): Dispatcher {
     return (recipients, delivery) => {
       const failed = (error: unknown): void => this.#reports.dispatcherFailed(delivery, error)
       try {
@@ -180,15 +182,15 @@ export class Subscribers {
   readonly #topics = new Map<string, SubscriberGroup>()
   readonly #patterns = new Map<string, PatternGroup>()
   /** The number of subscriptions with their own decode options. While it is 0, messages take a fast path. */
-  #special = 0
+  #customDecodeCount = 0
   readonly #onInterest: OnInterest
-  readonly #forDispatchers: DecodeOptions
+  readonly #dispatcherTerms: DecodeOptions
   #size = 0
 
   /** @param forDispatchers how to decode messages for the user's dispatchers */
   constructor(onInterest: OnInterest, forDispatchers: DecodeOptions) {
     this.#onInterest = onInterest
-    this.#forDispatchers = forDispatchers
+    this.#dispatcherTerms = forDispatchers
   }
 
   get size(): number {
@@ -202,7 +204,7 @@ export class Subscribers {
   add(subscription: Subscription): void {
     const { topic, pattern } = subscription
     this.#size++
-    if (subscription.terms !== undefined) this.#special++
+    if (subscription.terms !== undefined) this.#customDecodeCount++
     const group = pattern ? this.#patterns.get(topic)?.group : this.#topics.get(topic)
     if (group !== undefined) return group.add(subscription)
     const fresh = new SubscriberGroup()
@@ -218,7 +220,7 @@ export class Subscribers {
     if (group === undefined || subscription.place === -1) return
     group.delete(subscription)
     this.#size--
-    if (subscription.terms !== undefined) this.#special--
+    if (subscription.terms !== undefined) this.#customDecodeCount--
     if (group.size > 0) return
     if (pattern) this.#patterns.delete(topic)
     else this.#topics.delete(topic)
@@ -228,9 +230,9 @@ export class Subscribers {
   /** Eagerly decodes a message in every form that its current subscribers need, so it can be dispatched later. */
   decodeAhead(delivery: Delivery, as: DecodeAs): DecodeAs {
     const decodings = new Decodings(delivery, as)
-    decodings.for(this.#forDispatchers)
-    if (this.#special > 0) {
-      for (const group of this.#groupsOf(delivery.topic)) for (const { terms } of group) decodings.for(terms)
+    decodings.for(this.#dispatcherTerms)
+    if (this.#customDecodeCount > 0) {
+      for (const group of this.#matchingGroups(delivery.topic)) for (const { terms } of group) decodings.for(terms)
     }
     return decodings.cached
   }
@@ -265,16 +267,16 @@ export class Subscribers {
   /** Delivers a message to its topic's subscriptions, then to matching patterns. Returns the number of recipients. */
   dispatch({ delivery, bytes, as, except, dispatcher }: Dispatch): number {
     // The usual case: every subscription gets the same object.
-    const isShared = dispatcher === undefined && (this.#special === 0 || as === undefined)
+    const isShared = dispatcher === undefined && (this.#customDecodeCount === 0 || as === undefined)
     if (isShared && this.#patterns.size === 0) {
       return this.#topics.get(delivery.topic)?.dispatch(delivery, bytes, except) ?? 0
     }
-    const groups = this.#groupsOf(delivery.topic)
+    const groups = this.#matchingGroups(delivery.topic)
     if (isShared) return groups.reduce((reached, group) => reached + group.dispatch(delivery, bytes, except), 0)
     const chosen = groups.flatMap((group) => [...group]).filter((subscription) => except?.(subscription) !== true)
     if (chosen.length === 0) return 0
     const decodings = new Decodings(delivery, as)
-    const usual = dispatcher === undefined ? undefined : decodings.for(this.#forDispatchers)
+    const usual = dispatcher === undefined ? undefined : decodings.for(this.#dispatcherTerms)
     if (dispatcher !== undefined && usual !== undefined && !(usual instanceof DecodeError)) {
       dispatcher(
         chosen.map((subscription) => recipient(subscription, usual, bytes)),
@@ -290,7 +292,7 @@ export class Subscribers {
     return chosen.length
   }
 
-  #groupsOf(topic: string): SubscriberGroup[] {
+  #matchingGroups(topic: string): SubscriberGroup[] {
     const group = this.#topics.get(topic)
     const groups = group === undefined ? [] : [group]
     for (const pattern of this.#patterns.values()) if (pattern.matches(topic)) groups.push(pattern.group)
@@ -320,61 +322,61 @@ function deliver(
 
 /** One message, decoded once for each set of decode options. Subscriptions with the same options share the object. */
 class Decodings {
-  readonly #usual: Delivery
+  readonly #default: Delivery
   readonly #as: DecodeAs | undefined
-  readonly #others = new Map<string, Delivery | DecodeError>()
+  readonly #byOptions = new Map<string, Delivery | DecodeError>()
 
   constructor(usual: Delivery, as: DecodeAs | undefined) {
-    this.#usual = usual
+    this.#default = usual
     this.#as = as
   }
 
   /** Returns the error if these options cannot represent the message. */
   for(terms: DecodeOptions | undefined): Delivery | DecodeError {
-    if (terms === undefined || this.#as === undefined) return this.#usual
-    const key = keyOf(terms)
-    let other = this.#others.get(key)
+    if (terms === undefined || this.#as === undefined) return this.#default
+    const key = cacheKey(terms)
+    let other = this.#byOptions.get(key)
     if (other === undefined) {
       const message = tryDecode(terms, this.#as)
-      other = message instanceof DecodeError ? message : { ...this.#usual, message: received(message, terms) }
-      this.#others.set(key, other)
+      other = message instanceof DecodeError ? message : { ...this.#default, message: received(message, terms) }
+      this.#byOptions.set(key, other)
     }
     return other
   }
 
   /** Returns a result cached by {@link Decodings.for}, or the engine's decoding if `terms` is not in the cache. */
   readonly cached: DecodeAs = (terms) => {
-    const other = this.#others.get(keyOf(terms)) ?? this.#usual
+    const other = this.#byOptions.get(cacheKey(terms)) ?? this.#default
     if (other instanceof DecodeError) throw other
     return other.message
   }
 }
 
-function keyOf({ binaries, maps, floats, atoms }: DecodeOptions): string {
+function cacheKey({ binaries, maps, floats, atoms }: DecodeOptions): string {
   return `${binaries} ${maps} ${floats} ${atoms}`
 }
 
 /** The subscriptions to one topic or pattern, in the order they were added. Adding and deleting is O(1). */
 class SubscriberGroup {
   /** Deleted subscriptions leave holes, which are removed when there are many. */
-  #places: (Subscription | undefined)[] = []
+  #slots: (Subscription | undefined)[] = []
   #size = 0
   /** The number of active loops over `#slots`. The array cannot be compacted during a loop. */
-  #loops = 0
+  #activeLoops = 0
 
   get size(): number {
     return this.#size
   }
 
   add(subscription: Subscription): void {
-    subscription.place = this.#places.length
-    this.#places.push(subscription)
+    subscription.place = this.#slots.length
+    this.#slots.push(subscription)
     this.#size++
   }
 
   delete(subscription: Subscription): void {
-    if (this.#places[subscription.place] !== subscription) return
-    this.#places[subscription.place] = undefined
+    if (this.#slots[subscription.place] !== subscription) return
+    this.#slots[subscription.place] = undefined
     subscription.place = -1
     this.#size--
     this.#compact()
@@ -382,30 +384,30 @@ class SubscriberGroup {
 
   /** Iterates over a snapshot. */
   *[Symbol.iterator](): Generator<Subscription, void, undefined> {
-    for (const subscription of [...this.#places]) if (subscription?.closed === false) yield subscription
+    for (const subscription of [...this.#slots]) if (subscription?.closed === false) yield subscription
   }
 
   /** Delivers a message, skipping subscriptions added or closed during delivery. Returns the number of recipients. */
   dispatch(delivery: Delivery, bytes: number, except: Except | undefined): number {
-    const places = this.#places
-    const end = places.length
+    const slots = this.#slots
+    const end = slots.length
     let reached = 0
-    this.#loops++
+    this.#activeLoops++
     for (let i = 0; i < end; i++) {
-      const subscription = places[i]
+      const subscription = slots[i]
       if (subscription === undefined || except?.(subscription) === true) continue
       subscription.take(delivery, bytes)
       reached++
     }
-    this.#loops--
-    if (this.#size < places.length) this.#compact()
+    this.#activeLoops--
+    if (this.#size < slots.length) this.#compact()
     return reached
   }
 
   /** Removes the holes when there are more holes than subscriptions. */
   #compact(): void {
-    if (this.#loops > 0 || this.#places.length < 2 * this.#size + 8) return
-    this.#places = this.#places.filter((subscription) => subscription !== undefined)
-    for (const [place, subscription] of this.#places.entries()) (subscription as Subscription).place = place
+    if (this.#activeLoops > 0 || this.#slots.length < 2 * this.#size + 8) return
+    this.#slots = this.#slots.filter((subscription) => subscription !== undefined)
+    for (const [place, subscription] of this.#slots.entries()) (subscription as Subscription).place = place
   }
 }

@@ -8,9 +8,9 @@ export function matcher(pattern: string): (topic: string) => boolean {
   if (parts.length === 1) return (topic) => topic === first
   const last = parts.at(-1) as string
   const middle = parts.slice(1, -1).filter((part) => part !== '')
-  const least = first.length + last.length
+  const minLength = first.length + last.length
   return (topic) => {
-    if (topic.length < least || !topic.startsWith(first) || !topic.endsWith(last)) return false
+    if (topic.length < minLength || !topic.startsWith(first) || !topic.endsWith(last)) return false
     const end = topic.length - last.length
     let at = first.length
     for (const part of middle) {

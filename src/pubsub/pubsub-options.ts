@@ -35,8 +35,8 @@ export interface PubSubOptions extends TermOptions {
 export const checkCapacity = integer(1, 2 ** 24)
 export const checkOverflow = oneOf('drop-newest', 'drop-oldest', 'close')
 
-const RETAIN = { topics: [integer(1, 2 ** 31), 1000], bytes: [integer(1, 2 ** 40), 16 * 1024 * 1024] } as const
-const checkRetain = nested('false or { topics, bytes }', RETAIN)
+const RETAIN_RULES = { topics: [integer(1, 2 ** 31), 1000], bytes: [integer(1, 2 ** 40), 16 * 1024 * 1024] } as const
+const checkRetain = nested('false or { topics, bytes }', RETAIN_RULES)
 
 const RULES = {
   engine: [engine<EngineFactory>],

@@ -14,7 +14,7 @@ import type { Subscription } from './subscription.ts'
 const eventChannel = channel('tsunagi:pubsub:event')
 
 /** The maximum number of queued `dropped` events. Losses beyond this limit are only counted and logged. */
-const MAX_PENDING = 1_000
+const MAX_PENDING_EVENTS = 1_000
 
 /** Reports what happens in a pub/sub: emits events, counts losses, and logs. */
 export class PubSubReports {
@@ -62,7 +62,7 @@ export class PubSubReports {
     this.#logLoss(cause, count, detail)
     const dropped = { cause, count, ...detail }
     if (!this.#emitting) this.#emitDropped(dropped)
-    else if (this.#pending.length < MAX_PENDING) this.#pending.push(dropped)
+    else if (this.#pending.length < MAX_PENDING_EVENTS) this.#pending.push(dropped)
   }
 
   subscriberFailed(subscription: Subscription, error: unknown): void {
@@ -131,7 +131,7 @@ export class PubSubReports {
     const losses = getOrAdd(this.#losses, cause, () => new LogThrottle())
     const unlogged = losses.add(count, this.#clock.now())
     if (unlogged === 0) return
-    const where = `${topic === undefined ? '' : ` of ${shown(topic)}`}${node === undefined ? '' : ` (${node})`}`
+    const where = `${topic === undefined ? '' : ` of ${formatTopic(topic)}`}${node === undefined ? '' : ` (${node})`}`
     this.#logger.warn(
       { cause, count: unlogged, topic, node, err: error },
       `${unlogged} message${unlogged === 1 ? '' : 's'} lost, the last${where}: ${cause}`,
@@ -145,7 +145,7 @@ export class PubSubReports {
     const times = unlogged === 1 ? '' : ` ${unlogged} times, the last time`
     this.#logger.error(
       { topic, count: unlogged, err: error },
-      `${callback} threw${times} on a message of ${shown(topic)}`,
+      `${callback} threw${times} on a message of ${formatTopic(topic)}`,
     )
   }
 
@@ -158,7 +158,7 @@ export class PubSubReports {
   }
 }
 
-function shown(topic: string): string {
+function formatTopic(topic: string): string {
   return JSON.stringify(topic.length > 60 ? `${topic.slice(0, 57)}...` : topic)
 }
 
@@ -218,15 +218,15 @@ export interface PubSubStats {
 }
 
 /** The initial interval between rate-limited log lines. It doubles with each line, up to the maximum. */
-const FIRST_INTERVAL = 1_000
-const MAX_INTERVAL = 60_000
+const INITIAL_LOG_INTERVAL_MS = 1_000
+const MAX_LOG_INTERVAL_MS = 60_000
 
 /** Counts frequent events and decides when to log them. */
 export class LogThrottle {
   total = 0
   #unlogged = 0
   #notBefore = 0
-  #interval = FIRST_INTERVAL
+  #interval = INITIAL_LOG_INTERVAL_MS
 
   /**
    * Counts events. Returns the number of events to log now, including earlier ones that were not logged; 0 for none.
@@ -236,8 +236,8 @@ export class LogThrottle {
     this.total += count
     this.#unlogged += count
     if (!first && now < this.#notBefore) return 0
-    const calm = first || now > this.#notBefore + MAX_INTERVAL
-    this.#interval = calm ? FIRST_INTERVAL : Math.min(this.#interval * 2, MAX_INTERVAL)
+    const wasIdle = first || now > this.#notBefore + MAX_LOG_INTERVAL_MS
+    this.#interval = wasIdle ? INITIAL_LOG_INTERVAL_MS : Math.min(this.#interval * 2, MAX_LOG_INTERVAL_MS)
     this.#notBefore = now + this.#interval
     const unlogged = this.#unlogged
     this.#unlogged = 0

@@ -196,11 +196,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     knownOnly(options, ['to'])
     const { to } = options
     if (to !== undefined) instance(to, 'to', 'a pid', (it) => it instanceof Pid)
-    const those = [...this.#subscribers.of(topic)].filter((subscription) =>
+    const matching = [...this.#subscribers.of(topic)].filter((subscription) =>
       to === undefined ? subscription.to === undefined : subscription.to?.equals(to) === true,
     )
-    for (const subscription of those) subscription.close()
-    return those.length
+    for (const subscription of matching) subscription.close()
+    return matching.length
   }
 
   /**
@@ -228,22 +228,22 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    *   OptionError if the topic is invalid; TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED`
    */
   broadcast(topic: string, message: Sendable, options?: BroadcastOptions): boolean {
-    return this.#broadcast(this.#outgoing(topic, this.#sent(message, options), options), undefined)
+    return this.#broadcast(this.#outgoing(topic, this.#toTerm(message, options), options), undefined)
   }
 
   /** Like {@link PubSub.broadcast}, but skips a subscription, or the subscriptions of a process, on this node. */
   broadcastFrom(from: Subscription | Pid, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
-    return this.#broadcast(this.#outgoing(topic, this.#sent(message, options), options), exceptFor(from))
+    return this.#broadcast(this.#outgoing(topic, this.#toTerm(message, options), options), exceptFor(from))
   }
 
   /** Delivers a message to the subscribers on this node only. The message is not encoded. */
   localBroadcast(topic: string, message: Sendable, options?: BroadcastOptions): void {
-    this.#deliverHere(this.#outgoing(topic, this.#sent(message, options), options, false), undefined)
+    this.#deliverLocally(this.#outgoing(topic, this.#toTerm(message, options), options, false), undefined)
   }
 
   /** Like {@link PubSub.localBroadcast}, but skips a subscription, or the subscriptions of a process. */
   localBroadcastFrom(from: Subscription | Pid, topic: string, message: Sendable, options?: BroadcastOptions): void {
-    this.#deliverHere(this.#outgoing(topic, this.#sent(message, options), options, false), exceptFor(from))
+    this.#deliverLocally(this.#outgoing(topic, this.#toTerm(message, options), options, false), exceptFor(from))
   }
 
   /**
@@ -251,14 +251,14 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * node is not in the pub/sub.
    */
   directBroadcast(node: string, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
-    const outgoing = this.#outgoing(topic, this.#sent(message, options), options, false)
+    const outgoing = this.#outgoing(topic, this.#toTerm(message, options), options, false)
     if (!this.capabilities.directBroadcast) throw unsupported('broadcasts to one node', this.#options.engine.name)
     if (string(node, 'node') !== this.#host.name) {
-      const room = this.#engine.direct(node, outgoing)
+      const belowHighWater = this.#engine.direct(node, outgoing)
       this.#published++
-      return room
+      return belowHighWater
     }
-    this.#deliverHere(outgoing, undefined)
+    this.#deliverLocally(outgoing, undefined)
     return true
   }
 
@@ -420,15 +420,15 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     const stringKeys = this.#options.terms.keys === 'strings'
     if (options === undefined) return { topic, message, dispatcher: undefined, stringKeys, retained: undefined }
     knownOnly(options, toAll ? ['dispatcher', 'retain'] : ['dispatcher'])
-    const dispatcher = this.#dispatcherOf(options, message)
+    const dispatcher = this.#resolveDispatcher(options, message)
     return { topic, message, dispatcher, stringKeys, retained: this.#stamp(options) }
   }
 
-  #sent(message: unknown, options: BroadcastOptions | undefined): Term {
+  #toTerm(message: unknown, options: BroadcastOptions | undefined): Term {
     return options === OWN_PROTOCOL ? (message as Term) : sent(message, this.#options.terms)
   }
 
-  #dispatcherOf({ dispatcher: given }: BroadcastOptions, message: Term): Atom | undefined {
+  #resolveDispatcher({ dispatcher: given }: BroadcastOptions, message: Term): Atom | undefined {
     if (given === undefined) return undefined
     const dispatcher = isAtom(given) ? given : atom(string(given, 'dispatcher'))
     const { name, capabilities } = this.#options.engine
@@ -445,19 +445,19 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   #broadcast(outgoing: Outgoing, except: Except | undefined): boolean {
-    const room = this.#engine.broadcast(outgoing)
+    const belowHighWater = this.#engine.broadcast(outgoing)
     this.#published++
     const { topic, message, stringKeys, retained } = outgoing
     const counts = this.#topicCounts
-    if (counts !== undefined && (counts.size < MAX_COUNTED || counts.has(topic))) {
+    if (counts !== undefined && (counts.size < MAX_COUNTED_TOPICS || counts.has(topic))) {
       counts.set(topic, (counts.get(topic) ?? 0) + 1)
     }
     if (retained !== undefined) this.#retained?.put(topic, retained, message, stringKeys)
-    this.#deliverHere(outgoing, except)
-    return room
+    this.#deliverLocally(outgoing, except)
+    return belowHighWater
   }
 
-  #deliverHere({ topic, message: sent, dispatcher }: Outgoing, except: Except | undefined): void {
+  #deliverLocally({ topic, message: sent, dispatcher }: Outgoing, except: Except | undefined): void {
     const message = received(sent, this.#options.terms)
     this.#local.deliver({ topic, message, node: this.#host.name, replayed: false }, dispatcher, except)
   }
@@ -484,7 +484,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
 }
 
 /** The maximum number of topics whose broadcasts are counted between two calls to `countTopics`. */
-const MAX_COUNTED = 1000
+const MAX_COUNTED_TOPICS = 1000
 
 /** Excludes a subscription, or the subscriptions of a process. @throws OptionError */
 function exceptFor(from: Subscription | Pid): Except {

@@ -6,7 +6,7 @@ import { mesh } from './mesh/mesh.ts'
 import { PubSub } from './pubsub.ts'
 import { type PubSubOptions, resolvePubSubOptions } from './pubsub-options.ts'
 
-const ELIXIR = 'Elixir.'
+const ELIXIR_PREFIX = 'Elixir.'
 
 /** The open pub/subs of a node by name. */
 export class PubSubs {
@@ -67,7 +67,7 @@ export class PubSubs {
 /** `Elixir.MyApp.PubSub` and `MyApp.PubSub` are the same pub/sub. */
 function normalizedName(given: string): string {
   string(given, 'name')
-  const name = given.startsWith(ELIXIR) ? given.slice(ELIXIR.length) : given
+  const name = given.startsWith(ELIXIR_PREFIX) ? given.slice(ELIXIR_PREFIX.length) : given
   // The names of its pg groups are atoms, which have at most 255 characters.
   if (name === '' || name.length > 200 || !name.isWellFormed()) {
     throw new OptionError('name', given, '1 to 200 characters')

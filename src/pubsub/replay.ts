@@ -18,7 +18,7 @@ export class Replay {
 
   /** Delivers the known values to a new subscription. For a pattern: one value per topic, the oldest first. */
   begin(subscription: Subscription): void {
-    for (const kept of this.#keptFor(subscription)) {
+    for (const kept of this.#retainedFor(subscription)) {
       if (subscription.closed) return
       const message = tryDecode(subscription.terms ?? this.#terms, (terms) => messageOf(kept, terms))
       // `undefined` marks a removed value.
@@ -55,7 +55,7 @@ export class Replay {
     return new Dispatch(delivery, kept.encoded.bytes.length, as, ({ replay }) => !replay)
   }
 
-  #keptFor({ topic, pattern }: Subscription): readonly Retained[] {
+  #retainedFor({ topic, pattern }: Subscription): readonly Retained[] {
     if (!pattern) {
       const kept = this.#values.get(topic)
       return kept === undefined ? [] : [kept]

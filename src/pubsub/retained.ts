@@ -27,9 +27,9 @@ export interface Retained {
 }
 
 /** How far a stamp may be ahead of this node's clock. A value from the far future could never be replaced. */
-const MAX_AHEAD = 24 * 3600 * 1000
+const MAX_CLOCK_SKEW_MS = 24 * 3600 * 1000
 /** The size charged for each value in addition to its topic and its encoded form. */
-const OVERHEAD = 256
+const VALUE_OVERHEAD_BYTES = 256
 
 const VERSION = Buffer.from([131])
 
@@ -78,7 +78,7 @@ export class RetainedValues {
   put(topic: string, stamp: RetainedStamp, message: Term, stringKeys = false): boolean {
     if (!this.isNews(topic, stamp)) return false
     const encoded = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true })
-    const weight = weigh(topic, encoded)
+    const weight = storedBytes(topic, encoded)
     this.#latest = Math.max(this.#latest, stamp.time)
     this.#delete(topic)
     if (weight > this.#limits.bytes) return true
@@ -93,7 +93,7 @@ export class RetainedValues {
 
   /** Whether a value with this stamp would replace the known one. */
   isNews(topic: string, stamp: RetainedStamp): boolean {
-    if (stamp.time > this.#wall() + MAX_AHEAD) return false
+    if (stamp.time > this.#wall() + MAX_CLOCK_SKEW_MS) return false
     const known = this.#values.get(topic)
     return known === undefined || isLater(stamp, known.stamp)
   }
@@ -110,7 +110,7 @@ export class RetainedValues {
       if (stamp !== undefined && !isLater(value.stamp, stamp)) continue
       if (bytes >= maxBytes) return { values, more: true }
       values.push(value)
-      bytes += weigh(value.topic, value.encoded)
+      bytes += storedBytes(value.topic, value.encoded)
     }
     return { values, more: false }
   }
@@ -127,7 +127,7 @@ export class RetainedValues {
     const known = this.#values.get(topic)
     if (known === undefined) return
     this.#values.delete(topic)
-    this.#bytes -= weigh(topic, known.encoded)
+    this.#bytes -= storedBytes(topic, known.encoded)
   }
 }
 
@@ -139,6 +139,6 @@ export function isLater(a: RetainedStamp, b: RetainedStamp): boolean {
   return a.time > b.time || (a.time === b.time && a.node > b.node)
 }
 
-function weigh(topic: string, { bytes }: EncodedTerm): number {
-  return OVERHEAD + 2 * topic.length + bytes.length
+function storedBytes(topic: string, { bytes }: EncodedTerm): number {
+  return VALUE_OVERHEAD_BYTES + 2 * topic.length + bytes.length
 }

@@ -2,7 +2,7 @@ import type { Term } from '../term/index.ts'
 import type { Delivery, Overflow } from './delivery.ts'
 import { Subscription, type SubscriptionSettings } from './subscription.ts'
 
-type Waiting = (delivery: Delivery | undefined) => void
+type Waiter = (delivery: Delivery | undefined) => void
 
 /**
  * A subscription that is read with `for await`. It buffers up to `capacity` messages for a slow reader; `overflow`
@@ -13,13 +13,13 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   readonly #maxBytes: number
   readonly #overflow: Overflow
   /** A ring buffer whose oldest message is at `#head`. */
-  #held: (Delivery | undefined)[] = []
+  #buffer: (Delivery | undefined)[] = []
   /** The wire size of each message in `#buffer`. */
   #sizes: number[] = []
   #bytes = 0
   #head = 0
   #length = 0
-  readonly #waiting: Waiting[] = []
+  readonly #waiters: Waiter[] = []
 
   /** @param maxBytes limit on the buffered messages from other nodes, by their size on the wire */
   constructor(settings: SubscriptionSettings, capacity: number, overflow: Overflow, maxBytes: number) {
@@ -35,7 +35,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   }
 
   override receive(delivery: Delivery, bytes: number): void {
-    const waiting = this.#waiting.shift()
+    const waiting = this.#waiters.shift()
     if (waiting !== undefined) return waiting(delivery)
     if (this.#fits(bytes)) return this.#push(delivery, bytes)
     if (this.#overflow === 'drop-oldest') {
@@ -54,7 +54,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   }
 
   return(): Promise<IteratorResult<T, undefined>> {
-    this.#held = []
+    this.#buffer = []
     this.#sizes = []
     this.#length = 0
     this.#bytes = 0
@@ -84,7 +84,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
 
   override close(): void {
     super.close()
-    for (const waiting of this.#waiting.splice(0)) waiting(undefined)
+    for (const waiting of this.#waiters.splice(0)) waiting(undefined)
   }
 
   protected override describeState(): string {
@@ -96,7 +96,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
     if (held !== undefined) return Promise.resolve({ value: read(held), done: false })
     if (this.closed) return Promise.resolve({ value: undefined, done: true })
     return new Promise((resolve) => {
-      this.#waiting.push((delivery) =>
+      this.#waiters.push((delivery) =>
         resolve(delivery === undefined ? { value: undefined, done: true } : { value: read(delivery), done: false }),
       )
     })
@@ -108,33 +108,33 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   }
 
   #push(delivery: Delivery, bytes: number): void {
-    if (this.#length === this.#held.length) this.#grow()
-    const place = (this.#head + this.#length) % this.#held.length
-    this.#held[place] = delivery
-    this.#sizes[place] = bytes
+    if (this.#length === this.#buffer.length) this.#grow()
+    const index = (this.#head + this.#length) % this.#buffer.length
+    this.#buffer[index] = delivery
+    this.#sizes[index] = bytes
     this.#bytes += bytes
     this.#length++
   }
 
   #shift(): Delivery | undefined {
     if (this.#length === 0) return undefined
-    const delivery = this.#held[this.#head]
-    this.#held[this.#head] = undefined
+    const delivery = this.#buffer[this.#head]
+    this.#buffer[this.#head] = undefined
     this.#bytes -= this.#sizes[this.#head] as number
-    this.#head = (this.#head + 1) % this.#held.length
+    this.#head = (this.#head + 1) % this.#buffer.length
     this.#length--
     return delivery
   }
 
   #grow(): void {
-    const held = [...this.#held.slice(this.#head), ...this.#held.slice(0, this.#head)]
+    const held = [...this.#buffer.slice(this.#head), ...this.#buffer.slice(0, this.#head)]
     const sizes = [...this.#sizes.slice(this.#head), ...this.#sizes.slice(0, this.#head)]
     const size = Math.min(Math.max(8, held.length * 2), this.#capacity)
     for (let i = held.length; i < size; i++) {
       held.push(undefined)
       sizes.push(0)
     }
-    this.#held = held
+    this.#buffer = held
     this.#sizes = sizes
     this.#head = 0
   }

@@ -29,7 +29,7 @@ import {
   type SubscriptionSettings,
 } from './subscription.ts'
 
-const KNOWN = ['pattern', 'metadata', 'replay', 'signal', ...DECODE_OPTIONS]
+const COMMON_OPTIONS = ['pattern', 'metadata', 'replay', 'signal', ...DECODE_OPTIONS]
 
 /** Creates the subscriptions of a pub/sub and removes them when they close. */
 export class SubscriptionFactory {
@@ -38,7 +38,7 @@ export class SubscriptionFactory {
   readonly #subscribers: Subscribers
   readonly #owner: SubscriptionOwner
   /** Functions that remove each subscription's abort listener. */
-  readonly #ignores = new Map<Subscription, () => void>()
+  readonly #abortCleanups = new Map<Subscription, () => void>()
 
   constructor(host: LocalNode, options: ResolvedPubSubOptions, subscribers: Subscribers, reports: PubSubReports) {
     this.#host = host
@@ -84,25 +84,25 @@ export class SubscriptionFactory {
     if (signal !== undefined) {
       const close = (): void => subscription.close()
       listenToAbort(signal, close)
-      this.#ignores.set(subscription, () => ignoreAbort(signal, close))
+      this.#abortCleanups.set(subscription, () => ignoreAbort(signal, close))
     }
     return subscription
   }
 
   #create(settings: SubscriptionSettings, options: StreamOptions | CallbackOptions | ProcessOptions): Subscription {
     if ('onMessage' in options && options.onMessage !== undefined) {
-      knownOnly(options, [...KNOWN, 'onMessage'])
+      knownOnly(options, [...COMMON_OPTIONS, 'onMessage'])
       return new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
     }
     if ('to' in options && options.to !== undefined) {
-      knownOnly(options, [...KNOWN, 'to'])
+      knownOnly(options, [...COMMON_OPTIONS, 'to'])
       const { to } = options
       if (to instanceof Pid && to.node === this.#host.name) {
         return new ProcessSubscription(settings, to, this.#host.serviceHost)
       }
       throw new OptionError('to', to, `a pid of this node, ${this.#host.name}`)
     }
-    knownOnly(options, [...KNOWN, 'capacity', 'overflow', 'onMessage', 'to'])
+    knownOnly(options, [...COMMON_OPTIONS, 'capacity', 'overflow', 'onMessage', 'to'])
     const { capacity, overflow } = options as StreamOptions
     return new MessageStream(
       settings,
@@ -122,8 +122,8 @@ export class SubscriptionFactory {
 
   #ended(subscription: Subscription): void {
     this.#subscribers.delete(subscription)
-    this.#ignores.get(subscription)?.()
-    this.#ignores.delete(subscription)
+    this.#abortCleanups.get(subscription)?.()
+    this.#abortCleanups.delete(subscription)
   }
 }
 

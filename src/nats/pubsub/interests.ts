@@ -6,7 +6,7 @@ import type { Sequences } from './receiver.ts'
 /** Handles a message that arrived through a subscription of {@link NatsInterests}. */
 export type Receive = (message: Msg) => void
 
-interface Wanted {
+interface Interest {
   /** The number of topics and patterns that need this subject. */
   count: number
   subscription: Subscription | undefined
@@ -23,9 +23,9 @@ export class NatsInterests {
   readonly #subjects: Subjects
   readonly #sequences: Sequences
   readonly #receive: Receive
-  readonly #wanted = new Map<string, Wanted>()
+  readonly #interests = new Map<string, Interest>()
   readonly #wildcards = new Set<string>()
-  readonly #kept = new Set<string>()
+  readonly #permanent = new Set<string>()
   #connection: NatsConnection | undefined
 
   constructor(subjects: Subjects, sequences: Sequences, receive: Receive) {
@@ -38,84 +38,84 @@ export class NatsInterests {
   open(connection: NatsConnection): void {
     const fresh = connection !== this.#connection
     this.#connection = connection
-    for (const wanted of this.#wanted.values()) {
-      if (fresh || wanted.subscription?.isClosed()) wanted.subscription = undefined
-      wanted.refused = false
+    for (const interest of this.#interests.values()) {
+      if (fresh || interest.subscription?.isClosed()) interest.subscription = undefined
+      interest.refused = false
     }
-    for (const [subject, wanted] of this.#wanted) {
-      this.#subscribe(subject, wanted)
+    for (const [subject, interest] of this.#interests) {
+      this.#subscribe(subject, interest)
     }
   }
 
   set(kind: 'topic' | 'pattern', topic: string, on: boolean): void {
     if (kind === 'topic') {
       const { subject } = this.#subjects.ofTopic(topic)
-      if (on) this.#want(subject, false)
-      else this.#leave(subject)
+      if (on) this.#acquire(subject, false)
+      else this.#release(subject)
     } else {
       for (const subject of this.#subjects.beginningWith(literalStart(topic))) {
-        if (on) this.#want(subject, true)
-        else this.#leave(subject)
+        if (on) this.#acquire(subject, true)
+        else this.#release(subject)
       }
     }
   }
 
   /** Subscribes to a subject that does not belong to a topic, until `close`. */
   keep(subject: string): void {
-    this.#kept.add(subject)
-    this.#want(subject, false)
+    this.#permanent.add(subject)
+    this.#acquire(subject, false)
   }
 
   /** Unsubscribes from all topics and patterns. */
   withdraw(): void {
-    for (const [subject, { subscription }] of this.#wanted) {
-      if (this.#kept.has(subject)) continue
-      end(subscription)
-      this.#wanted.delete(subject)
+    for (const [subject, { subscription }] of this.#interests) {
+      if (this.#permanent.has(subject)) continue
+      unsubscribe(subscription)
+      this.#interests.delete(subject)
     }
     this.#wildcards.clear()
   }
 
   close(): void {
     this.withdraw()
-    for (const { subscription } of this.#wanted.values()) end(subscription)
-    this.#wanted.clear()
+    for (const { subscription } of this.#interests.values()) unsubscribe(subscription)
+    this.#interests.clear()
   }
 
-  #want(subject: string, wildcard: boolean): void {
-    const wanted = this.#wanted.get(subject) ?? { count: 0, subscription: undefined, refused: false }
-    wanted.count++
-    this.#wanted.set(subject, wanted)
+  #acquire(subject: string, wildcard: boolean): void {
+    const interest = this.#interests.get(subject) ?? { count: 0, subscription: undefined, refused: false }
+    interest.count++
+    this.#interests.set(subject, interest)
     if (wildcard) this.#wildcards.add(subject)
-    this.#subscribe(subject, wanted)
+    this.#subscribe(subject, interest)
   }
 
-  #leave(subject: string): void {
-    const wanted = this.#wanted.get(subject)
-    if (wanted === undefined || --wanted.count > 0) return
-    this.#wanted.delete(subject)
+  #release(subject: string): void {
+    const interest = this.#interests.get(subject)
+    if (interest === undefined || --interest.count > 0) return
+    this.#interests.delete(subject)
     if (!this.#wildcards.delete(subject)) {
-      end(wanted.subscription)
-      if (!this.#isWanted(subject)) this.#sequences.forget(subject)
+      unsubscribe(interest.subscription)
+      if (!this.#hasInterest(subject)) this.#sequences.forget(subject)
       return
     }
     // Subscribe to the subjects that only this wildcard covered. Draining still delivers in-flight messages.
     this.#uncover(subject)
-    wanted.subscription?.drain().catch(() => {})
-    this.#sequences.forgetAll((known) => covers(subject, known) && !this.#isWanted(known))
+    interest.subscription?.drain().catch(() => {})
+    this.#sequences.forgetAll((known) => covers(subject, known) && !this.#hasInterest(known))
   }
 
-  #subscribe(subject: string, wanted: Wanted): void {
-    if (wanted.subscription !== undefined || this.#connection === undefined || this.#isCovered(subject)) return
+  #subscribe(subject: string, interest: Interest): void {
+    if (interest.subscription !== undefined || this.#connection === undefined || this.#isCovered(subject)) return
     const callback = (error: Error | null, message: Msg): void => {
       if (error !== null) {
         // The session reports the error. The individual subjects under the wildcard may still be permitted.
-        wanted.refused = true
+        interest.refused = true
         this.#uncover(subject)
-      } else if (wanted.count > 0 || this.#isWanted(message.subject)) this.#receive(message)
+      } else if (interest.count > 0 || this.#hasInterest(message.subject)) this.#receive(message)
     }
     try {
-      wanted.subscription = this.#connection.subscribe(subject, { callback })
+      interest.subscription = this.#connection.subscribe(subject, { callback })
     } catch {
       // The connection was closed, and the session has not reported it yet. `open` subscribes again.
     }
@@ -123,22 +123,22 @@ export class NatsInterests {
 
   /** Subscribes to the subjects that a wildcard no longer covers. */
   #uncover(wildcard: string): void {
-    for (const [other, waiting] of this.#wanted) if (covers(wildcard, other)) this.#subscribe(other, waiting)
+    for (const [other, waiting] of this.#interests) if (covers(wildcard, other)) this.#subscribe(other, waiting)
   }
 
-  #isWanted(subject: string): boolean {
-    return this.#wanted.has(subject) || this.#isCovered(subject)
+  #hasInterest(subject: string): boolean {
+    return this.#interests.has(subject) || this.#isCovered(subject)
   }
 
   #isCovered(subject: string): boolean {
     for (const wildcard of this.#wildcards) {
-      if (wildcard !== subject && covers(wildcard, subject) && this.#wanted.get(wildcard)?.refused === false)
+      if (wildcard !== subject && covers(wildcard, subject) && this.#interests.get(wildcard)?.refused === false)
         return true
     }
     return false
   }
 }
 
-function end(subscription: Subscription | undefined): void {
+function unsubscribe(subscription: Subscription | undefined): void {
   if (subscription?.isClosed() === false) subscription.unsubscribe()
 }

@@ -25,7 +25,7 @@ interface Member {
   lastSeen: number
 }
 
-interface Question {
+interface CountQuery {
   readonly missing: Set<string>
   readonly answers: Map<string, number>
   done(): void
@@ -53,16 +53,16 @@ export class NatsMembers {
   readonly #options: MembersOptions
   readonly #context: EngineContext
   readonly #members = new Map<string, Member>()
-  readonly #questions = new Map<number, Question>()
+  readonly #queries = new Map<number, CountQuery>()
   /**
    * The last query id. Starts at a random number, because replies may be broadcast to all nodes (see
    * {@link NatsMembers.refused}) and must not match another node's query.
    */
-  #lastQuestion = randomInt(2 ** 47)
+  #lastQueryId = randomInt(2 ** 47)
   /** Recent direct replies, which the server may still reject. */
-  #answers: { readonly subject: string; readonly packet: Buffer; readonly at: number }[] = []
+  #recentReplies: { readonly subject: string; readonly packet: Buffer; readonly at: number }[] = []
   /** False if the server's permissions allow this node to broadcast, but not to publish to individual nodes. */
-  #mayAnswerOne = true
+  #canReplyDirectly = true
   #timer: Timer | undefined
   #warned = false
   /** Whether this node announces itself. */
@@ -98,8 +98,8 @@ export class NatsMembers {
     else if (kind === BYE) this.#onBye(packet)
     else if (kind === ASK) {
       if (this.#announces) this.#send(HERE, undefined, node)
-    } else if (kind === COUNT) return this.#answer(node, term())
-    else if (kind === COUNTED) return this.#answered(node, term())
+    } else if (kind === COUNT) return this.#onCountRequest(node, term())
+    else if (kind === COUNTED) return this.#onCountReply(node, term())
     else return false
     return true
   }
@@ -108,9 +108,9 @@ export class NatsMembers {
   async count(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>> {
     const answers = new Map<string, number>()
     if (this.#members.size === 0) return answers
-    const id = ++this.#lastQuestion
+    const id = ++this.#lastQueryId
     const answered = new Promise<void>((resolve) => {
-      this.#questions.set(id, { missing: new Set(this.#members.keys()), answers, done: resolve })
+      this.#queries.set(id, { missing: new Set(this.#members.keys()), answers, done: resolve })
     })
     try {
       this.#send(COUNT, [id, topic])
@@ -118,7 +118,7 @@ export class NatsMembers {
     } catch (error) {
       if (!hasCode(error, 'ERR_TIMEOUT')) throw error
     } finally {
-      this.#questions.delete(id)
+      this.#queries.delete(id)
     }
     return answers
   }
@@ -128,10 +128,10 @@ export class NatsMembers {
    * broadcast instead. Returns false for any other message.
    */
   refused(subject: string): boolean {
-    const at = this.#answers.findIndex((answer) => answer.subject === subject)
-    const [answer] = at < 0 ? [] : this.#answers.splice(at, 1)
+    const at = this.#recentReplies.findIndex((answer) => answer.subject === subject)
+    const [answer] = at < 0 ? [] : this.#recentReplies.splice(at, 1)
     if (answer === undefined) return false
-    this.#mayAnswerOne = false
+    this.#canReplyDirectly = false
     this.#options.send(this.#options.subjects.members, answer.packet)
     return true
   }
@@ -149,7 +149,7 @@ export class NatsMembers {
     this.#closed = true
     this.#timer?.cancel()
     this.#members.clear()
-    for (const { done } of this.#questions.values()) done()
+    for (const { done } of this.#queries.values()) done()
   }
 
   #schedule(): void {
@@ -159,7 +159,7 @@ export class NatsMembers {
       if (this.#closed) return
       this.#schedule()
       const now = clock.now()
-      this.#answers = this.#answers.filter(({ at }) => at > now - heartbeatInterval)
+      this.#recentReplies = this.#recentReplies.filter(({ at }) => at > now - heartbeatInterval)
       if (this.#announces) this.#send(HERE)
       const silent = now - heartbeatInterval * silentHeartbeats
       for (const [name, { lastSeen }] of [...this.#members]) if (lastSeen <= silent) this.#remove(name)
@@ -187,26 +187,26 @@ export class NatsMembers {
 
   #remove(name: string): void {
     this.#members.delete(name)
-    for (const question of this.#questions.values()) settle(question, name)
+    for (const query of this.#queries.values()) settle(query, name)
     this.#context.nodeDown(name)
   }
 
-  #answer(node: string, question: Term): boolean {
-    if (!Array.isArray(question) || question.length !== 2) return false
-    const [id, topic] = question as Term[]
+  #onCountRequest(node: string, query: Term): boolean {
+    if (!Array.isArray(query) || query.length !== 2) return false
+    const [id, topic] = query as Term[]
     if (!Number.isSafeInteger(id) || typeof topic !== 'string') return false
     if (this.#announces) this.#send(COUNTED, [id as number, this.#context.localCount(topic)], node)
     return true
   }
 
-  #answered(node: string, answer: Term): boolean {
+  #onCountReply(node: string, answer: Term): boolean {
     if (!Array.isArray(answer) || answer.length !== 2) return false
     const [id, count] = answer as Term[]
     if (!Number.isSafeInteger(id) || !Number.isSafeInteger(count) || (count as number) < 0) return false
-    const question = this.#questions.get(id as number)
-    if (question === undefined || !question.missing.has(node)) return true
-    question.answers.set(node, count as number)
-    settle(question, node)
+    const query = this.#queries.get(id as number)
+    if (query === undefined || !query.missing.has(node)) return true
+    query.answers.set(node, count as number)
+    settle(query, node)
     return true
   }
 
@@ -215,11 +215,11 @@ export class NatsMembers {
     if (this.#closed) return
     const { sender, subjects } = this.#options
     const head = header(kind, sender, this.#context.host.name, undefined)
-    const toAll = node === undefined || !this.#mayAnswerOne
+    const toAll = node === undefined || !this.#canReplyDirectly
     const subject = toAll ? subjects.members : subjects.ofNode(node)
     const packet = term === undefined ? head : Buffer.concat([head, sized(encode(term))])
-    if (!toAll && this.#answers.length < MAX_MEMBERS) {
-      this.#answers.push({ subject, packet, at: this.#context.clock.now() })
+    if (!toAll && this.#recentReplies.length < MAX_MEMBERS) {
+      this.#recentReplies.push({ subject, packet, at: this.#context.clock.now() })
     }
     this.#options.send(subject, packet)
   }
@@ -233,7 +233,7 @@ export class NatsMembers {
   }
 }
 
-function settle(question: Question, node: string): void {
-  question.missing.delete(node)
-  if (question.missing.size === 0) question.done()
+function settle(query: CountQuery, node: string): void {
+  query.missing.delete(node)
+  if (query.missing.size === 0) query.done()
 }

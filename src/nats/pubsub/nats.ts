@@ -25,7 +25,7 @@ import { SENDERS, Subjects } from './packet.ts'
 import { NatsOutbox, NatsPublisher } from './publisher.ts'
 import { NatsReceiver, Sequences } from './receiver.ts'
 
-interface OwnOptions {
+interface EngineOptions {
   /** The prefix of all subjects. Clusters that share a server need different prefixes. Default `tsunagi`. */
   readonly prefix?: string
   /** Bytes to buffer while disconnected. Messages beyond this limit are dropped and counted. Default 8 MiB. */
@@ -37,14 +37,14 @@ interface OwnOptions {
 }
 
 /** Options for {@link nats}, including the connection options. */
-export interface NatsOptions extends NatsConnectionOptions, OwnOptions {}
+export interface NatsOptions extends NatsConnectionOptions, EngineOptions {}
 
-const DAY = 24 * 60 * 60 * 1000
+const DAY_MS = 24 * 60 * 60 * 1000
 
 const RULES = {
   prefix: [subjectPrefix, 'tsunagi'],
   buffer: [integer(0, 2 ** 31), 8 * 1024 * 1024],
-  heartbeatInterval: [integer(10, DAY, 'milliseconds'), 10_000],
+  heartbeatInterval: [integer(10, DAY_MS, 'milliseconds'), 10_000],
   silentHeartbeats: [integer(2, 1000), 3],
 } as const
 

@@ -29,29 +29,29 @@ export interface Packet {
 }
 
 /** The version of the format, and the first byte of every packet. */
-const FORMAT = 1
+const FORMAT_VERSION = 1
 /** The kind of a packet with messages. */
 export const MESSAGES = 0
-const TOPIC = 1
-const FIRST = 2
+const FLAG_TOPIC = 1
+const FLAG_FIRST = 2
 
 /** The offset of the node name's length. */
-const FIXED = 15
-const KIND = 1
-const FLAGS = 2
-const SENDER = 3
-const SEQUENCE = 9
+const NAME_LENGTH_OFFSET = 15
+const KIND_OFFSET = 1
+const FLAGS_OFFSET = 2
+const SENDER_OFFSET = 3
+const SEQUENCE_OFFSET = 9
 /** The exclusive upper bound of sender ids. */
 export const SENDERS = 2 ** 48
 
 /** Returns a header without a sequence number. @param topic only if the subject does not contain it */
 export function header(kind: number, sender: number, node: string, topic: string | undefined): Buffer {
-  const [fixed, name] = [Buffer.alloc(FIXED + 1), Buffer.from(node)]
-  fixed[0] = FORMAT
-  fixed[KIND] = kind
-  fixed[FLAGS] = topic === undefined ? 0 : TOPIC
-  fixed.writeUIntBE(sender, SENDER, 6)
-  fixed[FIXED] = name.length
+  const [fixed, name] = [Buffer.alloc(NAME_LENGTH_OFFSET + 1), Buffer.from(node)]
+  fixed[0] = FORMAT_VERSION
+  fixed[KIND_OFFSET] = kind
+  fixed[FLAGS_OFFSET] = topic === undefined ? 0 : FLAG_TOPIC
+  fixed.writeUIntBE(sender, SENDER_OFFSET, 6)
+  fixed[NAME_LENGTH_OFFSET] = name.length
   return Buffer.concat([fixed, name, ...(topic === undefined ? [] : [sized(Buffer.from(topic))])])
 }
 
@@ -64,31 +64,31 @@ export function sized(bytes: Buffer): Buffer {
 
 /** Writes the sequence number into a header. */
 export function stamp(packet: Buffer, sequence: number, first: boolean): void {
-  packet.writeUIntBE(sequence, SEQUENCE, 6)
-  if (first) packet[FLAGS] = (packet[FLAGS] as number) | FIRST
+  packet.writeUIntBE(sequence, SEQUENCE_OFFSET, 6)
+  if (first) packet[FLAGS_OFFSET] = (packet[FLAGS_OFFSET] as number) | FLAG_FIRST
 }
 
 /** Reads a header. Returns undefined if it is malformed. Never throws. */
 export function readPacket(bytes: Buffer): Packet | undefined {
-  if (bytes.length <= FIXED || bytes[0] !== FORMAT) return undefined
-  const flags = bytes[FLAGS] as number
-  if (flags > (TOPIC | FIRST)) return undefined
-  let at = FIXED + 1 + (bytes[FIXED] as number)
-  const node = text(bytes, FIXED + 1, at)
+  if (bytes.length <= NAME_LENGTH_OFFSET || bytes[0] !== FORMAT_VERSION) return undefined
+  const flags = bytes[FLAGS_OFFSET] as number
+  if (flags > (FLAG_TOPIC | FLAG_FIRST)) return undefined
+  let at = NAME_LENGTH_OFFSET + 1 + (bytes[NAME_LENGTH_OFFSET] as number)
+  const node = readUtf8(bytes, NAME_LENGTH_OFFSET + 1, at)
   if (node === undefined) return undefined
   let topic: string | undefined
-  if ((flags & TOPIC) !== 0) {
+  if ((flags & FLAG_TOPIC) !== 0) {
     if (at + 4 > bytes.length) return undefined
     const begin = at + 4
     at = begin + bytes.readUInt32BE(at)
-    topic = text(bytes, begin, at)
+    topic = readUtf8(bytes, begin, at)
     if (topic === undefined) return undefined
   }
   return {
-    kind: bytes[KIND] as number,
-    sender: bytes.readUIntBE(SENDER, 6),
-    sequence: bytes.readUIntBE(SEQUENCE, 6),
-    first: (flags & FIRST) !== 0,
+    kind: bytes[KIND_OFFSET] as number,
+    sender: bytes.readUIntBE(SENDER_OFFSET, 6),
+    sequence: bytes.readUIntBE(SEQUENCE_OFFSET, 6),
+    first: (flags & FLAG_FIRST) !== 0,
     node,
     topic,
     body: at,
@@ -116,15 +116,15 @@ export function eachEntry(bytes: Buffer, body: number, take: (entry: Buffer) => 
   }
 }
 
-function text(bytes: Buffer, begin: number, end: number): string | undefined {
+function readUtf8(bytes: Buffer, begin: number, end: number): string | undefined {
   if (end > bytes.length) return undefined
   const part = bytes.subarray(begin, end)
   return isUtf8(part) ? part.toString('utf8') : undefined
 }
 
 /** The maximum length of a subject with a topic. By default, NATS servers accept control lines of up to 4,096 bytes. */
-const MAX_SUBJECT = 1024
-const EMPTY = '%'
+const MAX_SUBJECT_LENGTH = 1024
+const EMPTY_TOKEN = '%'
 
 /** The subject of a topic. */
 export interface Address {
@@ -154,7 +154,7 @@ export class Subjects {
   readonly #direct: string
 
   constructor(prefix: string, name: string) {
-    const root = `${prefix}.${token(name)}`
+    const root = `${prefix}.${encodeToken(name)}`
     this.members = `${root}.m`
     this.#topics = `${root}.t.`
     this.#long = `${root}.l.`
@@ -164,8 +164,9 @@ export class Subjects {
   /** @throws URIError if the topic has lone surrogates */
   ofTopic(topic: string): Address {
     // A subject is never shorter than its topic, so do not escape very long topics.
-    const subject = topic.length > MAX_SUBJECT ? undefined : this.#topics + topic.split(':').map(token).join('.')
-    if (subject !== undefined && subject.length <= MAX_SUBJECT) return { subject, named: false }
+    const subject =
+      topic.length > MAX_SUBJECT_LENGTH ? undefined : this.#topics + topic.split(':').map(encodeToken).join('.')
+    if (subject !== undefined && subject.length <= MAX_SUBJECT_LENGTH) return { subject, named: false }
     return { subject: this.#long + createHash('sha256').update(topic).digest('base64url'), named: true }
   }
 
@@ -173,7 +174,7 @@ export class Subjects {
   topicOf(subject: string): string | undefined {
     if (!subject.startsWith(this.#topics)) return undefined
     try {
-      const topic = subject.slice(this.#topics.length).split('.').map(untoken).join(':')
+      const topic = subject.slice(this.#topics.length).split('.').map(decodeToken).join(':')
       return this.ofTopic(topic).subject === subject ? topic : undefined
     } catch {
       return undefined
@@ -183,13 +184,13 @@ export class Subjects {
   /** Returns wildcard subjects that cover every topic with the prefix `start`, and possibly more topics. */
   beginningWith(start: string): readonly string[] {
     const parts = start.split(':').slice(0, -1)
-    const subject = `${this.#topics}${parts.map((part) => `${token(part)}.`).join('')}>`
-    return [subject.length <= MAX_SUBJECT ? subject : `${this.#topics}>`, `${this.#long}*`]
+    const subject = `${this.#topics}${parts.map((part) => `${encodeToken(part)}.`).join('')}>`
+    return [subject.length <= MAX_SUBJECT_LENGTH ? subject : `${this.#topics}>`, `${this.#long}*`]
   }
 
   /** The subject for messages to a single node. */
   ofNode(node: string): string {
-    return this.#direct + token(node)
+    return this.#direct + encodeToken(node)
   }
 }
 
@@ -198,15 +199,15 @@ export function covers(wildcard: string, subject: string): boolean {
   return subject.startsWith(wildcard.slice(0, -1)) && subject.length >= wildcard.length
 }
 
-function token(text: string): string {
-  if (text === '') return EMPTY
-  return encodeURIComponent(text).replace(/[.*]/g, escaped)
+function encodeToken(text: string): string {
+  if (text === '') return EMPTY_TOKEN
+  return encodeURIComponent(text).replace(/[.*]/g, percentEncode)
 }
 
-function escaped(character: string): string {
+function percentEncode(character: string): string {
   return `%${character.charCodeAt(0).toString(16).toUpperCase()}`
 }
 
-function untoken(text: string): string {
-  return text === EMPTY ? '' : decodeURIComponent(text)
+function decodeToken(text: string): string {
+  return text === EMPTY_TOKEN ? '' : decodeURIComponent(text)
 }

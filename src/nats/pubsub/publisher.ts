@@ -11,11 +11,11 @@ import { Writer } from '../../term/writer.ts'
 import { header, MESSAGES, type Subjects, stamp } from './packet.ts'
 
 /** Maximum size of a packet that holds several messages. */
-const FULL = 32 * 1024
+const MAX_BATCH_BYTES = 32 * 1024
 /** A buffer that has grown beyond this size is replaced by a small one. */
-const KEEP = 4 * FULL
+const MAX_REUSED_BUFFER_BYTES = 4 * MAX_BATCH_BYTES
 /** Maximum number of subjects whose sequence numbers are remembered. */
-const ROUTES = 16_384
+const MAX_ROUTES = 16_384
 const TERM_VERSION = 131
 
 interface Route {
@@ -48,7 +48,7 @@ export class NatsPublisher {
    * Routes whose packets contain the topic. Keyed by subject, because such topics can be very long, and direct messages
    * to one node can have many different topics.
    */
-  readonly #named = new Map<string, Route>()
+  readonly #namedRoutes = new Map<string, Route>()
   readonly #scratch = new Writer(4096)
   readonly #encoder = new Encoder(this.#scratch)
   #encoding = false
@@ -75,8 +75,8 @@ export class NatsPublisher {
     if (known !== undefined) return this.#add(known, topic, message, stringKeys)
     const { subject, named } = this.#options.subjects.ofTopic(topic)
     if (named) return this.#add(this.#namedRoute(subject), topic, message, stringKeys)
-    const route = this.#begin(subject, false)
-    setLatest(this.#topics, topic, route, ROUTES)
+    const route = this.#newRoute(subject, false)
+    setLatest(this.#topics, topic, route, MAX_ROUTES)
     this.#add(route, topic, message, stringKeys)
   }
 
@@ -92,7 +92,7 @@ export class NatsPublisher {
     const { bytes, position } = this.#packet
     const packet = Buffer.allocUnsafe(position)
     bytes.copy(packet, 0, 0, position)
-    if (bytes.length > KEEP) this.#packet.bytes = Buffer.allocUnsafe(4096)
+    if (bytes.length > MAX_REUSED_BUFFER_BYTES) this.#packet.bytes = Buffer.allocUnsafe(4096)
     stamp(packet, route.sequence, route.first)
     const messages = this.#messages
     route.sequence += messages
@@ -102,26 +102,26 @@ export class NatsPublisher {
   }
 
   #namedRoute(subject: string): Route {
-    const known = this.#named.get(subject)
+    const known = this.#namedRoutes.get(subject)
     if (known !== undefined) return known
-    const route = this.#begin(subject, true)
-    setLatest(this.#named, subject, route, ROUTES)
+    const route = this.#newRoute(subject, true)
+    setLatest(this.#namedRoutes, subject, route, MAX_ROUTES)
     return route
   }
 
-  #begin(subject: string, named: boolean): Route {
+  #newRoute(subject: string, named: boolean): Route {
     return { subject, named, sequence: this.#total, first: true }
   }
 
   #add(route: Route, topic: string, message: Term, stringKeys: boolean): void {
     // Encode first: a getter in the message may publish something itself and change the current packet.
-    const term = this.#encoding ? encodeApart(message, stringKeys) : this.#encode(message, stringKeys)
+    const term = this.#encoding ? encodeReentrant(message, stringKeys) : this.#encode(message, stringKeys)
     const size = 4 + term.length
     const max = this.#options.outbox.maxBytes
     const same = this.#route === route && (!route.named || this.#topic === topic)
-    if (!same || this.#packet.position + size > Math.min(FULL, max)) {
+    if (!same || this.#packet.position + size > Math.min(MAX_BATCH_BYTES, max)) {
       const head = route.named ? header(MESSAGES, this.#options.sender, this.#options.node, topic) : this.#plainHeader
-      if (head.length + size > max) throw tooLong(head.length + size, max)
+      if (head.length + size > max) throw tooLargeError(head.length + size, max)
       this.flush()
       this.#packet.position = 0
       this.#packet.raw(head)
@@ -139,7 +139,7 @@ export class NatsPublisher {
   /** Encodes into the scratch buffer. The result is valid only until the next call. */
   #encode(message: Term, stringKeys: boolean): Buffer {
     const out = this.#scratch
-    if (out.bytes.length > KEEP) out.bytes = Buffer.allocUnsafe(4096)
+    if (out.bytes.length > MAX_REUSED_BUFFER_BYTES) out.bytes = Buffer.allocUnsafe(4096)
     this.#encoding = true
     try {
       out.position = 0
@@ -156,20 +156,20 @@ export class NatsPublisher {
 }
 
 /** Encodes into a separate buffer, for when a getter publishes a message while the scratch buffer is in use. */
-function encodeApart(message: Term, stringKeys: boolean): Buffer {
+function encodeReentrant(message: Term, stringKeys: boolean): Buffer {
   const { bytes } = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true })
   return Buffer.concat([Uint8Array.of(TERM_VERSION), bytes])
 }
 
-function tooLong(bytes: number, max: number): TsunagiError {
+function tooLargeError(bytes: number, max: number): TsunagiError {
   const text = `the message takes ${bytes} bytes with its header, and the NATS server allows ${max} (max_payload)`
   return new TsunagiError('ERR_LIMIT', text)
 }
 
 /** Ask the server for a confirmation once this many bytes are unconfirmed, or at the high-water mark if lower. */
-const CONFIRM_AFTER = 64 * 1024
+const CONFIRM_THRESHOLD_BYTES = 64 * 1024
 /** The default `max_payload` of a NATS server. */
-const MAX_PAYLOAD = 1024 * 1024
+const DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024
 
 /** Settings of a {@link NatsOutbox}. */
 export interface OutboxOptions {
@@ -201,11 +201,11 @@ export class NatsOutbox {
   readonly #confirmAfter: number
   /** Resolvers of the pending `whenWritable` promises. */
   #waiters: (() => void)[] = []
-  #maxBytes = MAX_PAYLOAD
+  #maxBytes = DEFAULT_MAX_PAYLOAD_BYTES
 
   constructor(options: OutboxOptions) {
     this.#options = options
-    this.#confirmAfter = Math.min(CONFIRM_AFTER, options.limits.linkHighWater)
+    this.#confirmAfter = Math.min(CONFIRM_THRESHOLD_BYTES, options.limits.linkHighWater)
   }
 
   /** The maximum packet size of the current server, or of the last server while disconnected. */
@@ -258,13 +258,13 @@ export class NatsOutbox {
   /** Sends a packet that contains `messages` messages. The caller must not modify `bytes` afterward. */
   send(subject: string, bytes: Buffer, messages: number): void {
     const packet = { subject, bytes, messages }
-    if (this.#connection === undefined) this.#wait(packet)
+    if (this.#connection === undefined) this.#enqueue(packet)
     else if (this.#unconfirmed + bytes.length > this.#options.limits.linkMax)
       this.#options.dropped('link-full', messages)
     else this.#write(this.#connection, packet)
   }
 
-  #wait(packet: Packet): void {
+  #enqueue(packet: Packet): void {
     if (this.#waitingBytes + packet.bytes.length > this.#options.buffer) {
       this.#options.dropped('disconnected', packet.messages)
     } else {
@@ -278,7 +278,7 @@ export class NatsOutbox {
       connection.publish(packet.subject, packet.bytes)
     } catch {
       // The connection was closed, and the session has not reported it yet.
-      return this.#wait(packet)
+      return this.#enqueue(packet)
     }
     this.#unconfirmed += packet.bytes.length
     if (this.#unconfirmed > this.#confirmAfter && !this.#confirming) this.#confirm(connection)

@@ -7,7 +7,7 @@ import type { NatsMembers } from './members.ts'
 import { countEntries, eachEntry, MESSAGES, type Packet, readPacket, type Subjects } from './packet.ts'
 
 const TERM_VERSION = 131
-const none = Buffer.alloc(0)
+const EMPTY_BUFFER = Buffer.alloc(0)
 
 /** Settings of a {@link NatsReceiver}. */
 export interface NatsReceiverOptions {
@@ -26,13 +26,13 @@ export interface NatsReceiverOptions {
 export class NatsReceiver {
   readonly #options: NatsReceiverOptions
   readonly #decoder: Decoder
-  readonly #mine: string
+  readonly #directSubject: string
 
   constructor(options: NatsReceiverOptions) {
     const { host } = options.context
     this.#options = options
     this.#decoder = new Decoder({}, host.serviceHost.limits)
-    this.#mine = options.subjects.ofNode(host.name)
+    this.#directSubject = options.subjects.ofNode(host.name)
   }
 
   /** Handles a message from the server. Never throws. */
@@ -43,14 +43,14 @@ export class NatsReceiver {
     const packet = readPacket(bytes)
     if (packet === undefined) return this.#undecodable(undefined)
     if (packet.sender === sender) return
-    const mine = subject === this.#mine
+    const isDirect = subject === this.#directSubject
     if (packet.kind !== MESSAGES) {
-      const isPlace = mine || subject === subjects.members
-      if (!isPlace || !this.#takeMemberMessage(members, packet, bytes)) this.#undecodable(packet)
+      const isMemberSubject = isDirect || subject === subjects.members
+      if (!isMemberSubject || !this.#handleMemberMessage(members, packet, bytes)) this.#undecodable(packet)
       return
     }
     const stream = sequences.of(subject)
-    const topic = packet.topic === undefined ? stream.topic : this.#namedTopic(packet.topic, subject, mine)
+    const topic = packet.topic === undefined ? stream.topic : this.#namedTopic(packet.topic, subject, isDirect)
     const count = countEntries(bytes, packet.body)
     if (topic === undefined || count === undefined || count === 0) return this.#undecodable(packet)
     const lost = sequences.take(stream, packet.sender, packet.sequence, count, packet.first)
@@ -65,8 +65,8 @@ export class NatsReceiver {
    * Validates the topic that a packet contains. The topic must match the subject, because the server checks permissions
    * only for subjects.
    */
-  #namedTopic(topic: string, subject: string, mine: boolean): string | undefined {
-    if (mine) return topic
+  #namedTopic(topic: string, subject: string, isDirect: boolean): string | undefined {
+    if (isDirect) return topic
     const address = this.#options.subjects.ofTopic(topic)
     return address.named && address.subject === subject ? topic : undefined
   }
@@ -94,20 +94,20 @@ export class NatsReceiver {
       if (decoder.position !== decoder.end) throw decoder.fail('there are extra bytes after the term')
       return term
     } finally {
-      decoder.reset(none, 0, 0)
+      decoder.reset(EMPTY_BUFFER, 0, 0)
     }
   }
 
   /** Handles a message between members. Returns false if it is invalid. */
-  #takeMemberMessage(members: NatsMembers, packet: Packet, bytes: Buffer): boolean {
+  #handleMemberMessage(members: NatsMembers, packet: Packet, bytes: Buffer): boolean {
     const count = countEntries(bytes, packet.body)
     if (count === undefined || count > 1) return false
-    let word: Buffer | undefined
+    let body: Buffer | undefined
     eachEntry(bytes, packet.body, (entry) => {
-      word = entry
+      body = entry
     })
     try {
-      return members.take(packet, () => this.#decode(word ?? none, {}))
+      return members.take(packet, () => this.#decode(body ?? EMPTY_BUFFER, {}))
     } catch {
       return false
     }
@@ -119,7 +119,7 @@ export class NatsReceiver {
 }
 
 /** Maximum number of sender and subject pairs per generation. Two generations are kept. */
-const PAIRS = 65_536
+const MAX_PAIRS = 65_536
 
 /** A subject on which messages arrive. */
 export interface Stream {
@@ -138,14 +138,14 @@ export interface Stream {
  */
 export class Sequences {
   readonly #topicOf: (subject: string) => string | undefined
-  readonly #most: number
+  readonly #maxPairs: number
   #young = new Map<string, Stream>()
   #old = new Map<string, Stream>()
   #pairs = 0
 
-  constructor(topicOf: (subject: string) => string | undefined, most = PAIRS) {
+  constructor(topicOf: (subject: string) => string | undefined, maxPairs = MAX_PAIRS) {
     this.#topicOf = topicOf
-    this.#most = most
+    this.#maxPairs = maxPairs
   }
 
   of(subject: string): Stream {
@@ -166,7 +166,7 @@ export class Sequences {
   take(stream: Stream, sender: number, sequence: number, count: number, first: boolean): number {
     const expected = stream.next.get(sender)
     if (expected !== undefined && sequence < expected) return -1
-    if (expected === undefined) this.#meet(stream)
+    if (expected === undefined) this.#addSender(stream)
     stream.next.set(sender, sequence + count)
     return expected === undefined || first ? 0 : sequence - expected
   }
@@ -182,14 +182,14 @@ export class Sequences {
     for (const subject of [...this.#young.keys(), ...this.#old.keys()]) if (isGone(subject)) this.forget(subject)
   }
 
-  #meet({ next }: Stream): void {
-    if (next.size >= this.#most / 2) next.clear()
+  #addSender({ next }: Stream): void {
+    if (next.size >= this.#maxPairs / 2) next.clear()
     this.#remember(1)
   }
 
   #remember(pairs: number): void {
     this.#pairs += pairs
-    if (this.#pairs <= this.#most) return
+    if (this.#pairs <= this.#maxPairs) return
     this.#old = this.#young
     this.#young = new Map()
     this.#pairs = pairs

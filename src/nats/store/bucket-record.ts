@@ -39,12 +39,12 @@ export interface BucketRecord {
   readonly key: string | undefined
 }
 
-const FORMAT = 1
+const FORMAT_VERSION = 1
 
 /** Encodes a record as a list in the External Term Format. */
 export function encodeRecord({ value, lease, failure, key }: BucketRecord): Buffer {
   return encode([
-    FORMAT,
+    FORMAT_VERSION,
     key,
     value === undefined ? undefined : [value.bytes, value.staleAt, value.expiresAt, value.revision],
     lease === undefined ? undefined : [lease.id, lease.node],
@@ -60,9 +60,14 @@ export function decodeRecord(bytes: Uint8Array): BucketRecord | undefined {
   } catch {
     return undefined
   }
-  if (!Array.isArray(list) || list.length !== 5 || list[0] !== FORMAT) return undefined
+  if (!Array.isArray(list) || list.length !== 5 || list[0] !== FORMAT_VERSION) return undefined
   const [, key, value, lease, failure] = list as readonly unknown[]
-  const record = { key: text(key), value: readValue(value), lease: readLease(lease), failure: readFailure(failure) }
+  const record = {
+    key: readString(key),
+    value: readValue(value),
+    lease: readLease(lease),
+    failure: readFailure(failure),
+  }
   const given = [key, value, lease, failure]
   const read = [record.key, record.value, record.lease, record.failure]
   return given.every((part, i) => part === undefined || read[i] !== undefined) ? record : undefined
@@ -78,17 +83,17 @@ function readValue(given: unknown): RecordValue | undefined {
 
 function readLease(given: unknown): RecordLease | undefined {
   if (!Array.isArray(given) || given.length !== 2) return undefined
-  const [id, node] = given.map(text)
+  const [id, node] = given.map(readString)
   return id === undefined || node === undefined ? undefined : { id, node }
 }
 
 function readFailure(given: unknown): RecordFailure | undefined {
   if (!Array.isArray(given) || given.length !== 3) return undefined
-  const [id, node, message] = given.map(text)
+  const [id, node, message] = given.map(readString)
   return id === undefined || node === undefined || message === undefined ? undefined : { id, node, message }
 }
 
-function text(given: unknown): string | undefined {
+function readString(given: unknown): string | undefined {
   return given instanceof Uint8Array ? Buffer.from(given).toString() : undefined
 }
 
@@ -97,7 +102,7 @@ function isTime(given: unknown): given is number | undefined {
 }
 
 /** Longer keys are replaced by their digest, because by default NATS rejects protocol lines over 4,096 bytes. */
-const MAX_LENGTH = 512
+const MAX_KEY_LENGTH = 512
 
 /**
  * Converts a store key to a JetStream KV key, which allows only `[-/_=.a-zA-Z0-9]`. Letters, digits, `-` and `_` are
@@ -108,7 +113,7 @@ export function bucketKey(key: string): string {
   const text = key.replace(/[^\w-]/gu, (character) => {
     return Array.from(Buffer.from(character), (byte) => `=${byte.toString(16).padStart(2, '0')}`).join('')
   })
-  return text.length <= MAX_LENGTH ? text : `==${createHash('sha256').update(key).digest('base64url')}`
+  return text.length <= MAX_KEY_LENGTH ? text : `==${createHash('sha256').update(key).digest('base64url')}`
 }
 
 /** Reverses {@link bucketKey}. Returns undefined for a digest, whose record holds the key, and for invalid input. */

@@ -8,22 +8,22 @@ import { abortable, type Deferred, deferred, pause } from '../../base/wait.ts'
 import { StoreError } from '../../store/store-error.ts'
 import { isForbidden, isTemporary, isUnanswered, type OpenBucket } from './open-bucket.ts'
 
-const SECOND = 1_000_000_000
+const NS_PER_SECOND = 1_000_000_000
 /** Interval between the server's heartbeats while there are no messages. */
-const HEARTBEAT = 5
+const HEARTBEAT_INTERVAL_SECONDS = 5
 /** The watch fails if no message arrives for this long. */
-const TIMEOUT = 30
+const IDLE_TIMEOUT_SECONDS = 30
 /** How long a pull request remains valid. */
-const REQUEST_EXPIRY = 60
+const REQUEST_EXPIRY_SECONDS = 60
 /** The server deletes a consumer that has been inactive for this long. */
-const CONSUMER_EXPIRY = 30
+const CONSUMER_EXPIRY_SECONDS = 30
 /** The number of messages in the first pull request, and the limit for later requests. */
-const FIRST_BATCH = 4
-const LARGEST_BATCH = 4096
+const INITIAL_BATCH_SIZE = 4
+const MAX_BATCH_SIZE = 4096
 /** The batch size doubles after a batch that arrives faster than this. */
-const FAST_BATCH = 500
+const FAST_BATCH_MS = 500
 /** During the initial load, the batch size is halved after a batch that takes longer than this. */
-const SLOW_BATCH = 2000
+const SLOW_BATCH_MS = 2000
 
 /** One revision of one key. */
 export interface Revision {
@@ -43,7 +43,7 @@ export interface Revision {
 export type WatchMode = 'pull' | 'push'
 
 /** A connection property that `NatsConnection` does not declare. */
-interface Configured {
+interface ConnectionWithOptions {
   readonly options?: { readonly inboxPrefix?: string }
 }
 
@@ -79,7 +79,7 @@ export async function watchBucket(
     return import('@nats-io/transport-node')
   })
   const name = `tsunagi-${randomUUID()}`
-  const inbox = createInbox((connection as Configured).options?.inboxPrefix)
+  const inbox = createInbox((connection as ConnectionWithOptions).options?.inboxPrefix)
   const { promise: failure, reject: fail } = deferred<never>()
   // The promise can reject before it is awaited.
   failure.catch(() => {})
@@ -95,14 +95,18 @@ export async function watchBucket(
   }
 
   /** The size of the current batch, how many of its messages are outstanding, and when it was requested. */
-  let batch = FIRST_BATCH
+  let batch = INITIAL_BATCH_SIZE
   let left = 0
   let requestedAt = 0
   const request = (): void => {
     if (mode === 'push') return
     left = batch
     requestedAt = clock.now()
-    const wanted = { batch, expires: REQUEST_EXPIRY * SECOND, idle_heartbeat: HEARTBEAT * SECOND }
+    const wanted = {
+      batch,
+      expires: REQUEST_EXPIRY_SECONDS * NS_PER_SECOND,
+      idle_heartbeat: HEARTBEAT_INTERVAL_SECONDS * NS_PER_SECOND,
+    }
     connection.publish(`$JS.API.CONSUMER.MSG.NEXT.${stream}.${name}`, JSON.stringify(wanted), { reply: inbox })
   }
 
@@ -110,11 +114,11 @@ export async function watchBucket(
   let delivered = 0
   let lastRevision = 0
   /** Seconds since the last message. */
-  let silent = 0
+  let idleSeconds = 0
   /** Whether a consumer info request has timed out since the last message. */
   let isUnresponsive = false
 
-  const takeStatus = ({ headers, reply }: Msg): void => {
+  const onStatus = ({ headers, reply }: Msg): void => {
     const stalled = headers?.get('Nats-Consumer-Stalled')
     if (headers?.code === 408) request()
     else if (headers?.code !== 100) failed(`the server has ended it: ${headers?.code} ${headers?.description}`)
@@ -122,11 +126,11 @@ export async function watchBucket(
     else if (reply || stalled) connection.publish(reply || (stalled as string))
   }
 
-  const take = (message: Msg): void => {
-    silent = 0
+  const onMessage = (message: Msg): void => {
+    idleSeconds = 0
     isUnresponsive = false
-    if (message.subject === inbox) return takeStatus(message)
-    const { delivery, pending, ...position } = positionOf(message.reply as string)
+    if (message.subject === inbox) return onStatus(message)
+    const { delivery, pending, ...position } = parsePosition(message.reply as string)
     if (delivery !== ++delivered) return failed('a message is missing')
     lastRevision = position.revision
     const { headers, data, subject } = message
@@ -136,8 +140,8 @@ export async function watchBucket(
     if (pending === 0 && lastRevision >= last) completed()
     if (--left !== 0) return
     const took = clock.now() - requestedAt
-    if (took < FAST_BATCH) batch = Math.min(batch * 2, LARGEST_BATCH)
-    else if (took > SLOW_BATCH && !complete) batch = Math.ceil(batch / 2)
+    if (took < FAST_BATCH_MS) batch = Math.min(batch * 2, MAX_BATCH_SIZE)
+    else if (took > SLOW_BATCH_MS && !complete) batch = Math.ceil(batch / 2)
     request()
   }
 
@@ -147,7 +151,7 @@ export async function watchBucket(
     // The reply used the same connection, so all earlier messages have already arrived.
     if (isUnresponsive) return failed('its server is not available')
     if (complete) await listener.state(state)
-    if (silent < 2 || (complete && state.last_seq <= lastRevision)) return
+    if (idleSeconds < 2 || (complete && state.last_seq <= lastRevision)) return
     const consumer = await jsm.consumers.info(stream, name).catch((error: unknown) => {
       isUnresponsive = isUnanswered(error)
       throw error
@@ -161,7 +165,7 @@ export async function watchBucket(
   const watch = async (): Promise<never> => {
     for (;;) {
       await pause(1000, clock, ended.signal)
-      if (++silent > TIMEOUT) failed(`there was no message for ${TIMEOUT} s`)
+      if (++idleSeconds > IDLE_TIMEOUT_SECONDS) failed(`there was no message for ${IDLE_TIMEOUT_SECONDS} s`)
       await checkStream().catch((error: unknown) => {
         if (!isTemporary(error)) throw error
       })
@@ -169,7 +173,7 @@ export async function watchBucket(
   }
 
   const subscription = connection.subscribe(inbox, {
-    callback: (error, message) => (error === null ? take(message) : fail(error)),
+    callback: (error, message) => (error === null ? onMessage(message) : fail(error)),
   })
   try {
     const { num_pending: pending } = await jsm.consumers.add(stream, {
@@ -178,10 +182,14 @@ export async function watchBucket(
       deliver_policy: 'last_per_subject' as DeliverPolicy,
       ack_policy: 'none' as AckPolicy,
       filter_subject: `${prefix}>`,
-      inactive_threshold: CONSUMER_EXPIRY * SECOND,
+      inactive_threshold: CONSUMER_EXPIRY_SECONDS * NS_PER_SECOND,
       mem_storage: true,
       num_replicas: 1,
-      ...(mode === 'push' && { deliver_subject: inbox, flow_control: true, idle_heartbeat: HEARTBEAT * SECOND }),
+      ...(mode === 'push' && {
+        deliver_subject: inbox,
+        flow_control: true,
+        idle_heartbeat: HEARTBEAT_INTERVAL_SECONDS * NS_PER_SECOND,
+      }),
     })
     signal.throwIfAborted()
     if (pending === 0) completed()
@@ -200,7 +208,7 @@ export async function watchBucket(
  * Parses a message's position from its reply subject: `$JS.ACK.<stream>.<consumer>.…`, optionally with a domain and an
  * account before the stream.
  */
-function positionOf(reply: string) {
+function parsePosition(reply: string) {
   const tokens = reply.split('.')
   const [, revision, delivery, nanoseconds, pending] = tokens.slice(tokens.length === 9 ? 4 : 6).map(Number) as [
     number,
@@ -216,11 +224,11 @@ function positionOf(reply: string) {
  * How long a marker is kept before it is purged. This is far longer than a watch can lag behind, and a new watch does
  * not need markers.
  */
-const MARKER_AGE = 30 * 60_000
+const MARKER_RETENTION_MS = 30 * 60_000
 /** Interval between purge runs. */
-const INTERVAL = 60_000
+const PURGE_INTERVAL_MS = 60_000
 /** Maximum number of markers purged in one run. */
-const MAX_PURGED = 1000
+const MAX_PURGES_PER_RUN = 1000
 
 /**
  * Purges the markers (tombstones) that deletions leave in a bucket. The node that deleted a key purges its marker. If
@@ -241,7 +249,7 @@ export class Markers {
 
   add(key: string, revision: number, now: number): void {
     this.#due.delete(key)
-    this.#due.set(key, { revision, at: now + MARKER_AGE })
+    this.#due.set(key, { revision, at: now + MARKER_RETENTION_MS })
     this.#schedule()
   }
 
@@ -250,7 +258,7 @@ export class Markers {
    * still be running.
    */
   addOld(key: string, revision: number, age: number): void {
-    if (age > 2 * MARKER_AGE) this.add(key, revision, this.#clock.now())
+    if (age > 2 * MARKER_RETENTION_MS) this.add(key, revision, this.#clock.now())
   }
 
   close(): void {
@@ -261,7 +269,7 @@ export class Markers {
 
   #schedule(): void {
     if (this.#closed) return
-    this.#timer ??= this.#clock.after(INTERVAL, () => {
+    this.#timer ??= this.#clock.after(PURGE_INTERVAL_MS, () => {
       void this.#purgeDue().finally(() => {
         this.#timer = undefined
         if (this.#due.size > 0) this.#schedule()
@@ -270,7 +278,7 @@ export class Markers {
   }
 
   async #purgeDue(): Promise<void> {
-    let left = MAX_PURGED
+    let left = MAX_PURGES_PER_RUN
     for (const [key, { revision, at }] of this.#due) {
       if (at > this.#clock.now() || left-- === 0 || this.#closed) return
       this.#due.delete(key)

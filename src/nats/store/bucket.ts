@@ -58,17 +58,17 @@ export interface BucketListener {
 }
 
 /** Space reserved in a message for the lease and the headers, in addition to the value and a long key. */
-const OVERHEAD = 512
+const MESSAGE_OVERHEAD_BYTES = 512
 /**
  * Minimum interval between listings of the bucket's keys. The interval doubles after each listing that finds no missing
  * value.
  */
-const MIN_LIST_INTERVAL = 1000
-const MAX_LIST_INTERVAL = 5 * 60_000
+const MIN_LIST_INTERVAL_MS = 1000
+const MAX_LIST_INTERVAL_MS = 5 * 60_000
 /** The number of subjects that the server lists in one reply. */
-const PAGE = 100_000
+const SUBJECTS_PER_PAGE = 100_000
 /** A write with no reply after this long is retried, because its server may have failed. */
-const WRITE_TIMEOUT = 3000
+const WRITE_TIMEOUT_MS = 3000
 
 /**
  * A JetStream KV bucket with a complete copy in memory. A watch keeps the copy up to date, in revision order. After a
@@ -83,7 +83,7 @@ export class Bucket {
   /** Records by bucket key, in revision order. */
   readonly #slots = new Map<string, Slot>()
   /** Entries that are not values, in revision order: deletion markers, and entries from other applications. */
-  readonly #others = new Map<string, Pick<Slot, 'revision'>>()
+  readonly #nonValues = new Map<string, Pick<Slot, 'revision'>>()
   /** The last pending unconditional write of each key. */
   readonly #writes = new Map<string, object>()
   readonly #revisions = new RevisionTracker()
@@ -100,9 +100,9 @@ export class Bucket {
   #synced = false
   #reason: TsunagiError | undefined
   /** The last transient server error. Cleared when a request succeeds. */
-  #refusal: TsunagiError | undefined
+  #transientError: TsunagiError | undefined
   #mode: WatchMode = 'pull'
-  #listInterval = MIN_LIST_INTERVAL
+  #listInterval = MIN_LIST_INTERVAL_MS
   #nextListAt = 0
   /** A snapshot of the stream state, kept until the local copy catches up with it. */
   #state: StreamState | undefined
@@ -132,7 +132,7 @@ export class Bucket {
 
   /** Why the bucket cannot be used. Undefined if it can, or if that is not known yet. */
   get reason(): TsunagiError | undefined {
-    return this.#reason ?? this.#refusal
+    return this.#reason ?? this.#transientError
   }
 
   /** The last revision applied to the local copy. */
@@ -161,15 +161,15 @@ export class Bucket {
    * @throws TsunagiError `ERR_LIMIT`; nats.js errors
    */
   async put(key: string, record: BucketRecord, signal: AbortSignal, previous?: number): Promise<number> {
-    const text = bucketKey(key)
-    const bytes = encodeRecord(storeKey(text) === undefined ? { ...record, key } : record)
-    if (previous !== undefined) return this.#publish(text, bytes, signal, previous)
+    const kvKey = bucketKey(key)
+    const bytes = encodeRecord(storeKey(kvKey) === undefined ? { ...record, key } : record)
+    if (previous !== undefined) return this.#publish(kvKey, bytes, signal, previous)
     // Do not retry this write once a later write to the same key has started: the retry would overwrite it.
     const write = {}
-    this.#writes.set(text, write)
-    const isLast = (): boolean => this.#writes.get(text) === write
-    return this.#publish(text, bytes, signal, undefined, isLast).finally(() => {
-      if (isLast()) this.#writes.delete(text)
+    this.#writes.set(kvKey, write)
+    const isLast = (): boolean => this.#writes.get(kvKey) === write
+    return this.#publish(kvKey, bytes, signal, undefined, isLast).finally(() => {
+      if (isLast()) this.#writes.delete(kvKey)
     })
   }
 
@@ -179,9 +179,9 @@ export class Bucket {
    * @throws like {@link Bucket.put}
    */
   async remove(key: string, previous: number, signal: AbortSignal = this.#abort.signal): Promise<number> {
-    const text = bucketKey(key)
-    const revision = await this.#publish(text, undefined, signal, previous)
-    this.#markers.add(text, revision, this.#clock.now())
+    const kvKey = bucketKey(key)
+    const revision = await this.#publish(kvKey, undefined, signal, previous)
+    this.#markers.add(kvKey, revision, this.#clock.now())
     return revision
   }
 
@@ -205,14 +205,14 @@ export class Bucket {
   }
 
   async #latest(key: string, signal: AbortSignal): Promise<number> {
-    const text = bucketKey(key)
-    const slot = this.#slots.get(text)
+    const kvKey = bucketKey(key)
+    const slot = this.#slots.get(kvKey)
     // This request goes to the stream leader, because other servers may lag behind.
     const found = await this.#request(signal, ({ jsm, stream, prefix }) => {
-      return jsm.streams.getMessage(stream, { last_by_subj: prefix + text })
+      return jsm.streams.getMessage(stream, { last_by_subj: prefix + kvKey })
     })
     // The entry was purged or has expired; the server sends no message for either.
-    if (found === null && slot !== undefined && this.#slots.get(text) === slot) this.#forget(text)
+    if (found === null && slot !== undefined && this.#slots.get(kvKey) === slot) this.#forget(kvKey)
     return found?.seq ?? 0
   }
 
@@ -228,9 +228,10 @@ export class Bucket {
    */
   checkSize(key: string, bytes: number): void {
     const named = storeKey(bucketKey(key)) === undefined ? Buffer.byteLength(key) : 0
-    const most = (this.#open?.connection.info?.max_payload ?? Number.POSITIVE_INFINITY) - OVERHEAD - named
-    if (bytes <= most) return
-    throw new TsunagiError('ERR_LIMIT', `the value has ${bytes} bytes, but the NATS server accepts only ${most}`)
+    const maxBytes =
+      (this.#open?.connection.info?.max_payload ?? Number.POSITIVE_INFINITY) - MESSAGE_OVERHEAD_BYTES - named
+    if (bytes <= maxBytes) return
+    throw new TsunagiError('ERR_LIMIT', `the value has ${bytes} bytes, but the NATS server accepts only ${maxBytes}`)
   }
 
   /** Stops the watch and closes the connection, unless the caller supplied it. Idempotent. */
@@ -268,128 +269,129 @@ export class Bucket {
         const open = await openBucket(connection, this.#options)
         if (signal.aborted) return
         this.#watching = new AbortController()
-        await this.#follow(open, AbortSignal.any([signal, this.#watching.signal]), () => backoff.reset())
+        await this.#watch(open, AbortSignal.any([signal, this.#watching.signal]), () => backoff.reset())
       } catch (error) {
         if (signal.aborted) return
         this.#open = undefined
         this.#synced = false
         this.#failed(bucketError(error))
-        if (this.#isFinal()) return
+        if (this.#hasFailedPermanently()) return
       }
       await pause(backoff.next(), this.#clock, signal).catch(() => {})
     }
   }
 
-  async #follow(open: OpenBucket, signal: AbortSignal, started: () => void): Promise<void> {
+  async #watch(open: OpenBucket, signal: AbortSignal, started: () => void): Promise<void> {
     const { created, last } = open
     // If the bucket was replaced or restored from a backup, the same revision numbers now refer to different writes.
-    const isAnother = this.#created !== undefined && (this.#created !== created || last < this.applied)
+    const isReplaced = this.#created !== undefined && (this.#created !== created || last < this.applied)
     this.#created = created
-    if (isAnother) this.#revisions.restart()
+    if (isReplaced) this.#revisions.restart()
     this.#open = open
     this.#changes.call()
     const missing = new Set(this.#slots.keys())
-    this.#others.clear()
+    this.#nonValues.clear()
     this.#state = undefined
     let complete = false
     const listener = {
       revision: (revision: Revision): void => {
         missing.delete(revision.key)
-        this.#apply(revision, !complete, isAnother && !complete)
+        this.#apply(revision, !complete, isReplaced && !complete)
       },
       complete: (): void => {
         complete = true
-        for (const text of missing) this.#forget(text, 'resync')
+        for (const kvKey of missing) this.#forget(kvKey, 'resync')
         this.#revisions.advance(last)
         this.#synced = true
         started()
         this.#failed(undefined)
       },
-      state: (state: StreamState) => this.#compare(open, state),
+      state: (state: StreamState) => this.#reconcile(open, state),
     }
     await watchBucket(open, this.#mode, listener, this.#clock, signal)
   }
 
   /** Finds the entries that the stream no longer has, and removes them from the copy. */
-  async #compare({ jsm, maxAge, stream, prefix }: OpenBucket, state: StreamState): Promise<void> {
+  async #reconcile({ jsm, maxAge, stream, prefix }: OpenBucket, state: StreamState): Promise<void> {
     this.#state ??= state
     const { first_seq: first, last_seq: last, messages } = this.#state
     // Entries that seem to be missing may have newer revisions, which have not arrived yet.
     if (this.applied < last) return
     this.#state = undefined
-    for (const [text, { revision }] of this.#slots) {
+    for (const [kvKey, { revision }] of this.#slots) {
       if (revision >= first) break
-      this.#forget(text, maxAge > 0 ? 'expire' : undefined)
+      this.#forget(kvKey, maxAge > 0 ? 'expire' : undefined)
     }
-    for (const [text, { revision }] of this.#others) {
+    for (const [kvKey, { revision }] of this.#nonValues) {
       if (revision >= first) break
-      this.#others.delete(text)
+      this.#nonValues.delete(kvKey)
     }
     // The stream holds one message per subject. The snapshot does not count messages written after it was taken.
     const unknown = Math.max(0, this.applied - last)
-    if (this.#slots.size + this.#others.size - unknown <= messages || this.#clock.now() < this.#nextListAt) return
+    if (this.#slots.size + this.#nonValues.size - unknown <= messages || this.#clock.now() < this.#nextListAt) return
     const { subjects = {}, ...listed } = (await jsm.streams.info(stream, { subjects_filter: `${prefix}>` })).state
-    const isMissing = (text: string, revision: number): boolean => revision <= last && !(`${prefix}${text}` in subjects)
+    const isMissing = (kvKey: string, revision: number): boolean =>
+      revision <= last && !(`${prefix}${kvKey}` in subjects)
     let found = false
-    for (const [text, { key, revision }] of this.#slots) {
-      if (!isMissing(text, revision)) continue
+    for (const [kvKey, { key, revision }] of this.#slots) {
+      if (!isMissing(kvKey, revision)) continue
       found = true
       // If the listing has several pages, an entry that is written concurrently may be missing from all of them.
-      if (listed.messages > PAGE) await this.#latest(key, this.#abort.signal)
-      else this.#forget(text)
+      if (listed.messages > SUBJECTS_PER_PAGE) await this.#latest(key, this.#abort.signal)
+      else this.#forget(kvKey)
     }
-    for (const [text, { revision }] of this.#others) if (isMissing(text, revision)) this.#others.delete(text)
+    for (const [kvKey, { revision }] of this.#nonValues) if (isMissing(kvKey, revision)) this.#nonValues.delete(kvKey)
     // Usually only markers are missing, which does not justify listing all keys every second.
-    this.#listInterval = found ? MIN_LIST_INTERVAL : Math.min(this.#listInterval * 2, MAX_LIST_INTERVAL)
+    this.#listInterval = found ? MIN_LIST_INTERVAL_MS : Math.min(this.#listInterval * 2, MAX_LIST_INTERVAL_MS)
     this.#nextListAt = this.#clock.now() + this.#listInterval
   }
 
-  #apply({ key: text, revision, bytes, time }: Revision, resync: boolean, isAnother: boolean): void {
+  #apply({ key: kvKey, revision, bytes, time }: Revision, resync: boolean, isReplaced: boolean): void {
     const cause = resync ? 'resync' : undefined
-    const known = this.#slots.get(text)
-    this.#others.delete(text)
+    const known = this.#slots.get(kvKey)
+    this.#nonValues.delete(kvKey)
     if (bytes === undefined) {
-      if (resync) this.#markers.addOld(text, revision, wallClock() - time)
-      this.#forget(text, cause)
-      this.#others.set(text, { revision })
-    } else if (isAnother || known?.revision !== revision) {
+      if (resync) this.#markers.addOld(kvKey, revision, wallClock() - time)
+      this.#forget(kvKey, cause)
+      this.#nonValues.set(kvKey, { revision })
+    } else if (isReplaced || known?.revision !== revision) {
       const record = decodeRecord(bytes)
-      const named = storeKey(text) ?? record?.key
-      const key = named !== undefined && bucketKey(named) === text ? named : undefined
+      const named = storeKey(kvKey) ?? record?.key
+      const key = named !== undefined && bucketKey(named) === kvKey ? named : undefined
       if (key === undefined) {
-        this.#forget(text, cause)
-        this.#others.set(text, { revision })
+        this.#forget(kvKey, cause)
+        this.#nonValues.set(kvKey, { revision })
       } else {
         const slot: Slot = { key, revision, record, at: this.#clock.now() }
-        this.#keep(text, slot)
+        this.#keep(kvKey, slot)
         this.#listener.changed(key, slot, cause)
       }
-      if (key === undefined || record === undefined) this.#listener.dropped(key ?? text)
-    } else this.#keep(text, known)
+      if (key === undefined || record === undefined) this.#listener.dropped(key ?? kvKey)
+    } else this.#keep(kvKey, known)
     this.#revisions.advance(revision)
   }
 
-  #keep(text: string, slot: Slot): void {
-    this.#slots.delete(text)
-    this.#slots.set(text, slot)
+  #keep(kvKey: string, slot: Slot): void {
+    this.#slots.delete(kvKey)
+    this.#slots.set(kvKey, slot)
   }
 
-  #forget(text: string, cause?: 'resync' | 'expire'): void {
-    const slot = this.#slots.get(text)
+  #forget(kvKey: string, cause?: 'resync' | 'expire'): void {
+    const slot = this.#slots.get(kvKey)
     if (slot === undefined) return
-    this.#slots.delete(text)
+    this.#slots.delete(kvKey)
     this.#listener.changed(slot.key, undefined, cause)
   }
 
   /** @param bytes undefined for a marker, which deletes the key */
   async #publish(
-    text: string,
+    kvKey: string,
     bytes: Uint8Array | undefined,
     signal: AbortSignal,
     previous: number | undefined,
-    mayRepeat?: () => boolean,
+    canRetry?: () => boolean,
   ): Promise<number> {
-    const headers = bytes === undefined ? { headers: await deletion() } : {}
+    const headers = bytes === undefined ? { headers: await deleteHeaders() } : {}
     // The servers deduplicate a retried write by this id, and return the first result.
     const msgID = `${this.#id}${++this.#count}`
     let isSent = false
@@ -397,20 +399,24 @@ export class Bucket {
       signal,
       async (open) => {
         const { connection, js, prefix } = open
-        const most = connection.info?.max_payload ?? Number.POSITIVE_INFINITY
+        const maxBytes = connection.info?.max_payload ?? Number.POSITIVE_INFINITY
         const size = bytes?.length ?? 0
-        if (size > most)
-          throw new TsunagiError('ERR_LIMIT', `the record has ${size} bytes, but the NATS server accepts only ${most}`)
+        if (size > maxBytes)
+          throw new TsunagiError(
+            'ERR_LIMIT',
+            `the record has ${size} bytes, but the NATS server accepts only ${maxBytes}`,
+          )
         const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
         try {
-          return (await js.publish(prefix + text, bytes, { msgID, timeout: WRITE_TIMEOUT, ...headers, ...expect })).seq
+          return (await js.publish(prefix + kvKey, bytes, { msgID, timeout: WRITE_TIMEOUT_MS, ...headers, ...expect }))
+            .seq
         } catch (error) {
-          if (isSent && isConflict(error)) return await this.#findWritten(open, text, msgID)
+          if (isSent && isConflict(error)) return await this.#findWritten(open, kvKey, msgID)
           isSent ||= isUnanswered(error)
           throw error
         }
       },
-      mayRepeat,
+      canRetry,
     )
   }
 
@@ -418,36 +424,36 @@ export class Bucket {
    * Called when a retried write conflicts. The retry can conflict with its own first attempt, which a new leader may
    * receive late. In that case the write succeeded, and this method returns its revision.
    */
-  async #findWritten({ jsm, stream, prefix }: OpenBucket, text: string, id: string): Promise<number> {
-    const found = await jsm.streams.getMessage(stream, { last_by_subj: prefix + text })
+  async #findWritten({ jsm, stream, prefix }: OpenBucket, kvKey: string, id: string): Promise<number> {
+    const found = await jsm.streams.getMessage(stream, { last_by_subj: prefix + kvKey })
     if (found?.header.get('Nats-Msg-Id') === id) return found.seq
     throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not answer, and the key was written again since')
   }
 
-  async #purge(text: string, revision: number): Promise<void> {
+  async #purge(kvKey: string, revision: number): Promise<void> {
     await this.#request(this.#abort.signal, ({ jsm, stream, prefix }) => {
       // Purge only up to the marker, so that a later value is kept.
-      return jsm.streams.purge(stream, { filter: prefix + text, seq: revision + 1 })
+      return jsm.streams.purge(stream, { filter: prefix + kvKey, seq: revision + 1 })
     })
-    if (this.#others.get(text)?.revision === revision) this.#others.delete(text)
+    if (this.#nonValues.get(kvKey)?.revision === revision) this.#nonValues.delete(kvKey)
   }
 
   /** Sends a request, and retries while the server does not respond, has no leader, or is overloaded. */
   async #request<T>(
     signal: AbortSignal,
     request: (open: OpenBucket) => Promise<T>,
-    mayRepeat = (): boolean => true,
+    canRetry = (): boolean => true,
   ): Promise<T> {
     const backoff = new Backoff({ min: 50, max: 1000 })
     for (;;) {
       if (this.#open === undefined) await this.writable(signal)
       try {
         const answer = await request(this.#open as OpenBucket)
-        this.#refusal = undefined
+        this.#transientError = undefined
         return answer
       } catch (error) {
-        if (!isTemporary(error) || !mayRepeat()) throw error
-        this.#refusal = bucketError(error)
+        if (!isTemporary(error) || !canRetry()) throw error
+        this.#transientError = bucketError(error)
       }
       await pause(backoff.next(), this.#clock, signal)
     }
@@ -469,7 +475,7 @@ export class Bucket {
   }
 
   /** Whether reconnecting cannot help: a package is missing, or the caller-supplied connection was closed. */
-  #isFinal(): boolean {
+  #hasFailedPermanently(): boolean {
     return this.#session.failure !== undefined || this.#reason?.code === 'ERR_PACKAGE_MISSING'
   }
 
@@ -477,14 +483,14 @@ export class Bucket {
     const check = (): boolean => {
       this.#abort.signal.throwIfAborted()
       if (test()) return true
-      if (this.#isFinal() && this.#reason !== undefined) throw this.#reason
+      if (this.#hasFailedPermanently() && this.#reason !== undefined) throw this.#reason
       return false
     }
     await until(check, (changed) => this.#changes.add(changed), signal)
   }
 }
 
-async function deletion() {
+async function deleteHeaders() {
   const { headers } = await import('@nats-io/transport-node')
   const list = headers()
   list.set('KV-Operation', 'DEL')

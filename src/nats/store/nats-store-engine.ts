@@ -33,10 +33,10 @@ import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bu
 import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
 
 /** Maximum number of unacknowledged writes in a batch. */
-const WINDOW = 256
+const MAX_PIPELINED_WRITES = 256
 
 /** The result of one write. */
-interface Written {
+interface WriteResult {
   readonly revision: number
   readonly changed: boolean
 }
@@ -99,11 +99,16 @@ export class NatsStoreEngine implements StoreEngine {
       await this.bucket.writable(signal)
       sent = true
       for (const [i, { key }] of writes.entries()) this.bucket.checkSize(key, encoded[i]?.bytes.length ?? 0)
-      const done: Written[] = []
+      const done: WriteResult[] = []
       for (let begin = 0; begin < writes.length; ) {
         // Writes without an expected version can be pipelined, because the server applies them in order.
         let end = begin + 1
-        while (isPlain(writes[end - 1]) && isPlain(writes[end]) && end - begin < WINDOW) end++
+        while (
+          isUnconditionalPut(writes[end - 1]) &&
+          isUnconditionalPut(writes[end]) &&
+          end - begin < MAX_PIPELINED_WRITES
+        )
+          end++
         const window = writes.slice(begin, end).map((write, i) => {
           return write.kind === 'put'
             ? this.#put(write, encoded[begin + i] as RecordValue, signal)
@@ -115,9 +120,9 @@ export class NatsStoreEngine implements StoreEngine {
         }
         begin = end
       }
-      const sequence = done.reduce((most, { revision }) => Math.max(most, revision), 0)
+      const sequence = done.reduce((max, { revision }) => Math.max(max, revision), 0)
       return {
-        version: versionOf(sequence === 0 ? this.bucket.applied : sequence),
+        version: toVersion(sequence === 0 ? this.bucket.applied : sequence),
         changed: done.map(({ changed }) => changed),
       }
     }
@@ -134,7 +139,7 @@ export class NatsStoreEngine implements StoreEngine {
       const before = this.bucket.slot(key)?.record?.failure?.id
       for (;;) {
         await this.bucket.ready(signal)
-        const entry = this.#live(key)
+        const entry = this.#liveEntry(key)
         if (entry !== undefined && (newerThan === undefined || entry.version.compare(newerThan) > 0)) {
           return { kind: 'entry', entry }
         }
@@ -143,7 +148,7 @@ export class NatsStoreEngine implements StoreEngine {
         if (failure !== undefined && failure.id !== before) {
           throw new StoreError('ERR_COMPUTE', failure.message, { key, node: failure.node })
         }
-        const left = leaseLeft(slot, this.context.clock.now())
+        const left = leaseRemainingMs(slot, this.context.clock.now())
         if (left > 0) {
           if (!wait) return { kind: 'held' }
           await this.#nextChange(key, left, signal)
@@ -182,7 +187,7 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   entry(key: string, { bytes, staleAt, expiresAt }: RecordValue, revision: number): StoredEntry {
-    return new StoredEntry(this.#values, key, versionOf(revision), bytes, staleAt, expiresAt)
+    return new StoredEntry(this.#values, key, toVersion(revision), bytes, staleAt, expiresAt)
   }
 
   /**
@@ -194,7 +199,7 @@ export class NatsStoreEngine implements StoreEngine {
     work: (signal: AbortSignal) => Promise<T>,
     isSent: () => boolean = () => true,
   ): Promise<T> {
-    if (this.bucket.closed) throw closed()
+    if (this.bucket.closed) throw closedError()
     const { timeout = defaultTimeout(this.context.options), signal } = options
     duration(timeout, 'timeout')
     try {
@@ -210,7 +215,7 @@ export class NatsStoreEngine implements StoreEngine {
     } catch (error) {
       // If the caller aborted, rethrow its abort reason unchanged.
       if (signal?.aborted && error === signal.reason) throw error
-      throw this.bucket.closed ? closed() : bucketError(error)
+      throw this.bucket.closed ? closedError() : bucketError(error)
     }
   }
 
@@ -220,9 +225,9 @@ export class NatsStoreEngine implements StoreEngine {
     return isSent ? new TsunagiError('ERR_TIMEOUT', text, { cause }) : new StoreError('ERR_NO_LOADER', text, { cause })
   }
 
-  async #put({ key, expected, keep }: Put, value: RecordValue, signal: AbortSignal): Promise<Written> {
-    const write = async (previous?: number): Promise<Written> => {
-      const revision = await this.bucket.put(key, record(this.#keeping(keep, key, value)), signal, previous)
+  async #put({ key, expected, keep }: Put, value: RecordValue, signal: AbortSignal): Promise<WriteResult> {
+    const write = async (previous?: number): Promise<WriteResult> => {
+      const revision = await this.bucket.put(key, record(this.#applyKeep(keep, key, value)), signal, previous)
       await this.bucket.reached(revision, signal)
       return { revision, changed: true }
     }
@@ -233,16 +238,16 @@ export class NatsStoreEngine implements StoreEngine {
    * Copies the part named by `keep` from the current entry. The write's revision check ensures that the entry is still
    * current.
    */
-  #keeping(keep: Put['keep'], key: string, value: RecordValue): RecordValue {
+  #applyKeep(keep: Put['keep'], key: string, value: RecordValue): RecordValue {
     const current = keep === undefined ? undefined : this.#entries.get(key)
     if (current === undefined) return value
     if (keep === 'value') return { ...value, bytes: current.bytes }
     return { ...value, staleAt: current.staleAt, expiresAt: current.expiresAt }
   }
 
-  #delete({ key, expected }: Delete, signal: AbortSignal): Promise<Written> {
+  #delete({ key, expected }: Delete, signal: AbortSignal): Promise<WriteResult> {
     return this.#compareAndSet(key, expected ?? 'any', signal, async (previous) => {
-      const changed = this.#live(key) !== undefined
+      const changed = this.#liveEntry(key) !== undefined
       const { lease, failure } = this.bucket.slot(key)?.record ?? {}
       // Keep the lease: deleting the value does not cancel a running computation.
       const revision = await (lease === undefined
@@ -258,8 +263,8 @@ export class NatsStoreEngine implements StoreEngine {
     key: string,
     expected: Version | 'absent' | 'any',
     signal: AbortSignal,
-    write: (previous: number) => Promise<Written>,
-  ): Promise<Written> {
+    write: (previous: number) => Promise<WriteResult>,
+  ): Promise<WriteResult> {
     let latest: number | undefined
     for (;;) {
       const slot = this.bucket.slot(key)
@@ -268,7 +273,7 @@ export class NatsStoreEngine implements StoreEngine {
         expected === 'any'
           ? slot !== undefined
           : expected === 'absent'
-            ? this.#live(key) === undefined
+            ? this.#liveEntry(key) === undefined
             : expected.equals(entry?.version)
       try {
         if (holds) return await write(slot?.revision ?? latest ?? 0)
@@ -279,7 +284,7 @@ export class NatsStoreEngine implements StoreEngine {
       }
       if (latest !== undefined) {
         if (expected === 'any') return { revision: this.bucket.applied, changed: false }
-        const current = this.#live(key)?.version
+        const current = this.#liveEntry(key)?.version
         throw new StoreError('ERR_VERSION', 'the key does not have the expected version', { key, current })
       }
       latest = await this.bucket.catchUp(key, signal)
@@ -288,7 +293,7 @@ export class NatsStoreEngine implements StoreEngine {
 
   async #takeLease(key: string, slot: Slot | undefined, id: string, hold: number, signal: AbortSignal) {
     const lease = { id, node: this.context.host.name }
-    const value = this.#live(key) === undefined ? undefined : carried(slot)
+    const value = this.#liveEntry(key) === undefined ? undefined : carried(slot)
     const record: BucketRecord = { value, lease, failure: slot?.record?.failure, key: undefined }
     try {
       let revision: number
@@ -315,10 +320,10 @@ export class NatsStoreEngine implements StoreEngine {
     const { promise } = getOrAdd(this.#changes, key, deferred<void>)
     await withTimeout({ timeout, clock: this.context.clock, signal }, 'no change', promise).catch(() => {})
     signal.throwIfAborted()
-    if (this.bucket.closed) throw closed()
+    if (this.bucket.closed) throw closedError()
   }
 
-  #live(key: string): StoredEntry | undefined {
+  #liveEntry(key: string): StoredEntry | undefined {
     const entry = this.#entries.get(key)
     if (entry?.expiresAt !== undefined && this.context.wallClock() >= entry.expiresAt) return undefined
     return entry
@@ -331,8 +336,8 @@ export class NatsStoreEngine implements StoreEngine {
     else this.#entries.set(key, entry)
     if (entry !== previous) {
       if (entry !== undefined) this.#sweep.add(entry)
-      const cause = known ?? causeOf(entry, previous, this.context.wallClock())
-      const version = entry?.version ?? versionOf(slot?.revision ?? this.bucket.applied + 1)
+      const cause = known ?? inferCause(entry, previous, this.context.wallClock())
+      const version = entry?.version ?? toVersion(slot?.revision ?? this.bucket.applied + 1)
       this.context.observer.change?.({ key, entry, previous, version, cause, source: this.context.host.name })
     }
     this.#changes.get(key)?.resolve()
@@ -344,7 +349,7 @@ export class NatsStoreEngine implements StoreEngine {
    * term.
    */
   #entry(slot: Slot, value: RecordValue, previous: StoredEntry | undefined): StoredEntry | undefined {
-    const version = versionOf(value.revision ?? slot.revision)
+    const version = toVersion(value.revision ?? slot.revision)
     if (previous?.version.equals(version) && Buffer.compare(previous.bytes, value.bytes) === 0) return previous
     const entry = this.entry(slot.key, value, version.sequence)
     try {
@@ -368,20 +373,20 @@ export class NatsStoreEngine implements StoreEngine {
   }
 }
 
-function isPlain(write: Put | Delete | undefined): boolean {
+function isUnconditionalPut(write: Put | Delete | undefined): boolean {
   return write?.kind === 'put' && write.expected === undefined
 }
 
-function versionOf(revision: number): Version {
+function toVersion(revision: number): Version {
   return new Version(0, '', revision)
 }
 
-function causeOf(entry: Entry | undefined, previous: Entry | undefined, now: number): Change['cause'] {
+function inferCause(entry: Entry | undefined, previous: Entry | undefined, now: number): Change['cause'] {
   if (entry !== undefined) return 'put'
   return previous?.expiresAt !== undefined && previous.expiresAt <= now ? 'expire' : 'delete'
 }
 
-function closed(): TsunagiError {
+function closedError(): TsunagiError {
   return new TsunagiError('ERR_CLOSED', 'the store is closed')
 }
 
@@ -389,19 +394,19 @@ function closed(): TsunagiError {
  * The holder renews its lease every 1.5 s. After 5 s without a renewal, another node can take the lease. Each node
  * measures this time locally, so clocks do not need to be synchronized.
  */
-const LEASE_RENEWAL = 1500
-const LEASE_TIMEOUT = 5000
+const LEASE_RENEWAL_MS = 1500
+const LEASE_TIMEOUT_MS = 5000
 
 /** Returns the milliseconds until another node can take the lease, unless the holder renews it. */
-function leaseLeft(slot: Slot | undefined, now: number): number {
-  return slot?.record?.lease === undefined ? 0 : Math.max(0, slot.at + LEASE_TIMEOUT - now)
+function leaseRemainingMs(slot: Slot | undefined, now: number): number {
+  return slot?.record?.lease === undefined ? 0 : Math.max(0, slot.at + LEASE_TIMEOUT_MS - now)
 }
 
 /** How long the record of a failed computation is kept, so that slow nodes can read it. */
-const FAILURE_KEPT = 10_000
+const FAILURE_RETENTION_MS = 10_000
 
 /** Builds the next record from the current record's value and failure. */
-type MadeRecord = (value: RecordValue | undefined, failure?: RecordFailure) => BucketRecord
+type RecordBuilder = (value: RecordValue | undefined, failure?: RecordFailure) => BucketRecord
 
 /**
  * A lease stored in the record of its key. The value is written with a compare-and-set on the lease's last revision, so
@@ -413,7 +418,7 @@ class NatsLease implements Lease {
   readonly #lease: RecordLease
   /** Aborts if the lease is lost. */
   readonly #lost = new AbortController()
-  readonly #over = new AbortController()
+  readonly #finished = new AbortController()
   /** The last write of this lease. Writes are serialized, because each one replaces the previous revision. */
   #writing: Promise<unknown> = Promise.resolve()
 
@@ -455,15 +460,15 @@ class NatsLease implements Lease {
   }
 
   /** Removes the lease from the record. Later deletes the record if it has no value and no new lease. */
-  async #finish(made: MadeRecord): Promise<void> {
+  async #finish(build: RecordBuilder): Promise<void> {
     const { bucket, context } = this.#engine
     this.#end()
     const { signal } = new AbortController()
     try {
-      const revision = await this.#write(made, signal)
-      const { failure, value } = made(carried(bucket.slot(this.key)))
+      const revision = await this.#write(build, signal)
+      const { failure, value } = build(carried(bucket.slot(this.key)))
       if (revision === undefined || value !== undefined) return
-      if (failure !== undefined) await pause(FAILURE_KEPT, context.clock, signal)
+      if (failure !== undefined) await pause(FAILURE_RETENTION_MS, context.clock, signal)
       if (!bucket.closed) await bucket.remove(this.key, revision, signal)
     } catch {
       // Another node has replaced the record, or will take the lease after its timeout.
@@ -474,20 +479,20 @@ class NatsLease implements Lease {
    * Replaces the record if it still holds this lease, retrying on a conflict with another node's write. Returns the new
    * revision, or undefined if the lease was lost.
    */
-  #write(made: MadeRecord, signal: AbortSignal): Promise<number | undefined> {
-    const write = this.#writing.then(() => this.#tryToWrite(made, signal))
+  #write(build: RecordBuilder, signal: AbortSignal): Promise<number | undefined> {
+    const write = this.#writing.then(() => this.#tryToWrite(build, signal))
     this.#writing = write.catch(() => {})
     return write
   }
 
-  async #tryToWrite(made: MadeRecord, signal: AbortSignal): Promise<number | undefined> {
+  async #tryToWrite(build: RecordBuilder, signal: AbortSignal): Promise<number | undefined> {
     const { bucket } = this.#engine
     for (;;) {
       await bucket.ready(signal)
       const slot = bucket.slot(this.key)
       if (slot?.record?.lease?.id !== this.#lease.id) return undefined
       try {
-        const revision = await bucket.put(this.key, made(carried(slot), slot.record.failure), signal, slot.revision)
+        const revision = await bucket.put(this.key, build(carried(slot), slot.record.failure), signal, slot.revision)
         // The next write replaces this revision, so the local copy must have it.
         await bucket.reached(revision, signal)
         return revision
@@ -502,9 +507,9 @@ class NatsLease implements Lease {
   async #renew(hold: number): Promise<void> {
     const { clock } = this.#engine.context
     const until = clock.now() + hold
-    const { signal } = this.#over
+    const { signal } = this.#finished
     while (!signal.aborted) {
-      await pause(Math.min(LEASE_RENEWAL, Math.max(until - clock.now(), 0)), clock, signal).catch(() => {})
+      await pause(Math.min(LEASE_RENEWAL_MS, Math.max(until - clock.now(), 0)), clock, signal).catch(() => {})
       if (signal.aborted) return
       if (clock.now() >= until) {
         this.#end(
@@ -523,7 +528,7 @@ class NatsLease implements Lease {
 
   /** @param reason why the lease is lost */
   #end(reason?: StoreError): void {
-    this.#over.abort()
+    this.#finished.abort()
     if (reason !== undefined) this.#lost.abort(reason)
   }
 }
@@ -533,11 +538,11 @@ function record(value: RecordValue | undefined): BucketRecord {
 }
 
 /** Maximum random jitter before a node removes expired values. Also the delay before a retry. */
-const SWEEP_DELAY = 1000
+const SWEEP_DELAY_MS = 1000
 /** Maximum time between runs, because the wall clock may be adjusted while the timer is pending. */
-const MAX_SWEEP_DELAY = 60_000
+const MAX_SWEEP_DELAY_MS = 60_000
 /** Maximum number of values removed in one run. */
-const MAX_REMOVED = 1000
+const MAX_REMOVALS_PER_RUN = 1000
 
 /** Removes expired values from the bucket. Every node tries, with jitter, and the first attempt wins. */
 export class Sweep {
@@ -577,37 +582,37 @@ export class Sweep {
     if (next === undefined || this.#closed || this.#running || next >= this.#at) return
     this.#timer?.cancel()
     this.#at = next
-    const wait = Math.min(Math.max(next - wallClock(), delay), MAX_SWEEP_DELAY)
-    this.#timer = clock.after(wait + Math.random() * SWEEP_DELAY, () => {
+    const wait = Math.min(Math.max(next - wallClock(), delay), MAX_SWEEP_DELAY_MS)
+    this.#timer = clock.after(wait + Math.random() * SWEEP_DELAY_MS, () => {
       this.#running = true
       void this.#removeExpired().then((isDone) => {
         this.#running = false
         this.#at = Number.POSITIVE_INFINITY
-        this.#schedule(isDone ? 0 : SWEEP_DELAY)
+        this.#schedule(isDone ? 0 : SWEEP_DELAY_MS)
       })
     })
   }
 
   /** Returns whether all expired values were removed. */
   async #removeExpired(): Promise<boolean> {
-    const again: StoredEntry[] = []
+    const retries: StoredEntry[] = []
     let isUnreachable = false
-    for (const { key, version } of this.#expiries.takeExpired(this.#context.wallClock(), MAX_REMOVED)) {
+    for (const { key, version } of this.#expiries.takeExpired(this.#context.wallClock(), MAX_REMOVALS_PER_RUN)) {
       const entry = this.#entry(key)
       const slot = this.#bucket.slot(key)
       if (entry === undefined || slot === undefined || !version.equals(entry.version)) continue
       // A stale value that is being recomputed is kept until the computation finishes.
-      if (isUnreachable || leaseLeft(slot, this.#context.clock.now()) > 0) again.push(entry)
+      if (isUnreachable || leaseRemainingMs(slot, this.#context.clock.now()) > 0) retries.push(entry)
       else {
         await this.#bucket.remove(key, slot.revision).catch((error: unknown) => {
           // A node without write permission leaves the removal to other nodes.
           if (isForbidden(error)) return this.close()
           isUnreachable = !isConflict(error)
-          again.push(entry)
+          retries.push(entry)
         })
       }
     }
-    if (!this.#closed) for (const entry of again) this.#expiries.add(entry)
-    return again.length === 0
+    if (!this.#closed) for (const entry of retries) this.#expiries.add(entry)
+    return retries.length === 0
   }
 }

@@ -5,7 +5,7 @@ import { type NatsConnectionOptions, natsFactory, resolveNatsOptions } from '../
 import type { BucketSetup } from './bucket.ts'
 import { NatsStoreEngine } from './nats-store-engine.ts'
 
-interface OwnOptions {
+interface EngineOptions {
   /**
    * The name of the bucket: letters, digits, `-` and `_`. It is created if it does not exist. Default: the store's
    * name.
@@ -17,10 +17,14 @@ interface OwnOptions {
   readonly storage?: 'file' | 'memory'
 }
 
-const RULES = { bucket: [bucketName], replicas: [replicasOf, 1], storage: [oneOf('file', 'memory'), 'file'] } as const
+const RULES = {
+  bucket: [checkBucketName],
+  replicas: [checkReplicas, 1],
+  storage: [oneOf('file', 'memory'), 'file'],
+} as const
 
 /** Options for {@link nats}, including the connection options. */
-export interface NatsStoreOptions extends NatsConnectionOptions, OwnOptions {}
+export interface NatsStoreOptions extends NatsConnectionOptions, EngineOptions {}
 
 const capabilities: StoreCapabilities = Object.freeze({
   // JetStream acknowledges a write when a majority of the bucket's servers has it.
@@ -53,18 +57,18 @@ const capabilities: StoreCapabilities = Object.freeze({
 export function nats(options: NatsStoreOptions = {}): EngineFactory {
   const setup: BucketSetup = resolveNatsOptions(options, RULES)
   const open = (context: EngineContext): NatsStoreEngine => {
-    bucketName(setup.bucket ?? context.name)
+    checkBucketName(setup.bucket ?? context.name)
     return new NatsStoreEngine(context, setup)
   }
   return { ...natsFactory(setup), capabilities, open }
 }
 
-function replicasOf(value: unknown, option: string): number {
+function checkReplicas(value: unknown, option: string): number {
   if (value === 1 || value === 3 || value === 5) return value
   throw new OptionError(option, value, '1, 3 or 5')
 }
 
-function bucketName(name: unknown): string {
+function checkBucketName(name: unknown): string {
   if (/^[-\w]+$/.test(string(name, 'bucket'))) return name as string
   throw new OptionError('bucket', name, 'letters, digits, "-" and "_"; by default it is the name of the store')
 }

@@ -28,9 +28,9 @@ export interface OpenBucket {
   readonly maxAge: number
 }
 
-const WHAT = 'A store on NATS'
+const FEATURE_NAME = 'A store on NATS'
 /** The oldest supported server version. Earlier versions have a different API for creating consumers. */
-const OLDEST = [2, 9] as const
+const MIN_SERVER_VERSION = [2, 9] as const
 
 /**
  * Opens a bucket, and creates it if it does not exist.
@@ -38,10 +38,10 @@ const OLDEST = [2, 9] as const
  * @throws TsunagiError `ERR_PACKAGE_MISSING`; nats.js errors
  */
 export async function openBucket(connection: NatsConnection, options: BucketOptions): Promise<OpenBucket> {
-  const { jetstream, jetstreamManager } = await loadOptional('@nats-io/jetstream', WHAT, () => {
+  const { jetstream, jetstreamManager } = await loadOptional('@nats-io/jetstream', FEATURE_NAME, () => {
     return import('@nats-io/jetstream')
   })
-  const { Kvm } = await loadOptional('@nats-io/kv', WHAT, () => import('@nats-io/kv'))
+  const { Kvm } = await loadOptional('@nats-io/kv', FEATURE_NAME, () => import('@nats-io/kv'))
   checkVersion(connection)
   const { name, replicas, storage } = options
   // `storage` is cast because its enum type comes from a package that is loaded lazily.
@@ -67,20 +67,20 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
 function checkVersion({ info }: NatsConnection): void {
   const version = info?.version ?? ''
   const [major = 0, minor = 0] = version.split('.').map(Number)
-  if (major > OLDEST[0] || (major === OLDEST[0] && minor >= OLDEST[1])) return
+  if (major > MIN_SERVER_VERSION[0] || (major === MIN_SERVER_VERSION[0] && minor >= MIN_SERVER_VERSION[1])) return
   throw new StoreError(
     'ERR_NO_LOADER',
-    `a store needs nats-server ${OLDEST.join('.')} or newer; this one is ${version}`,
+    `a store needs nats-server ${MIN_SERVER_VERSION.join('.')} or newer; this one is ${version}`,
   )
 }
 
 /** JetStream: "wrong last sequence". Only the first of these errors includes the current sequence. */
-const WRONG_SEQUENCE: readonly unknown[] = [10071, 10164]
+const WRONG_SEQUENCE_CODES: readonly unknown[] = [10071, 10164]
 /** JetStream: "system temporarily unavailable", for example if its servers have no quorum. */
-const UNAVAILABLE = 10008
+const UNAVAILABLE_CODE = 10008
 /** JetStream errors during a leader election, a restart or an overload. The request had no effect. */
-const TEMPORARY: readonly unknown[] = [
-  UNAVAILABLE,
+const TRANSIENT_CODES: readonly unknown[] = [
+  UNAVAILABLE_CODE,
   10004, // incomplete results
   10009, // cluster can not handle request: not the leader
   10023, // insufficient resources: too many requests in flight
@@ -91,11 +91,11 @@ const TEMPORARY: readonly unknown[] = [
   10167, // too many requests
 ]
 /** JetStream: "message size exceeds maximum allowed", because of the bucket's own limit. */
-const TOO_LARGE = 10054
+const TOO_LARGE_CODE = 10054
 
 /** Whether a conditional write failed because the key has a different revision. */
 export function isConflict(error: unknown): boolean {
-  return WRONG_SEQUENCE.includes((error as { code?: unknown }).code)
+  return WRONG_SEQUENCE_CODES.includes((error as { code?: unknown }).code)
 }
 
 /** Whether a request has timed out, so that it is unknown whether it took effect. */
@@ -105,17 +105,17 @@ export function isUnanswered(error: unknown): boolean {
 
 /** Whether the error is transient, so that the request can be retried. */
 export function isTemporary(error: unknown): boolean {
-  return TEMPORARY.includes((error as { code?: unknown }).code) || isUnavailable(error) || isUnanswered(error)
+  return TRANSIENT_CODES.includes((error as { code?: unknown }).code) || isUnavailable(error) || isUnanswered(error)
 }
 
 /** Whether the server's permissions forbid the request. */
 export function isForbidden(error: unknown): boolean {
-  return (unwrapped(error) as { name?: unknown }).name === 'PermissionViolationError'
+  return (unwrapError(error) as { name?: unknown }).name === 'PermissionViolationError'
 }
 
 /** Whether no server is handling the request: the bucket was deleted, or its servers have no quorum. */
 function isUnavailable(error: unknown): boolean {
-  return ['JetStreamNotEnabled', 'NoResponders'].includes(String((unwrapped(error) as { name?: unknown }).name))
+  return ['JetStreamNotEnabled', 'NoResponders'].includes(String((unwrapError(error) as { name?: unknown }).name))
 }
 
 /** Translates a nats.js error. Errors are compared by name, because several copies of nats.js may be installed. */
@@ -125,11 +125,11 @@ export function bucketError(error: unknown): TsunagiError {
     name = '',
     message = String(error),
     code,
-  } = (unwrapped(error) ?? {}) as { name?: string; message?: string; code?: unknown }
+  } = (unwrapError(error) ?? {}) as { name?: string; message?: string; code?: unknown }
   const init = { cause: error }
-  if (code === TOO_LARGE)
+  if (code === TOO_LARGE_CODE)
     return new TsunagiError('ERR_LIMIT', `the value is too large for the bucket: ${message}`, init)
-  if (code === UNAVAILABLE) return new StoreError('ERR_NO_QUORUM', `JetStream has no majority: ${message}`, init)
+  if (code === UNAVAILABLE_CODE) return new StoreError('ERR_NO_QUORUM', `JetStream has no majority: ${message}`, init)
   switch (name) {
     case 'TimeoutError':
       return new TsunagiError('ERR_TIMEOUT', 'the NATS server did not answer', init)
@@ -149,7 +149,7 @@ export function bucketError(error: unknown): TsunagiError {
 }
 
 /** Returns the underlying error, which nats.js wraps in a `RequestError` when a request fails. */
-function unwrapped(error: unknown): unknown {
+function unwrapError(error: unknown): unknown {
   const { name, cause } = (error ?? {}) as Partial<Error>
   return name === 'RequestError' && cause instanceof Error ? cause : error
 }

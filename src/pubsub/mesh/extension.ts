@@ -17,7 +17,7 @@ const COUNT = atom('count')
 const RETAINED = atom('retained')
 const ERROR = atom('error')
 /** Maximum size of the retained values in one reply. The requesting node then asks for the rest. */
-const ANSWER_BYTES = 1024 * 1024
+const MAX_REPLY_BYTES = 1024 * 1024
 
 /**
  * Adds subscriber counts and retained values, which the Phoenix.PubSub protocol lacks. Tsunagi nodes exchange them
@@ -46,7 +46,7 @@ export class TsunagiExtension {
     this.#scope = scope
     this.#release = release
     this.#process = host.serviceHost.serve(undefined, { binaries: 'auto', maps: 'auto' }, () => {})
-    this.#process.callHandler = (request) => this.#answer(request)
+    this.#process.callHandler = (request) => this.#handleCall(request)
     const joined = (group: Term, pids: readonly Pid[]): void => {
       if (group === name) for (const pid of pids) this.#add(pid)
     }
@@ -100,7 +100,7 @@ export class TsunagiExtension {
     this.#queue.delete(pid.nodeAtom)
   }
 
-  #answer(request: Term): Term {
+  #handleCall(request: Term): Term {
     if (isTuple(request) && request.length === 2) {
       const [what, about] = request
       if (what === COUNT && typeof about === 'string') return this.#context.localCount(about)
@@ -116,7 +116,7 @@ export class TsunagiExtension {
       const stamp = readStamp(tuple(entry[1], entry[2]))
       if (stamp !== undefined) known.set(entry[0], stamp)
     }
-    const { values, more } = this.#context.retained?.laterThan(known, ANSWER_BYTES) ?? { values: [], more: false }
+    const { values, more } = this.#context.retained?.laterThan(known, MAX_REPLY_BYTES) ?? { values: [], more: false }
     return tuple(
       more,
       values.map(({ topic, stamp, encoded }) =>
@@ -149,16 +149,16 @@ export class TsunagiExtension {
     const { retained, host } = this.#context
     if (retained === undefined) return
     // Request no more than this node can keep. Otherwise, syncing with a node that keeps more would never finish.
-    for (let left = retained.maxBytes; left > 0; left -= ANSWER_BYTES) {
+    for (let left = retained.maxBytes; left > 0; left -= MAX_REPLY_BYTES) {
       const pid = this.#byNode.get(node)
       if (pid === undefined) return
       const digest = Array.from(retained.all(), ({ topic, stamp }) => tuple(topic, stamp.time, stamp.node))
       const answer = await host.call(pid, tuple(RETAINED, digest), { terms: LOSSLESS, signal: this.#closing.signal })
       if (!isTuple(answer) || answer.length !== 2 || !isList(answer[1])) return
-      let news = 0
-      for (const value of answer[1]) if (this.#restore(value)) news++
+      let restoredCount = 0
+      for (const value of answer[1]) if (this.#restore(value)) restoredCount++
       // If all values were already known, the next reply would be the same.
-      if (answer[0] !== true || news === 0) return
+      if (answer[0] !== true || restoredCount === 0) return
     }
   }
 
@@ -185,14 +185,14 @@ const sharedScopes = new WeakMap<PubSubHost['serviceHost'], Map<string, SharedSc
  * @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`
  */
 export function shareScope(host: PubSubHost, name: string): { readonly scope: PgScope; release(): void } {
-  const ofNode = getOrAdd(sharedScopes, host.serviceHost, () => new Map())
-  let use = ofNode.get(name)
+  const scopes = getOrAdd(sharedScopes, host.serviceHost, () => new Map())
+  let use = scopes.get(name)
   if (use === undefined || use.scope.closed) {
     // If the application opened the scope, the application is responsible for closing it.
     const users = host.whereis(name) === undefined ? 0 : 1
     // Each pub/sub adds listeners, so there is no sensible limit.
     use = { scope: host.pg(name).setMaxListeners(0), users }
-    ofNode.set(name, use)
+    scopes.set(name, use)
   }
   const shared = use
   shared.users++

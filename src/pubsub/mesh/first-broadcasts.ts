@@ -9,7 +9,7 @@ import { messageOf } from '../retained.ts'
 const MAX_MESSAGES = 10_000
 const MAX_BYTES = 16 * 1024 * 1024
 
-interface Kept {
+interface BufferedMessage {
   readonly outgoing: Outgoing
   /** A copy, because the application may modify the message. */
   readonly encoded: EncodedTerm
@@ -22,20 +22,20 @@ interface Kept {
  * a message was sent receives that message as soon as it is discovered.
  */
 export class FirstBroadcasts {
-  readonly #kept: Kept[] = []
+  readonly #buffered: BufferedMessage[] = []
   #bytes = 0
   /** The nodes whose membership status is known. */
   readonly #known = new Set<Atom>()
 
   get isEmpty(): boolean {
-    return this.#kept.length === 0
+    return this.#buffered.length === 0
   }
 
   add(outgoing: Outgoing, to?: Atom): void {
-    if (this.#kept.length >= MAX_MESSAGES || this.#bytes >= MAX_BYTES) return
+    if (this.#buffered.length >= MAX_MESSAGES || this.#bytes >= MAX_BYTES) return
     const keys = outgoing.stringKeys ? 'strings' : 'atoms'
     const encoded = encodeTerm(outgoing.message, { keys, forTsunagi: true })
-    this.#kept.push({ outgoing, encoded, to })
+    this.#buffered.push({ outgoing, encoded, to })
     this.#bytes += encoded.bytes.length
   }
 
@@ -46,7 +46,7 @@ export class FirstBroadcasts {
 
   /** Returns the messages that a newly discovered member has missed. */
   missedBy(node: Atom): Outgoing[] {
-    const missed = this.#known.has(node) ? [] : this.#kept.filter(({ to }) => to === undefined || to === node)
+    const missed = this.#known.has(node) ? [] : this.#buffered.filter(({ to }) => to === undefined || to === node)
     this.#known.add(node)
     return missed.map((kept) => ({ ...kept.outgoing, message: messageOf(kept, LOSSLESS) }))
   }

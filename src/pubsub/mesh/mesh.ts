@@ -65,7 +65,7 @@ class MeshFactory implements EngineFactory {
 }
 
 /** How long a new pub/sub waits for connected nodes to report whether they are members. */
-const PATIENCE = 2000
+const DISCOVERY_TIMEOUT_MS = 2000
 
 /** The pg scope of Phoenix.PubSub. */
 const SCOPE = 'Elixir.Phoenix.PubSub'
@@ -82,7 +82,7 @@ export class MeshEngine implements Engine {
   /** Pending checks of {@link MeshEngine.ready}. */
   readonly #changed = new Callbacks<[]>()
   /** Undefined once discovery has finished. */
-  #first: FirstBroadcasts | undefined
+  #firstBroadcasts: FirstBroadcasts | undefined
   readonly #nodesKnown: Promise<void>
   #closed = false
 
@@ -128,7 +128,7 @@ export class MeshEngine implements Engine {
       },
     )
     const first = new FirstBroadcasts()
-    this.#first = first
+    this.#firstBroadcasts = first
     const stop = scope.whenKnown((node) => first.known(node))
     this.#peers.start()
     this.#nodesKnown = this.#awaitNodes().finally(stop)
@@ -138,29 +138,29 @@ export class MeshEngine implements Engine {
     if (nodes === 0) return await this.#scope.ready(limits)
     const { clock, name } = this.#context
     const enough = (): boolean => this.#peers.list.length >= nodes || this.#closed
-    const late = `fewer than ${nodes} other nodes joined the pub/sub ${name}`
-    await withTimeout({ clock, ...limits }, late, (signal) =>
+    const timeoutMessage = `fewer than ${nodes} other nodes joined the pub/sub ${name}`
+    await withTimeout({ clock, ...limits }, timeoutMessage, (signal) =>
       until(enough, (changed) => this.#changed.add(changed), signal),
     )
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', `the pub/sub ${name} is closed`)
   }
 
   broadcast(outgoing: Outgoing): boolean {
-    const room = this.#sender.send(this.#peers.list, outgoing)
-    this.#first?.add(outgoing)
-    return room
+    const belowHighWater = this.#sender.send(this.#peers.list, outgoing)
+    this.#firstBroadcasts?.add(outgoing)
+    return belowHighWater
   }
 
   direct(node: string, outgoing: Outgoing): boolean {
     const to = atom(node)
     const peer = this.#peers.get(to)
-    const room = this.#sender.send(peer === undefined ? [] : [peer], outgoing)
-    this.#first?.add(outgoing, to)
-    return room
+    const belowHighWater = this.#sender.send(peer === undefined ? [] : [peer], outgoing)
+    this.#firstBroadcasts?.add(outgoing, to)
+    return belowHighWater
   }
 
   async flush(): Promise<void> {
-    if (this.#first?.isEmpty === false) await this.#nodesKnown
+    if (this.#firstBroadcasts?.isEmpty === false) await this.#nodesKnown
   }
 
   async drained(options: WaitOptions): Promise<void> {
@@ -202,13 +202,13 @@ export class MeshEngine implements Engine {
   async #awaitNodes(): Promise<void> {
     const { surroundings } = this.#context.host.serviceHost
     // Discovery rejects if this node closes or another node does not respond.
-    await surroundings.explore(() => this.#scope.ready({ timeout: PATIENCE })).catch(() => {})
-    this.#first = undefined
+    await surroundings.explore(() => this.#scope.ready({ timeout: DISCOVERY_TIMEOUT_MS })).catch(() => {})
+    this.#firstBroadcasts = undefined
   }
 
   /** Sends a node the messages it missed. Sending is deferred briefly, until the node's other groups are known. */
   #catchUp(peer: PubSubPeer): void {
-    const missed = this.#first?.missedBy(peer.node) ?? []
+    const missed = this.#firstBroadcasts?.missedBy(peer.node) ?? []
     if (missed.length > 0) this.#sender.sendLater(peer, missed)
   }
 
@@ -219,16 +219,16 @@ export class MeshEngine implements Engine {
     bytes: number,
     as: ((terms: DecodeOptions) => Term) | undefined,
   ): void {
-    const whole = as ?? (() => message)
-    const read = readForward(message, whole)
+    const decodeEnvelope = as ?? (() => message)
+    const read = readForward(message, decodeEnvelope)
     const node = peer?.name ?? this.#context.host.name
     if (read === undefined) {
       this.#context.dropped('undecodable', 1, { node })
       return
     }
     const { topic, message: sent, dispatcher, retained } = read
-    const again = (terms: DecodeOptions): Term => payloadOf(whole(terms))
-    this.#context.deliver({ topic, message: sent, node, dispatcher, retained, bytes, as: again })
+    const decodePayload = (terms: DecodeOptions): Term => payloadOf(decodeEnvelope(terms))
+    this.#context.deliver({ topic, message: sent, node, dispatcher, retained, bytes, as: decodePayload })
   }
 }
 

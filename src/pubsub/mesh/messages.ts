@@ -8,7 +8,7 @@ import type { RetainedStamp } from '../retained.ts'
 const FORWARD = atom('forward_to_local')
 
 /** The length limit of a node name, which is an atom. */
-const MAX_NODE = 255
+const MAX_NODE_NAME_LENGTH = 255
 
 /** A broadcast received over a link. */
 export interface Forward {
@@ -27,7 +27,7 @@ export function forward(topic: string, message: Term, dispatcher: Atom, retained
 /** Returns undefined if the message is malformed or its topic is not a string. `as` decodes the message again. */
 export function readForward(message: Term, as: (terms: DecodeOptions) => Term): Forward | undefined {
   if (!isTuple(message) || message[0] !== FORWARD || (message.length !== 4 && message.length !== 5)) return undefined
-  const topic = topicOf(message[1], as)
+  const topic = readTopic(message[1], as)
   const dispatcher = message[3]
   if (topic === undefined || !isAtom(dispatcher)) return undefined
   if (message.length === 4) return { topic, message: message[2], dispatcher, retained: undefined }
@@ -41,7 +41,7 @@ export function payloadOf(message: Term): Term {
 }
 
 /** Reads a topic, which must be a valid UTF-8 binary regardless of the decode options. */
-function topicOf(topic: Term, as: (terms: DecodeOptions) => Term): string | undefined {
+function readTopic(topic: Term, as: (terms: DecodeOptions) => Term): string | undefined {
   if (typeof topic === 'string' && !topic.includes('\uFFFD')) return topic
   if (typeof topic !== 'string' && !(topic instanceof Uint8Array)) return undefined
   const strict = (as({ binaries: 'auto' }) as Tuple)[1]
@@ -54,7 +54,7 @@ export function readStamp(stamp: Term): RetainedStamp | undefined {
   const time = stamp[0]
   const node = stamp[1] instanceof Uint8Array ? Buffer.from(stamp[1]).toString() : stamp[1]
   if (typeof time !== 'number' || !Number.isSafeInteger(time)) return undefined
-  return typeof node === 'string' && node.length <= MAX_NODE ? { time, node } : undefined
+  return typeof node === 'string' && node.length <= MAX_NODE_NAME_LENGTH ? { time, node } : undefined
 }
 
 /** The largest pool whose groups are joined. Larger pools are unlikely, and each group needs a process. */

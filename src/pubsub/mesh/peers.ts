@@ -165,11 +165,11 @@ export class PubSubPeer {
 }
 
 /** Delay before rechecking a node that lacked a dispatcher, since it may have loaded the module by then. */
-const RETRY_AFTER = 10_000
+const RECHECK_DELAY_MS = 10_000
 /** The maximum number of remembered dispatchers per node. */
-const MAX_KNOWN = 64
+const MAX_CACHED_DISPATCHERS = 64
 
-type Knowledge = 'has' | 'asking' | { readonly lacksUntil: number }
+type DispatcherStatus = 'has' | 'asking' | { readonly lacksUntil: number }
 
 /**
  * Tracks which dispatchers a BEAM node has. A missing dispatcher would crash the node's dispatching process, and
@@ -181,7 +181,7 @@ export class PeerDispatchers {
   readonly #node: Atom
   readonly #host: PubSubHost
   readonly #clock: Clock
-  readonly #known = new Map<Atom, Knowledge>()
+  readonly #known = new Map<Atom, DispatcherStatus>()
 
   constructor(node: Atom, host: PubSubHost, clock: Clock) {
     this.#node = node
@@ -195,10 +195,11 @@ export class PeerDispatchers {
     if (known === 'has') return true
     if (known === 'asking') return undefined
     if (known !== undefined && this.#clock.now() < known.lacksUntil) return false
-    setLatest(this.#known, dispatcher, 'asking', MAX_KNOWN)
+    setLatest(this.#known, dispatcher, 'asking', MAX_CACHED_DISPATCHERS)
     void this.#ask(dispatcher).then((has) => {
-      const lacks = { lacksUntil: this.#clock.now() + RETRY_AFTER }
-      if (this.#known.get(dispatcher) === 'asking') setLatest(this.#known, dispatcher, has ? 'has' : lacks, MAX_KNOWN)
+      const lacks = { lacksUntil: this.#clock.now() + RECHECK_DELAY_MS }
+      if (this.#known.get(dispatcher) === 'asking')
+        setLatest(this.#known, dispatcher, has ? 'has' : lacks, MAX_CACHED_DISPATCHERS)
       answered()
     })
     return undefined
@@ -220,7 +221,7 @@ export class PeerDispatchers {
 }
 
 /** Limits on the messages held until a node reports whether it has a dispatcher. */
-const MAX_HELD = 10_000
+const MAX_HELD_MESSAGES = 10_000
 const MAX_HELD_BYTES = 16 * 1024 * 1024
 
 /**
@@ -248,7 +249,7 @@ export class Sender {
     const [first] = peers
     if (first !== undefined && peers.length === 1 && this.#isPlain(first, outgoing))
       return this.#direct(first, outgoing)
-    const forms = new Forms(
+    const forms = new EncodedForms(
       outgoing,
       peers.every(({ node }) => serviceHost.linkTo(node)?.nativeRecords !== false),
     )
@@ -258,13 +259,13 @@ export class Sender {
       forms.for(serviceHost.isOurs(node))
       serviceHost.linkTo(node)?.send.checkSize(forms.bytes)
     }
-    let room = true
+    let belowHighWater = true
     for (const peer of peers) {
       const form = forms.for(serviceHost.isOurs(peer.node))
-      room = this.#toPeer(peer, outgoing, form, forms.bytes) && room
+      belowHighWater = this.#toPeer(peer, outgoing, form, forms.bytes) && belowHighWater
     }
     this.#reportLosses()
-    return room
+    return belowHighWater
   }
 
   /** Sends messages to a node in a microtask. Messages broadcast before then are queued behind them. */
@@ -302,14 +303,14 @@ export class Sender {
   #direct(peer: PubSubPeer, outgoing: Outgoing): boolean {
     const { topic, message, stringKeys } = outgoing
     try {
-      const room = this.#write(peer, outgoing, forward(topic, message, PHOENIX_PUBSUB, undefined))
+      const belowHighWater = this.#write(peer, outgoing, forward(topic, message, PHOENIX_PUBSUB, undefined))
       this.#reportLosses()
-      return room
+      return belowHighWater
     } catch (error) {
       // The path in this error starts at the whole tuple. Encode the message alone to get the right path.
       if (hasCode(error, 'ERR_ENCODE')) {
-        const ours = this.#context.host.serviceHost.isOurs(peer.node)
-        encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: ours })
+        const isTsunagi = this.#context.host.serviceHost.isOurs(peer.node)
+        encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: isTsunagi })
       }
       throw error
     }
@@ -352,7 +353,7 @@ export class Sender {
   #hold(peer: PubSubPeer, outgoing: Outgoing, form: Tuple, bytes: number): boolean {
     peer.held ??= { messages: [], bytes: 0 }
     const { held } = peer
-    if (held.messages.length >= MAX_HELD || held.bytes + bytes > MAX_HELD_BYTES) {
+    if (held.messages.length >= MAX_HELD_MESSAGES || held.bytes + bytes > MAX_HELD_BYTES) {
       this.#lost(peer, 'link-full', outgoing)
       return false
     }
@@ -376,11 +377,11 @@ export class Sender {
 }
 
 /** One message in its Tsunagi and BEAM forms, each encoded on first use. */
-class Forms {
+class EncodedForms {
   readonly #outgoing: Outgoing
   readonly #nativeRecords: boolean
   #beam: Tuple | undefined
-  #ours: Tuple | undefined
+  #tsunagi: Tuple | undefined
   /** The size of the encoded message. */
   bytes = 0
 
@@ -391,23 +392,23 @@ class Forms {
   }
 
   /**
-   * @param ours true for Tsunagi nodes, which distinguish bytes from text and retain values; false for BEAM nodes
+   * @param isTsunagi true for Tsunagi nodes, which distinguish bytes from text and retain values; false for BEAM nodes
    * @throws EncodeError with the path to the value
    */
-  for(ours: boolean): Tuple {
-    if (ours) {
-      this.#ours ??= this.#make(true)
-      return this.#ours
+  for(isTsunagi: boolean): Tuple {
+    if (isTsunagi) {
+      this.#tsunagi ??= this.#make(true)
+      return this.#tsunagi
     }
     this.#beam ??= this.#make(false)
     return this.#beam
   }
 
-  #make(ours: boolean): Tuple {
+  #make(isTsunagi: boolean): Tuple {
     const { topic, message, dispatcher = PHOENIX_PUBSUB, stringKeys, retained } = this.#outgoing
     const keys = stringKeys ? 'strings' : 'atoms'
-    const encoded = encodeTerm(message, { keys, forTsunagi: ours, nativeRecords: this.#nativeRecords })
+    const encoded = encodeTerm(message, { keys, forTsunagi: isTsunagi, nativeRecords: this.#nativeRecords })
     this.bytes = encoded.bytes.length
-    return forward(topic, encoded as unknown as Term, dispatcher, ours ? retained : undefined)
+    return forward(topic, encoded as unknown as Term, dispatcher, isTsunagi ? retained : undefined)
   }
 }

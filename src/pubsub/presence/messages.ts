@@ -43,8 +43,8 @@ export type TrackerMessage = FromReplica &
   )
 
 export function heartbeat(replica: ReplicaKey, delta: Delta | undefined, context: Context, shape: MapSetShape): Term {
-  const news = delta === undefined ? EMPTY : deltaTerm(replica, delta, shape)
-  return tuple(PUB, HEARTBEAT, replicaTerm(replica), news, clockTerm(replica, context))
+  const changes = delta === undefined ? EMPTY : deltaTerm(replica, delta, shape)
+  return tuple(PUB, HEARTBEAT, replicaTerm(replica), changes, clockTerm(replica, context))
 }
 
 export function transferRequest(ref: Reference, replica: ReplicaKey, context: Context): Term {
@@ -74,9 +74,9 @@ export function gracefulPermdown(replica: ReplicaKey): Term {
  *
  * Source: `Phoenix.Tracker.Shard`, identical in phoenix_pubsub 2.0 to 2.2.
  */
-export function readMessage(message: Term, most: number): TrackerMessage | undefined {
+export function readMessage(message: Term, maxItems: number): TrackerMessage | undefined {
   if (!isTuple(message) || message[0] !== PUB) return undefined
-  const reader = new StateReader(most)
+  const reader = new StateReader(maxItems)
   const replica = readReplica(message[message[1] === TRANSFER_REQ || message[1] === TRANSFER_ACK ? 3 : 2])
   if (replica === undefined) return undefined
   switch (message[1]) {
@@ -197,11 +197,11 @@ const RANGE = atom('range')
 export class StateReader {
   /** The `MapSet` layout of the sets that were read. */
   shape: MapSetShape | undefined
-  #left: number
+  #remainingItems: number
 
   /** @param maxItems maximum number of entries, tags and clocks */
-  constructor(most: number) {
-    this.#left = most
+  constructor(maxItems: number) {
+    this.#remainingItems = maxItems
   }
 
   /** `%Phoenix.Tracker.State{mode: :delta}` */
@@ -250,7 +250,7 @@ export class StateReader {
       this.shape = read.shape
       const cloud = new Set<number>()
       for (const element of read.elements) {
-        const tag = --this.#left < 0 ? undefined : readTag(element)
+        const tag = --this.#remainingItems < 0 ? undefined : readTag(element)
         if (tag === undefined || tag.replica !== replica) return undefined
         cloud.add(tag.clock)
       }
@@ -277,8 +277,8 @@ export class StateReader {
 
   #isMap(term: Term): term is ReadonlyMap<Term, Term> {
     if (!(term instanceof Map)) return false
-    this.#left -= term.size
-    return this.#left >= 0
+    this.#remainingItems -= term.size
+    return this.#remainingItems >= 0
   }
 }
 

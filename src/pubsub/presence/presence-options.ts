@@ -57,7 +57,7 @@ export interface PresenceOptions extends DecodeOptions {
   readonly broadcastDiffs?: boolean
 }
 
-const most = Number.MAX_SAFE_INTEGER
+const MAX_COUNT = Number.MAX_SAFE_INTEGER
 const period = integer(1, 2 ** 31 - 1, 'milliseconds')
 
 const RULES = {
@@ -70,7 +70,7 @@ const RULES = {
   clockSamplePeriods: [integer(1, 2 ** 20), 2],
   maxDeltaSizes: [checkSizes, [100, 1000, 10_000]],
   permdownOnShutdown: [boolean, false],
-  maxEntries: [integer(1, most), 1_000_000],
+  maxEntries: [integer(1, MAX_COUNT), 1_000_000],
   anyTerms: [boolean, false],
   broadcastDiffs: [boolean, true],
 } as const
@@ -108,7 +108,7 @@ function checkSizes(sizes: unknown): readonly number[] {
   if (!Array.isArray(sizes) || sizes.length === 0 || sizes.length > 16) {
     throw new OptionError('maxDeltaSizes', sizes, 'one to 16 sizes')
   }
-  return sizes.map((size, i) => integer(1, most)(size, `maxDeltaSizes[${i}]`))
+  return sizes.map((size, i) => integer(1, MAX_COUNT)(size, `maxDeltaSizes[${i}]`))
 }
 
 /** Options for `presence.track`. */

@@ -159,10 +159,10 @@ export class PresenceReports {
   }
 
   /** Returns true the first time it is called with a given key. */
-  #isFirst(what: string): boolean {
-    if (this.#warned.has(what)) return false
+  #isFirst(key: string): boolean {
+    if (this.#warned.has(key)) return false
     if (this.#warned.size >= MAX_WARNINGS) this.#warned.clear()
-    this.#warned.add(what)
+    this.#warned.add(key)
     return true
   }
 

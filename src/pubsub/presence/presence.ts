@@ -115,9 +115,9 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     const nodes = new Map<string, PresenceNode>()
     for (const { tracker } of this.#shards) {
       for (const { name, down } of tracker.replicas) {
-        const there = nodes.get(name)
+        const existing = nodes.get(name)
         const synced = this.#shards.every((shard) => shard.tracker.isSynced(name))
-        nodes.set(name, { name, up: !down || there?.up === true, synced })
+        nodes.set(name, { name, up: !down || existing?.up === true, synced })
       }
     }
     return [...nodes.values()]
@@ -157,11 +157,11 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     this.#assertOpen()
     knownOnly(options, ['pid'])
     checkTopic(topic)
-    const given = options.pid === undefined ? undefined : pidOf(options.pid)
+    const given = options.pid === undefined ? undefined : toPid(options.pid)
     const ownKey = this.#terms.key(key)
     const keyId = termKey(ownKey)
-    const { tracker } = this.#shardOf(topic)
-    if (given !== undefined && this.#handleOf(given, topic, keyId) !== undefined) {
+    const { tracker } = this.#shardFor(topic)
+    if (given !== undefined && this.#findHandle(given, topic, keyId) !== undefined) {
       throw new OptionError('key', key, 'one that this process does not already have on this topic')
     }
     if (tracker.state.size >= this.#options.maxEntries) {
@@ -181,7 +181,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
 
   /** Removes all entries of a process. Returns the number of entries removed. */
   untrack(owner: Pid | HasPid): number {
-    const handles = [...this.#owners.of(pidOf(owner))]
+    const handles = [...this.#owners.of(toPid(owner))]
     this.#untrack(handles)
     return handles.length
   }
@@ -190,9 +190,9 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   list(topic: string): Map<Term, Meta[]> {
     checkTopic(topic)
     const keys = new Map<unknown, { readonly key: Term; readonly metas: Meta[] }>()
-    for (const entry of this.#shardOf(topic).tracker.state.ofTopic(topic)) {
-      const there = getOrAdd(keys, entry.keyId, () => ({ key: this.#views.of(entry.key), metas: [] }))
-      there.metas.push(this.#views.meta(entry))
+    for (const entry of this.#shardFor(topic).tracker.state.ofTopic(topic)) {
+      const existing = getOrAdd(keys, entry.keyId, () => ({ key: this.#views.of(entry.key), metas: [] }))
+      existing.metas.push(this.#views.meta(entry))
     }
     return new Map(Array.from(keys.values(), ({ key, metas }) => [key, metas]))
   }
@@ -200,20 +200,20 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   /** Returns the metadata of a key on a topic: one item for each process that has the key. */
   get(topic: string, key: Term): Meta[] {
     checkTopic(topic)
-    const entries = this.#shardOf(topic).tracker.state.ofKey(topic, termKey(key))
+    const entries = this.#shardFor(topic).tracker.state.ofKey(topic, termKey(key))
     return Array.from(entries, (entry) => this.#views.meta(entry))
   }
 
   /** Returns the entries of a topic, with their processes and nodes. */
   present(topic: string): Present[] {
     checkTopic(topic)
-    return Array.from(this.#shardOf(topic).tracker.state.ofTopic(topic), (entry) => this.#views.present(entry))
+    return Array.from(this.#shardFor(topic).tracker.state.ofTopic(topic), (entry) => this.#views.present(entry))
   }
 
   /** Returns the topics that have entries. */
   topics(): string[] {
     return this.#shards.flatMap(({ tracker: { state }, number }) =>
-      [...state.topics()].filter((topic) => this.#shardOf(topic).number === number && !isEmpty(state.ofTopic(topic))),
+      [...state.topics()].filter((topic) => this.#shardFor(topic).number === number && !isEmpty(state.ofTopic(topic))),
     )
   }
 
@@ -261,7 +261,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     if (handle.entry !== entry) return handle.entry !== undefined && this.#update(handle, meta)
     const term = this.#terms.meta(meta, handle.ref)
     this.#reports.change(() => {
-      handle.entry = this.#shardOf(handle.topic).tracker.update(entry, term)
+      handle.entry = this.#shardFor(handle.topic).tracker.update(entry, term)
     })
     return true
   }
@@ -274,18 +274,18 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
         if (entry === undefined) continue
         handle.entry = undefined
         this.#owners.delete(handle)
-        this.#shardOf(topic).tracker.untrack([entry])
+        this.#shardFor(topic).tracker.untrack([entry])
       }
     })
   }
 
-  #handleOf(pid: Pid, topic: string, keyId: unknown): PresenceHandle | undefined {
+  #findHandle(pid: Pid, topic: string, keyId: unknown): PresenceHandle | undefined {
     for (const handle of this.#owners.of(pid))
       if (handle.topic === topic && handle.entry?.keyId === keyId) return handle
     return undefined
   }
 
-  #shardOf(topic: string): Shard {
+  #shardFor(topic: string): Shard {
     return this.#shards[shardNumber(topic, this.#options.poolSize)] as Shard
   }
 
@@ -294,7 +294,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   }
 }
 
-function pidOf(given: Pid | HasPid): Pid {
+function toPid(given: Pid | HasPid): Pid {
   const pid = given instanceof Pid ? given : given?.pid
   if (pid instanceof Pid) return pid
   throw new OptionError('pid', given, 'a process')
@@ -323,10 +323,10 @@ export class Presences {
     plainObject(options, 'options', 'an object of presence options with a name')
     if (pubsub.closed) throw new TsunagiError('ERR_CLOSED', `the pub/sub ${pubsub.name} is closed`)
     const resolved = resolvePresenceOptions(options, resolveTermOptions(options, terms))
-    const there = this.#open.get(resolved.name)
-    if (there === undefined) return this.#add(resolved)
-    const other = there.differingOption(resolved)
-    if (other === undefined) return there
+    const existing = this.#open.get(resolved.name)
+    if (existing === undefined) return this.#add(resolved)
+    const other = existing.differingOption(resolved)
+    if (other === undefined) return existing
     const value = options[other as keyof PresenceOptions]
     throw new OptionError(other, value, `the same options as before for the presence ${resolved.name}`)
   }

@@ -140,15 +140,15 @@ function checkJson(term: Term, path: string): void {
   if (term instanceof Map) {
     for (const [key, value] of term as ReadonlyMap<Term, Term>) {
       if (typeof key !== 'string' && typeof key !== 'number' && !isAtom(key))
-        refuse('which only allows text as keys', path)
+        throwNotJson('which only allows text as keys', path)
       checkJson(value, `${path}.${isAtom(key) ? key.name : String(key)}`)
     }
   } else if (Array.isArray(term) && !(term instanceof Tuple)) {
     for (const [i, item] of (term as readonly Term[]).entries()) checkJson(item, `${path}[${i}]`)
-  } else refuse('which has no such value', path)
+  } else throwNotJson('which has no such value', path)
 }
 
-function refuse(why: string, path: string): never {
+function throwNotJson(why: string, path: string): never {
   throw new EncodeError(`Phoenix.Presence shows metas as JSON, ${why} (or anyTerms)`, path)
 }
 

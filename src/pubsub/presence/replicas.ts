@@ -110,11 +110,11 @@ export class Replicas {
  */
 export type ReplicaKey = string
 
-let made = 0
+let versionCounter = 0
 
 /** A version that no earlier tracker of this node had: microseconds since 1970, plus a counter. */
 export function freshVersion(): number {
-  return Math.floor((timeOrigin + monotonicNow()) * 1000) + made++
+  return Math.floor((timeOrigin + monotonicNow()) * 1000) + versionCounter++
 }
 
 export function replicaKey(name: string, version: number | bigint): ReplicaKey {

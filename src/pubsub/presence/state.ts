@@ -20,7 +20,7 @@ import {
 import type { ReplicaKey } from './replicas.ts'
 
 /** The local replica's changes since the last heartbeat. */
-class OwnChanges {
+class LocalChanges {
   readonly clouds: MutableClouds = new Map()
   readonly values: MutableValues = new Map()
   readonly start: Context
@@ -52,12 +52,12 @@ export class PresenceState {
   readonly #values: MutableValues = new Map()
   readonly #topics = new TopicIndex()
   readonly #down = new Set<ReplicaKey>()
-  #pending: OwnChanges
+  #pending: LocalChanges
 
   constructor(replica: ReplicaKey) {
     this.replica = replica
     this.#context = new Map([[replica, 0]])
-    this.#pending = new OwnChanges(new Map(this.#context))
+    this.#pending = new LocalChanges(new Map(this.#context))
   }
 
   /** The number of entries, including those of replicas that are down. */
@@ -127,7 +127,7 @@ export class PresenceState {
   /** Returns the local replica's changes since the last call. */
   takeDelta(): Delta {
     const taken = this.peekDelta()
-    this.#pending = new OwnChanges(taken.end)
+    this.#pending = new LocalChanges(taken.end)
     return taken
   }
 
@@ -172,7 +172,7 @@ export class PresenceState {
       if (this.#isForeign(replica)) this.#context.set(replica, Math.max(clock, this.#context.get(replica) ?? 0))
     }
     this.#compact()
-    return this.#seen({ joins, leaves })
+    return this.#visibleOnly({ joins, leaves })
   }
 
   /** Shows the entries of a replica that has appeared or returned. */
@@ -277,7 +277,7 @@ export class PresenceState {
     }
   }
 
-  #seen({ joins, leaves }: Diff): Diff {
+  #visibleOnly({ joins, leaves }: Diff): Diff {
     if (this.#down.size === 0) return { joins, leaves }
     return {
       joins: joins.filter((entry) => this.#isVisible(entry)),

@@ -56,7 +56,7 @@ export interface TrackerSetup {
 }
 
 /** Maximum transfer requests per node and broadcast period. A tracker normally sends one every two periods. */
-const TRANSFERS_PER_PERIOD = 16
+const MAX_TRANSFERS_PER_PERIOD = 16
 
 /**
  * One shard of a presence. It keeps the entries of this node and a copy of those of all other nodes.
@@ -142,9 +142,9 @@ export class Tracker {
   /** Handles a message from another node, decoded with `maps: 'map'` and `floats: 'exact'`. Never throws. */
   receive(message: Term, node: string | undefined): void {
     const read = readMessage(message, this.#setup.options.maxEntries * 4)
-    if (read === undefined || replicaName(read.replica) !== node) return this.#refuse('malformed', node)
+    if (read === undefined || replicaName(read.replica) !== node) return this.#reject('malformed', node)
     if (read.shape !== undefined) this.#shapes.set(node, read.shape)
-    this.#take(read, node)
+    this.#handle(read, node)
   }
 
   /** Stops sending. With `permdown`, tells the other nodes to remove the entries of this node immediately. */
@@ -155,7 +155,7 @@ export class Tracker {
     if (permdown) this.#setup.transport.broadcast(gracefulPermdown(this.#setup.replica))
   }
 
-  #take(message: TrackerMessage, node: string): void {
+  #handle(message: TrackerMessage, node: string): void {
     const { replica } = message
     switch (message.kind) {
       case 'heartbeat': {
@@ -164,11 +164,11 @@ export class Tracker {
         this.#reportedClocks.set(node, message.context.get(replica) ?? 0)
         if (message.delta !== undefined) this.#mergeDelta(message.delta, node)
         this.#checkSynced(replica, node)
-        if (isNew && !this.#synced.has(node)) this.#requestAllOf(replica)
+        if (isNew && !this.#synced.has(node)) this.#requestFullState(replica)
         return
       }
       case 'transfer-request':
-        return this.#answer(message, node)
+        return this.#sendTransfer(message, node)
       case 'transfer':
         this.#discovered(replica, node)
         this.#mergeDelta(message.delta, node)
@@ -184,14 +184,14 @@ export class Tracker {
         )
         return this.#checkSynced(replica, node)
       case 'permdown':
-        return this.#steps(this.#replicas.leave(replica))
+        return this.#applySteps(this.#replicas.leave(replica))
     }
   }
 
   /** Records that a replica has sent something. Returns true if it is new. */
   #receivedFrom(replica: ReplicaKey): boolean {
     const isNew = !this.#state.context.has(replica)
-    this.#steps(this.#replicas.received(replica, this.#setup.clock.now()))
+    this.#applySteps(this.#replicas.received(replica, this.#setup.clock.now()))
     return isNew
   }
 
@@ -200,7 +200,7 @@ export class Tracker {
    * node's replica, so the reply lacks the node's own entries, which are requested here.
    */
   #discovered(replica: ReplicaKey, node: string): void {
-    if (this.#replicas.get(node) === undefined && this.#receivedFrom(replica)) this.#requestAllOf(replica)
+    if (this.#replicas.get(node) === undefined && this.#receivedFrom(replica)) this.#requestFullState(replica)
   }
 
   /** Merges a delta and keeps it for nodes that missed it, omitting changes by unknown replicas and by this node. */
@@ -219,22 +219,22 @@ export class Tracker {
     this.#setup.events.replica('synced', node)
   }
 
-  #merge(news: Mergeable, node: string): boolean {
+  #merge(remote: Mergeable, node: string): boolean {
     const { maxEntries } = this.#setup.options
-    if (this.#state.size + this.#state.countNew(news) > maxEntries || this.#state.looseTags > maxEntries) {
-      this.#refuse('limit', node)
+    if (this.#state.size + this.#state.countNew(remote) > maxEntries || this.#state.looseTags > maxEntries) {
+      this.#reject('limit', node)
       return false
     }
-    this.#changed(this.#state.merge(news))
+    this.#changed(this.#state.merge(remote))
     return true
   }
 
-  #answer({ ref, context }: TrackerMessage & { readonly kind: 'transfer-request' }, node: string): void {
+  #sendTransfer({ ref, context }: TrackerMessage & { readonly kind: 'transfer-request' }, node: string): void {
     const requests = (this.#requests.get(node) ?? 0) + 1
     this.#requests.set(node, requests)
-    if (requests > TRANSFERS_PER_PERIOD) return this.#refuse('flood', node)
+    if (requests > MAX_TRANSFERS_PER_PERIOD) return this.#reject('flood', node)
     const { transport, replica: own } = this.#setup
-    const shape = this.#shapes.get(node) ?? this.#shapeForAll()
+    const shape = this.#shapes.get(node) ?? this.#broadcastShape()
     const delta = this.#deltas.find(context)
     transport.send(
       node,
@@ -254,7 +254,7 @@ export class Tracker {
    * Requests all of a replica's own entries. The clock in the request is ahead of every delta, so the replica replies
    * with its full state. A delta would lack the changes that it has not broadcast yet.
    */
-  #requestAllOf(replica: ReplicaKey): void {
+  #requestFullState(replica: ReplicaKey): void {
     this.#requestTransfer(replicaName(replica), new Map([[replica, Number.MAX_SAFE_INTEGER]]))
   }
 
@@ -264,14 +264,14 @@ export class Tracker {
     this.#requests.clear()
     this.#broadcastChanges()
     this.#requestMissed()
-    this.#steps(this.#replicas.expire(clock.now()))
+    this.#applySteps(this.#replicas.expire(clock.now()))
   }
 
   #broadcastChanges(): void {
     const { transport, replica, options } = this.#setup
     if (this.#state.hasDelta) {
       const delta = this.#state.takeDelta()
-      transport.broadcast(heartbeat(replica, delta, this.#state.clocks, this.#shapeForAll()))
+      transport.broadcast(heartbeat(replica, delta, this.#state.clocks, this.#broadcastShape()))
       this.#deltas.push(this.#state.peekDelta(), delta)
       this.#silentPeriods = 0
     } else if (this.#silentPeriods >= options.maxSilentPeriods) {
@@ -296,7 +296,7 @@ export class Tracker {
     }
   }
 
-  #steps(steps: readonly ReplicaStep[]): void {
+  #applySteps(steps: readonly ReplicaStep[]): void {
     for (const { step, replica } of steps) {
       const name = replicaName(replica)
       if (step === 'up') this.#changed(this.#state.replicaUp(replica))
@@ -317,7 +317,7 @@ export class Tracker {
    * The `MapSet` layout for broadcasts. Every Elixir version reads both layouts, but older versions write `versioned`,
    * so that layout is used as soon as such a node joins.
    */
-  #shapeForAll(): MapSetShape {
+  #broadcastShape(): MapSetShape {
     for (const shape of this.#shapes.values()) if (shape === 'versioned') return 'versioned'
     return 'plain'
   }
@@ -326,7 +326,7 @@ export class Tracker {
     if (diff.joins.length > 0 || diff.leaves.length > 0) this.#setup.events.changed(diff)
   }
 
-  #refuse(cause: RefusalCause, node: string | undefined): void {
+  #reject(cause: RefusalCause, node: string | undefined): void {
     this.#setup.events.refused(cause, node ?? '')
   }
 }
