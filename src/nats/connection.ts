@@ -70,7 +70,7 @@ export function resolveNatsOptions<const R extends Rules>(options: NatsConnectio
   plainObject(options, 'options', expected)
   for (const name of ENGINE_CONTROLLED_OPTIONS) {
     if (name in options)
-      throw new OptionError(name, undefined, '', `${name}: cannot be set, because the engine reconnects by itself`)
+      throw new OptionError(name, undefined, '', `${name}: cannot be set, because the engine reconnects automatically`)
   }
   const own = resolveOptions(withoutNulls(options), expected, rules, '', ['connection', ...CONNECTION_OPTIONS])
   const { connection, ...others } = options
@@ -84,10 +84,10 @@ function checkOptions(options: NodeConnectionOptions): NodeConnectionOptions {
   const { servers, port } = options
   const all: unknown[] = servers === undefined ? [] : [servers].flat()
   if (all.some((server) => typeof server !== 'string' || server === '')) {
-    throw new OptionError('servers', undefined, '', 'servers: expected "host:port", or an array of such')
+    throw new OptionError('servers', undefined, '', 'servers: expected a "host:port" string or an array of them')
   }
   if (servers !== undefined && port !== undefined) {
-    throw new OptionError('port', port, '', 'port: not allowed with servers, which contain their ports')
+    throw new OptionError('port', port, '', 'port: not allowed with servers; put the port in each server address')
   }
   return options
 }
@@ -229,7 +229,7 @@ export class NatsSession {
   async #connect(): Promise<NatsConnection> {
     if ('connection' in this.#source) return this.#source.connection
     try {
-      const { connect } = await loadOptional(PACKAGE, 'the engine nats', () => import('@nats-io/transport-node'))
+      const { connect } = await loadOptional(PACKAGE, 'the nats engine', () => import('@nats-io/transport-node'))
       const connection = await connect({
         timeout: CONNECT_TIMEOUT_MS,
         pingInterval: PING_INTERVAL_MS,
@@ -274,7 +274,7 @@ export class NatsSession {
         const lost = `the connection to the NATS server at ${status.server} was lost`
         this.#down(lastError ?? new NatsError('lost', status.server, lost))
       } else if (status.type === 'staleConnection') {
-        const silent = `the NATS server at ${this.servers} no longer answers`
+        const silent = `the NATS server at ${this.servers} stopped responding`
         lastError = new NatsError('timeout', this.servers, silent)
       } else if (status.type === 'error') {
         const error = natsError(this.servers, status.error)
@@ -347,12 +347,12 @@ export function natsError(server: string, cause: unknown): NatsError {
     case 'PermissionViolationError':
       return failed('unauthorized', `the NATS server at ${server} denied permission: ${message}`)
     case 'TimeoutError':
-      return failed('timeout', `the NATS server at ${server} does not answer`)
+      return failed('timeout', `the NATS server at ${server} is not responding`)
     case 'ClosedConnectionError':
     case 'DrainingConnectionError':
       return failed('closed', 'the connection to NATS was closed')
     default:
-      if (message === 'connection refused') return failed('refused', `no NATS server listens at ${server}`)
+      if (message === 'connection refused') return failed('refused', `no NATS server is listening at ${server}`)
       return failed('failed', `cannot connect to the NATS server at ${server}: ${message}`)
   }
 }

@@ -68,8 +68,8 @@ export function checkBroadcast(message: Term): void {
   const fields = readFields(message)
   if (fields === undefined) return
   const [topic, event, payload] = fields
-  if (typeof topic !== 'string') throw new EncodeError('the topic of a Phoenix.Socket.Broadcast must be text', 'topic')
-  if (typeof event !== 'string') throw new EncodeError('the event of a Phoenix.Socket.Broadcast must be text', 'event')
+  if (typeof topic !== 'string') throw new EncodeError('the topic of a Phoenix.Socket.Broadcast must be a string', 'topic')
+  if (typeof event !== 'string') throw new EncodeError('the event of a Phoenix.Socket.Broadcast must be a string', 'event')
   if (!isMapLike(payload)) {
     throw new EncodeError('the payload of a channel must be an object', 'payload')
   }
@@ -138,11 +138,11 @@ function jsonMap(entries: Iterable<readonly [unknown, unknown]>, path: string, d
 function jsonKey(key: unknown, path: string): string {
   if (isAtom(key)) return key.name
   if (typeof key === 'string' || typeof key === 'number') return String(key)
-  throw new EncodeError('a Phoenix channel sends JSON, which only allows text as keys', path)
+  throw new EncodeError('a Phoenix channel sends JSON, which only allows string keys', path)
 }
 
 function notJsonError(path: string): EncodeError {
-  return new EncodeError('a Phoenix channel sends JSON, which has no such value', path)
+  return new EncodeError('a Phoenix channel sends JSON, which cannot represent this value', path)
 }
 
 function tooDeepError(): EncodeError {

@@ -1,6 +1,6 @@
 import { type Atom, atom, DecodeError, type DecodeOptions, type Term } from '../term/index.ts'
 
-/** The default dispatcher of Phoenix.PubSub: every subscriber gets the message. */
+/** Phoenix.PubSub's default dispatcher: every subscriber gets the message. */
 export const PHOENIX_PUBSUB: Atom = atom('Elixir.Phoenix.PubSub')
 /** The dispatcher of Phoenix channels and of `Endpoint.broadcast`. */
 export const PHOENIX_CHANNEL: Atom = atom('Elixir.Phoenix.Channel.Server')

@@ -89,7 +89,7 @@ export class LocalDelivery {
       return this.dispatch(new Dispatch(delivery, bytes, as, except, dispatcher))
     }
     const { topic, node } = delivery
-    const error = new Error(`this node has no dispatcher ${module?.name}: see the option dispatchers`)
+    const error = new Error(`this node has no dispatcher ${module?.name}: add it to the dispatchers option`)
     this.#reports.lost('unknown-dispatcher', 1, defined({ topic, error, node }))
   }
 

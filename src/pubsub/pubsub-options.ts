@@ -76,10 +76,10 @@ export function firstDifference<T extends { readonly terms: TermOptions }>(a: T,
 }
 
 function checkDispatchers(given: unknown, option: string): ReadonlyMap<string, Dispatcher> {
-  const byName = plainObject<Readonly<Record<string, unknown>>>(given, option, 'an object of functions by module names')
+  const byName = plainObject<Readonly<Record<string, unknown>>>(given, option, 'an object of functions by module name')
   const dispatchers = new Map<string, Dispatcher>()
   for (const [name, dispatcher] of Object.entries(byName)) {
-    if (name === '') throw new OptionError(option, name, 'names of modules')
+    if (name === '') throw new OptionError(option, name, 'module names')
     dispatchers.set(name, fn(dispatcher, `${option}.${name}`))
   }
   return dispatchers
@@ -96,7 +96,7 @@ export function tolerantTerms(terms: DecodeOptions): DecodeOptions {
 /** @throws OptionError */
 export function checkTopic(topic: unknown): string {
   if (typeof topic === 'string' && topic.isWellFormed()) return topic
-  throw new OptionError('topic', topic, 'text without lone surrogates')
+  throw new OptionError('topic', topic, 'a string without lone surrogates')
 }
 
 /** The error for a feature that the engine lacks or the pub/sub's options turn off. */

@@ -131,10 +131,10 @@ export class PubSubReports {
     const losses = getOrAdd(this.#losses, cause, () => new LogThrottle())
     const unlogged = losses.add(count, this.#clock.now())
     if (unlogged === 0) return
-    const where = `${topic === undefined ? '' : ` of ${formatTopic(topic)}`}${node === undefined ? '' : ` (${node})`}`
+    const where = `${topic === undefined ? '' : ` on ${formatTopic(topic)}`}${node === undefined ? '' : ` (${node})`}`
     this.#logger.warn(
       { cause, count: unlogged, topic, node, err: error },
-      `${unlogged} message${unlogged === 1 ? '' : 's'} lost, the last${where}: ${cause}`,
+      `${unlogged} message${unlogged === 1 ? '' : 's'} lost, most recently${where}: ${cause}`,
     )
   }
 
@@ -142,10 +142,10 @@ export class PubSubReports {
   #logFailure(topic: string, error: unknown, callback: string, failures: LogThrottle): void {
     const unlogged = failures.add(1, this.#clock.now())
     if (unlogged === 0) return
-    const times = unlogged === 1 ? '' : ` ${unlogged} times, the last time`
+    const times = unlogged === 1 ? '' : ` ${unlogged} times, most recently`
     this.#logger.error(
       { topic, count: unlogged, err: error },
-      `${callback} threw${times} on a message of ${formatTopic(topic)}`,
+      `${callback} threw${times} on a message to ${formatTopic(topic)}`,
     )
   }
 

@@ -57,9 +57,9 @@ export class SubscriptionFactory {
     options: StreamOptions | CallbackOptions | ProcessOptions,
     gate: SchemaGate | undefined,
   ): Subscription {
-    plainObject(options, 'options', 'an object of options of a subscription')
+    plainObject(options, 'options', 'an object of subscription options')
     if (this.#options.publishOnly) {
-      throw new TsunagiError('ERR_UNSUPPORTED', 'cannot subscribe: the pub/sub has the option publishOnly')
+      throw new TsunagiError('ERR_UNSUPPORTED', 'cannot subscribe: the pub/sub has the publishOnly option')
     }
     const { pattern = false, metadata, replay = false, signal } = options
     const { name: engine, capabilities } = this.#options.engine

@@ -148,7 +148,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     const late = pubsub.ready({ timeout: 1 })
     await expect(late).rejects.toMatchObject({
       code: 'ERR_TIMEOUT',
-      message: expect.stringContaining(`no NATS server listens at ${scene.server.address}`),
+      message: expect.stringContaining(`no NATS server is listening at ${scene.server.address}`),
     })
     expect(pubsub.broadcast('sensors', 'early')).toBe(true)
     const up = event(pubsub, 'engine-up')
@@ -227,7 +227,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     const [here, there] = [new Inbox(a, 'sensors'), new Inbox(b, 'sensors')]
     await Promise.all([a.ready({ nodes: 1, timeout: patience }), b.ready({ nodes: 1, timeout: patience })])
     a.broadcast('sensors', 'before')
-    const tooLong = /takes 100\d\d bytes with its header, and the NATS server allows 10000 \(max_payload\)/
+    const tooLong = /is 100\d\d bytes with its header, but the NATS server allows 10000 \(max_payload\)/
     expect(() => a.broadcast('sensors', 'x'.repeat(10_000))).toThrow(tooLong)
     expect(() => a.directBroadcast('b@127.0.0.1', 'sensors', 'x'.repeat(10_000))).toThrow(tooLong)
     // Packets with many small messages are split to fit.
@@ -589,9 +589,9 @@ it('nats() rejects unknown options and those that the engine sets itself, withou
   }
   expect(refused({ server: 'a' })).toBe('server: there is no such option (did you mean servers?)')
   expect(refused({ maxReconnectAttempts: 3 })).toBe(
-    'maxReconnectAttempts: cannot be set, because the engine reconnects by itself',
+    'maxReconnectAttempts: cannot be set, because the engine reconnects automatically',
   )
-  expect(refused({ servers: 5 })).toBe('servers: expected "host:port", or an array of such')
+  expect(refused({ servers: 5 })).toBe('servers: expected a "host:port" string or an array of them')
   expect(refused({ servers: ['user:secret@host', 7] })).not.toContain('secret')
   expect(refused({ servers: 'a', port: 4222 })).toContain('port: not allowed with servers')
   expect(refused({ prefix: 'a.*' })).toContain('prefix: expected letters')

@@ -138,7 +138,7 @@ describe('the watch of a bucket', () => {
     for (const ms of [10, 10, 700, 5000, 5000, 10]) answer(ms)
     expect(bucket.requests.map(({ batch }) => batch)).toEqual([4, 8, 16, 16, 8, 4, 8])
     const ended = expect(bucket.watch).rejects.toMatchObject({
-      message: expect.stringContaining('there was no message for 30 s'),
+      message: expect.stringContaining('no message was received for 30 s'),
     })
     await bucket.pass(40)
     await ended

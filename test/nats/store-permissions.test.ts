@@ -41,7 +41,7 @@ describeTools('permissions of a store on NATS', ['nats-server'], () => {
     const reader = await nodes.store('reader')
     expect([...reader.store.keys()].sort()).toEqual([...keys].sort())
 
-    const refused = { code: 'ERR_STORE_REFUSED', message: expect.stringContaining('the NATS server forbids it') }
+    const refused = { code: 'ERR_STORE_REFUSED', message: expect.stringContaining('the NATS server denied permission') }
     await expect(reader.store.put('k0', 1, wait)).rejects.toMatchObject(refused)
     await expect(reader.store.delete('k0', wait)).rejects.toMatchObject(refused)
     await expect(reader.store.get('new', () => 1, wait)).rejects.toMatchObject(refused)

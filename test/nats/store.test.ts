@@ -273,7 +273,7 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
     const failed = new Promise((resolve) => store.once('failed', resolve))
     await expect(store.ready({ timeout: 500 })).rejects.toMatchObject({
       code: 'ERR_TIMEOUT',
-      message: expect.stringContaining('no NATS server listens'),
+      message: expect.stringContaining('no NATS server is listening'),
     })
     await expect(store.put('k', 1, { timeout: 200 })).rejects.toMatchObject({ code: 'ERR_NO_LOADER' })
     expect(await failed).toMatchObject({ code: 'ERR_NO_LOADER' })

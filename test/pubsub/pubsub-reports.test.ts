@@ -33,9 +33,9 @@ describe('the reports of a pub/sub', () => {
     expect(emitted).toBe(6000)
     expect(reports.dropped).toEqual({ 'link-full': 6000 })
     expect(lines.slice(0, 3)).toEqual([
-      'pub/sub P: 1 message lost, the last of "t" (b@host): link-full',
-      'pub/sub P: 10 messages lost, the last of "t" (b@host): link-full',
-      'pub/sub P: 20 messages lost, the last of "t" (b@host): link-full',
+      'pub/sub P: 1 message lost, most recently on "t" (b@host): link-full',
+      'pub/sub P: 10 messages lost, most recently on "t" (b@host): link-full',
+      'pub/sub P: 20 messages lost, most recently on "t" (b@host): link-full',
     ])
     expect(lines.length).toBeLessThan(20)
     clock.advance(200_000)
@@ -59,8 +59,8 @@ describe('the reports of a pub/sub', () => {
     reports.subscriberFailed(subscription, new Error('thrown'))
     const shown = `"${'x'.repeat(57)}..."`
     expect(lines).toEqual([
-      `pub/sub P: a subscriber threw on a message of ${shown}`,
-      `pub/sub P: a subscriber threw 1000 times, the last time on a message of ${shown}`,
+      `pub/sub P: a subscriber threw on a message to ${shown}`,
+      `pub/sub P: a subscriber threw 1000 times, most recently on a message to ${shown}`,
     ])
   })
 

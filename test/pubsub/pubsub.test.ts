@@ -131,7 +131,7 @@ describe('a subscription', () => {
     expect(got).toEqual([1])
     await setImmediate()
     expect(errors).toMatchObject([{ message: 'thrown' }, { message: 'rejected' }])
-    expect(cluster.lines('error', 'a subscriber threw on a message of "t"')).toHaveLength(1)
+    expect(cluster.lines('error', 'a subscriber threw on a message to "t"')).toHaveLength(1)
     expect(cluster.lines('error', 'threw')).toHaveLength(1)
   })
 

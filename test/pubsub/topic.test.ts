@@ -73,7 +73,7 @@ describe('a typed topic', () => {
     expect(subscription.dropped).toBe(1)
     expect(lost).toMatchObject([{ cause: 'invalid', count: 1, topic: 'sensors', node: pubsub.nodeName() }])
     expect(lost[0]?.error).toBeInstanceOf(MessageError)
-    expect(lost[0]?.error).toMatchObject({ code: 'ERR_SCHEMA', message: 'a message of "sensors": no celsius' })
+    expect(lost[0]?.error).toMatchObject({ code: 'ERR_SCHEMA', message: 'invalid message on "sensors": no celsius' })
   })
 
   it('keeps the order when the schema needs longer for some messages', async () => {

@@ -114,7 +114,7 @@ export class NatsMembers {
     })
     try {
       this.#send(COUNT, [id, topic])
-      await withTimeout({ clock: this.#context.clock, ...options }, 'not all nodes answered', answered)
+      await withTimeout({ clock: this.#context.clock, ...options }, 'not all nodes replied', answered)
     } catch (error) {
       if (!hasCode(error, 'ERR_TIMEOUT')) throw error
     } finally {
@@ -229,7 +229,7 @@ export class NatsMembers {
     this.#warned = true
     const { logger, host } = this.#context
     const node = host.name
-    logger.warn({ node }, `another node on NATS is also named ${node}: both receive the messages to either of them`)
+    logger.warn({ node }, `another node on NATS is also named ${node}: direct messages to that name reach both nodes`)
   }
 }
 

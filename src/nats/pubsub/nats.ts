@@ -80,7 +80,7 @@ export function nats(options: NatsOptions = {}): EngineFactory {
 function subjectPrefix(value: unknown): string {
   const prefix = string(value, 'prefix')
   if (/^[\w-]+(\.[\w-]+)*$/.test(prefix) && prefix.length <= 256) return prefix
-  throw new OptionError('prefix', value, 'letters, digits, "-" and "_", in tokens between dots')
+  throw new OptionError('prefix', value, 'letters, digits, "-" and "_", in dot-separated tokens')
 }
 
 /** Carries the messages of one pub/sub over NATS. `packet.ts` describes the subjects and the format. */
@@ -248,9 +248,9 @@ class NatsEngine implements Engine {
     const { names } = this.#members
     const why =
       this.#session.connection !== undefined
-        ? `${names.length} of ${nodes} nodes take part`
-        : (this.#reason?.message ?? `no answer from ${this.#session.servers}`)
-    const text = `pub/sub ${this.#context.name} is not ready within ${timeout} ms: ${why}`
+        ? `${names.length} of ${nodes} nodes have joined`
+        : (this.#reason?.message ?? `no response from ${this.#session.servers}`)
+    const text = `pub/sub ${this.#context.name} was not ready within ${timeout} ms: ${why}`
     return new TsunagiError('ERR_TIMEOUT', text, { cause: this.#reason })
   }
 

@@ -162,7 +162,7 @@ function encodeReentrant(message: Term, stringKeys: boolean): Buffer {
 }
 
 function tooLargeError(bytes: number, max: number): TsunagiError {
-  const text = `the message takes ${bytes} bytes with its header, and the NATS server allows ${max} (max_payload)`
+  const text = `the message is ${bytes} bytes with its header, but the NATS server allows ${max} (max_payload)`
   return new TsunagiError('ERR_LIMIT', text)
 }
 

@@ -86,7 +86,7 @@ export class NatsReceiver {
   /** @throws DecodeError */
   #decode(bytes: Buffer, terms: DecodeOptions): Term {
     const decoder = this.#decoder
-    if (bytes[0] !== TERM_VERSION) throw new DecodeError(`a term begins with ${TERM_VERSION}`, 0)
+    if (bytes[0] !== TERM_VERSION) throw new DecodeError(`a term must start with ${TERM_VERSION}`, 0)
     decoder.configure(terms)
     decoder.reset(bytes, 1, bytes.length)
     try {

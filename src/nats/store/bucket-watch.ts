@@ -121,7 +121,7 @@ export async function watchBucket(
   const onStatus = ({ headers, reply }: Msg): void => {
     const stalled = headers?.get('Nats-Consumer-Stalled')
     if (headers?.code === 408) request()
-    else if (headers?.code !== 100) failed(`the server has ended it: ${headers?.code} ${headers?.description}`)
+    else if (headers?.code !== 100) failed(`the server stopped it: ${headers?.code} ${headers?.description}`)
     // Flow control. The server repeats the request in its heartbeats until it gets a reply.
     else if (reply || stalled) connection.publish(reply || (stalled as string))
   }
@@ -165,7 +165,7 @@ export async function watchBucket(
   const watch = async (): Promise<never> => {
     for (;;) {
       await pause(1000, clock, ended.signal)
-      if (++idleSeconds > IDLE_TIMEOUT_SECONDS) failed(`there was no message for ${IDLE_TIMEOUT_SECONDS} s`)
+      if (++idleSeconds > IDLE_TIMEOUT_SECONDS) failed(`no message was received for ${IDLE_TIMEOUT_SECONDS} s`)
       await checkStream().catch((error: unknown) => {
         if (!isTemporary(error)) throw error
       })

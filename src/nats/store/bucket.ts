@@ -231,7 +231,7 @@ export class Bucket {
     const maxBytes =
       (this.#open?.connection.info?.max_payload ?? Number.POSITIVE_INFINITY) - MESSAGE_OVERHEAD_BYTES - named
     if (bytes <= maxBytes) return
-    throw new TsunagiError('ERR_LIMIT', `the value has ${bytes} bytes, but the NATS server accepts only ${maxBytes}`)
+    throw new TsunagiError('ERR_LIMIT', `the value is ${bytes} bytes, but the NATS server accepts only ${maxBytes}`)
   }
 
   /** Stops the watch and closes the connection, unless the caller supplied it. Idempotent. */
@@ -404,7 +404,7 @@ export class Bucket {
         if (size > maxBytes)
           throw new TsunagiError(
             'ERR_LIMIT',
-            `the record has ${size} bytes, but the NATS server accepts only ${maxBytes}`,
+            `the record is ${size} bytes, but the NATS server accepts only ${maxBytes}`,
           )
         const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
         try {
@@ -427,7 +427,7 @@ export class Bucket {
   async #findWritten({ jsm, stream, prefix }: OpenBucket, kvKey: string, id: string): Promise<number> {
     const found = await jsm.streams.getMessage(stream, { last_by_subj: prefix + kvKey })
     if (found?.header.get('Nats-Msg-Id') === id) return found.seq
-    throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not answer, and the key was written again since')
+    throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and the key has since been overwritten')
   }
 
   async #purge(kvKey: string, revision: number): Promise<void> {

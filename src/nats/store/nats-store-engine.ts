@@ -221,7 +221,7 @@ export class NatsStoreEngine implements StoreEngine {
 
   #timedOut(timeout: number, isSent: boolean): Error {
     const { reason: cause } = this.bucket
-    const text = `store ${this.context.name}: ${cause?.message ?? 'NATS did not answer'}, for ${timeout} ms`
+    const text = `store ${this.context.name}: ${cause?.message ?? 'NATS did not respond'} (waited ${timeout} ms)`
     return isSent ? new TsunagiError('ERR_TIMEOUT', text, { cause }) : new StoreError('ERR_NO_LOADER', text, { cause })
   }
 

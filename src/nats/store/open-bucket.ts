@@ -129,10 +129,10 @@ export function bucketError(error: unknown): TsunagiError {
   const init = { cause: error }
   if (code === TOO_LARGE_CODE)
     return new TsunagiError('ERR_LIMIT', `the value is too large for the bucket: ${message}`, init)
-  if (code === UNAVAILABLE_CODE) return new StoreError('ERR_NO_QUORUM', `JetStream has no majority: ${message}`, init)
+  if (code === UNAVAILABLE_CODE) return new StoreError('ERR_NO_QUORUM', `JetStream has no quorum: ${message}`, init)
   switch (name) {
     case 'TimeoutError':
-      return new TsunagiError('ERR_TIMEOUT', 'the NATS server did not answer', init)
+      return new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond', init)
     case 'JetStreamNotEnabled':
     case 'NoResponders':
       return new StoreError('ERR_NO_LOADER', 'the NATS server has no JetStream, or this account cannot use it', init)
@@ -140,9 +140,9 @@ export function bucketError(error: unknown): TsunagiError {
     case 'DrainingConnectionError':
       return new StoreError('ERR_NO_LOADER', 'the connection to NATS was closed', init)
     case 'PermissionViolationError':
-      return new StoreError('ERR_STORE_REFUSED', `the NATS server forbids it: ${message}`, init)
+      return new StoreError('ERR_STORE_REFUSED', `the NATS server denied permission: ${message}`, init)
     case 'JetStreamApiError':
-      return new StoreError('ERR_STORE_REFUSED', `JetStream refused the request: ${message}`, init)
+      return new StoreError('ERR_STORE_REFUSED', `JetStream rejected the request: ${message}`, init)
     default:
       return new StoreError('ERR_NO_LOADER', `JetStream failed: ${message}`, init)
   }

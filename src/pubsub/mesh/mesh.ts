@@ -67,7 +67,7 @@ class MeshFactory implements EngineFactory {
 /** How long a new pub/sub waits for connected nodes to report whether they are members. */
 const DISCOVERY_TIMEOUT_MS = 2000
 
-/** The pg scope of Phoenix.PubSub. */
+/** The pg scope that Phoenix.PubSub uses. */
 const SCOPE = 'Elixir.Phoenix.PubSub'
 
 /** Implements Phoenix.PubSub's PG2 adapter, and the {@link TsunagiExtension}. */

@@ -106,7 +106,7 @@ export function trackerName(given: unknown): string {
 
 function checkSizes(sizes: unknown): readonly number[] {
   if (!Array.isArray(sizes) || sizes.length === 0 || sizes.length > 16) {
-    throw new OptionError('maxDeltaSizes', sizes, 'one to 16 sizes')
+    throw new OptionError('maxDeltaSizes', sizes, 'an array of 1 to 16 sizes')
   }
   return sizes.map((size, i) => integer(1, MAX_COUNT)(size, `maxDeltaSizes[${i}]`))
 }

@@ -137,7 +137,7 @@ export class PresenceReports {
     const { cause, node } = refusal
     this.#refused.set(cause, (this.#refused.get(cause) ?? 0) + 1)
     if (this.#isFirst(`${cause} ${node}`)) {
-      this.#logger.warn({ node, cause }, `refuses messages from ${node}: ${cause}`)
+      this.#logger.warn({ node, cause }, `rejecting messages from ${node}: ${cause}`)
     }
     this.#emit('refused', refusal)
   }
@@ -153,7 +153,7 @@ export class PresenceReports {
   #onMismatch(node: string, topic: string): void {
     if (!this.#isFirst(`mismatch ${node}`)) return
     const { poolSize } = this.#options
-    const message = `${node} has a different poolSize (here ${poolSize}); some of its entries are missing`
+    const message = `${node} has a different poolSize (this node uses ${poolSize}); some of its entries are missing`
     this.#logger.warn({ node, topic }, message)
     this.#emit('mismatch', { node, topic })
   }

@@ -122,7 +122,7 @@ class EntryView implements Present {
  */
 export function checkKey(key: Term): void {
   if (typeof key !== 'object' || key === null || isAtom(key)) return
-  throw new OptionError('key', key, 'text, a number or an atom, which is what Phoenix.Presence can show (or anyTerms)')
+  throw new OptionError('key', key, 'a string, a number or an atom, as Phoenix.Presence requires (or set anyTerms)')
 }
 
 /**
@@ -140,16 +140,16 @@ function checkJson(term: Term, path: string): void {
   if (term instanceof Map) {
     for (const [key, value] of term as ReadonlyMap<Term, Term>) {
       if (typeof key !== 'string' && typeof key !== 'number' && !isAtom(key))
-        throwNotJson('which only allows text as keys', path)
+        throwNotJson('which only allows string keys', path)
       checkJson(value, `${path}.${isAtom(key) ? key.name : String(key)}`)
     }
   } else if (Array.isArray(term) && !(term instanceof Tuple)) {
     for (const [i, item] of (term as readonly Term[]).entries()) checkJson(item, `${path}[${i}]`)
-  } else throwNotJson('which has no such value', path)
+  } else throwNotJson('which cannot represent this value', path)
 }
 
 function throwNotJson(why: string, path: string): never {
-  throw new EncodeError(`Phoenix.Presence shows metas as JSON, ${why} (or anyTerms)`, path)
+  throw new EncodeError(`Phoenix.Presence sends metadata as JSON, ${why} (set anyTerms to allow it)`, path)
 }
 
 /** The entries that were added to a topic and removed from it. An update is both. */

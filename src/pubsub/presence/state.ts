@@ -60,7 +60,7 @@ export class PresenceState {
     this.#pending = new LocalChanges(new Map(this.#context))
   }
 
-  /** The number of entries, including those of replicas that are down. */
+  /** The number of entries, including hidden entries from replicas that are down. */
   get size(): number {
     return countAll(this.#values)
   }

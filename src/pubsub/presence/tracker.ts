@@ -59,7 +59,7 @@ export interface TrackerSetup {
 const MAX_TRANSFERS_PER_PERIOD = 16
 
 /**
- * One shard of a presence. It keeps the entries of this node and a copy of those of all other nodes.
+ * One shard of a presence. It keeps this node's entries and a copy of every other node's entries.
  *
  * In each broadcast period, the tracker broadcasts this node's changes, or a heartbeat after `maxSilentPeriods` without
  * changes. Both messages contain its vector clock. Every `clockSamplePeriods` it compares the clocks it has received.

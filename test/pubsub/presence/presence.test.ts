@@ -268,7 +268,7 @@ describe('a presence', () => {
     const careful = pubsub.presence({ name: 'careful' })
     for (const key of ['text', 1, 2n, 1.5, atom('a'), true, null]) careful.track('room', key).untrack()
     for (const key of [tuple(1), [1], Uint8Array.of(1), new Map()]) {
-      expect(() => careful.track('room', key)).toThrow(/^key: expected text, a number or an atom/)
+      expect(() => careful.track('room', key)).toThrow(/^key: expected a string, a number or an atom/)
     }
     const handle = careful.track('room', 'k', { n: 1, deep: { list: ['a', null, atom('b')] } })
     expect(() => careful.track('room', 'l', { deep: [1, tuple(1)] })).toThrow(/meta\.deep\[1\]/)
