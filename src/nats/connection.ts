@@ -72,6 +72,7 @@ export function resolveNatsOptions<const R extends Rules>(options: NatsConnectio
     if (name in options)
       throw new OptionError(name, undefined, '', `${name}: cannot be set, because the engine reconnects automatically`)
   }
+
   const own = resolveOptions(withoutNulls(options), expected, rules, '', ['connection', ...CONNECTION_OPTIONS])
   const { connection, ...others } = options
   const rest = Object.fromEntries(Object.entries(others).filter(([name]) => !(name in rules)))
@@ -199,6 +200,7 @@ export class NatsSession {
     this.#abort.abort()
     this.#statuses?.stop()
     if (connection === undefined || 'connection' in this.#source) return
+
     // Do not wait for a server that is unreachable.
     if (wasConnected) {
       const drainTimer = new AbortController()
@@ -208,6 +210,7 @@ export class NatsSession {
         pause(DRAIN_TIMEOUT_MS, this.#clock, drainTimer.signal, { keepAlive: true }),
       ]).finally(() => drainTimer.abort())
     }
+
     await connection.close()
   }
 
@@ -239,6 +242,7 @@ export class NatsSession {
         ignoreAuthErrorAbort: true,
         reconnectDelayHandler: () => this.#backoff.next(),
       })
+
       if (this.#abort.signal.aborted) await connection.close()
       return connection
     } catch (error) {
@@ -252,6 +256,7 @@ export class NatsSession {
   async #monitor(connection: NatsConnection): Promise<never> {
     this.#connection = connection
     if (connection.isClosed()) throw await this.#closeReason(connection)
+
     const statuses = connection.status() as AsyncIterable<Status> & Stoppable
     this.#statuses = statuses
     if ('connection' in this.#source) {
@@ -263,6 +268,7 @@ export class NatsSession {
     } else {
       this.#connected(connection)
     }
+
     // The last error that the server reported before it closed the connection.
     let lastError: NatsError | undefined
     for await (const status of statuses) {
@@ -284,6 +290,7 @@ export class NatsSession {
         else this.#down(error)
       }
     }
+
     throw await this.#closeReason(connection)
   }
 

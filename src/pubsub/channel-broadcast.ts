@@ -68,8 +68,10 @@ export function checkBroadcast(message: Term): void {
   const fields = readFields(message)
   if (fields === undefined) return
   const [topic, event, payload] = fields
-  if (typeof topic !== 'string') throw new EncodeError('the topic of a Phoenix.Socket.Broadcast must be a string', 'topic')
-  if (typeof event !== 'string') throw new EncodeError('the event of a Phoenix.Socket.Broadcast must be a string', 'event')
+  if (typeof topic !== 'string')
+    throw new EncodeError('the topic of a Phoenix.Socket.Broadcast must be a string', 'topic')
+  if (typeof event !== 'string')
+    throw new EncodeError('the event of a Phoenix.Socket.Broadcast must be a string', 'event')
   if (!isMapLike(payload)) {
     throw new EncodeError('the payload of a channel must be an object', 'payload')
   }
@@ -96,6 +98,7 @@ function isStruct(name: Term): boolean {
 function checkJson(value: Term, path: string, depth = 0): void {
   if (depth > MAX_DEPTH) throw tooDeepError()
   if (typeof value !== 'object' || value === null || isAtom(value) || value instanceof Float) return
+
   if (isList(value)) {
     for (const [i, item] of value.entries()) checkJson(item, `${path}[${i}]`, depth + 1)
   } else if (isMapLike(value)) {
@@ -115,6 +118,7 @@ function payloadTerm(value: unknown, path: string, depth = 0): Term {
   if (value === null || typeof value === 'boolean' || typeof value === 'number' || typeof value === 'bigint')
     return value
   if (typeof value === 'string' || isAtom(value) || value instanceof Float) return value
+
   if (typeof value === 'object' && !(value instanceof Uint8Array)) {
     if (Array.isArray(value))
       return Array.from(value, (item, i) => payloadTerm(item ?? null, `${path}[${i}]`, depth + 1))
@@ -123,6 +127,7 @@ function payloadTerm(value: unknown, path: string, depth = 0): Term {
     if (typeof toJSON === 'function') return payloadTerm(toJSON.call(value), path, depth + 1)
     if (isPlainObject(value)) return jsonMap(Object.entries(value), path, depth)
   }
+
   throw notJsonError(path)
 }
 

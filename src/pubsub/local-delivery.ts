@@ -271,10 +271,12 @@ export class Subscribers {
     if (isShared && this.#patterns.size === 0) {
       return this.#topics.get(delivery.topic)?.dispatch(delivery, bytes, except) ?? 0
     }
+
     const groups = this.#matchingGroups(delivery.topic)
     if (isShared) return groups.reduce((reached, group) => reached + group.dispatch(delivery, bytes, except), 0)
     const chosen = groups.flatMap((group) => [...group]).filter((subscription) => except?.(subscription) !== true)
     if (chosen.length === 0) return 0
+
     const decodings = new Decodings(delivery, as)
     const usual = dispatcher === undefined ? undefined : decodings.for(this.#dispatcherTerms)
     if (dispatcher !== undefined && usual !== undefined && !(usual instanceof DecodeError)) {
@@ -284,6 +286,7 @@ export class Subscribers {
       )
       return chosen.length
     }
+
     // Decode for all subscribers before calling any of them, because a subscriber may cause the buffer to be reused.
     const own = chosen.map(({ terms }) => usual ?? decodings.for(terms))
     for (const [i, subscription] of chosen.entries()) {
@@ -393,12 +396,14 @@ class SubscriberGroup {
     const end = slots.length
     let reached = 0
     this.#activeLoops++
+
     for (let i = 0; i < end; i++) {
       const subscription = slots[i]
       if (subscription === undefined || except?.(subscription) === true) continue
       subscription.take(delivery, bytes)
       reached++
     }
+
     this.#activeLoops--
     if (this.#size < slots.length) this.#compact()
     return reached

@@ -6,6 +6,7 @@ export function matcher(pattern: string): (topic: string) => boolean {
   const parts = split(pattern)
   const first = parts[0] as string
   if (parts.length === 1) return (topic) => topic === first
+
   const last = parts.at(-1) as string
   const middle = parts.slice(1, -1).filter((part) => part !== '')
   const minLength = first.length + last.length

@@ -82,6 +82,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     this.#host = host
     this.#options = options
     this.#onClose = onClose
+
     const { clock, limits, logger } = host.serviceHost
     this.#reports = new PubSubReports({ name, self: host.name }, this, logger, clock)
     this.#subscribers = new Subscribers((kind, topic, on) => {
@@ -89,10 +90,12 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     }, options.terms)
     this.#subscriptions = new SubscriptionFactory(host, options, this.#subscribers, this.#reports)
     this.#local = new LocalDelivery(this.#subscribers, options.dispatchers, this.#reports, limits)
+
     if (options.retain !== undefined) {
       this.#retained = new RetainedValues(options.retain)
       this.#replay = new Replay(this.#retained, tolerantTerms(options.terms))
     }
+
     this.#engine = options.engine.open(this.#context())
     this.#presences = new Presences({
       pubsub: this,

@@ -82,12 +82,14 @@ export class RetainedValues {
     this.#latest = Math.max(this.#latest, stamp.time)
     this.#delete(topic)
     if (weight > this.#limits.bytes) return true
+
     this.#values.set(topic, { topic, stamp, encoded })
     this.#bytes += weight
     while (this.#values.size > this.#limits.topics || this.#bytes > this.#limits.bytes) {
       const [oldest] = this.#values.keys()
       this.#delete(oldest as string)
     }
+
     return true
   }
 

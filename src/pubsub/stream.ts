@@ -45,6 +45,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
       }
       return this.#push(delivery, bytes)
     }
+
     this.drop('slow-subscriber')
     if (this.#overflow === 'close') this.close()
   }

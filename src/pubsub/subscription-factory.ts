@@ -61,9 +61,11 @@ export class SubscriptionFactory {
     if (this.#options.publishOnly) {
       throw new TsunagiError('ERR_UNSUPPORTED', 'cannot subscribe: the pub/sub has the publishOnly option')
     }
+
     const { pattern = false, metadata, replay = false, signal } = options
     const { name: engine, capabilities } = this.#options.engine
     if (replay && !capabilities.retained) throw unsupported('retained values', engine)
+
     if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (it) => it instanceof AbortSignal)
     const settings: SubscriptionSettings = {
       topic,
@@ -74,11 +76,13 @@ export class SubscriptionFactory {
       gate,
       owner: this.#owner,
     }
+
     const subscription = this.#create(settings, options)
     if (signal?.aborted === true) {
       subscription.close()
       return subscription
     }
+
     if (subscription instanceof ProcessSubscription) subscription.watch()
     this.#subscribers.add(subscription)
     if (signal !== undefined) {
@@ -86,6 +90,7 @@ export class SubscriptionFactory {
       listenToAbort(signal, close)
       this.#abortCleanups.set(subscription, () => ignoreAbort(signal, close))
     }
+
     return subscription
   }
 
@@ -94,6 +99,7 @@ export class SubscriptionFactory {
       knownOnly(options, [...COMMON_OPTIONS, 'onMessage'])
       return new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
     }
+
     if ('to' in options && options.to !== undefined) {
       knownOnly(options, [...COMMON_OPTIONS, 'to'])
       const { to } = options
@@ -102,6 +108,7 @@ export class SubscriptionFactory {
       }
       throw new OptionError('to', to, `a pid of this node, ${this.#host.name}`)
     }
+
     knownOnly(options, [...COMMON_OPTIONS, 'capacity', 'overflow', 'onMessage', 'to'])
     const { capacity, overflow } = options as StreamOptions
     return new MessageStream(

@@ -93,12 +93,14 @@ export class NatsInterests {
   #release(subject: string): void {
     const interest = this.#interests.get(subject)
     if (interest === undefined || --interest.count > 0) return
+
     this.#interests.delete(subject)
     if (!this.#wildcards.delete(subject)) {
       unsubscribe(interest.subscription)
       if (!this.#hasInterest(subject)) this.#sequences.forget(subject)
       return
     }
+
     // Subscribe to the subjects that only this wildcard covered. Draining still delivers in-flight messages.
     this.#uncover(subject)
     interest.subscription?.drain().catch(() => {})
@@ -114,6 +116,7 @@ export class NatsInterests {
         this.#uncover(subject)
       } else if (interest.count > 0 || this.#hasInterest(message.subject)) this.#receive(message)
     }
+
     try {
       interest.subscription = this.#connection.subscribe(subject, { callback })
     } catch {

@@ -108,10 +108,12 @@ export class NatsMembers {
   async count(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>> {
     const answers = new Map<string, number>()
     if (this.#members.size === 0) return answers
+
     const id = ++this.#lastQueryId
     const answered = new Promise<void>((resolve) => {
       this.#queries.set(id, { missing: new Set(this.#members.keys()), answers, done: resolve })
     })
+
     try {
       this.#send(COUNT, [id, topic])
       await withTimeout({ clock: this.#context.clock, ...options }, 'not all nodes replied', answered)
@@ -120,6 +122,7 @@ export class NatsMembers {
     } finally {
       this.#queries.delete(id)
     }
+
     return answers
   }
 
@@ -173,6 +176,7 @@ export class NatsMembers {
       known.lastSeen = lastSeen
       return
     }
+
     // The node was restarted.
     if (known !== undefined) this.#remove(node)
     else if (this.#members.size >= MAX_MEMBERS) return

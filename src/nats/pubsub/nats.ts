@@ -107,11 +107,13 @@ class NatsEngine implements Engine {
     const node = context.host.name
     const subjects = new Subjects(setup.prefix, context.name)
     this.#context = context
+
     this.#outbox = new NatsOutbox({
       limits,
       buffer: setup.buffer,
       dropped: (cause, count) => context.dropped(cause, count, defined({ error: this.#reason })),
     })
+
     const sender = this.#sender
     this.#publisher = new NatsPublisher({ sender, node, subjects, outbox: this.#outbox })
     this.#members = new NatsMembers({
@@ -122,11 +124,13 @@ class NatsEngine implements Engine {
       send: (subject, packet) => this.#sendToMembers(subject, packet),
       joined: () => this.#changed(),
     })
+
     const sequences = new Sequences((subject) => subjects.topicOf(subject))
     const receiver = new NatsReceiver({ context, sender, subjects, sequences, members: this.#members })
     this.#interests = new NatsInterests(subjects, sequences, receiver.take)
     this.#interests.keep(subjects.ofNode(node))
     this.#interests.keep(subjects.members)
+
     this.#session = new NatsSession(setup.source, context.clock, {
       up: (connection) => this.#up(connection),
       down: (error) => this.#down(error),
@@ -227,6 +231,7 @@ class NatsEngine implements Engine {
     for (;;) {
       if (this.#closed !== undefined) throw new TsunagiError('ERR_CLOSED', 'the pub/sub is closed')
       if (this.#session.failure !== undefined) throw this.#session.failure
+
       const changed = this.#change.promise
       const { connection } = this.#session
       if (connection !== undefined && this.#members.names.length >= nodes) {
@@ -240,6 +245,7 @@ class NatsEngine implements Engine {
         )
         if (answered) return
       }
+
       await abortable(changed, signal)
     }
   }

@@ -73,9 +73,11 @@ export function readPacket(bytes: Buffer): Packet | undefined {
   if (bytes.length <= NAME_LENGTH_OFFSET || bytes[0] !== FORMAT_VERSION) return undefined
   const flags = bytes[FLAGS_OFFSET] as number
   if (flags > (FLAG_TOPIC | FLAG_FIRST)) return undefined
+
   let at = NAME_LENGTH_OFFSET + 1 + (bytes[NAME_LENGTH_OFFSET] as number)
   const node = readUtf8(bytes, NAME_LENGTH_OFFSET + 1, at)
   if (node === undefined) return undefined
+
   let topic: string | undefined
   if ((flags & FLAG_TOPIC) !== 0) {
     if (at + 4 > bytes.length) return undefined
@@ -84,6 +86,7 @@ export function readPacket(bytes: Buffer): Packet | undefined {
     topic = readUtf8(bytes, begin, at)
     if (topic === undefined) return undefined
   }
+
   return {
     kind: bytes[KIND_OFFSET] as number,
     sender: bytes.readUIntBE(SENDER_OFFSET, 6),

@@ -89,11 +89,13 @@ export class NatsPublisher {
   readonly flush = (): void => {
     const route = this.#route
     if (route === undefined) return
+
     const { bytes, position } = this.#packet
     const packet = Buffer.allocUnsafe(position)
     bytes.copy(packet, 0, 0, position)
     if (bytes.length > MAX_REUSED_BUFFER_BYTES) this.#packet.bytes = Buffer.allocUnsafe(4096)
     stamp(packet, route.sequence, route.first)
+
     const messages = this.#messages
     route.sequence += messages
     route.first = false
@@ -130,6 +132,7 @@ export class NatsPublisher {
       this.#messages = 0
       queueMicrotask(this.flush)
     }
+
     this.#packet.u32(term.length)
     this.#packet.raw(term)
     this.#messages++
@@ -295,6 +298,7 @@ export class NatsOutbox {
       if (this.#unconfirmed > this.#confirmAfter) this.#confirm(connection)
       this.#wake()
     }
+
     connection.flush().then(answered, () => {
       this.#confirming = false
     })

@@ -43,19 +43,23 @@ export class NatsReceiver {
     const packet = readPacket(bytes)
     if (packet === undefined) return this.#undecodable(undefined)
     if (packet.sender === sender) return
+
     const isDirect = subject === this.#directSubject
     if (packet.kind !== MESSAGES) {
       const isMemberSubject = isDirect || subject === subjects.members
       if (!isMemberSubject || !this.#handleMemberMessage(members, packet, bytes)) this.#undecodable(packet)
       return
     }
+
     const stream = sequences.of(subject)
     const topic = packet.topic === undefined ? stream.topic : this.#namedTopic(packet.topic, subject, isDirect)
     const count = countEntries(bytes, packet.body)
     if (topic === undefined || count === undefined || count === 0) return this.#undecodable(packet)
+
     const lost = sequences.take(stream, packet.sender, packet.sequence, count, packet.first)
     // A duplicate: the packet arrived through both a topic subscription and a pattern subscription.
     if (lost < 0) return
+
     if (lost > 0) context.dropped('disconnected', lost, { topic, node: packet.node })
     if (!context.hasSubscribers(topic)) return
     eachEntry(bytes, packet.body, (entry) => this.#deliver(topic, packet.node, entry))

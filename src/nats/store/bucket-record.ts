@@ -60,6 +60,7 @@ export function decodeRecord(bytes: Uint8Array): BucketRecord | undefined {
   } catch {
     return undefined
   }
+
   if (!Array.isArray(list) || list.length !== 5 || list[0] !== FORMAT_VERSION) return undefined
   const [, key, value, lease, failure] = list as readonly unknown[]
   const record = {
@@ -68,6 +69,7 @@ export function decodeRecord(bytes: Uint8Array): BucketRecord | undefined {
     lease: readLease(lease),
     failure: readFailure(failure),
   }
+
   const given = [key, value, lease, failure]
   const read = [record.key, record.value, record.lease, record.failure]
   return given.every((part, i) => part === undefined || read[i] !== undefined) ? record : undefined

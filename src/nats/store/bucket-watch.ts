@@ -81,6 +81,7 @@ export async function watchBucket(
   const name = `tsunagi-${randomUUID()}`
   const inbox = createInbox((connection as ConnectionWithOptions).options?.inboxPrefix)
   const { promise: failure, reject: fail } = deferred<never>()
+
   // The promise can reject before it is awaited.
   failure.catch(() => {})
   const failed = (reason: string): void => {
@@ -113,8 +114,10 @@ export async function watchBucket(
   /** The number of messages that the consumer has delivered, and the last known revision of the stream. */
   let delivered = 0
   let lastRevision = 0
+
   /** Seconds since the last message. */
   let idleSeconds = 0
+
   /** Whether a consumer info request has timed out since the last message. */
   let isUnresponsive = false
 
@@ -130,15 +133,19 @@ export async function watchBucket(
     idleSeconds = 0
     isUnresponsive = false
     if (message.subject === inbox) return onStatus(message)
+
     const { delivery, pending, ...position } = parsePosition(message.reply as string)
     if (delivery !== ++delivered) return failed('a message is missing')
+
     lastRevision = position.revision
     const { headers, data, subject } = message
+
     // A marker (tombstone) replaces a deleted or expired entry. Unknown operations are treated as markers.
     const isMarker = (headers?.get('KV-Operation') || headers?.get('Nats-Marker-Reason') || 'PUT') !== 'PUT'
     listener.revision({ key: subject.slice(prefix.length), bytes: isMarker ? undefined : data, ...position })
     if (pending === 0 && lastRevision >= last) completed()
     if (--left !== 0) return
+
     const took = clock.now() - requestedAt
     if (took < FAST_BATCH_MS) batch = Math.min(batch * 2, MAX_BATCH_SIZE)
     else if (took > SLOW_BATCH_MS && !complete) batch = Math.ceil(batch / 2)
@@ -150,6 +157,7 @@ export async function watchBucket(
     const { state } = await jsm.streams.info(stream)
     // The reply used the same connection, so all earlier messages have already arrived.
     if (isUnresponsive) return failed('its server is not available')
+
     if (complete) await listener.state(state)
     if (idleSeconds < 2 || (complete && state.last_seq <= lastRevision)) return
     const consumer = await jsm.consumers.info(stream, name).catch((error: unknown) => {
@@ -191,6 +199,7 @@ export async function watchBucket(
         idle_heartbeat: HEARTBEAT_INTERVAL_SECONDS * NS_PER_SECOND,
       }),
     })
+
     signal.throwIfAborted()
     if (pending === 0) completed()
     request()

@@ -277,6 +277,7 @@ export class Bucket {
         this.#failed(bucketError(error))
         if (this.#hasFailedPermanently()) return
       }
+
       await pause(backoff.next(), this.#clock, signal).catch(() => {})
     }
   }
@@ -289,9 +290,11 @@ export class Bucket {
     if (isReplaced) this.#revisions.restart()
     this.#open = open
     this.#changes.call()
+
     const missing = new Set(this.#slots.keys())
     this.#nonValues.clear()
     this.#state = undefined
+
     let complete = false
     const listener = {
       revision: (revision: Revision): void => {
@@ -315,20 +318,25 @@ export class Bucket {
   async #reconcile({ jsm, maxAge, stream, prefix }: OpenBucket, state: StreamState): Promise<void> {
     this.#state ??= state
     const { first_seq: first, last_seq: last, messages } = this.#state
+
     // Entries that seem to be missing may have newer revisions, which have not arrived yet.
     if (this.applied < last) return
+
     this.#state = undefined
     for (const [kvKey, { revision }] of this.#slots) {
       if (revision >= first) break
       this.#forget(kvKey, maxAge > 0 ? 'expire' : undefined)
     }
+
     for (const [kvKey, { revision }] of this.#nonValues) {
       if (revision >= first) break
       this.#nonValues.delete(kvKey)
     }
+
     // The stream holds one message per subject. The snapshot does not count messages written after it was taken.
     const unknown = Math.max(0, this.applied - last)
     if (this.#slots.size + this.#nonValues.size - unknown <= messages || this.#clock.now() < this.#nextListAt) return
+
     const { subjects = {}, ...listed } = (await jsm.streams.info(stream, { subjects_filter: `${prefix}>` })).state
     const isMissing = (kvKey: string, revision: number): boolean =>
       revision <= last && !(`${prefix}${kvKey}` in subjects)
@@ -340,6 +348,7 @@ export class Bucket {
       if (listed.messages > SUBJECTS_PER_PAGE) await this.#latest(key, this.#abort.signal)
       else this.#forget(kvKey)
     }
+
     for (const [kvKey, { revision }] of this.#nonValues) if (isMissing(kvKey, revision)) this.#nonValues.delete(kvKey)
     // Usually only markers are missing, which does not justify listing all keys every second.
     this.#listInterval = found ? MIN_LIST_INTERVAL_MS : Math.min(this.#listInterval * 2, MAX_LIST_INTERVAL_MS)
@@ -366,8 +375,10 @@ export class Bucket {
         this.#keep(kvKey, slot)
         this.#listener.changed(key, slot, cause)
       }
+
       if (key === undefined || record === undefined) this.#listener.dropped(key ?? kvKey)
     } else this.#keep(kvKey, known)
+
     this.#revisions.advance(revision)
   }
 
@@ -406,6 +417,7 @@ export class Bucket {
             'ERR_LIMIT',
             `the record is ${size} bytes, but the NATS server accepts only ${maxBytes}`,
           )
+
         const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
         try {
           return (await js.publish(prefix + kvKey, bytes, { msgID, timeout: WRITE_TIMEOUT_MS, ...headers, ...expect }))

@@ -99,6 +99,7 @@ export class NatsStoreEngine implements StoreEngine {
       await this.bucket.writable(signal)
       sent = true
       for (const [i, { key }] of writes.entries()) this.bucket.checkSize(key, encoded[i]?.bytes.length ?? 0)
+
       const done: WriteResult[] = []
       for (let begin = 0; begin < writes.length; ) {
         // Writes without an expected version can be pipelined, because the server applies them in order.
@@ -109,23 +110,28 @@ export class NatsStoreEngine implements StoreEngine {
           end - begin < MAX_PIPELINED_WRITES
         )
           end++
+
         const window = writes.slice(begin, end).map((write, i) => {
           return write.kind === 'put'
             ? this.#put(write, encoded[begin + i] as RecordValue, signal)
             : this.#delete(write, signal)
         })
+
         for (const outcome of await Promise.allSettled(window)) {
           if (outcome.status === 'rejected') throw outcome.reason
           done.push(outcome.value)
         }
+
         begin = end
       }
+
       const sequence = done.reduce((max, { revision }) => Math.max(max, revision), 0)
       return {
         version: toVersion(sequence === 0 ? this.bucket.applied : sequence),
         changed: done.map(({ changed }) => changed),
       }
     }
+
     const applied = this.within(options, work, () => sent)
     this.#pendingWrites.add(applied)
     return applied.finally(() => this.#pendingWrites.delete(applied))
@@ -143,17 +149,20 @@ export class NatsStoreEngine implements StoreEngine {
         if (entry !== undefined && (newerThan === undefined || entry.version.compare(newerThan) > 0)) {
           return { kind: 'entry', entry }
         }
+
         const slot = this.bucket.slot(key)
         const { failure } = slot?.record ?? {}
         if (failure !== undefined && failure.id !== before) {
           throw new StoreError('ERR_COMPUTE', failure.message, { key, node: failure.node })
         }
+
         const left = leaseRemainingMs(slot, this.context.clock.now())
         if (left > 0) {
           if (!wait) return { kind: 'held' }
           await this.#nextChange(key, left, signal)
           continue
         }
+
         const lease = await this.#takeLease(key, slot, id, hold, signal)
         if (lease !== undefined) return { kind: 'lease', lease }
       }
@@ -275,6 +284,7 @@ export class NatsStoreEngine implements StoreEngine {
           : expected === 'absent'
             ? this.#liveEntry(key) === undefined
             : expected.equals(entry?.version)
+
       try {
         if (holds) return await write(slot?.revision ?? latest ?? 0)
       } catch (error) {
@@ -282,11 +292,13 @@ export class NatsStoreEngine implements StoreEngine {
         if (!isConflict(error)) throw error
         latest = undefined
       }
+
       if (latest !== undefined) {
         if (expected === 'any') return { revision: this.bucket.applied, changed: false }
         const current = this.#liveEntry(key)?.version
         throw new StoreError('ERR_VERSION', 'the key does not have the expected version', { key, current })
       }
+
       latest = await this.bucket.catchUp(key, signal)
     }
   }
@@ -306,6 +318,7 @@ export class NatsStoreEngine implements StoreEngine {
         if (this.bucket.slot(key) !== undefined || slot !== undefined) return undefined
         revision = await this.bucket.put(key, record, signal, latest)
       }
+
       await this.bucket.reached(revision, signal)
       return new NatsLease(this, key, lease, hold)
     } catch (error) {
@@ -334,12 +347,14 @@ export class NatsStoreEngine implements StoreEngine {
     const entry = slot?.record?.value === undefined ? undefined : this.#entry(slot, slot.record.value, previous)
     if (entry === undefined) this.#entries.delete(key)
     else this.#entries.set(key, entry)
+
     if (entry !== previous) {
       if (entry !== undefined) this.#sweep.add(entry)
       const cause = known ?? inferCause(entry, previous, this.context.wallClock())
       const version = entry?.version ?? toVersion(slot?.revision ?? this.bucket.applied + 1)
       this.context.observer.change?.({ key, entry, previous, version, cause, source: this.context.host.name })
     }
+
     this.#changes.get(key)?.resolve()
     this.#changes.delete(key)
   }
@@ -491,6 +506,7 @@ class NatsLease implements Lease {
       await bucket.ready(signal)
       const slot = bucket.slot(this.key)
       if (slot?.record?.lease?.id !== this.#lease.id) return undefined
+
       try {
         const revision = await bucket.put(this.key, build(carried(slot), slot.record.failure), signal, slot.revision)
         // The next write replaces this revision, so the local copy must have it.
@@ -518,6 +534,7 @@ class NatsLease implements Lease {
         this.release()
         return
       }
+
       const renewed = this.#write((value, failure) => ({ ...record(value), lease: this.#lease, failure }), signal)
       // A failed request does not mean that the lease is lost: only the stored record is authoritative.
       const kept = await renewed.catch(() => 0)
@@ -580,6 +597,7 @@ export class Sweep {
     const { clock, wallClock } = this.#context
     const { next } = this.#expiries
     if (next === undefined || this.#closed || this.#running || next >= this.#at) return
+
     this.#timer?.cancel()
     this.#at = next
     const wait = Math.min(Math.max(next - wallClock(), delay), MAX_SWEEP_DELAY_MS)
@@ -601,6 +619,7 @@ export class Sweep {
       const entry = this.#entry(key)
       const slot = this.#bucket.slot(key)
       if (entry === undefined || slot === undefined || !version.equals(entry.version)) continue
+
       // A stale value that is being recomputed is kept until the computation finishes.
       if (isUnreachable || leaseRemainingMs(slot, this.#context.clock.now()) > 0) retries.push(entry)
       else {
@@ -612,6 +631,7 @@ export class Sweep {
         })
       }
     }
+
     if (!this.#closed) for (const entry of retries) this.#expiries.add(entry)
     return retries.length === 0
   }

@@ -43,6 +43,7 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
   })
   const { Kvm } = await loadOptional('@nats-io/kv', FEATURE_NAME, () => import('@nats-io/kv'))
   checkVersion(connection)
+
   const { name, replicas, storage } = options
   // `storage` is cast because its enum type comes from a package that is loaded lazily.
   const bucket = await new Kvm(connection).create(name, { history: 1, replicas, storage: storage as never })
@@ -52,6 +53,7 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
     const text = `the bucket ${name} has a history of ${config.max_msgs_per_subject}: a store needs its own bucket, with a history of 1`
     throw new StoreError('ERR_STORE_REFUSED', text)
   }
+
   return {
     connection,
     js: jetstream(connection),
@@ -126,10 +128,12 @@ export function bucketError(error: unknown): TsunagiError {
     message = String(error),
     code,
   } = (unwrapError(error) ?? {}) as { name?: string; message?: string; code?: unknown }
+
   const init = { cause: error }
   if (code === TOO_LARGE_CODE)
     return new TsunagiError('ERR_LIMIT', `the value is too large for the bucket: ${message}`, init)
   if (code === UNAVAILABLE_CODE) return new StoreError('ERR_NO_QUORUM', `JetStream has no quorum: ${message}`, init)
+
   switch (name) {
     case 'TimeoutError':
       return new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond', init)

@@ -47,6 +47,7 @@ export class TsunagiExtension {
     this.#release = release
     this.#process = host.serviceHost.serve(undefined, { binaries: 'auto', maps: 'auto' }, () => {})
     this.#process.callHandler = (request) => this.#handleCall(request)
+
     const joined = (group: Term, pids: readonly Pid[]): void => {
       if (group === name) for (const pid of pids) this.#add(pid)
     }
@@ -66,12 +67,14 @@ export class TsunagiExtension {
       const count = await this.#context.host.call(pid, tuple(COUNT, topic), options)
       return [node.name, count] as const
     })
+
     const counts = new Map<string, number>()
     for (const result of await Promise.allSettled(asked)) {
       if (result.status === 'fulfilled' && Number.isSafeInteger(result.value[1])) {
         counts.set(result.value[0], result.value[1] as number)
       }
     }
+
     options.signal?.throwIfAborted()
     if (this.#closing.signal.aborted) throw this.#closing.signal.reason
     return counts
@@ -116,6 +119,7 @@ export class TsunagiExtension {
       const stamp = readStamp(tuple(entry[1], entry[2]))
       if (stamp !== undefined) known.set(entry[0], stamp)
     }
+
     const { values, more } = this.#context.retained?.laterThan(known, MAX_REPLY_BYTES) ?? { values: [], more: false }
     return tuple(
       more,
@@ -142,12 +146,14 @@ export class TsunagiExtension {
         )
       }
     }
+
     this.#requesting = false
   }
 
   async #request(node: Atom): Promise<void> {
     const { retained, host } = this.#context
     if (retained === undefined) return
+
     // Request no more than this node can keep. Otherwise, syncing with a node that keeps more would never finish.
     for (let left = retained.maxBytes; left > 0; left -= MAX_REPLY_BYTES) {
       const pid = this.#byNode.get(node)
@@ -194,6 +200,7 @@ export function shareScope(host: PubSubHost, name: string): { readonly scope: Pg
     use = { scope: host.pg(name).setMaxListeners(0), users }
     scopes.set(name, use)
   }
+
   const shared = use
   shared.users++
   return {

@@ -95,6 +95,7 @@ export class MeshEngine implements Engine {
     const { scope, release } = shareScope(host, SCOPE)
     this.#scope = scope
     this.#release = release
+
     let extension: TsunagiExtension | undefined
     try {
       extension = new TsunagiExtension(context)
@@ -106,6 +107,7 @@ export class MeshEngine implements Engine {
       release()
       throw error
     }
+
     this.#extension = extension
     this.#sender = new Sender(context, this.#workers.pid)
     this.#peers = new PubSubPeers(
@@ -127,6 +129,7 @@ export class MeshEngine implements Engine {
         },
       },
     )
+
     const first = new FirstBroadcasts()
     this.#firstBroadcasts = first
     const stop = scope.whenKnown((node) => first.known(node))
@@ -259,6 +262,7 @@ class Workers {
       this.#processes.push(context.host.serviceHost.serve(undefined, {}, () => {}))
       return
     }
+
     try {
       this.#serve(0)
       this.#listen(where.poolSize)

@@ -61,6 +61,7 @@ export class PubSubPeers {
   readonly #joined = (group: Term, pids: readonly Pid[]): void => {
     const member = this.#names.memberOf(group)
     if (member === undefined) return
+
     for (const pid of pids) {
       const { nodeAtom } = pid
       if (nodeAtom === this.#self) continue
@@ -195,6 +196,7 @@ export class PeerDispatchers {
     if (known === 'has') return true
     if (known === 'asking') return undefined
     if (known !== undefined && this.#clock.now() < known.lacksUntil) return false
+
     setLatest(this.#known, dispatcher, 'asking', MAX_CACHED_DISPATCHERS)
     void this.#ask(dispatcher).then((has) => {
       const lacks = { lacksUntil: this.#clock.now() + RECHECK_DELAY_MS }
@@ -202,6 +204,7 @@ export class PeerDispatchers {
         setLatest(this.#known, dispatcher, has ? 'has' : lacks, MAX_CACHED_DISPATCHERS)
       answered()
     })
+
     return undefined
   }
 
@@ -249,21 +252,25 @@ export class Sender {
     const [first] = peers
     if (first !== undefined && peers.length === 1 && this.#isPlain(first, outgoing))
       return this.#direct(first, outgoing)
+
     const forms = new EncodedForms(
       outgoing,
       peers.every(({ node }) => serviceHost.linkTo(node)?.nativeRecords !== false),
     )
+
     // Encode every form before sending any, so that an encoding error cannot cause a partial broadcast.
     if (first === undefined) forms.for(true)
     for (const { node } of peers) {
       forms.for(serviceHost.isOurs(node))
       serviceHost.linkTo(node)?.send.checkSize(forms.bytes)
     }
+
     let belowHighWater = true
     for (const peer of peers) {
       const form = forms.for(serviceHost.isOurs(peer.node))
       belowHighWater = this.#toPeer(peer, outgoing, form, forms.bytes) && belowHighWater
     }
+
     this.#reportLosses()
     return belowHighWater
   }
@@ -329,14 +336,17 @@ export class Sender {
         return true
       }
     }
+
     return this.#write(peer, outgoing, form)
   }
 
   #write(peer: PubSubPeer, { topic, stringKeys }: Outgoing, form: Tuple): boolean {
     const to = peer.target
     const link = to === undefined ? undefined : this.#context.host.serviceHost.linkTo(peer.node)
+
     // The node has disconnected, and the pg scope has not reported it yet.
     if (to === undefined || link === undefined) return true
+
     try {
       return link.send.sendToPid(this.#from, to, form, stringKeys)
     } catch (error) {

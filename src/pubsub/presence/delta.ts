@@ -52,6 +52,7 @@ export function mergeDeltas(a: Delta, b: Delta): Delta | undefined {
   for (const entry of allValues(b.values)) {
     if (!inClouds(a.clouds, entry.replica, entry.clock)) addToValues(values, entry)
   }
+
   return {
     context: noContext,
     clouds: unionClouds(a.clouds, b.clouds),

@@ -79,6 +79,7 @@ export function readMessage(message: Term, maxItems: number): TrackerMessage | u
   const reader = new StateReader(maxItems)
   const replica = readReplica(message[message[1] === TRANSFER_REQ || message[1] === TRANSFER_ACK ? 3 : 2])
   if (replica === undefined) return undefined
+
   switch (message[1]) {
     case HEARTBEAT: {
       if (message.length !== 5) return undefined
@@ -170,6 +171,7 @@ function cloudsTerm({ clouds }: Mergeable, shape: MapSetShape): Term {
       ),
     )
   }
+
   return term
 }
 
@@ -256,6 +258,7 @@ export class StateReader {
       }
       clouds.set(replica, cloud)
     }
+
     return clouds
   }
 
@@ -272,6 +275,7 @@ export class StateReader {
       if (entry === undefined) return undefined
       addToValues(values, entry)
     }
+
     return values
   }
 

@@ -64,6 +64,7 @@ export class Owners {
       owner.handles.add(handle)
       return
     }
+
     const handles = new Set([handle])
     const watch = this.#watches.add(pid, () => {
       this.#owners.delete(pid.key)

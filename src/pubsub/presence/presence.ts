@@ -66,11 +66,13 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     this.#terms = new OwnTerms(options.anyTerms, host.terms)
     this.#views = new Views(options.terms)
     this.#reports = new PresenceReports(this, options, host, this.#views)
+
     this.#handles = {
       update: (handle, meta) => this.#update(handle, meta),
       untrack: (handle) => this.#untrack([handle]),
       metaOf: (entry) => this.#views.meta(entry),
     }
+
     this.#owners = new Owners(node.serviceHost, (handles) => this.#untrack(handles))
     const { clock } = node.serviceHost
     try {
@@ -83,6 +85,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
       this.#owners.close()
       throw error
     }
+
     for (const name of pubsub.nodes()) this.nodeUp(name)
   }
 
@@ -132,10 +135,12 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     knownOnly(options, ['nodes', ...WAIT_OPTIONS])
     const wanted = options.nodes === undefined ? 1 : integer(0, Number.MAX_SAFE_INTEGER)(options.nodes, 'nodes')
     this.#assertOpen()
+
     const enough = (): boolean => {
       this.#assertOpen()
       return this.nodes().filter(({ up, synced }) => up && synced).length >= wanted
     }
+
     const changes = (changed: () => void): (() => void) =>
       follow<PresenceEvents>(this, { synced: changed, nodeup: changed, closed: changed })
     const { clock } = this.#host.node.serviceHost
@@ -157,6 +162,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     this.#assertOpen()
     knownOnly(options, ['pid'])
     checkTopic(topic)
+
     const given = options.pid === undefined ? undefined : toPid(options.pid)
     const ownKey = this.#terms.key(key)
     const keyId = termKey(ownKey)
@@ -170,6 +176,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
         `the presence ${this.name} has ${this.#options.maxEntries} entries (maxEntries)`,
       )
     }
+
     const tracked = { topic, key: ownKey, meta: this.#terms.meta(meta, undefined) }
     return this.#reports.change(() => {
       const entry = tracker.track({ ...tracked, pid: given ?? this.#owners.create() })

@@ -80,6 +80,7 @@ export class Replicas {
         steps.push({ step: 'down', replica: replica.key })
       }
     }
+
     return steps
   }
 

@@ -164,10 +164,12 @@ export class PresenceState {
       this.#add(entry)
       addToClouds(this.#clouds, entry.replica, entry.clock)
     }
+
     for (const [replica, cloud] of remote.clouds) {
       if (!this.#isForeign(replica)) continue
       for (const clock of cloud) if (!this.#hasSeen(replica, clock)) addToClouds(this.#clouds, replica, clock)
     }
+
     for (const [replica, clock] of remote.context) {
       if (this.#isForeign(replica)) this.#context.set(replica, Math.max(clock, this.#context.get(replica) ?? 0))
     }
@@ -263,6 +265,7 @@ export class PresenceState {
         if (entry !== undefined && kept?.has(clock) !== true) removed.push(entry)
       }
     }
+
     return removed
   }
 

@@ -233,6 +233,7 @@ export class Tracker {
     const requests = (this.#requests.get(node) ?? 0) + 1
     this.#requests.set(node, requests)
     if (requests > MAX_TRANSFERS_PER_PERIOD) return this.#reject('flood', node)
+
     const { transport, replica: own } = this.#setup
     const shape = this.#shapes.get(node) ?? this.#broadcastShape()
     const delta = this.#deltas.find(context)
@@ -286,6 +287,7 @@ export class Tracker {
     const own = this.#setup.replica
     const context = this.#state.clocks
     let ahead: readonly SeenBy[] = []
+
     // A request names only replicas that this node considers up, so the reply cannot contain any other replica.
     for (const { replica, context: theirs } of this.#clocks.values()) {
       ahead = keepDominant(ahead, { replica, context: restrict(theirs, context) })
@@ -309,6 +311,7 @@ export class Tracker {
         this.#reportedClocks.delete(name)
         if (this.#replicas.get(name) === undefined) this.#shapes.delete(name)
       }
+
       this.#setup.events.replica(step, name)
     }
   }
@@ -386,6 +389,7 @@ export class Shard {
         if (delivery.node !== node.name) this.tracker.receive(message, delivery.node)
       },
     })
+
     this.#subscription = subscription
     // A failed send is treated as a lost message, which the trackers recover from.
     const attempt = (send: () => void, to: string | undefined): void => {
@@ -395,6 +399,7 @@ export class Shard {
         events.failed(error, to)
       }
     }
+
     this.tracker = new Tracker({
       ...setup,
       events,
