@@ -14,7 +14,7 @@ export type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
  * node.on('nodeup', (name) => console.log(name))
  */
 export async function startNode(options: StartOptions = {}): Promise<TsunagiNode> {
-  // Loaded here, so that importing the package is quick.
+  // Imported lazily to keep importing the package fast.
   const { TsunagiNode } = await import('./tsunagi-node.ts')
   return await TsunagiNode.start(options)
 }

@@ -8,7 +8,7 @@ const program = `
   await startNode({ name: 5 }).catch((error) => console.log(imported, loads(), error.code))
 `
 
-it('importing the package is quick: what a node needs is loaded when the first one starts', async () => {
+it('importing the package is fast: node code is loaded when the first node starts', async () => {
   await using child = startNodeProcess(['--input-type=module', '--eval', program])
   expect(await child.waitForOutput(/./)).toBe('false true ERR_INVALID_OPTION')
 })

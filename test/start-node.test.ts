@@ -16,7 +16,7 @@ it('a start that fails leaves no node, name, port or timer behind', async () => 
   const taken = createServer().listen(0, '127.0.0.1')
   await once(taken, 'listening')
   const { port } = taken.address() as { port: number }
-  // Everything here fails when the node is up.
+  // Each of these fails after the node has already started.
   const program = `
     import { startNode } from ${entry}
     const listen = { port: ${await freePort()} }
@@ -43,7 +43,7 @@ if (process.getuid?.() === 0) anonymous()
 else describeSkipped(title, ['root'], anonymous)
 
 function anonymous(): void {
-  it('starts nodes that share a secret, which the command finds', async () => {
+  it('starts nodes that share a secret, which the CLI finds', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'tsunagi-anonymous-'))
     chmodSync(folder, 0o777)
     const program = `

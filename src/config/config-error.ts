@@ -24,7 +24,7 @@ export class ConfigError extends TsunagiError {
 /**
  * Runs a check, and converts its OptionError to a ConfigError that names the source.
  *
- * @param path where in the source the options are, if the names of the check differ from it
+ * @param path the option's path in the source, if it differs from the name that the check reports
  */
 export function withSource<T>(source: string, check: () => T, path?: string): T {
   try {

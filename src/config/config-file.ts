@@ -35,6 +35,7 @@ export async function readConfigFile(path: string): Promise<StartOptions> {
   if (read === undefined) {
     throw new ConfigError(path, `expected a file with the extension ${Object.keys(readers).join(', ')} or .config`)
   }
+
   const options = await read(path)
   if (typeof options !== 'object' || options === null || Array.isArray(options)) {
     throw new ConfigError(path, 'expected an object of node options', { value: options })
@@ -55,7 +56,7 @@ async function readModule(path: string): Promise<unknown> {
   let exported: unknown
   try {
     exported = ((await import(pathToFileURL(path).href)) as { default?: unknown }).default
-    // A module that was compiled to CommonJS. Its exports are the default one.
+    // An ES module compiled to CommonJS: the real default export is nested in `exports.default`.
     if ((exported as { __esModule?: unknown } | undefined)?.__esModule)
       exported = (exported as { default?: unknown }).default
     if (typeof exported === 'function') exported = await exported()
@@ -63,6 +64,7 @@ async function readModule(path: string): Promise<unknown> {
     const where = cause instanceof SyntaxError ? ` (run \`node ${path}\` to see where)` : ''
     throw new ConfigError(path, `${messageOf(cause)}${where}`, { cause })
   }
+
   if (exported === undefined) throw new ConfigError(path, 'expected a default export, `export default { name: … }`')
   return exported
 }
@@ -105,8 +107,8 @@ const factories: Readonly<Record<string, (argument: never) => Strategy>> = {
 }
 
 /**
- * Replaces the names of strategies with strategies: JSON files contain `"localEpmd"`, or
- * `{ "staticNodes": ["a@host"] }` with an argument.
+ * Replaces strategy names with strategy instances. JSON files contain `"localEpmd"`, or `{ "staticNodes": ["a@host"] }`
+ * to pass an argument.
  *
  * @throws ConfigError
  */

@@ -5,14 +5,15 @@ import { mergeListen, parseListenAddress } from './listen-address.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
-/** Returns the options that a variable sets, or what it should be if it is invalid. */
+/** Returns the options that a variable sets or, if the value is invalid, a description of the expected format. */
 type Read = (text: string) => StartOptions | string
 
 /**
- * The variables that set options of a node; `docs/configuration.md` lists them. `loadConfig` itself reads `TSUNAGI_CONFIG`.
+ * The environment variables that set node options, listed in `docs/configuration.md`. `loadConfig` itself reads
+ * `TSUNAGI_CONFIG`.
  */
 export const variables: Readonly<Record<string, Read>> = {
-  // First: the checks of all others read it, too, and would name the wrong variable.
+  // Must come first: validating any other variable also reads this one, and would blame the wrong variable.
   TSUNAGI_PORTS: (port) => ({ listen: { port } }),
   TSUNAGI_NAME: (name) => ({ name }),
   TSUNAGI_SNAME: (sname) => ({ sname }),
@@ -30,7 +31,7 @@ export const variables: Readonly<Record<string, Read>> = {
 }
 
 /**
- * Reads options from environment variables. An empty variable counts as not set, as is usual for containers.
+ * Reads options from environment variables. An empty variable is treated as unset, as is usual for containers.
  *
  * @throws ConfigError that names the variable
  */
@@ -39,6 +40,7 @@ export function environmentOptions(env: Environment): StartOptions {
   for (const [name, read] of Object.entries(variables)) {
     const text = env[name]
     if (text === undefined || text === '') continue
+
     const given = read(text)
     if (typeof given === 'string') {
       throw new ConfigError(name, `expected ${given}, got ${JSON.stringify(text)}`, { value: text })
@@ -47,6 +49,7 @@ export function environmentOptions(env: Environment): StartOptions {
     const listen = mergeListen(options.listen, given.listen)
     options = { ...options, ...given, ...defined({ listen }) }
   }
+
   if (options.name !== undefined && options.sname !== undefined) {
     throw new ConfigError('TSUNAGI_SNAME', 'cannot be combined with TSUNAGI_NAME', {
       value: options.sname,

@@ -1,5 +1,5 @@
 /**
- * Describes an error of `JSON.parse` with its line and column. The engine's own message often quotes the text at that
+ * Describes a `JSON.parse` error with its line and column. The engine's own message often quotes the text at that
  * position, which may be a secret.
  */
 export function jsonError(text: string, error: SyntaxError): string {
@@ -9,13 +9,14 @@ export function jsonError(text: string, error: SyntaxError): string {
 }
 
 /**
- * The offset of a syntax error. Some messages of the engine contain it. Others only quote the text there; then a binary
- * search finds the shortest prefix that fails in the same way.
+ * The offset of a syntax error. Some engine messages include it. For messages that only quote the text, a binary search
+ * finds the shortest prefix that fails in the same way.
  */
 function offsetOf(text: string, error: SyntaxError): number {
   const offset = /at position (\d+)/.exec(error.message)?.[1]
   if (offset !== undefined) return Number(offset)
   if (!isQuoted(error)) return text.length
+
   let [good, bad] = [0, text.length]
   while (bad - good > 1) {
     const middle = Math.floor((good + bad) / 2)

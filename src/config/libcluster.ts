@@ -6,7 +6,7 @@ import { ConfigError, withSource } from './config-error.ts'
 import { type Setting, Settings } from './setting.ts'
 
 /**
- * Converts the topologies of libcluster, `{topologies, [{Name, [{strategy, Module}, {config, [...]}]}]}`.
+ * Converts libcluster's topologies, `{topologies, [{Name, [{strategy, Module}, {config, [...]}]}]}`.
  *
  * @throws ConfigError
  */
@@ -18,23 +18,27 @@ function topologyOf(topology: Setting): Topology {
   const settings = topology.properties()
   const strategy = settings.get('strategy')
   if (strategy === undefined) throw topology.invalid("a topology with {strategy, 'Elixir.Cluster.Strategy…'}")
+
   for (const [key, setting] of settings) {
     if (key !== 'strategy' && key !== 'config' && setting.term !== null && !isDefault(key, setting.term)) {
-      const message = `${setting.path}: only libcluster's default is supported: Tsunagi connects its nodes itself`
+      const message = `${setting.path}: only libcluster's default is supported: Tsunagi manages connections itself`
       throw new ConfigError(setting.source, message, { option: setting.path, value: setting.term })
     }
   }
+
   const name = nameOf(strategy.term)
   const reason = unsupported[name]
   if (reason !== undefined) {
     const message = `${strategy.path}: ${name} is not supported: ${reason}. You can also write your own strategy with custom()`
     throw new ConfigError(strategy.source, message, { option: strategy.path, value: strategy.term })
   }
+
   const translate = translations[name]
   if (translate === undefined) {
     const known = Object.keys(translations).join(', ')
     throw strategy.invalid(`one of ${known}`)
   }
+
   const config = settings.get('config')?.properties() ?? new Settings()
   for (const [key, { term }] of config) if (term === null) config.delete(key)
   const made = withSource(topology.source, () => translate(config), `${topology.path}.config`)
@@ -45,7 +49,7 @@ function topologyOf(topology: Setting): Topology {
   return made
 }
 
-/** libcluster's README writes its defaults out, and many configurations copy that. */
+/** libcluster's README spells out these defaults, and many configurations copy them. */
 const DEFAULTS: Readonly<Record<string, string>> = {
   connect: '{net_kernel, connect_node, []}',
   disconnect: '{erlang, disconnect_node, []}',
@@ -66,7 +70,7 @@ export type Topology = Topologies[string]
 
 type Translation = (config: Settings) => Topology
 
-/** libcluster's strategies. Defaults are the same, except that lookups that libcluster does once are repeated. */
+/** libcluster's strategies. The defaults match, except that Tsunagi repeats lookups that libcluster runs only once. */
 export const translations: Readonly<Record<string, Translation>> = {
   'Elixir.Cluster.Strategy.Epmd': (config) => {
     const interval = intervalOf(config, 'timeout')
@@ -105,7 +109,7 @@ export const translations: Readonly<Record<string, Translation>> = {
   'Elixir.LibclusterPostgres.Strategy': (config) => ({ strategy: postgres(postgresOf(config)) }),
 }
 
-/** Strategies of libcluster without an equivalent, and why. */
+/** libcluster strategies that have no equivalent, with the reason. */
 export const unsupported: Readonly<Record<string, string>> = {
   'Elixir.Cluster.Strategy.Rancher':
     "it needs the metadata service of Rancher 1, which no longer exists. For Rancher 2, use 'Elixir.Cluster.Strategy.Kubernetes'",

@@ -1,7 +1,7 @@
 import { isIPv6 } from 'node:net'
 import type { StartOptions } from '../tsunagi-node.ts'
 
-/** Where to listen, as a variable or an argument says it. */
+/** A listen address from an environment variable or a command-line argument. */
 export interface ListenAddress {
   readonly host?: string
   /** A port, or a range such as `4370-4379`. */
@@ -22,7 +22,7 @@ export function parseListenAddress(text: string): ListenAddress | undefined {
   return { ...(host ? { host } : {}), ...(port === undefined ? {} : { port: parts[5] ? `${port}${parts[5]}` : port }) }
 }
 
-/** Adds what a variable says about where to listen. One that says only the ports leaves the host as it is. */
+/** Merges a variable's listen settings into earlier ones. Setting only the ports keeps the host. */
 export function mergeListen(before: StartOptions['listen'], given: StartOptions['listen']): StartOptions['listen'] {
   if (before === undefined || given === undefined) return given ?? before
   return before === false || given === false ? false : { ...before, ...given }

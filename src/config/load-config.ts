@@ -8,17 +8,17 @@ import { mergeListen } from './listen-address.ts'
 import { tlsOfOptfile } from './ssl-dist-optfile.ts'
 import { exists, readSysConfig } from './sys-config.ts'
 
-/** Options of {@link loadConfig}. */
+/** Options for {@link loadConfig}. */
 export interface LoadConfigOptions {
   /**
    * Path of the file. The extension `.config` means an Erlang `sys.config`. Default: `TSUNAGI_CONFIG`, then the first
    * of `tsunagi.config.js`, `.mjs`, `.cjs`, `.ts` and `.json` that exists in `cwd`, then none.
    */
   readonly file?: string
-  /** Relative paths start here. Default: the working directory. */
+  /** The base directory for relative paths. Default: the working directory. */
   readonly cwd?: string
   /**
-   * Path of a TLS option file in the format of `erl -ssl_dist_optfile`. Replaces the option `tls`. Default:
+   * Path of a TLS option file in the format of `erl -ssl_dist_optfile`. Replaces the `tls` option. Default:
    * `TSUNAGI_SSL_DIST_OPTFILE`, then none.
    */
   readonly sslDistOptfile?: string
@@ -28,19 +28,19 @@ export interface LoadConfigOptions {
 
 /** The result of {@link loadConfig}. */
 export interface Config {
-  /** For `startNode`. */
+  /** The options to pass to `startNode`. */
   readonly options: StartOptions
   /** The absolute path of the file that was read. */
   readonly file: string | undefined
   /**
-   * Parameters that would change the behaviour of a BEAM node, but are not supported: from a `sys.config`, or from a
-   * TLS option file, with its path.
+   * Unsupported parameters that would change a BEAM node's behavior. They come from a `sys.config` or from a TLS option
+   * file, in which case they are prefixed with its path.
    */
   readonly ignored: readonly string[]
 }
 
 /**
- * Reads and checks the options of a node from a file and from environment variables, which take precedence. `startNode`
+ * Reads and validates node options from a file and from environment variables, which take precedence. `startNode`
  * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS` and `TSUNAGI_APART`.
  *
  * @throws ConfigError (`ERR_CONFIG`) that names the file or variable, the option and the value; OptionError
@@ -52,15 +52,18 @@ export interface Config {
 export async function loadConfig(options: LoadConfigOptions = {}): Promise<Config> {
   plainObject(options, 'options', 'an object such as { file }')
   knownOnly(options, ['file', 'cwd', 'env', 'sslDistOptfile'])
+
   const { env = process.env, cwd = process.cwd() } = options
   const fromEnvironment = environmentOptions(env)
   const file = await findFile(cwd, options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file'))
   const { options: fromFile, ignored } = file === undefined ? { options: {}, ignored: [] } : await readFile(file, cwd)
-  // TSUNAGI_LISTEN replaces where the file says to listen; TSUNAGI_PORTS alone replaces only its ports.
+  // TSUNAGI_LISTEN replaces the file's whole listen address; TSUNAGI_PORTS alone replaces only the ports.
   const listen = env.TSUNAGI_LISTEN ? fromEnvironment.listen : mergeListen(fromFile.listen, fromEnvironment.listen)
+
   const given = options.sslDistOptfile ?? (env.TSUNAGI_SSL_DIST_OPTFILE || undefined)
   const optfile = given === undefined ? undefined : resolve(cwd, string(given, 'sslDistOptfile'))
   const secured = optfile === undefined ? undefined : await tlsOfOptfile(optfile)
+
   return {
     options: {
       ...override(fromFile, { ...fromEnvironment, ...defined({ listen }) }),
@@ -71,7 +74,7 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
   }
 }
 
-/** Options of which some are given elsewhere, too. A long name also replaces a short one, and the other way round. */
+/** Overrides `options` with `given`. A long name also replaces a short name, and vice versa. */
 export function override(options: StartOptions, given: StartOptions): StartOptions {
   const { name: _, sname: __, ...unnamed } = options
   return { ...(given.name === undefined && given.sname === undefined ? options : unnamed), ...given }

@@ -1,7 +1,7 @@
 import { type Atom, isAtom, isTuple, print, type Term } from '../term/index.ts'
 import { ConfigError } from './config-error.ts'
 
-/** The settings of a list by their names. Each is removed when it is read. Those that are left are not supported. */
+/** Settings by name. `take` removes a setting as it is read, so whatever remains is unsupported. */
 export class Settings extends Map<string, Setting> {
   take(name: string): Setting | undefined {
     const setting = this.get(name)
@@ -10,7 +10,7 @@ export class Settings extends Map<string, Setting> {
   }
 }
 
-/** A value of an Erlang configuration file and its position, with methods that check its type. */
+/** A value from an Erlang configuration file and its path, with type-checked accessors. */
 export class Setting {
   readonly source: string
   /** For example `kernel.net_ticktime`. */
@@ -81,7 +81,7 @@ export class Setting {
     return textOf(term) ?? raise(this.invalid('a string'))
   }
 
-  /** An IP address: text, `{127,0,0,1}`, or a tuple of eight numbers for IPv6. */
+  /** An IP address: a string, `{127,0,0,1}`, or a tuple of eight numbers for IPv6. */
   address(): string {
     const { term } = this
     if (!isTuple(term)) return this.text()
@@ -104,7 +104,7 @@ export class Setting {
     return found
   }
 
-  /** `[{Key, Value}]`; the last value of a key counts. */
+  /** `[{Key, Value}]`; if a key is repeated, the last value wins. */
   properties(): Settings {
     const what = 'a list of {Key, Value}'
     const found = new Settings()

@@ -57,29 +57,31 @@ const UNSUPPORTED: Readonly<Record<string, string>> = {
 const VERSIONS: Readonly<Record<string, TlsVersion>> = { 'tlsv1.2': 'TLSv1.2', 'tlsv1.3': 'TLSv1.3' }
 
 /**
- * Reads a file for `erl -ssl_dist_optfile`: `[{server, [{certfile, "…"}, …]}, {client, […]}].` The defaults are those
- * of OTP: the server verifies client certificates only with `{verify, verify_peer}`, and the client always verifies the
- * server's, as since OTP 26. Both TLS 1.2 and 1.3 are enabled.
+ * Reads a file for `erl -ssl_dist_optfile`: `[{server, [{certfile, "…"}, …]}, {client, […]}].` OTP's defaults apply:
+ * the server verifies client certificates only with `{verify, verify_peer}`, and the client always verifies the
+ * server's, as in OTP 26 and later. Both TLS 1.2 and 1.3 are enabled.
  *
  * @param path paths inside the file are relative to the working directory, as in OTP
- * @throws ConfigError, also for unsupported options that control access
+ * @throws ConfigError, including for unsupported options that control access
  */
 export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> {
   const whole = new Setting(path, '', await readTerm(path, '[{server, […]}, {client, […]}]'))
   const roles = whole.properties()
   const [server, client] = [roleOf(roles.take('server')), roleOf(roles.take('client'))]
   const own = { server: optionsOf(server, 'none'), client: optionsOf(client, 'peer') }
+
   const required = server.take('fail_if_no_peer_cert')?.boolean()
   const serverName = client.take('server_name_indication')
   const isDisabled = isAtom(serverName?.term) && serverName.oneOf('disable') === 'disable'
   const checkHost = isDisabled ? false : (serverName?.text() ?? true)
   const options = { ...own, checkHost, requireCertificate: required ?? own.server.verify === 'peer' }
+
   const ignored = [...roles, ...server, ...client].filter(([key]) => !HARMLESS.has(key))
   return { options, ignored: ignored.map(([, { path }]) => path) }
 }
 
 /**
- * Returns the option `tls` for such a file. When the node reloads its certificates, it also reads this file again.
+ * Returns the `tls` option for such a file. When the node reloads its certificates, it also reads this file again.
  *
  * @throws ConfigError
  */
@@ -90,7 +92,7 @@ export async function tlsOfOptfile(
   return { tls: async () => (await readSslDistOptfile(path)).options, ignored }
 }
 
-/** The settings of a role. @throws ConfigError for those that control access and are not supported */
+/** The settings of a role. @throws ConfigError for unsupported settings that control access */
 function roleOf(setting: Setting | undefined): Settings {
   const settings = setting === undefined ? new Settings() : propertiesOf(setting)
   for (const [key, { source, path, term }] of settings) {
@@ -115,7 +117,7 @@ function optionsOf(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptio
   })
 }
 
-/** Follows OTP's `proplists`: an atom is short for `{Atom, true}`, and the first value of a key counts. */
+/** Follows OTP's `proplists`: an atom is short for `{Atom, true}`, and the first value of a key wins. */
 function propertiesOf(setting: Setting): Settings {
   const whole = setting.list('a list of {Key, Value}').map((entry) => (isAtom(entry) ? tuple(entry, true) : entry))
   const pairs = whole.filter((entry) => isTuple(entry) && entry.length === 2).reverse()
@@ -134,7 +136,7 @@ function versionsOf(setting: Setting | undefined): { minVersion?: TlsVersion; ma
   return { minVersion, maxVersion }
 }
 
-/** OTP accepts both OpenSSL's names and those of the TLS standard. */
+/** OTP accepts both OpenSSL cipher names and standard TLS names. */
 function ciphersOf(setting: Setting | undefined): string | undefined {
   if (setting === undefined) return undefined
   const text = textOf(setting.term)
@@ -148,7 +150,7 @@ function ciphersOf(setting: Setting | undefined): string | undefined {
 }
 
 /**
- * Converts `TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384` to `ECDHE-RSA-AES256-GCM-SHA384`. Ciphers of TLS 1.3 have only one
+ * Converts `TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384` to `ECDHE-RSA-AES256-GCM-SHA384`. TLS 1.3 ciphers have only one
  * name.
  */
 function opensslName(name: string): string {

@@ -19,11 +19,11 @@ interface IncludeContext {
 const MAX_DEPTH = 10
 
 /**
- * Reads the distribution parameters of `kernel` and the topologies of libcluster from an Erlang `sys.config`. The node
- * is visible, because BEAM nodes that wait for others (`sync_nodes_mandatory`) ignore hidden ones. Other applications
- * are skipped.
+ * Reads `kernel`'s distribution parameters and libcluster's topologies from an Erlang `sys.config`. The node is
+ * visible, because BEAM nodes waiting for peers (`sync_nodes_mandatory`) ignore hidden ones. Other applications are
+ * skipped.
  *
- * @returns unchecked options, and the unsupported keys that would change the behaviour of a BEAM node
+ * @returns unchecked options, and the unsupported keys that would change the behavior of a BEAM node
  * @throws ConfigError
  */
 export async function readSysConfig(path: string, cwd: string): Promise<{ options: StartOptions; ignored: string[] }> {
@@ -35,10 +35,11 @@ export async function readSysConfig(path: string, cwd: string): Promise<{ option
   return { options: { visible: true, ...options, ...found }, ignored }
 }
 
-/** As in OTP, values in a file replace those from the files included before them. */
+/** As in OTP, values in a file override values from files included earlier. */
 async function readInto(applications: Applications, path: string, { cwd, depth }: IncludeContext): Promise<void> {
   if (depth > MAX_DEPTH) throw new ConfigError(path, `includes are nested more than ${MAX_DEPTH} levels deep`)
   const whole = new Setting(path, '', await readTerm(path, '[{kernel, […]}]'))
+
   const seen = new Set<string>()
   for (const entry of whole.list('a list, [{Application, Parameters}].')) {
     const included = textOf(entry)
@@ -46,12 +47,14 @@ async function readInto(applications: Applications, path: string, { cwd, depth }
       await readInto(applications, await findIncluded(included, dirname(path), cwd), { cwd, depth: depth + 1 })
       continue
     }
+
     if (!isTuple(entry) || entry.length !== 2)
       throw new Setting(path, 'an entry', entry).invalid('{Application, Parameters}')
     const [[application, parameters] = []] = new Setting(path, '', [entry]).properties()
     if (application === undefined || parameters === undefined) continue
     if (seen.has(application)) throw duplicate(parameters)
     seen.add(application)
+
     const known = applications.get(application) ?? new Settings()
     // Other applications can have parameters in any format.
     if (application !== 'kernel' && application !== 'libcluster') continue
@@ -75,6 +78,7 @@ export async function readTerm(path: string, example: string): Promise<Term> {
   } catch (cause) {
     throw new ConfigError(path, (cause as Error).message, { cause })
   }
+
   try {
     const terms = parseAll(text)
     if (terms.length === 1) return terms[0] as Term
@@ -88,7 +92,7 @@ export async function readTerm(path: string, example: string): Promise<Term> {
     if (!mayBeSecret(text, offset)) throw new ConfigError(path, cause.message, { cause })
     throw new ConfigError(
       path,
-      `syntax error in line ${line}, column ${column} (not shown, as it may contain a secret)`,
+      `syntax error at line ${line}, column ${column} (not shown, as it may contain a secret)`,
     )
   }
 }
@@ -113,6 +117,7 @@ export function kernelOptions(kernel: Settings): { options: StartOptions; ignore
   const tick = kernel.take('net_ticktime')?.integer(1, 2 ** 31, 'seconds')
   const setup = setupTimeOf(kernel.get('net_setuptime'))
   if (setup !== undefined) kernel.delete('net_setuptime')
+
   const options: StartOptions = defined({
     syncNodes: syncOf(kernel),
     netTickTime: tick && tick * 1000,
@@ -121,14 +126,15 @@ export function kernelOptions(kernel: Settings): { options: StartOptions; ignore
     connectAll: kernel.take('connect_all')?.boolean(),
     listen: listenOf(kernel),
   })
+
   const isFixed = (key: string, term: Term): boolean => Object.hasOwn(FIXED, key) && term === FIXED[key]
   const ignored = [...kernel].filter(([key, { term }]) => !UNRELATED.test(key) && !isFixed(key, term))
   return { options, ignored: ignored.map(([, { path }]) => path) }
 }
 
 /**
- * In milliseconds. As in OTP, fractions are allowed, the maximum is 120 seconds, and the default replaces invalid
- * values. Source: `net_kernel:connecttime/0`.
+ * The setup time in milliseconds. As in OTP, fractions are allowed, the maximum is 120 seconds, and invalid values fall
+ * back to the default. Source: `net_kernel:connecttime/0`.
  */
 function setupTimeOf(setting: Setting | undefined): number | undefined {
   const seconds = setting?.term instanceof Float ? setting.term.value : setting?.term
@@ -136,7 +142,7 @@ function setupTimeOf(setting: Setting | undefined): number | undefined {
   return Math.min(Math.max(Math.round(seconds * 1000), 1), 120_000)
 }
 
-/** As in OTP, the node does not wait without a timeout. */
+/** As in OTP, the node waits for peers only if a timeout is set. */
 function syncOf(kernel: Settings): StartOptions['syncNodes'] {
   const timeout = kernel.take('sync_nodes_timeout')
   const [mandatory, optional] = [kernel.take('sync_nodes_mandatory'), kernel.take('sync_nodes_optional')]
@@ -147,12 +153,13 @@ function syncOf(kernel: Settings): StartOptions['syncNodes'] {
   }
 }
 
-/** As in OTP, the first port alone means a single port, and the last port alone has no effect. */
+/** As in OTP, a minimum port alone means a single port, and a maximum port alone has no effect. */
 function listenOf(kernel: Settings): StartOptions['listen'] {
   const [min, max] = [kernel.take('inet_dist_listen_min'), kernel.take('inet_dist_listen_max')]
   const address = kernel.take('inet_dist_use_interface')
   if (kernel.take('dist_listen')?.boolean() === false) return false
   if (min === undefined && address === undefined) return undefined
+
   const host = address === undefined ? {} : hostOf(address)
   const first = min?.integer(0, 65535) ?? 0
   if (first === 0) return host

@@ -51,7 +51,7 @@ export interface LinkInfo extends LinkStats {
 }
 
 const CONNECT_TO = 'connectTo'
-/** How long GenServers may take to terminate at most, in milliseconds. */
+/** Upper limit on the time that GenServers get to terminate. */
 const MOST_GRACE = 5000
 
 /** A node of an Erlang-style cluster, in this process. Created by `startNode`. One process can run many nodes. */
@@ -78,7 +78,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Starts a node of a derived class.
+   * Starts a node of a subclass.
    *
    * @param about see `ResolvedNodeOptions`
    */
@@ -93,6 +93,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
       admits: (address) => (node === undefined ? false : node.#core.listener.admits(address)),
       accept: (carrier) => (node === undefined ? carrier.destroy() : node.#core.listener.accept(carrier)),
     })
+
     try {
       node = make(foundation)
       for (const peer of inDialOrder(node.name, options.connectTo)) {
@@ -124,7 +125,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     source: ServerSource<Request, Reply, Cast>,
     options?: SpawnOptions,
   ): Promise<ServerRef<Request, Reply, Cast>>
-  // For servers whose messages are interfaces. Parameters without a type are terms, by the first signature.
+  // Overload for servers whose message types are interfaces. Untyped parameters match the first overload as terms.
   start<Request extends Sendable, Reply extends Sendable, Cast extends Sendable>(
     source: ServerSource<Request, Reply, Cast>,
     options?: SpawnOptions,
@@ -167,12 +168,12 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return this.#core.processes.whereis(name)
   }
 
-  /** The pids of all processes of this node, including those of its own services. */
+  /** The pids of all processes on this node, including its internal services. */
   processes(): Pid[] {
     return this.#core.processes.list()
   }
 
-  /** Details of a process of this node, such as the length of its mailbox; undefined when it has ended. */
+  /** Details of a local process, such as its mailbox length; undefined if it has exited. */
   processInfo(pid: Pid): ProcessInfo | undefined {
     return this.#core.processes.info(pid)
   }
@@ -188,19 +189,19 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Sends a message to a pid, an alias, a registered name, or `{ name, node }`. A node that is not connected is dialled
+   * Sends a message to a pid, an alias, a registered name, or `{ name, node }`. A node that is not connected is dialed
    * first. Returns true, or false when the link is over its high-water mark: then wait for `node.drained`.
    *
-   * @throws TsunagiError `ERR_LINK_FULL`, `ERR_ENCODE` or `ERR_NOPROC` (a bare name that is not registered); nothing
-   *   was sent then
+   * @throws TsunagiError `ERR_LINK_FULL`, `ERR_ENCODE` or `ERR_NOPROC` (a bare name that is not registered); in these
+   *   cases nothing is sent
    */
   send(to: Destination, message: Sendable): boolean {
     return this.#core.processes.send(to, this.#sent(message))
   }
 
   /**
-   * Calls a GenServer on any node. The reply is a {@link Term} unless you say what it is:
-   * `await node.call<Sale>('shop', 'last')`, which is not checked at run time.
+   * Calls a GenServer on any node. The reply is a {@link Term} unless you specify its type: `await
+   * node.call<Sale>('shop', 'last')`, which is not checked at run time.
    *
    * @throws CallError `ERR_TIMEOUT`, `ERR_NOPROC`, `ERR_NOCONNECTION`, `ERR_CALL_EXIT`
    */
@@ -218,8 +219,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Calls the GenServers of one name on many nodes at once, like OTP's `gen_server:multi_call/4`. Resolves when each
-   * node has replied or is known not to reply. Later replies are dropped.
+   * Calls the GenServers registered under a name on several nodes concurrently, like OTP's `gen_server:multi_call/4`.
+   * Resolves when each node has replied or is known not to reply. Late replies are dropped.
    *
    * `nodes`: by default this node and all connected ones.
    *
@@ -240,8 +241,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Casts to the GenServers of one name on many nodes, like OTP's `gen_server:abcast/3`. Returns false when one of the
-   * links is over its high-water mark. A node whose link is full does not get the message.
+   * Casts to the GenServers registered under a name on several nodes, like OTP's `gen_server:abcast/3`. Returns false
+   * when one of the links is over its high-water mark. A node whose link is full does not get the message.
    *
    * `nodes`: by default this node and all connected ones.
    */
@@ -296,7 +297,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return this.#core.cookies.source
   }
 
-  /** This incarnation of the node, u32. */
+  /** The number that identifies this incarnation of the node, an unsigned 32-bit integer. */
   get creation(): number {
     return this.#core.endpoint.creation
   }
@@ -306,7 +307,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return this.#core.endpoint.listening
   }
 
-  /** Whether this process runs the EPMD. If not, another process does, or none is used. */
+  /** Whether this process runs the EPMD. False if another process runs it or the node uses no EPMD. */
   get servesEpmd(): boolean {
     return this.#core.endpoint.servesEpmd
   }
@@ -316,21 +317,21 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return this.#core.options.visible
   }
 
-  /** Whether its links use TLS. */
+  /** Whether the node's connections use TLS. */
   get secure(): boolean {
     return this.#core.tls !== undefined
   }
 
-  /** The node's certificates, and those of the authorities that issued them. Empty when TLS is not used. */
+  /** The node's certificates and their issuing CA certificates. Empty when TLS is not used. */
   certificates(): readonly OwnCertificate[] {
     return this.#core.tls?.credentials.settings.certificates ?? []
   }
 
   /**
-   * Reads the certificates again now, instead of at the next `tls.reloadInterval`. Existing links are not affected.
+   * Reloads the certificates now instead of at the next `tls.reloadInterval`. Existing links are not affected.
    *
-   * @returns whether new links use other certificates than before. Errors are logged, and the old certificates stay in
-   *   use.
+   * @returns whether the certificates for new connections have changed. Errors are logged, and the old certificates
+   *   stay in use.
    */
   async reloadTls(): Promise<boolean> {
     return (await this.#core.tls?.credentials.reload()) ?? false
@@ -347,15 +348,15 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * The names of other nodes: the connected ones (default), only the visible or only the hidden ones of them, or all
-   * that are `known`: connected, being dialled, or wanted.
+   * The names of other nodes: all connected nodes (default), only the visible or hidden ones, or all `known` nodes,
+   * which adds those that the node is dialing or trying to stay connected to.
    */
   nodes(kind: 'connected' | 'visible' | 'hidden' | 'known' = 'connected'): string[] {
     oneOf('connected', 'visible', 'hidden', 'known')(kind, 'kind')
     return this.#core.nodes(kind)
   }
 
-  /** How incoming connections have ended since the node was started, for metrics. */
+  /** The outcomes of incoming connection attempts since the node started, for metrics. */
   get acceptCounts(): AcceptCounts {
     return this.#core.listener.counts
   }
@@ -371,30 +372,33 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     }))
   }
 
-  /** The state of every known node: connected, being dialled, wanted, or disconnected by `disconnect`. */
+  /** The state of every known node: connected, being dialed, wanted, or disconnected by `disconnect`. */
   peers(): PeerInfo[] {
     const now = this.#core.options.clock.now()
     return Array.from(this.#core.peers.connectors, (connector) => peerInfo(connector, now))
   }
 
   /**
-   * Connects to a node, or to several, and stays connected until `disconnect` is called: a lost connection is dialled
-   * again. Resolves when all are connected. A name may contain a port: `'b@host:9100'`. In a list, this node's own name
-   * is skipped.
+   * Connects to a node, or to several, and stays connected until `disconnect` is called: a lost connection is
+   * reestablished automatically. Resolves when all are connected. A name may contain a port: `'b@host:9100'`. In a
+   * list, this node's own name is skipped.
    *
-   * @throws ConnectError whose `code`, `reason` and `node` say why the first dial failed. Further dials follow.
+   * @throws ConnectError whose `code`, `reason` and `node` explain why the first attempt failed. The node keeps
+   *   retrying.
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 10000)
    */
   async connect(name: string | readonly string[], options: WaitOptions = {}): Promise<void> {
     this.#assertOpen()
     knownOnly(options, WAIT_OPTIONS)
     if (this.#leaving !== undefined) throw new TsunagiError('ERR_CLOSED', `the node ${this.name} is leaving`)
+
     const peers = Array.isArray(name) ? name.map((each, i) => parsePeer(each, `name[${i}]`)) : [parsePeer(name, 'name')]
     options.signal?.throwIfAborted()
     const others = peers.filter((peer) => peer.name !== this.name)
     if (others.length === 0 && typeof name === 'string') {
       throw new ConnectError('ERR_CONNECT_SELF', name, `${name} is this node itself`)
     }
+
     await Promise.all(inDialOrder(this.name, others).map((peer) => this.#connect(peer, options)))
   }
 
@@ -406,7 +410,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     await withTimeout({ clock, timeout: 10_000, ...options }, `${name} did not connect`, connected)
   }
 
-  /** Disconnects from a node, and does not dial it until `connect(name)`. The node itself can still connect. */
+  /** Disconnects from a node, and does not redial it until `connect(name)`. The peer can still connect to us. */
   async disconnect(name: string): Promise<void> {
     const peer = atom(parsePeer(name, 'name').name)
     const connector = this.#core.peers.find(peer)
@@ -425,6 +429,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     const peer = parsePeer(name, 'name')
     options.signal?.throwIfAborted()
     if (peer.name === this.name) return 'pong'
+
     const connector = this.#core.peers.connector(peer.name, peer.port)
     const { clock } = this.#core.options
     try {
@@ -437,8 +442,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Allows these nodes to connect, in either direction. Unless the option `allow` was set, the first call forbids all
-   * others. Like `net_kernel:allow/1`, it leaves existing links up.
+   * Allows these nodes to connect, in either direction. Unless the `allow` option was set, the first call blocks all
+   * other nodes. Like `net_kernel:allow/1`, it leaves existing links up.
    *
    * @throws OptionError
    */
@@ -448,7 +453,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
 
   /**
    * Sets the cookie for one peer from the next handshake on, like `erlang:set_cookie/2`. With this node's own name, it
-   * sets the cookie for all peers that have none of their own.
+   * sets the cookie for all peers without a per-node cookie.
    *
    * @throws OptionError
    */
@@ -470,6 +475,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     knownOnly(options, ['nodes', ...WAIT_OPTIONS])
     const { nodes = 1 } = options
     integer(0, Number.MAX_SAFE_INTEGER)(nodes, 'nodes')
+
     const { options: own, reports } = this.#core
     const enough = (): boolean => this.nodes().length >= nodes || this.closed
     const { timeout = 5000 } = options
@@ -482,12 +488,13 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
       const more = others.length === 0 ? '' : ` (and ${others.length} more: see node.peers())`
       return new TsunagiError('ERR_TIMEOUT', `${text}: ${first.reason}${more}`, { cause: first })
     }
+
     const follow = (changed: () => void): (() => void) => reports.follow(changed)
     await withTimeout({ clock: own.clock, ...options }, late, (signal) => until(enough, follow, signal))
     this.#assertOpen()
   }
 
-  /** Iterates over nodes that connect and disconnect from now on. Keeps up to 1,000 events for a slow reader. */
+  /** Iterates over nodes that connect and disconnect from now on. Buffers up to 1,000 events for a slow reader. */
   monitorNodes(options?: MonitorNodesOptions): AsyncIterableIterator<NodeEvent> & AsyncDisposable {
     this.#assertOpen()
     return this.#core.reports.monitors.open(options)
@@ -506,11 +513,11 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Lets peers call these functions under the name of a module (`'Elixir.Math'` for an Elixir module), until the
-   * returned object is closed. Peers cannot call any other functions. The arity of a function is its `length`; for
-   * functions with default or rest parameters, see {@link ExposedWithArity}.
+   * Lets peers call these functions under a module name (`'Elixir.Math'` for an Elixir module), until the returned
+   * object is closed. Peers cannot call any other functions. The arity of a function is its `length`; for functions
+   * with default or rest parameters, see {@link ExposedWithArity}.
    *
-   * @throws TsunagiError `ERR_NAME_TAKEN` when one of them is exposed already, `ERR_CLOSED`; OptionError
+   * @throws TsunagiError `ERR_NAME_TAKEN` when one of them is already exposed, `ERR_CLOSED`; OptionError
    * @example
    * node.expose('Elixir.Math', { add: (a, b) => a + b })
    */
@@ -533,8 +540,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Calls a function on many nodes at once, like `erpc:multicall`. The results are in the order of the nodes, and have
-   * the form that `Promise.allSettled` returns.
+   * Calls a function on several nodes concurrently, like `erpc:multicall`. The results are in the order of the nodes,
+   * and have the form that `Promise.allSettled` returns.
    */
   async rpcMulticall(
     names: readonly string[],
@@ -570,10 +577,11 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
-   * Returns an object for a module on a node, with a function for each function there: `await math.add(1, 2)`. `Api`
-   * declares them; their names are used as they are. With `schemas`, arguments and results are checked at run time.
+   * Returns a proxy for a module on a node, whose methods call the remote functions: `await math.add(1, 2)`. `Api`
+   * declares the functions, and their names are used unchanged. With `schemas`, arguments and results are validated at
+   * run time.
    *
-   * @throws OptionError; calls reject as those of {@link LocalNode.rpc}, or with SchemaError `ERR_SCHEMA`
+   * @throws OptionError; calls reject like {@link LocalNode.rpc}, or with SchemaError `ERR_SCHEMA`
    * @example
    * const math = node.proxy<{ add(a: number, b: number): number }>('b@host', 'Elixir.Math')
    * await math.add(1, 2) // 3
@@ -598,6 +606,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     if (link === undefined && name !== this.name) {
       throw new TsunagiError('ERR_NOCONNECTION', `there is no connection to ${name}`)
     }
+
     if (link === undefined || !link.send.full) return
     const { drained, options: own, peers } = this.#core
     const hasRoom = (): boolean => {
@@ -647,7 +656,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     await this.#leaving
   }
 
-  /** Keeps the node's events while `work` is running, because a program cannot listen before `startNode` resolves. */
+  /** Buffers node events during `work`, because the application cannot add listeners until `startNode` resolves. */
   protected async holdEvents(work: Promise<void>): Promise<void> {
     const { reports } = this.#core
     reports.hold()
@@ -658,13 +667,13 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     }
   }
 
-  /** Resolves when everything that waits for other nodes to be known has been sent. */
+  /** Resolves when all messages that were waiting for discovery have been sent. */
   protected async flush(): Promise<void> {}
 
-  /** The node is leaving: derived classes stop looking for other nodes. */
+  /** Called during a graceful shutdown, so that subclasses can stop discovery. */
   protected withdraw(): void {}
 
-  /** Disconnects from all nodes, ends all processes, and frees the node's name and port. Idempotent. */
+  /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
     this.#closed ??= this.#core.close(this.#grace)
     return this.#closed
@@ -692,7 +701,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     await this.close()
   }
 
-  /** The arguments of a call to many nodes. Without a list of nodes, it goes to this node and all connected ones. */
+  /** Normalizes the arguments of a multi-node call. The node list defaults to this node and all connected nodes. */
   #onNodes<A extends unknown[]>(
     args: [string, ...A] | [readonly string[], string, ...A],
   ): [readonly string[], string, ...A] {
@@ -709,7 +718,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     return sent(value, this.#core.options.terms)
   }
 
-  /** Converted one by one, because JSON has no lists with `undefined`. */
+  /** Converts arguments individually, because JSON arrays cannot contain `undefined`. */
   #args(args: readonly Sendable[] | undefined): readonly Term[] | undefined {
     const { terms } = this.#core.options
     return terms.values === 'json' && Array.isArray(args) ? args.map((each) => sent(each, terms)) : (args as Term[])

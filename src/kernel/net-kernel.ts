@@ -14,10 +14,10 @@ import { Rpc } from './rpc/rpc.ts'
 import { Runner, SpawnRequests } from './rpc/rpc-server.ts'
 import { ServiceHost } from './service-host.ts'
 
-/** How long a BEAM node may take to say whether it has `pg:monitor/2`, in milliseconds. */
+/** Timeout for asking a BEAM node whether it has `pg:monitor/2`. */
 const PATIENCE = 1000
 
-/** The services that every node runs: those of OTP's application `kernel`, and the mesh. */
+/** The services that every node runs: the equivalent of OTP's `kernel` application, plus the mesh. */
 export class Kernel {
   readonly exposed = new Exposed()
   readonly rpc: Rpc
@@ -28,16 +28,19 @@ export class Kernel {
 
   constructor(core: NodeCore) {
     const { name, netTickTime, visible } = core.options
-    // It has no `init`, so it cannot fail.
+    // The server has no `init`, so starting it cannot fail.
     void core.processes.start(netKernel(isLongHost(name.host), netTickTime), { name: 'net_kernel', terms: {} })
     exposeBuiltins(this.exposed, netTickTime, (kind) => core.nodes(kind))
+
     const runner = core.add(new Runner(core, this.exposed))
     core.add(new SpawnRequests(core, runner))
     new Rex(core, runner)
     this.rpc = new Rpc(core, runner)
+
     const ask: AskErlang = (peer, fn, args, timeout) => this.rpc.call(peer.name, 'erlang', fn, args, { timeout })
     this.mesh = core.add(new Mesh(core, ask))
     core.add(this.rpc)
+
     const finder: NodeFinder = {
       canMonitor: async (peer) => {
         if (core.peers.find(peer)?.ours !== false) return false
@@ -47,6 +50,7 @@ export class Kernel {
       found: (name, peer) => this.mesh.found(name, peer),
     }
     this.pg = core.add(new Pg(core, visible ? undefined : finder))
+
     this.host = core.add(new ServiceHost(core, this.mesh))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)
   }
@@ -62,10 +66,9 @@ const CANNOT_SPAWN = tuple(atom('EXIT'), tuple(atom('notsup'), []))
 const NOT_SUPPORTED = tuple(atom('error'), atom('not_supported'))
 
 /**
- * The server `net_kernel`. `net_adm:ping` calls it with `{is_auth, Node}`, and disconnects if the reply is not `yes`.
- * Spawn requests in the form from before OTP 23 fail with `notsup`, as in OTP. Only the owner of this node may connect,
- * disconnect or allow nodes, so all other requests get an error at once. OTP does not reply to requests that it does
- * not know.
+ * The `net_kernel` server. `net_adm:ping` calls it with `{is_auth, Node}`, and disconnects if the reply is not `yes`.
+ * Pre-OTP 23 spawn requests fail with `notsup`, as in OTP. Only the local application may connect, disconnect or allow
+ * nodes, so all other requests immediately get an error. OTP does not reply to unknown requests.
  *
  * @param longNames whether this node has a long name
  * @param netTickTime in milliseconds, the reply to `ticktime`; `Infinity`: there are no ticks

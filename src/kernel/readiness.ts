@@ -1,7 +1,7 @@
 import { boolean, integer, knownOnly } from '../base/options.ts'
 import type { ServiceHost } from './service-host.ts'
 
-/** Options of `node.isReady()`. */
+/** Options for `node.isReady()`. */
 export interface ReadinessOptions {
   /** How many other nodes must be connected. Default: none, once the node has looked for them. */
   readonly nodes?: number

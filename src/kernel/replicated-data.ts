@@ -2,11 +2,11 @@ import type { NodeCore, NodeService } from '../node/node-core.ts'
 import { atom } from '../term/index.ts'
 import type { Mesh } from './mesh/mesh.ts'
 
-/** How long `leave()` waits for a copy by default. It leaves 5 s of the 30 s that Kubernetes allows a pod. */
+/** Default time that `leave()` waits for a data handover: 5 s less than Kubernetes' 30 s termination grace period. */
 export const HANDOVER_TIMEOUT_MS = 25_000
 
 /**
- * How far a leaving node is from having passed its data on.
+ * The progress of a leaving node's data handover.
  *
  * - `done`: a node that is staying has the data, or no node could take it.
  * - `copying`: a node that is staying has the store open, and has not confirmed the data yet.
@@ -14,13 +14,13 @@ export const HANDOVER_TIMEOUT_MS = 25_000
  */
 export type HandoverState = 'done' | 'copying' | 'expecting'
 
-/** A part of a node, such as a store, that keeps a copy of data shared with other nodes. */
+/** A component, such as a store, that keeps a replica of data shared with other nodes. */
 export interface DataHolder {
   /** The subject of log lines, such as `store sessions`. */
   readonly description: string
   /** Whether the data needs a quorum of fixed members. */
   readonly needsQuorum: boolean
-  /** Whether it has had the cluster's data at least once. Never becomes false again. */
+  /** Whether the holder has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
   /** Called repeatedly while the node is leaving. */
   handOver(): HandoverState
@@ -46,8 +46,8 @@ export class ReplicatedData implements NodeService {
   }
 
   /**
-   * Names the holders that have not caught up yet. Those that need a quorum count only on request: their members may be
-   * started one at a time, each once the previous one is ready.
+   * Lists the holders that have not caught up yet. Holders that need a quorum are included only on request, because
+   * their members may be started one at a time, each after the previous one is ready.
    */
   catchingUp(includeQuorum: boolean): string[] {
     return [...this.#holders]
@@ -61,8 +61,8 @@ export class ReplicatedData implements NodeService {
   }
 
   /**
-   * The connected processes of this program that are staying. They have the same entry script or, if they were given a
-   * name, the same part before the `@`.
+   * The connected instances of this application that are not leaving. They have the same entry script or, if explicitly
+   * named, the same part before the `@`.
    */
   get siblings(): string[] {
     const program = this.#mesh.nameless?.program

@@ -19,29 +19,27 @@ import { Surroundings } from './surroundings.ts'
 /** The state of the connection to a peer. */
 export interface LinkState {
   readonly state: ConnectorState
-  /** Why the last dial failed; undefined after a success, and before the first dial has ended. */
+  /** Why the last dial failed; undefined after a success, and before the first dial has finished. */
   readonly error: ConnectError | undefined
-  /** How the peer answered our dial; undefined when the peer dialled, and without a link. */
+  /** How the peer answered our dial; undefined if the peer dialed us or there is no connection. */
   readonly welcome?: Welcome | undefined
 }
 
-/** How a link has ended. */
+/** Describes a closed connection. */
 export interface LostLink {
   readonly reason: LinkDownReason
-  /**
-   * Whether it was on purpose: this node disconnected, or the peer had announced its end. BEAM nodes don't announce it.
-   */
+  /** Whether the disconnect was deliberate: this node initiated it, or the peer announced it (BEAM nodes never do). */
   readonly announced: boolean
   /** Whether the peer is known to be a Tsunagi node. */
   readonly ours: boolean
   readonly hidden: boolean
-  /** The peer's process, if the peer has no name of its own. */
+  /** Identifies the peer's OS process, if its node name was generated. */
   readonly nameless: Nameless | undefined
 }
 
-/** Called when links or dials of a node change. Must not throw. */
+/** Observes a node's connections and connection attempts. Callbacks must not throw. */
 export interface LinkObserver {
-  /** A link has come up. No message of the peer has been handled yet. */
+  /** A link has come up. No message from the peer has been handled yet. */
   up?(peer: Atom): void
   /** The peer of a link has identified itself as a Tsunagi node, and listed its features. */
   greeted?(peer: Atom): void
@@ -52,8 +50,8 @@ export interface LinkObserver {
 }
 
 /**
- * The functions of a node that topologies, pub/sub, stores and reports need besides its public methods: processes
- * without a mailbox, links as they come and go, and the peers to keep connected.
+ * The internal API that topologies, pub/sub, stores and reports use in addition to the node's public methods: processes
+ * without a mailbox, connection events, and control over which peers stay connected.
  */
 export class ServiceHost implements NodeService {
   /** The node's name. */
@@ -80,7 +78,7 @@ export class ServiceHost implements NodeService {
   readonly #mesh: Mesh
   readonly #observers = new Set<LinkObserver>()
   readonly #closers = new Set<() => Promise<void> | void>()
-  /** The owners that set ports of connectors, and the ports that were set before. */
+  /** For each peer whose port was overridden: the owner that overrode it, and the previous port. */
   readonly #ports = new Map<string, { readonly owner: string; readonly before: number | undefined }>()
 
   constructor(core: NodeCore, mesh: Mesh) {
@@ -95,11 +93,13 @@ export class ServiceHost implements NodeService {
     this.netTickTime = netTickTime
     this.visible = visible
     this.epmd = resolvedEpmd
+
     this.processes = core.processes
     this.surroundings = core.add(new Surroundings(core))
     this.data = core.add(new ReplicatedData(core, mesh))
     this.#core = core
     this.#mesh = mesh
+
     mesh.onGreeted = (peer) => {
       for (const observer of [...this.#observers]) observer.greeted?.(peer)
     }
@@ -125,8 +125,8 @@ export class ServiceHost implements NodeService {
   }
 
   /**
-   * Calls `closer` and waits for it when the node closes, before its links and processes end. `closer` must not reject.
-   * The returned function removes it.
+   * Registers a function that the node awaits when it closes, before it closes connections and stops processes.
+   * `closer` must not reject. The returned function unregisters it.
    */
   closeFirst(closer: () => Promise<void> | void): () => void {
     this.#closers.add(closer)
@@ -139,8 +139,8 @@ export class ServiceHost implements NodeService {
   }
 
   /**
-   * Whether no node is connected, being dialled or wanted, and there is no topology. Others may still connect to this
-   * node.
+   * Whether there is no topology and no peer is connected, being dialed or wanted. Other nodes may still connect to
+   * this node.
    */
   get isAlone(): boolean {
     const { connectors, discovered } = this.#core.peers
@@ -154,7 +154,7 @@ export class ServiceHost implements NodeService {
     return this.#core.peers.find(peer)?.ours === true
   }
 
-  /** The process of a peer or of this node, if the node has no name of its own. */
+  /** Identifies the OS process of a peer or of this node, if its node name was generated. */
   namelessOf(node: Atom): Nameless | undefined {
     return node === this.self ? this.#mesh.nameless : this.#core.peers.find(node)?.nameless
   }
@@ -179,19 +179,19 @@ export class ServiceHost implements NodeService {
   }
 
   /**
-   * Names that other nodes report are dialled only if the filter of an owner includes them. Undefined removes the
+   * Sets an owner's filter: a name reported by a peer is dialed only if a filter includes it. Undefined removes the
    * filter.
    */
   filterLearned(owner: string, includes: ((name: string) => boolean) | undefined): void {
     this.#core.peers.discovered.filter(owner, includes)
   }
 
-  /** Discovery has found a peer again: dials now instead of at the end of the backoff. */
+  /** Dials a peer now, skipping the rest of the backoff. Called when discovery finds the peer again. */
   retryNow(name: string): void {
     this.#find(name)?.retryNow()
   }
 
-  /** Withdraws the interest of `owner`. A link that is up stays. */
+  /** Stops keeping a peer connected on behalf of `owner`. An existing connection stays up. */
   unwant(name: string, owner: string): void {
     const connector = this.#find(name)
     if (connector === undefined) {
@@ -203,14 +203,14 @@ export class ServiceHost implements NodeService {
   }
 
   /**
-   * Disconnects from a peer, unless an owner wants it. `absent`: there is no link. An interest of the mesh does not
-   * count; the mesh wants the peer again when the peer has come up again.
+   * Disconnects from a peer, unless an owner wants it. Returns `absent` if there is no connection. The mesh's interest
+   * is ignored; the mesh reconnects once the peer comes up again.
    */
   cut(name: string): 'cut' | 'wanted' | 'absent' {
     const connector = this.#find(name)
-    // A dial that is under way may still bring a link.
+    // A dial in flight may still succeed.
     if (connector?.link === undefined) return connector?.pending === true ? 'wanted' : 'absent'
-    // In a mesh, others report the node until they have lost it as well. If that counted, no node could be the first.
+    // Peers keep reporting a node until they lose it too, so honoring the mesh's interest would prevent any disconnect.
     if ([...connector.interests].some((interest) => interest !== MESH_INTEREST)) return 'wanted'
     this.#mesh.release(connector.peer)
     connector.link.close('disconnect')
@@ -243,7 +243,7 @@ export class ServiceHost implements NodeService {
     for (const observer of [...this.#observers]) observer.failed?.(peer, error)
   }
 
-  /** Sets the port that an owner found. When the owner does not find it any more, the port from before is restored. */
+  /** Overrides a peer's port with the one that an owner discovered. Undefined restores the previous port. */
   #setPort(connector: Connector, owner: string, port: number | undefined): void {
     const { name } = connector.peer
     const found = this.#ports.get(name)

@@ -16,11 +16,11 @@ export class SilentPeers {
   }
 
   /**
-   * Names the peers that have not responded since a given time. Connected peers are pinged: a connection preserves
+   * Lists the peers that have not responded since a given time. Connected peers are pinged: a connection preserves
    * order, so the reply proves that the peer has handled every earlier message.
    *
-   * @param includeUntried whether peers count whose first connection attempt has not ended yet
-   * @param onAnswer called when a ping that this call has sent is answered or fails
+   * @param includeUntried whether to include peers whose first connection attempt is still in progress
+   * @param onAnswer called when a ping sent by this call is answered or fails
    */
   since(time: number, includeUntried: boolean, onAnswer: () => void): string[] {
     return [...this.#core.peers.connectors]

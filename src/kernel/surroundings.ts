@@ -3,27 +3,28 @@ import type { NodeCore, NodeService } from '../node/node-core.ts'
 import type { Atom } from '../term/index.ts'
 import { SilentPeers } from './silent-peers.ts'
 
-/** How long a node waits for others that it has not reached, in milliseconds. */
+/** How long a starting node waits for nodes that it has not reached yet. */
 const PATIENCE = 2_000
-/** How often it checks whether it has, in milliseconds. */
 const CHECK = 20
 /** How long a new node without connections distrusts its discovery. CoreDNS caches answers for 30 s by default. */
 export const DISCOVERY_TIMEOUT_MS = 35_000
 
-/** `stale`: the latest answer does not list this node, so it predates the node and may lack other new nodes too. */
+/**
+ * `stale`: the latest answer does not list this node, so it predates the node and may be missing other new nodes too.
+ */
 export type DiscoveryState = 'unanswered' | 'stale' | 'complete'
 
 /** The first refresh of a topology. Neither promise rejects. */
 export interface FirstRefresh {
-  /** Resolves when the nodes that it found are being dialled. */
+  /** Resolves when the nodes that it found are being dialed. */
   readonly found: Promise<void>
-  /** Resolves when these dials have ended. */
+  /** Resolves when those dials have succeeded or failed. */
   readonly settled: Promise<void>
 }
 
 /**
- * The nodes around this one when it starts: those of `connectTo` and of its topologies, and those that they are
- * connected to. Each is dialled once, and after 2 s none is awaited any more.
+ * Tracks a starting node's first search for peers: the nodes in `connectTo`, the nodes that its topologies find, and
+ * the nodes that those are connected to. The search waits for one dial per node, and for at most 2 s.
  */
 export class Surroundings implements NodeService {
   readonly #core: NodeCore
@@ -42,7 +43,7 @@ export class Surroundings implements NodeService {
     this.#silentPeers = new SilentPeers(core)
   }
 
-  /** Takes a new topology into account. */
+  /** Includes a new topology's first refresh in the search. */
   add({ found, settled }: FirstRefresh): void {
     const hold = (set: Set<Promise<void>>, promise: Promise<void>): void => {
       set.add(promise)
@@ -52,7 +53,7 @@ export class Surroundings implements NodeService {
     hold(this.#refreshes, settled)
   }
 
-  /** Records how far a topology's discovery has come. */
+  /** Records the progress of a topology's discovery. */
   setDiscovery(topology: string, state: DiscoveryState): void {
     if (state !== 'complete') this.#incomplete.set(topology, state)
     else if (this.#incomplete.delete(topology)) this.#discoveredAt = this.#core.options.clock.now()
@@ -64,7 +65,7 @@ export class Surroundings implements NodeService {
     return [...this.#incomplete.values()].includes('unanswered') ? 'unanswered' : 'stale'
   }
 
-  /** See {@link SilentPeers.since}. Peers that are still being dialled count for the first 2 s. */
+  /** See {@link SilentPeers.since}. Peers that are still being dialed are included for the first 2 s. */
   silentSince(time: number, onAnswer: () => void): string[] {
     const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < PATIENCE
     return this.#silentPeers.since(time, isRecent, onAnswer)
@@ -74,19 +75,20 @@ export class Surroundings implements NodeService {
     this.#hasConnected = true
   }
 
-  /** Whether nodes may be near that this one has not tried to reach yet. */
+  /** Whether there may be peers that this node has not tried to reach yet. */
   get unexplored(): boolean {
     return this.#core.age < PATIENCE && (this.#lookups.size > 0 || this.#isSearching)
   }
 
   /**
-   * Resolves when this node has tried to reach all that are near, and has met those that are connected.
+   * Resolves when this node has tried to reach every discovered node, and `meet` has resolved for the connected ones.
    *
-   * @param meet resolves when enough is known about the connected nodes. Default: their process groups
+   * @param meet resolves when enough is known about the given peers. By default it waits for their process groups.
    */
   async explore(meet = (peers: readonly Atom[]): Promise<unknown> => this.#ping(peers)): Promise<void> {
     const { clock } = this.#core.options
     await Promise.all(this.#lookups)
+
     const until = clock.now() + PATIENCE
     const asked = new Set<Atom>()
     for (;;) {
@@ -94,12 +96,12 @@ export class Surroundings implements NodeService {
       const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
       if (others.length === 0) return
       for (const peer of others) asked.add(peer)
-      // A node reports those that it knows as soon as it is connected: before it answers anything.
+      // A peer reports its own peers right after connecting, before it replies to any request.
       await meet(others)
     }
   }
 
-  /** Nodes send their groups as soon as they are connected. */
+  /** Peers send their process groups right after connecting, so a ping reply implies that the groups have arrived. */
   async #ping(peers: readonly Atom[]): Promise<void> {
     await Promise.all(peers.map((peer) => this.#core.ping(peer, {}).catch(() => false)))
   }

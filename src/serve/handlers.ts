@@ -3,16 +3,16 @@ import { encode } from '../term/encode.ts'
 import { jsonTerm } from '../term/json-values.ts'
 import { type Term, tuple } from '../term/term.ts'
 
-/** `[true, result]`, or `[false, name, message, stack]` of an Elixir exception. */
+/** `[true, result]`, or `[false, name, message, stack]` for an Elixir exception. */
 export type Reply = readonly [true, unknown] | readonly [false, name: string, message: string, stack: string]
 
-/** Functions of Elixir that JavaScript can call, as `await elixir.price('tea')`. */
+/** Elixir functions that JavaScript can call, as in `await elixir.price('tea')`. */
 export class Handlers {
   readonly #send: (call: number, body: Buffer) => void
   readonly #replies = new Map<number, (reply: Reply) => void>()
   /**
-   * The number of the call that the running function belongs to. Undefined without handlers, because it slows down
-   * promises.
+   * Holds the ID of the call that the running code belongs to. Created only if there are handlers, because
+   * AsyncLocalStorage slows down promises.
    */
   #call: AsyncLocalStorage<number> | undefined
   #next = 1
@@ -41,16 +41,18 @@ export class Handlers {
   }
 
   #start(name: string, args: readonly unknown[]): Promise<unknown> {
-    // If nothing awaits the result, an error would end the process. Elixir logs it.
+    // Suppress the unhandled rejection, which would crash the process if nothing awaits the result. Elixir logs the
+    // error.
     const ignore = (): unknown => result.catch(() => {})
     const result = this.#ask(name, args, ignore)
     return result
   }
 
-  // As an async function, it has those that await it in the stack of its errors.
+  // An async function, so that the stack traces of its errors include the awaiting callers.
   async #ask(name: string, args: readonly unknown[], beforeError: () => unknown): Promise<unknown> {
     const number = this.#next
     this.#next = (number % 0xffff_ffff) + 1
+
     const head = Buffer.alloc(5, 1)
     head.writeUInt32BE(number, 1)
     const term = encode(tuple(name, jsonTerm(args)), { keys: 'strings' })
@@ -59,12 +61,13 @@ export class Handlers {
       this.#send(this.#call?.getStore() ?? 0, Buffer.concat([head, term]))
     })
     if (reply[0]) return reply[1] as Term
+
     const [, kind, message, stack] = reply
     const error = new Error(message)
     error.name = kind
     const callers = error.stack?.split('\n').slice(message.split('\n').length) ?? []
     error.stack = [`${kind}: ${message}`, stack.trimEnd(), ...callers].filter((it) => it !== '').join('\n')
-    // V8 knows the awaiting function only while it is the only one that waits.
+    // Attach the catch handler only now: V8 records the awaiting function only while it is the promise's sole consumer.
     beforeError()
     throw error
   }

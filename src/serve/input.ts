@@ -1,7 +1,7 @@
-/** How many items the caller may enumerate before the function wants them. */
+/** Maximum number of items to prefetch from the caller. */
 const AHEAD = 32
 
-/** A stream of Elixir that a function got as an argument. Its caller enumerates it, as far as the function reads. */
+/** An Elixir stream passed as an argument. The caller enumerates it on demand, as the function reads it. */
 export class Input implements AsyncIterable<unknown, undefined> {
   readonly #ask: (count: number) => void
   readonly #items: unknown[] = []
@@ -10,7 +10,7 @@ export class Input implements AsyncIterable<unknown, undefined> {
   #error: Error | undefined
   #wake = (): void => {}
 
-  /** @param ask asks the caller for more items, or to close the stream: 0 */
+  /** @param ask requests `count` more items from the caller; 0 closes the stream */
   constructor(ask: (count: number) => void) {
     this.#ask = ask
   }
@@ -23,6 +23,7 @@ export class Input implements AsyncIterable<unknown, undefined> {
           this.#asked += AHEAD - ahead
           this.#ask(AHEAD - ahead)
         }
+
         if (this.#items.length > 0) yield this.#items.shift()
         else if (this.#error !== undefined) throw this.#error
         else if (this.#isDone) return
@@ -40,7 +41,7 @@ export class Input implements AsyncIterable<unknown, undefined> {
     this.#wake()
   }
 
-  /** There are no more items, or nobody enumerates them any more. */
+  /** Finishes the stream, because it is exhausted or the caller has stopped enumerating it. */
   end(error?: Error): void {
     this.#isDone = true
     this.#error = error

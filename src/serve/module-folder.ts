@@ -4,10 +4,10 @@ import { isAbsolute, join, relative, resolve, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { OptionError } from '../base/errors.ts'
 
-/** What `import()` returns, or the exports of a CommonJS module. */
+/** The result of `import()`, or the exports of a CommonJS module. */
 export type ModuleNamespace = { readonly [name: string]: unknown }
 
-/** An `import` or `require` of a path. */
+/** Matches an `import` or `require` of a relative path. */
 const RELATIVE = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g
 
 /** Loads modules and packages from one folder, and from nowhere else. */
@@ -15,10 +15,7 @@ export class ModuleFolder {
   readonly #root: string
   readonly #require: NodeJS.Require
   readonly #loaded = new Map<string, ModuleNamespace>()
-  /**
-   * When the files of the loaded modules were modified, without packages. In production they are taken to stay the
-   * same.
-   */
+  /** Modification times of the loaded files, excluding packages. Not tracked in production. */
   readonly #modified = new Map<string, number>()
   readonly #isProduction = process.env.NODE_ENV === 'production'
 
@@ -29,16 +26,17 @@ export class ModuleFolder {
     this.#require = createRequire(join(this.#root, 'index.js'))
   }
 
-  /** Whether a file has changed since it was loaded. Node.js can't load an ES module again in the same process. */
+  /** Whether a file has changed since it was loaded. Node.js can't reload an ES module within the same process. */
   get isOutdated(): boolean {
     for (const [file, time] of this.#modified) if (modifiedAt(file) !== time) return true
     return false
   }
 
-  /** Returns a promise only for a module that can't be loaded at once, such as one with a top-level `await`. */
+  /** Returns a promise only for a module that can't be loaded synchronously, such as one with a top-level `await`. */
   load(name: string): ModuleNamespace | Promise<ModuleNamespace> {
     const loaded = this.#loaded.get(name)
     if (loaded !== undefined) return loaded
+
     const file = this.#find(name)
     if (!this.#isProduction) this.#watch(file)
     try {
@@ -56,7 +54,7 @@ export class ModuleFolder {
     return namespace
   }
 
-  /** Remembers the file and those that it loads by their paths. */
+  /** Records the modification times of a file and, recursively, of its relative imports. */
   #watch(file: string): void {
     if (this.#modified.has(file) || file.includes(`${sep}node_modules${sep}`)) return
     this.#modified.set(file, modifiedAt(file))
@@ -65,17 +63,17 @@ export class ModuleFolder {
       try {
         this.#watch(resolve(path))
       } catch {
-        // Not a file: the text could be in a comment.
+        // Not a file: the match may have been inside a comment.
       }
     }
   }
 
-  /** Names are paths below the folder, or packages in its `node_modules`. */
+  /** Resolves a name, which is either a path inside the folder or a package in its `node_modules`. */
   #find(name: string): string {
     const path = resolve(this.#root, name)
     if (isBelow(this.#root, path)) {
       for (const request of [path, name]) {
-        // Otherwise the packages of Node.js and of the folders above would be found, too.
+        // Without this check, Node.js built-ins and packages in parent folders would resolve too.
         if (request === name && !this.#hasPackage(name)) continue
         try {
           const file = this.#require.resolve(request)
@@ -85,8 +83,9 @@ export class ModuleFolder {
         }
       }
     }
+
     const extension = ['.mjs', '.ts', '.mts', '.cts'].find((it) => existsSync(path + it))
-    const hint = extension === undefined ? '' : `. Do you mean '${name}${extension}'?`
+    const hint = extension === undefined ? '' : `. Did you mean '${name}${extension}'?`
     throw new Error(`Cannot find module '${name}' in ${this.#root}${hint}`)
   }
 
@@ -101,7 +100,7 @@ function isBelow(folder: string, path: string): boolean {
   return way !== '' && way !== '..' && !way.startsWith(`..${sep}`) && !isAbsolute(way)
 }
 
-/** Node.js prints where a syntax error of an ES module is, but does not say it in the error. */
+/** Adds the file name to a syntax error. For ES modules, Node.js prints the location but omits it from the error. */
 function withFile(error: unknown, file: string): unknown {
   if (!(error instanceof SyntaxError)) return error
   const place = error.stack?.includes(file) === true ? '' : `, in ${file} or a module that it imports`
@@ -110,13 +109,13 @@ function withFile(error: unknown, file: string): unknown {
 }
 
 function cureOf(file: string): string {
-  if (/\.[jt]sx$/.test(file)) return '. Node.js runs no JSX: compile or bundle the file'
+  if (/\.[jt]sx$/.test(file)) return '. Node.js cannot run JSX: compile or bundle the file'
   const { typescript } = process.features as { readonly typescript?: string | false }
   if (!/\.[cm]?ts$/.test(file) || typescript) return ''
-  return `. Node.js ${process.version} runs no TypeScript: use version 22.18 or newer, or compile the file`
+  return `. Node.js ${process.version} cannot run TypeScript: use version 22.18 or newer, or compile the file`
 }
 
-/** 0 for a file that is gone. */
+/** Returns 0 if the file no longer exists. */
 function modifiedAt(file: string): number {
   return statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0
 }

@@ -6,25 +6,28 @@ const INPUT = 3
 const OUTPUT = 4
 
 /**
- * Opens the pipe from the BEAM, and passes on the frames that arrive. Each has a length of four bytes, as the ports of
- * Erlang write it.
+ * Opens the pipe from the BEAM and calls `onFrame` for each frame. Frames have a 4-byte length prefix, as written by
+ * Erlang ports.
  *
- * @returns the pipe, which closes when the BEAM ends
+ * @returns the pipe, which closes when the BEAM exits
  * @throws TsunagiError `ERR_NO_PIPE`
  */
 export function readFrames(onFrame: (frame: Buffer) => void): Socket {
   if (!isPipe(INPUT) || !isPipe(OUTPUT)) {
-    throw new TsunagiError('ERR_NO_PIPE', 'there are no pipes to serve: a BEAM program has to start this process')
+    throw new TsunagiError('ERR_NO_PIPE', 'there are no pipes to serve: this process must be started from the BEAM')
   }
+
   const input = new Socket({ fd: INPUT, writable: false })
   let chunks: Buffer[] = []
   let size = 0
   let needed = 4
+
   input.on('error', () => input.destroy())
   input.on('data', (chunk: Buffer) => {
     chunks.push(chunk)
     size += chunk.length
     if (size < needed) return
+
     let bytes = chunks.length === 1 ? chunk : Buffer.concat(chunks)
     while (bytes.length >= 4) {
       needed = 4 + bytes.readUInt32BE()
@@ -32,6 +35,7 @@ export function readFrames(onFrame: (frame: Buffer) => void): Socket {
       onFrame(bytes.subarray(4, needed))
       bytes = bytes.subarray(needed)
     }
+
     if (bytes.length < 4) needed = 4
     chunks = [bytes]
     size = bytes.length
@@ -48,21 +52,22 @@ function isPipe(fd: number): boolean {
   }
 }
 
-/** Writes a frame at once, also if the next call keeps the event loop busy. */
+/** Writes a frame synchronously, so that it is sent even if the next call blocks the event loop. */
 export function writeFrame(id: number, body: Buffer): void {
   const frame = Buffer.allocUnsafe(8 + body.length)
   frame.writeUInt32BE(4 + body.length)
   frame.writeUInt32BE(id, 4)
   frame.set(body, 8)
+
   for (let written = 0; written < frame.length; ) {
     try {
       written += writeSync(OUTPUT, frame, written)
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException
-      // The reader has ended, and so will this process.
+      // The reader has exited, and this process will follow.
       if (code === 'EPIPE') return
       if (code !== 'EAGAIN') throw error
-      // The pipe is full, and was opened as one that does not block.
+      // The pipe is full and non-blocking, so sleep for 1 ms and retry.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
     }
   }

@@ -15,24 +15,26 @@ import { errorTerm, type IsOurs } from './thrown-error.ts'
 export type ServedModules = Readonly<Record<string, object>>
 
 /*
- * The pipes carry frames: the number of a call in four bytes, and a term. An empty frame with the number 0 asks whether
- * the event loop is blocked, and is returned at once. With that of a call, it says that nobody waits for the result. If
- * the function has not begun, it is not called, and the frame is returned.
+ * The pipes carry frames, each a 4-byte call ID followed by a term. An empty frame with ID 0 checks whether the event
+ * loop is blocked, and is echoed immediately. An empty frame with a call's ID cancels that call. If the function has
+ * not started yet, it is skipped and the frame is echoed.
  *
  *   call    {Path, Arguments, json | terms | stream}   Path: the module, then the names that lead to the function
  *   answer  {ok, Result} | restart | done | {error, …}, see `errorTerm`
  *
- * `restart`: a file has changed. This process runs neither the call nor later ones; another has to.
+ * `restart` means that a file has changed. This call and all later ones must be run by a new process.
  *
- * Parts of a stream precede its answer, which is `done`. A function calls one of Elixir with the number of its own
- * call, a byte 1, a number for the reply in four bytes, and {Name, Arguments}. An argument {stream, Index} stands for a
- * stream of Elixir: a byte 3, the index and a count, in four bytes each, ask for so many items of it, or close it with
- * the count 0. With the number 0, the BEAM sends:
+ * A streamed result is sent in parts, followed by the answer `done`. To call an Elixir function, JavaScript sends the
+ * ID of the current call, the byte 1, a 4-byte reply ID and {Name, Arguments}. An argument {stream, Index} stands for
+ * an Elixir stream. To request items from it, JavaScript sends the byte 3, a 4-byte index and a 4-byte count; a count
+ * of 0 closes the stream. The BEAM sends these control messages with ID 0:
  *
- *   {handlers, Names}                   the functions of Elixir that can be called; before all else
- *   {memory} how much memory does this process have? The reply is a byte 2, and the bytes in eight bytes {reply,
- *   Number, Reply} see `Reply` {item, Number, Index, Value} an item of a stream that a call got {last, Number, Index}
- *   there are no more {taken, Number} the reader of a stream has taken a part
+ *   {handlers, Names}          the callable Elixir functions; always the first message
+ *   {memory}                   requests the memory usage; the reply is the byte 2 and an 8-byte size in bytes
+ *   {reply, Id, Reply}         the result of an Elixir function; see `Reply`
+ *   {item, Id, Index, Value}   an item of a stream argument
+ *   {last, Id, Index}          the stream argument has no more items
+ *   {taken, Id}                the reader has consumed one part of a streamed result
  */
 type Path = readonly [module: string, ...names: string[]]
 type Call = readonly [path: Path, args: readonly unknown[], view: Atom]
@@ -53,14 +55,14 @@ const DONE = encode(atom('done'))
 const EMPTY = Buffer.alloc(0)
 
 /**
- * Serves functions to the BEAM program that started this process, as `Tsunagi.JS` does. It can call all functions of
- * the modules and packages below a folder, or of the given modules, and nothing else.
+ * Serves functions to the BEAM program that started this process, as `Tsunagi.JS` does. That program can call any
+ * function in the modules and packages inside a folder, or in the given modules, and nothing else.
  *
- * Unless `NODE_ENV` is `production`, a changed file makes it ask for a new process at the next call.
+ * Unless `NODE_ENV` is `production`, the first call after a file changes asks the BEAM to restart this process.
  *
  * @param modules a folder, or the modules themselves, so that a bundler finds them
- * @returns a promise that resolves when the BEAM program ends or closes the pipe. End the process then
- * @throws TsunagiError `ERR_NO_PIPE` if this process was not started with pipes on the file descriptors 3 and 4
+ * @returns a promise that resolves when the BEAM program exits or closes the pipe. The process should then exit
+ * @throws TsunagiError `ERR_NO_PIPE` if this process was not started with pipes on file descriptors 3 and 4
  *
  * @example
  * await serveModules('./js')
@@ -76,9 +78,10 @@ export async function serveModules(modules: string | ServedModules): Promise<voi
     },
     folder === undefined ? isOursInBundle : isOurs,
   )
+
   const waiting: Buffer[] = []
   let isOutdated = false
-  // One call in each turn of the event loop, so that many calls do not hold up what others wait for.
+  // Start one call per event loop turn, so that a backlog of calls does not starve I/O and timers.
   const next = (): void => {
     const frame = waiting.shift()
     if (waiting.length > 0) setImmediate(next)
@@ -87,6 +90,7 @@ export async function serveModules(modules: string | ServedModules): Promise<voi
     if (isOutdated) writeFrame(frame.readUInt32BE(), RESTART)
     else calls.run(frame)
   }
+
   const input = readFrames((frame) => {
     const id = frame.readUInt32BE()
     if (frame.length > 4) {
@@ -94,6 +98,7 @@ export async function serveModules(modules: string | ServedModules): Promise<voi
       else if (waiting.push(frame) === 1) setImmediate(next)
       return
     }
+
     if (id !== 0) {
       const place = waiting.findIndex((call) => call.readUInt32BE() === id)
       if (place === -1) return calls.giveUp(id)
@@ -101,14 +106,15 @@ export async function serveModules(modules: string | ServedModules): Promise<voi
     }
     writeFrame(id, EMPTY)
   })
+
   await new Promise((resolve) => input.once('close', resolve))
 }
 
 let ownFile: string | undefined
 
 /**
- * This file, as stacks name it. ES modules that bundlers make have neither `__filename` nor the `import.meta` of this
- * one. The first stack takes 12 ms, so the start goes without.
+ * This file's name as it appears in stack traces. In a bundled ES module, neither `__filename` nor `import.meta`
+ * provides it. Called lazily, because the first stack trace costs 12 ms.
  */
 function nameOfThisFile(): string {
   return /([^ (]+):\d+:\d+\)?$/m.exec(new Error('here').stack ?? '')?.[1] ?? 'unknown'
@@ -118,17 +124,17 @@ const isOurs: IsOurs = (frame) => {
   ownFile ??= nameOfThisFile()
   return frame.includes(ownFile)
 }
-/** The user's modules can be in the same file. */
+/** In a bundle, the user's modules can share this file, so the function name must match too. */
 const isOursInBundle: IsOurs = (frame) =>
   isOurs(frame) && /\b(?:callFunction|Calls|Handlers|ServedStream)\b/.test(frame)
 
-/** The calls that have begun. */
+/** The calls in progress. */
 class Calls {
   running = 0
   readonly #load: Load
   readonly #streams = new Map<number, ServedStream>()
   readonly #handlers = new Handlers(writeFrame)
-  /** The streams that calls got, by their place in the arguments. */
+  /** Stream arguments, by call ID and argument index. */
   readonly #inputs = new Map<number, Map<number, Input>>()
 
   readonly #isOurs: IsOurs
@@ -139,12 +145,13 @@ class Calls {
     this.#isOurs = isOurs
   }
 
-  /** Runs a call. A function that returns no promise is answered before the next one is called. */
+  /** Runs a call. A synchronous function's result is sent before the next call starts. */
   run(frame: Buffer): void {
     const id = frame.readUInt32BE()
     this.running++
     const fail = (error: unknown): void =>
       this.#answer(id, encode(errorTerm(error, this.#isOurs, this.#hasDetails), { keys: 'strings' }))
+
     try {
       const [path, values, view] = decode(frame.subarray(4), { maps: 'object' }) as unknown as Call
       const args = values.some(isTuple)
@@ -156,6 +163,7 @@ class Calls {
         const term = view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? 'null') : (jsonTerm(result) ?? null)
         this.#answer(id, encode(tuple(OK, term as Term), { keys: 'strings' }))
       }
+
       const apply = (module: ModuleNamespace): unknown => this.#handlers.run(id, () => callFunction(module, path, args))
       const module = this.#load(path[0])
       const result = isPromiseLike(module) ? module.then(apply) : apply(module)
@@ -166,7 +174,7 @@ class Calls {
     }
   }
 
-  /** Nobody waits for the result of a call, or for the rest of a stream. */
+  /** Cancels a call's streams, because the caller is no longer waiting for the result. */
   giveUp(id: number): void {
     this.#streams.get(id)?.close()
     this.#endInputs(id)
@@ -192,7 +200,7 @@ class Calls {
 
   #input(id: number, index: number): Input {
     const input = new Input((count) => {
-      // After the answer, the number can be that of another call.
+      // Once the call has been answered, its ID may be reused.
       if (this.#inputs.get(id)?.get(index) !== input) return
       const body = Buffer.alloc(9, 3)
       body.writeUInt32BE(index, 1)
@@ -208,7 +216,7 @@ class Calls {
     const inputs = this.#inputs.get(id)
     if (inputs === undefined) return
     this.#inputs.delete(id)
-    for (const input of inputs.values()) input.end(new Error('The caller does not wait for the result any more'))
+    for (const input of inputs.values()) input.end(new Error('The caller is no longer waiting for the result'))
   }
 
   #answer(id: number, answer: Buffer): void {
@@ -232,7 +240,7 @@ function memory(): Buffer {
   try {
     bytes = process.memoryUsage.rss()
   } catch {
-    // There is no /proc here. This is the most that the process has had.
+    // /proc is unavailable, so fall back to the peak RSS.
     bytes = process.resourceUsage().maxRSS * 1024
   }
   const body = Buffer.alloc(9, 2)
@@ -240,7 +248,7 @@ function memory(): Buffer {
   return body
 }
 
-/** Ends a stream that was not asked for, and returns the error. */
+/** Closes a stream that the caller did not expect, and returns the error to report. */
 function refusedStream(result: object, path: Path): Error {
   new ServedStream(result, () => {}).close()
   return new TypeError(`${path.slice(1).join('.') || path[0]} returned a stream: call it with Tsunagi.JS.stream!`)
@@ -248,15 +256,16 @@ function refusedStream(result: object, path: Path): Error {
 
 function callFunction(module: ModuleNamespace, [name, ...names]: Path, args: readonly unknown[]): unknown {
   const [first] = names
-  // Of a CommonJS module, `default` is what it exports.
+  // For a CommonJS module, `default` holds the exports.
   let value: unknown = first !== undefined && first in module ? module : (module.default ?? module)
   let owner: unknown
   for (const key of names) {
     owner = value
     value = (owner as ModuleNamespace)[key]
-    // What every object and function inherits, such as `constructor`, can run any code.
+    // Block inherited built-ins such as `constructor`, which would allow running arbitrary code.
     if (key in Function.prototype && !Object.hasOwn(owner as object, key)) value = undefined
   }
+
   if (typeof value === 'function') return value.apply(owner, args)
   const what = first === undefined ? 'a default function' : `function '${names.join('.')}'`
   throw new Error(`Could not find ${what} in module '${name}'`)

@@ -4,16 +4,14 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 
 interface SourceFile {
   readonly map: SourceMap
-  /** What the paths of the sources are relative to. */
+  /** The base URL for the source paths in the map. */
   readonly url: string
 }
 
-/** Read when an error needs them, because Node.js would read those of all modules. */
+/** Source maps are loaded on demand, because Node.js's built-in support would load them for every module. */
 const files = new Map<string, SourceFile | undefined>()
 
-/**
- * Returns a line of a stack with the place in the file that a compiler or bundler has read, if its source map says so.
- */
+/** Maps a stack frame to its original source location. Returns the frame unchanged if no source map covers it. */
 export function sourcePlace(frame: string): string {
   const [, before = '', file = '', line, column, after = ''] =
     /^(.*?)((?:file:\/\/)?\/[^()]*):(\d+):(\d+)(\)?)$/.exec(frame) ?? []
@@ -39,7 +37,7 @@ function open(file: string): SourceFile | undefined {
     const text = map.protocol === 'data:' ? readData(map.pathname) : readFileSync(map, 'utf8')
     return { map: new SourceMap(JSON.parse(text)), url: map.protocol === 'data:' ? url : map.href }
   } catch {
-    // The stack is of use without it.
+    // The stack trace is still useful without a source map.
     return undefined
   }
 }

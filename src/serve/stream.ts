@@ -7,24 +7,24 @@ import { jsonTerm } from '../term/json-values.ts'
 /** Yields items, one at a time. */
 interface Source {
   next(): Promise<IteratorResult<unknown>>
-  /** Ends it early. */
+  /** Stops the source early. */
   close(): unknown
 }
 
-/** What React's `renderToPipeableStream` returns. */
+/** The result of React's `renderToPipeableStream`. */
 interface Pipeable {
   pipe(to: PassThrough): unknown
   abort(): void
 }
 
-/** The parts that are on their way to a reader who has taken none of them. */
+/** Maximum number of parts sent but not yet acknowledged by the reader. */
 const PARTS_AHEAD = 2
-/** When a part is full, in bytes. */
+/** The size at which a part is full. */
 const PART_SIZE = 65_536
-/** For how many milliseconds a stream may keep others from their turn. */
+/** How long a stream may run before it yields to the event loop. */
 const TURN = 5
 
-/** Whether a function returned something that yields its items later. */
+/** Whether a return value is a stream, an async iterable or a generator. */
 export function isStream(value: unknown): value is object {
   if (typeof value !== 'object' || value === null) return false
   return Symbol.asyncIterator in value || 'getReader' in value || isPipeable(value) || types.isGeneratorObject(value)
@@ -48,6 +48,7 @@ function openSource(value: unknown): Source {
       return openIterator(stream)
     }
   }
+
   if (typeof value !== 'object' || value === null || !(Symbol.iterator in value) || ArrayBuffer.isView(value)) {
     throw new TypeError('The function returned no stream: call it with Tsunagi.JS.call')
   }
@@ -62,16 +63,16 @@ function openIterator(items: AsyncIterable<unknown> & { destroy?: () => void }):
   const iterator = items[Symbol.asyncIterator]()
   return {
     next: () => iterator.next(),
-    // The iterator of a stream of Node.js would first wait for the next chunk.
+    // Destroy a Node.js stream directly: its iterator's `return` would first wait for the next chunk.
     close: () => (typeof items.destroy === 'function' ? items.destroy() : iterator.return?.()),
   }
 }
 
 /**
- * Sends what a function yields. An item is sent at once while the reader keeps up. Otherwise it waits for the reader,
- * together with those that follow; when they fill a part, nothing more is asked of the function.
+ * Sends the items that a function yields, with backpressure. While the reader keeps up, each item is sent immediately.
+ * Otherwise items are batched, and the source is paused once they fill a part.
  *
- * A part is a zero, and the length of each item in four bytes before its term.
+ * A part is a zero byte followed by the items, each a term with a 4-byte length prefix.
  */
 export class ServedStream {
   readonly #source: Source
@@ -82,7 +83,7 @@ export class ServedStream {
   #isClosed = false
   #proceed = (): void => {}
 
-  /** @throws TypeError if the value yields nothing */
+  /** @throws TypeError if the value is neither a stream nor an iterable */
   constructor(value: unknown, send: (part: Buffer) => void) {
     this.#source = openSource(value)
     this.#send = send
@@ -96,8 +97,10 @@ export class ServedStream {
         const { done, value } = await this.#source.next()
         if (this.#isClosed) return
         if (done === true) break
+
         this.#add(encode(jsonTerm(value) ?? null, { keys: 'strings' }))
         while (this.#size >= PART_SIZE && !this.#isClosed) await new Promise<void>((done) => (this.#proceed = done))
+
         if (performance.now() - turn < TURN) continue
         await nextTurn()
         turn = performance.now()
@@ -110,13 +113,13 @@ export class ServedStream {
     }
   }
 
-  /** The reader has taken a part. */
+  /** Handles the reader's acknowledgment of a part. */
   taken(): void {
     this.#ahead--
     if (this.#size > 0) this.#sendPart()
   }
 
-  /** Nobody reads the rest. */
+  /** Stops the stream and discards the remaining items. */
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true

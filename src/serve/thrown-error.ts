@@ -10,14 +10,14 @@ const ERROR = atom('error')
 const VALUE = atom('value')
 const MOST_CAUSES = 5
 const FRAME = /^\s+at /
-/** What calls the user's function. */
+/** Matches the stack frame that calls the user's function. */
 const CALL = /^\s+at callFunction\b/
 
-/** Whether a line of a stack belongs to Tsunagi. */
+/** Whether a stack frame belongs to Tsunagi. */
 export type IsOurs = (frame: string) => boolean
 
 /**
- * The answer of a call that has failed. Pools of version 0.2.0 know no details.
+ * The reply to a failed call. Version 0.2.0 pools do not understand the last element, which `details` enables.
  *
  *   {error, Name, Message, Stack, {Code, Cause}}   Cause: such a tuple, {value, Term} or nil
  */
@@ -42,13 +42,11 @@ function causeOf(cause: unknown, isOurs: IsOurs, depth: number): Term {
   }
 }
 
-/**
- * The stack without the frames of Node.js and Tsunagi, with the places in the sources, followed by the stacks of the
- * causes.
- */
+/** The source-mapped stack trace without Node.js and Tsunagi frames, followed by the stack traces of the causes. */
 function stackOf(error: unknown, isOurs: IsOurs, depth = 0): string {
   const { stack, cause } = (error ?? {}) as Partial<Error>
   if (typeof stack !== 'string') return depth === 0 ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY })
+
   const lines = stack.split('\n')
   const end = lines.findIndex((line) => CALL.test(line) && isOurs(line))
   const own = lines

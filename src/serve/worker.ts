@@ -2,5 +2,5 @@
 import { serveModules } from './serve-modules.ts'
 
 const [, , folder = '.'] = process.argv
-// The functions may have left timers or connections.
+// Exit explicitly, because the functions may have left timers or connections open.
 void serveModules(folder).then(() => process.exit())

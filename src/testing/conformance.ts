@@ -7,28 +7,26 @@ import type { TsunagiNode } from '../tsunagi.ts'
 /** One check, for any test runner: `for (const { name, run } of checks) it(name, run)`. */
 export interface ConformanceCheck {
   readonly name: string
-  /** Rejects with an `AssertionError` when what is checked fails it. */
+  /** Rejects with an `AssertionError` if the implementation fails the check. */
   run(): Promise<void>
 }
 
-/** An engine in a world that its author has made for it. */
+/** An engine and the test fixture that its author provides for it. */
 export interface EngineUnderTest<Engine> {
   readonly engine: Engine
-  /** Three nodes or more, any two of which reach each other by the engine. */
+  /** At least three nodes, all of which can reach each other through the engine. */
   readonly nodes: readonly TsunagiNode[]
-  /** Ends the world, its nodes included. */
+  /** Tears down the fixture, including its nodes. */
   readonly close: () => Promise<void> | void
 }
 
-/** What has to hold in a world. */
+/** A named property that the implementation must satisfy. */
 export interface Expectation<Trial> {
   readonly name: string
   check(trial: Trial): Promise<void>
 }
 
-/**
- * Makes checks of expectations. Each gets a world of its own, which is closed after it, and what `begin` makes of that.
- */
+/** Turns expectations into checks. Each check gets a fresh fixture, wrapped by `begin` and closed afterward. */
 export function conformanceChecks<World extends { readonly close?: () => Promise<void> | void }, Trial>(
   make: () => Promise<World> | World,
   begin: (world: World) => Trial,
@@ -52,7 +50,7 @@ export abstract class EngineTrial<Engine extends { readonly capabilities: unknow
   readonly subject: EngineUnderTest<Engine>
 
   constructor(subject: EngineUnderTest<Engine>) {
-    ok(subject.nodes.length >= 3, 'the world has less than three nodes')
+    ok(subject.nodes.length >= 3, 'the fixture has fewer than three nodes')
     this.subject = subject
   }
 
@@ -69,18 +67,18 @@ export abstract class EngineTrial<Engine extends { readonly capabilities: unknow
   }
 }
 
-/** Real milliseconds for what should come at once. Only what fails a check waits as long. */
+/** Real-time limit for operations that should complete promptly. Only a failing check waits this long. */
 export const PATIENCE = 30_000
 
-/** Settles as the promise does, within {@link PATIENCE}. */
+/** Awaits a promise, but rejects after {@link PATIENCE}. */
 export function soon<T>(promise: Promise<T>, complaint: string): Promise<T> {
   return withTimeout({ clock: systemClock, timeout: PATIENCE }, complaint, promise)
 }
 
-/** It has no Erlang form, because of what is at `.list[1]`. */
+/** A value that cannot be encoded as a term, because of the function at `.list[1]`. */
 export const NOT_A_TERM = { list: [1, () => {}] } as unknown as Term
 
-/** A term of each kind that every engine carries. */
+/** One term of each kind that every engine must support. */
 export const TERMS: readonly Term[] = [
   undefined,
   null,
@@ -103,14 +101,14 @@ export const TERMS: readonly Term[] = [
   new Map<Term, Term>([[1, 'one']]),
 ]
 
-/** Asserts that a term has arrived as it was sent. */
+/** Asserts that a term arrived unchanged. */
 export function sameTerm(actual: Term, expected: Term): void {
-  // Empty bytes are also empty text.
+  // An empty binary decodes as an empty string.
   const isEmpty = expected instanceof Uint8Array && expected.length === 0
   deepStrictEqual(plain(actual), isEmpty ? '' : plain(expected))
 }
 
-/** Without what is no part of a term: the classes of bytes and maps, and the prototypes of objects. */
+/** Strips details that terms do not preserve: the classes of byte arrays and maps, and object prototypes. */
 function plain(term: Term): unknown {
   if (term instanceof Uint8Array || term instanceof Map) return [...term]
   const isPlain = typeof term === 'object' && term !== null && Object.getPrototypeOf(term) === null

@@ -6,14 +6,14 @@ interface Pending {
 }
 
 /**
- * A clock that stands still until it is told otherwise. Timers fire within `advance`, in the order of their times, and
- * those of the same time in the order they were set.
+ * A clock that moves only when you call `advance`. Timers fire during that call in order of their due time, and timers
+ * with the same due time fire in the order they were set.
  */
 export class FakeClock implements Clock {
   #now: number
   readonly #timers = new Set<Pending>()
 
-  /** `start` is the first answer of `now`, in milliseconds. Default 0. */
+  /** `start` is the initial value of `now()`, in milliseconds. Default 0. */
   constructor(start = 0) {
     this.#now = start
   }
@@ -28,12 +28,14 @@ export class FakeClock implements Clock {
     return { cancel: () => void this.#timers.delete(timer) }
   }
 
-  /** How many timers are set. A test that ends with some has found a leak. */
+  /** The number of pending timers. A nonzero count at the end of a test indicates a leak. */
   get pending(): number {
     return this.#timers.size
   }
 
-  /** Moves time on by `ms` milliseconds; also fires timers that are set meanwhile and fall due. */
+  /**
+   * Advances the time by `ms` milliseconds and fires all timers that fall due, including timers set by their callbacks.
+   */
   advance(ms: number): void {
     const end = this.#now + ms
     for (let timer = this.#next(end); timer !== undefined; timer = this.#next(end)) {

@@ -17,17 +17,14 @@ import {
   TERMS,
 } from './conformance.ts'
 
-/** An engine of pub/sub in a world that its author has made for it. */
+/** A pub/sub engine and the nodes to test it on. */
 export type PubSubEngineUnderTest = EngineUnderTest<EngineFactory>
 
 /**
- * Checks whether an engine does what a pub/sub needs. `make` is called for each check. The checks cover what the engine
- * declares in its `capabilities`, and that options which it does not declare are refused.
+ * Conformance checks for a pub/sub engine. `make` is called once per check. The checks cover the features that the
+ * engine declares in its `capabilities`, and verify that options for undeclared features are rejected.
  *
- * @example
- * describe('myEngine', () => {
- *   for (const { name, run } of pubsubEngineChecks(makeWorld)) it(name, run)
- * })
+ * @example describe('myEngine', () => { for (const { name, run } of pubsubEngineChecks(makeFixture)) it(name, run) })
  */
 export function pubsubEngineChecks(
   make: () => Promise<PubSubEngineUnderTest> | PubSubEngineUnderTest,
@@ -37,17 +34,17 @@ export function pubsubEngineChecks(
 
 const FENCE = 'fence'
 
-/** A node's pub/sub, and what its subscribers got. */
+/** Wraps a node's pub/sub and records the messages that its subscribers receive. */
 class Ear {
   readonly pubsub: PubSub
-  /** Topics and messages in the order of their arrival. */
+  /** Topics and messages in arrival order. */
   readonly heard: [topic: string, message: Term][] = []
-  /** What to call when a fence arrives. */
+  /** Callbacks for pending fence messages. */
   readonly #fences = new Map<Term, () => void>()
 
   constructor(pubsub: PubSub) {
     this.pubsub = pubsub
-    if (pubsub.capabilities === undefined) throw new Error('it has no capabilities')
+    if (pubsub.capabilities === undefined) throw new Error('the pub/sub has no capabilities')
     pubsub.subscribe(FENCE, { onMessage: (fence) => this.#fences.get(fence)?.() })
   }
 
@@ -62,13 +59,15 @@ class Ear {
     })
   }
 
-  /** Resolves when all that this node has broadcast has arrived at the others, or never will. */
+  /**
+   * Broadcasts a fence. Once it reaches `others`, every earlier broadcast from this node has arrived or was dropped.
+   */
   async reaches(...others: readonly Ear[]): Promise<void> {
     const from = this.pubsub.nodeName()
     const fence = `${from} ${++fences}`
     const arrivals = others.map((other) => {
       const arrival = new Promise<void>((resolve) => other.#fences.set(fence, resolve))
-      return soon(arrival, `${other.pubsub.nodeName()} got nothing more from ${from}`)
+      return soon(arrival, `${other.pubsub.nodeName()} stopped receiving messages from ${from}`)
     })
     this.pubsub.broadcast(FENCE, fence)
     await Promise.all(arrivals)
@@ -77,7 +76,7 @@ class Ear {
 
 let fences = 0
 
-/** An engine at work on all nodes. */
+/** Runs the engine under test on all nodes. */
 class PubSubTrial extends EngineTrial<EngineFactory> {
   #ears: readonly Ear[] = []
 
@@ -89,7 +88,7 @@ class PubSubTrial extends EngineTrial<EngineFactory> {
     return this.node(node).spawn(async (self) => void (await self.receive()))
   }
 
-  /** Three of them, which all have heard of each other. */
+  /** Creates subscribers on three nodes and waits until the nodes know each other. */
   async ears(): Promise<[Ear, Ear, Ear]> {
     const ears = [0, 1, 2].map((node) => new Ear(this.pubsub(node))) as [Ear, Ear, Ear]
     this.#ears = ears
@@ -97,13 +96,13 @@ class PubSubTrial extends EngineTrial<EngineFactory> {
     return ears
   }
 
-  /** Subscribes all of them to a topic. */
+  /** Subscribes every node to a topic. */
   async listen(topic: string): Promise<void> {
     for (const ear of this.#ears) ear.listen(topic)
     await this.settled()
   }
 
-  /** Resolves when all subscriptions so far are known to the others. */
+  /** Resolves when all existing subscriptions have propagated to the other nodes. */
   async settled(ears = this.#ears): Promise<void> {
     await Promise.all(ears.map(({ pubsub }) => pubsub.ready({ nodes: ears.length - 1, timeout: PATIENCE })))
   }
@@ -111,13 +110,14 @@ class PubSubTrial extends EngineTrial<EngineFactory> {
 
 const CHECKS: readonly Expectation<PubSubTrial>[] = [
   {
-    name: 'brings a broadcast to the subscribers of all nodes, those of the publisher included, once each',
+    name: 'delivers a broadcast exactly once to every subscriber on every node, including the publishing node',
     async check(trial) {
       const ears = await trial.ears()
       const [a, b, c] = ears
       for (const ear of ears) ear.listen('sensors')
       c.listen('sensors')
       await trial.settled()
+
       strictEqual(a.pubsub.broadcast('sensors', 'warm'), true)
       a.pubsub.broadcast('others', 'nobody')
       await a.reaches(...ears)
@@ -125,7 +125,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'keeps the order of a publisher, over all its topics',
+    name: 'preserves the order of a publisher across all its topics',
     async check(trial) {
       const [a, b] = await trial.ears()
       const topics = ['one', 'two', 'three:deep', 'one']
@@ -138,23 +138,24 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'carries every kind of term as it is',
+    name: 'delivers every kind of term unchanged',
     async check(trial) {
       const [a, b] = await trial.ears()
       b.listen('terms')
       await trial.settled()
       const self = trial.self(0)
       const terms: readonly Term[] = [self, 'x'.repeat(200_000), ...TERMS]
+
       for (const term of terms) a.pubsub.broadcast('terms', term)
       await a.reaches(b)
       const [pid, ...others] = b.messages
-      ok(self.equals(pid as Pid), 'a pid came as another')
+      ok(self.equals(pid as Pid), 'a pid changed in transit')
       strictEqual(others.length, terms.length - 1)
       for (const [i, term] of others.entries()) sameTerm(term, terms[i + 1])
     },
   },
   {
-    name: 'decodes as the pub/sub says, and as a subscription says that has choices of its own',
+    name: 'decodes with the options of the pub/sub, unless a subscription overrides them',
     async check(trial) {
       const a = new Ear(trial.pubsub(0))
       const b = new Ear(trial.pubsub(1, { maps: 'map' }))
@@ -162,6 +163,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       b.listen('terms')
       b.pubsub.subscribe('terms', { floats: 'exact', onMessage: (message) => void exact.push(message) })
       await trial.settled([a, b])
+
       a.pubsub.broadcast('terms', { a: 2.5 })
       a.pubsub.broadcast('terms', new Float(1))
       await a.reaches(b)
@@ -173,7 +175,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'takes any text for a topic',
+    name: 'accepts any string as a topic',
     async check(trial) {
       const [a, b] = await trial.ears()
       const topics = [
@@ -199,6 +201,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       for (const topic of topics) b.listen(topic)
       await trial.settled()
       for (const topic of topics) a.pubsub.broadcast(topic, topic.length)
+
       await a.reaches(b)
       deepStrictEqual(
         b.heard,
@@ -207,7 +210,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'refuses a topic that is no text',
+    name: 'rejects a topic that is not a valid string',
     async check(trial) {
       const pubsub = trial.pubsub(0)
       for (const topic of [1, null, undefined, atom('a'), 'a\ud800'] as string[]) {
@@ -217,10 +220,11 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'sends nothing to anyone of a message that has no Erlang form, and names the place',
+    name: 'delivers nothing if a message cannot be encoded, and reports the path',
     async check(trial) {
       const [a, b] = await trial.ears()
       await trial.listen('terms')
+
       a.pubsub.broadcast('terms', 'before')
       throws(() => a.pubsub.broadcast('terms', NOT_A_TERM), { code: 'ERR_ENCODE', path: '.list[1]' })
       a.pubsub.broadcast('terms', 'after')
@@ -229,13 +233,14 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'leaves out whom broadcastFrom names, and nobody else',
+    name: 'excludes only the subscriber passed to broadcastFrom',
     async check(trial) {
       const [a, b] = await trial.ears()
       const out = a.listen('sensors')
       a.listen('sensors')
       b.listen('sensors')
       await trial.settled()
+
       a.pubsub.broadcastFrom(out, 'sensors', 1)
       await a.reaches(b)
       deepStrictEqual([a.heard.length, b.heard.length], [1, 1])
@@ -246,13 +251,14 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     async check(trial) {
       const [a, b] = await trial.ears()
       await trial.listen('sensors')
+
       a.pubsub.localBroadcast('sensors', 1)
       await a.reaches(b)
       deepStrictEqual([a.heard.length, b.heard.length], [1, 0])
     },
   },
   {
-    name: 'brings directBroadcast to one node alone, this one included, where it can',
+    name: 'delivers directBroadcast only to the target node, which may be the local node, if supported',
     async check(trial) {
       const [a, b, c] = await trial.ears()
       await trial.listen('sensors')
@@ -262,6 +268,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
         throws(() => direct(trial.name(1), 'you'), { code: 'ERR_UNSUPPORTED' })
         return
       }
+
       direct(trial.name(1), 'you')
       direct('nobody@127.0.0.1', 'nobody')
       await a.reaches(b, c)
@@ -269,16 +276,18 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'brings nothing after the end of a subscription, and all to those that are left',
+    name: 'stops delivering to a closed subscription and keeps delivering to the remaining ones',
     async check(trial) {
       const [a, b] = await trial.ears()
       const first = b.listen('sensors')
       b.listen('others')
       await trial.settled()
+
       first.close()
       a.pubsub.broadcast('sensors', 1)
       a.pubsub.broadcast('others', 2)
       await a.reaches(b)
+
       b.listen('sensors')
       await trial.settled()
       a.pubsub.broadcast('sensors', 3)
@@ -290,13 +299,14 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'brings what a pattern matches, and one copy to each subscription that has it by topic or by pattern',
+    name: 'delivers one copy to each subscription that matches by topic or by pattern',
     async check(trial) {
       const [a, b, c] = await trial.ears()
       b.listen('sensor:*', { pattern: true })
       b.listen('sensor:1')
       c.listen('*:1', { pattern: true })
       await trial.settled()
+
       for (const topic of ['sensor:1', 'sensor:2', 'sensor:', 'sensor', 'other:1', 'sensor:1:a'])
         a.pubsub.broadcast(topic, topic)
       await a.reaches(b, c)
@@ -306,7 +316,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'goes on by topic when a pattern that had it too has ended, and the other way round, and loses nothing',
+    name: 'loses nothing when switching between overlapping pattern and topic subscriptions',
     async check(trial) {
       const [a, b] = await trial.ears()
       const dropped: unknown[] = []
@@ -314,11 +324,14 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       const pattern = b.listen('sensor:*', { pattern: true })
       await trial.settled()
       const topic = b.listen('sensor:1')
+
       a.pubsub.broadcast('sensor:1', 1)
       await a.reaches(b)
+
       pattern.close()
       a.pubsub.broadcast('sensor:1', 2)
       await a.reaches(b)
+
       b.listen('sensor:*', { pattern: true })
       topic.close()
       await trial.settled()
@@ -329,7 +342,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'serves the others when one subscriber throws',
+    name: 'keeps delivering to other subscribers when one throws',
     async check(trial) {
       const [a, b] = await trial.ears()
       const failures: unknown[] = []
@@ -341,19 +354,21 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       })
       b.listen('sensors')
       await trial.settled()
+
       a.pubsub.broadcast('sensors', 1)
       await a.reaches(b)
       deepStrictEqual([b.heard.length, failures.length], [1, 1])
     },
   },
   {
-    name: 'counts the subscribers of each node, where it can',
+    name: 'counts the subscribers of each node, if supported',
     async check(trial) {
       const [a, b] = await trial.ears()
       b.listen('sensors')
       b.listen('sensors')
       b.listen('sens*', { pattern: true })
       await trial.settled()
+
       const counting = a.pubsub.count('sensors', { timeout: PATIENCE })
       if (!trial.capabilities.counts) {
         await rejects(counting, { code: 'ERR_UNSUPPORTED' })
@@ -367,11 +382,12 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'refuses a dispatcher where it has none',
+    name: 'rejects a dispatcher if dispatchers are not supported',
     async check(trial) {
       const [a, b] = await trial.ears()
       b.listen('sensors')
       await trial.settled()
+
       const dispatch = (): boolean => a.pubsub.broadcast('sensors', 1, { dispatcher: 'Elixir.Phoenix.PubSub' })
       if (trial.capabilities.dispatchers) dispatch()
       else throws(dispatch, { code: 'ERR_UNSUPPORTED' })
@@ -380,7 +396,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'gives late subscribers the last retained value, where it can',
+    name: 'gives late subscribers the last retained value, if supported',
     async check(trial) {
       const [a, b, c] = await trial.ears()
       const retain = (message: Term): boolean => a.pubsub.broadcast('sensors', message, { retain: true })
@@ -389,9 +405,11 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
         throws(() => b.pubsub.subscribe('sensors', { replay: true }), { code: 'ERR_UNSUPPORTED' })
         return
       }
+
       retain(1)
       retain(2)
       await a.reaches(b, c)
+
       const replayed: Term[] = []
       b.pubsub.subscribe('sensors', { replay: true, onMessage: (message) => void replayed.push(message) })
       c.listen('sensors')
@@ -402,46 +420,48 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'tells when there is room again for what is broadcast',
+    name: 'resolves drained() when backpressure clears',
     async check(trial) {
       const [a, b] = await trial.ears()
       const message = 'x'.repeat(100_000)
       for (let i = 0; i < 100; i++) if (!a.pubsub.broadcast('sensors', message)) break
-      await soon(a.pubsub.drained(), 'there was never room again')
+      await soon(a.pubsub.drained(), 'drained() did not resolve')
       strictEqual(a.pubsub.broadcast('sensors', 'short'), true)
       await a.reaches(b)
     },
   },
   {
-    name: 'tells which nodes take part, and when one no longer does',
+    name: 'lists the participating nodes and reports when one leaves',
     async check(trial) {
       const [a, b, c] = await trial.ears()
       deepStrictEqual(a.pubsub.nodes().sort(), [trial.name(1), trial.name(2)].sort())
+
       const gone = new Promise((resolve) => a.pubsub.once('nodedown', resolve))
       await c.pubsub.close()
-      strictEqual(await soon(gone, 'nobody noticed that a node takes part no longer'), trial.name(2))
+      strictEqual(await soon(gone, 'nodedown was not emitted'), trial.name(2))
       deepStrictEqual(a.pubsub.nodes(), [trial.name(1)])
       a.pubsub.broadcast('sensors', 1)
       await a.reaches(b)
     },
   },
   {
-    name: 'takes what a member broadcasts that only publishes, and gives it nothing',
+    name: 'delivers broadcasts from a publish-only node, which cannot subscribe',
     async check(trial) {
       const [a, b] = [new Ear(trial.pubsub(0)), new Ear(trial.pubsub(1))]
       b.listen('sensors')
       await trial.settled([a, b])
+
       const publisher = trial.pubsub(2, { publishOnly: true })
       throws(() => publisher.subscribe('sensors'), { code: 'ERR_UNSUPPORTED' })
       await publisher.ready({ nodes: 2, timeout: PATIENCE })
       const came = new Promise<Term>((resolve) => b.pubsub.subscribe('sensors', { onMessage: resolve }))
       publisher.broadcast('sensors', 'mine')
-      strictEqual(await soon(came, 'its message did not come'), 'mine')
+      strictEqual(await soon(came, 'the broadcast did not arrive'), 'mine')
       deepStrictEqual(a.pubsub.nodes(), [trial.name(1)])
     },
   },
   {
-    name: 'ready gives up in time, and at once by signal',
+    name: 'rejects ready() on timeout, and immediately if its signal is aborted',
     async check(trial) {
       const pubsub = trial.pubsub(0)
       await rejects(pubsub.ready({ nodes: 99, timeout: 1 }), { code: 'ERR_TIMEOUT' })
@@ -450,15 +470,16 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     },
   },
   {
-    name: 'can be closed twice, while it starts too, and refuses everything then',
+    name: 'can be closed twice, even while starting, and then rejects every call',
     async check(trial) {
       const pubsub = trial.pubsub(0)
       const waiting = pubsub.ready({ nodes: 99, timeout: PATIENCE })
       const refused = rejects(waiting, { code: 'ERR_CLOSED' })
-      await soon(Promise.all([pubsub.close(), pubsub.close()]), 'it did not close')
-      await soon(refused, 'whoever waited for ready still waits')
+      await soon(Promise.all([pubsub.close(), pubsub.close()]), 'close() did not resolve')
+      await soon(refused, 'a pending ready() was not rejected')
       throws(() => pubsub.broadcast('sensors', 1), { code: 'ERR_CLOSED' })
       throws(() => pubsub.subscribe('sensors'), { code: 'ERR_CLOSED' })
+
       const again = new Ear(trial.pubsub(0))
       const other = new Ear(trial.pubsub(1))
       again.listen('sensors')

@@ -24,14 +24,11 @@ import {
 export type StoreEngineUnderTest = EngineUnderTest<EngineFactory>
 
 /**
- * Checks whether an engine does what stores need. `make` is called for each check. The checks cover what the engine
- * declares in its `capabilities`, and that options which it does not declare are refused. Partitions and lost disks
- * need tests of your own.
+ * Conformance checks for a store engine. `make` is called once per check. The checks cover the features that the engine
+ * declares in its `capabilities`, and verify that options for undeclared features are rejected. Network partitions and
+ * disk loss need separate tests.
  *
- * @example
- * describe('myEngine', () => {
- *   for (const { name, run } of storeEngineChecks(makeWorld)) it(name, run)
- * })
+ * @example describe('myEngine', () => { for (const { name, run } of storeEngineChecks(makeFixture)) it(name, run) })
  */
 export function storeEngineChecks(
   make: () => Promise<StoreEngineUnderTest> | StoreEngineUnderTest,
@@ -69,10 +66,10 @@ class StoreTrial extends EngineTrial<EngineFactory> {
 /** Resolves when `test` returns true. It is called now, and after each change of the store. */
 function until(store: Store, what: string, test: () => boolean): Promise<void> {
   const changes = (changed: () => void): (() => void) => follow<StoreEvents>(store, { change: changed })
-  return soon(waitUntil(test, changes, new AbortController().signal), `it did not happen that ${what}`)
+  return soon(waitUntil(test, changes, new AbortController().signal), `expected that ${what}, but this did not happen`)
 }
 
-/** A computation that ends when the check says so. */
+/** A computation that stays pending until the check settles it. */
 class HeldComputation<T = never> {
   calls = 0
   readonly begun = deferred<AbortSignal>()
@@ -90,15 +87,16 @@ function never(): never {
 
 const CHECKS: readonly Expectation<StoreTrial>[] = [
   {
-    name: 'brings writes to all nodes, and to the writer before they resolve',
+    name: 'replicates writes to all nodes, and applies them locally before they resolve',
     async check(trial) {
       const [a, b, c] = await trial.stores()
       for (const [i, value] of TERMS.entries()) {
         await a.put(`k${i}`, value, wait)
         ok(a.has(`k${i}`), 'a node cannot read its own write')
       }
+
       for (const store of [a, b, c]) {
-        await until(store, 'all values are there', () => TERMS.every((_, i) => store.has(`k${i}`)))
+        await until(store, 'all values have arrived', () => TERMS.every((_, i) => store.has(`k${i}`)))
         for (const [i, value] of TERMS.entries()) {
           sameTerm(store.peek(`k${i}`), value)
           sameTerm(await store.get(`k${i}`, never), value)
@@ -113,7 +111,8 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       const [a, b] = await trial.stores()
       await a.put('k', { list: [1, { deep: [2] }], tuple: tuple([3]) }, wait)
       await a.put('bytes', { bytes: new Uint8Array([1, 2]) }, wait)
-      await until(b, 'both are there', () => b.has('k') && b.has('bytes'))
+      await until(b, 'both values have arrived', () => b.has('k') && b.has('bytes'))
+
       for (const store of [a, b]) {
         const value = store.peek('k') as { list: [number, { deep: number[] }]; tuple: [number[]] }
         throws(() => void value.list.push(5 as never), TypeError)
@@ -126,7 +125,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'reports changes in the same order on every node, with rising versions',
+    name: 'reports changes in the same order on every node, with increasing versions',
     async check(trial) {
       const stores = await trial.stores()
       const [a, b, c] = stores
@@ -135,10 +134,12 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         store.on('change', (change) => void changes.push(change))
         return changes
       })
+
       for (let i = 0; i < 20; i++) await (i % 2 === 0 ? a : b).put(`k${i % 3}`, i, wait)
       await b.delete('k0', wait)
       await c.put('last', 1, wait)
-      await Promise.all(stores.map((store) => until(store, 'the last one is there', () => store.has('last'))))
+      await Promise.all(stores.map((store) => until(store, 'the last value has arrived', () => store.has('last'))))
+
       const said = heard.map((changes) =>
         changes.map(({ key, entry, cause, version }) => [key, entry?.value, cause, version.sequence]),
       )
@@ -148,13 +149,13 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       for (const changes of heard) {
         for (const [i, { version }] of changes.entries()) {
           const before = changes[i - 1]?.version
-          ok(before === undefined || version.compare(before) > 0, 'a version did not rise')
+          ok(before === undefined || version.compare(before) > 0, 'a version did not increase')
         }
       }
     },
   },
   {
-    name: 'accepts any text as a key',
+    name: 'accepts any string as a key',
     async check(trial) {
       const [a, b] = await trial.stores()
       const keys = [
@@ -176,10 +177,12 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         '\n',
       ]
       keys.push('x'.repeat(4096), 'é'.repeat(2048), `${'x'.repeat(4095)}y`)
+
       for (const key of keys) await a.put(key, key, wait)
       await a.namespace('n').put('a', 'inner', wait)
       await a.put('last', 1, wait)
-      await until(b, 'all are there', () => b.has('last'))
+      await until(b, 'all values have arrived', () => b.has('last'))
+
       for (const key of keys) strictEqual(b.peek(key), key)
       deepStrictEqual([...b.keys()].sort(), [...keys, 'last'].sort())
       strictEqual(b.namespace('n').peek('a'), 'inner')
@@ -191,17 +194,17 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       const [a, b] = await trial.stores()
       strictEqual(await a.delete('k', wait), false)
       await a.put('k', undefined, wait)
-      await until(b, 'it is there', () => b.has('k'))
+      await until(b, 'the value has arrived', () => b.has('k'))
       strictEqual(await b.delete('k', wait), true)
       strictEqual(b.has('k'), false)
-      await until(a, 'it is gone', () => !a.has('k'))
+      await until(a, 'the value is deleted', () => !a.has('k'))
       strictEqual(await a.delete('k', wait), false)
       await a.put('k', 1, { ...wait, expected: 'absent' })
-      await until(b, 'it is there again', () => b.peek('k') === 1)
+      await until(b, 'the new value has arrived', () => b.peek('k') === 1)
     },
   },
   {
-    name: 'accepts one of several simultaneous writes with the same expected version, and rejects the others with the new version',
+    name: 'accepts exactly one of several concurrent writes with the same expected version, and reports the new version',
     async check(trial) {
       const stores = await trial.stores()
       const [a, b] = stores
@@ -217,6 +220,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         }
         return value
       }
+
       const first = await settled('absent')
       const second = await settled(first)
       ok(second.compare(first) > 0)
@@ -225,18 +229,18 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'loses no simultaneous updates of several nodes',
+    name: 'loses no concurrent updates from several nodes',
     async check(trial) {
       const stores = await trial.stores()
       const updates = stores.flatMap((store) =>
         Array.from({ length: 50 }, () => store.update<number>('n', (n = 0) => n + 1, wait)),
       )
       await Promise.all(updates)
-      await Promise.all(stores.map((store) => until(store, 'it is 150', () => store.peek('n') === 150)))
+      await Promise.all(stores.map((store) => until(store, 'the value is 150', () => store.peek('n') === 150)))
     },
   },
   {
-    name: 'counts each of several simultaneous increments once, and returns each sum',
+    name: 'applies each concurrent increment exactly once, and returns each sum',
     async check(trial) {
       const stores = await trial.stores()
       const sums = await Promise.all(
@@ -246,13 +250,14 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         sums.sort((a, b) => a - b),
         Array.from({ length: 150 }, (_, i) => i + 1),
       )
+
       const [a, b] = stores
       strictEqual(await b.increment('n', -151, wait), -1)
-      await until(a, 'it is -1', () => a.peek('n') === -1)
+      await until(a, 'the value is -1', () => a.peek('n') === -1)
     },
   },
   {
-    name: 'increments integers only, and keeps their time of expiry',
+    name: 'increments integers only, and keeps their expiry time',
     async check(trial) {
       const [a] = await trial.stores()
       strictEqual(await a.increment('n', 2, { ...wait, ttl: 3_600_000 }), 2)
@@ -267,7 +272,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'writes several values, in one step if it has the capability',
+    name: 'writes several values, atomically if supported',
     async check(trial) {
       const [a, b] = await trial.stores()
       const entries = Array.from({ length: 50 }, (_, i): [string, number] => [`k${i}`, i])
@@ -276,7 +281,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         await a.getMany(entries.map(([key]) => key)),
         entries.map(([, value]) => value),
       )
-      await until(b, 'all are there', () => entries.every(([key]) => b.has(key)))
+      await until(b, 'all values have arrived', () => entries.every(([key]) => b.has(key)))
       if (trial.capabilities.atomicBatch) {
         const versions = new Set(entries.map(([key]) => String(b.entry(key)?.version)))
         strictEqual(versions.size, 1)
@@ -284,16 +289,17 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'deletes several values, and clears a namespace without its neighbours and later values',
+    name: 'deletes several values, and clears a namespace without affecting other namespaces or later writes',
     async check(trial) {
       const [a, b] = await trial.stores()
       const users = a.namespace('users')
       const entries = Array.from({ length: 1500 }, (_, i): [string, number] => [`k${i}`, i])
       await users.putMany(entries, wait)
       await a.putMany(entries.slice(0, 3), wait)
+
       strictEqual(await users.deleteMany(['k0', 'k1', 'k1', 'other'], wait), 2)
       const cleared = users.clear(wait)
-      // This node has ordered the write of k2 after the deletions began.
+      // This node issues the write to k2 after the clear, so the value must survive.
       await users.put('k2', 'later', wait)
       const deleted = await cleared
       ok(deleted === 1497 || deleted === 1498, `${deleted} values were deleted`)
@@ -301,12 +307,13 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         [...users.entries()].map(([key, { value }]) => [key, value]),
         [['k2', 'later']],
       )
+
       strictEqual(await a.clear(wait), 3)
-      await until(b, 'only one is left', () => [...b.namespace('users').keys()].length === 1 && !b.has('k0'))
+      await until(b, 'only one value is left', () => [...b.namespace('users').keys()].length === 1 && !b.has('k0'))
     },
   },
   {
-    name: 'gives each value of a batch its own lifetime',
+    name: 'gives each value of a batch its own TTL',
     async check(trial) {
       const [a] = await trial.stores()
       const own: [string, Term, { ttl?: number; stale?: number }][] = [
@@ -314,6 +321,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         ['longer', 1, { stale: 3_600_000 }],
         ['forever', 1, { ttl: Number.POSITIVE_INFINITY }],
       ]
+
       await a.putMany([...own, ['short', 1]], { ...wait, ttl: 60_000 })
       const left = (key: string): number => Math.round(((a.entry(key)?.expiresAt ?? Number.NaN) - wallClock()) / 60_000)
       deepStrictEqual(['short', 'long', 'longer', 'forever'].map(left), [1, 60, 61, Number.NaN])
@@ -360,14 +368,17 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       const here = a.get('k', failing.run, wait)
       await failing.begun.promise
       const others = [b, c].map((store) => store.get('k', never, wait))
+
       const heard = [
         rejects(here, (error: unknown) => error === failure),
         ...others.map((other) => rejects(other, { code: 'ERR_COMPUTE', message: /too far/, node: trial.name(0) })),
       ]
+
       // Gives the other callers time to start waiting, which cannot be observed.
       for (let i = 0; i < 50; i++) await yieldToEventLoop()
       failing.value.reject(failure)
       await Promise.all(heard)
+
       deepStrictEqual(
         [a, b, c].map((store) => store.has('k')),
         [false, false, false],
@@ -402,7 +413,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'returns a value that was computed, however short its lifetime',
+    name: 'returns a computed value, however short its TTL',
     async check(trial) {
       const stores = await trial.stores()
       for (let i = 0; i < 15; i++) {
@@ -416,13 +427,14 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'ends a computation if its key is written, and returns the written value to all callers',
+    name: 'aborts a computation if its key is written, and returns the written value to all callers',
     async check(trial) {
       const [a, b, c] = await trial.stores()
       const computation = new HeldComputation()
       const computed = a.get('k', computation.run, wait)
       const signal = await computation.begun.promise
       const waited = c.get('k', never, wait)
+
       await yieldToEventLoop()
       await b.put('k', 'written', wait)
       deepStrictEqual(await Promise.all([computed, waited]), ['written', 'written'])
@@ -444,13 +456,13 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'serves a stale value while one node computes it again',
+    name: 'serves a stale value while one node recomputes it',
     async check(trial) {
       const [a, b] = await trial.stores()
       await a.put('k', 'old', { ...wait, ttl: 0, stale: 3_600_000 })
-      await until(b, 'it is there', () => b.has('k'))
+      await until(b, 'the value has arrived', () => b.has('k'))
       strictEqual(await b.get('k', () => 'new', { ttl: 3_600_000 }), 'old')
-      await Promise.all([a, b].map((store) => until(store, 'it is new', () => store.peek('k') === 'new')))
+      await Promise.all([a, b].map((store) => until(store, 'the value is refreshed', () => store.peek('k') === 'new')))
       strictEqual(await a.get('k', never), 'new')
     },
   },
@@ -467,18 +479,20 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
             })
           }),
       )
+
       await a.put('k', 1, { ...wait, ttl: 20, stale: 20 })
       await Promise.all(gone)
       deepStrictEqual(
         stores.map((store) => store.has('k')),
         [false, false, false],
       )
+
       await b.put('k', 2, { ...wait, expected: 'absent' })
-      await until(a, 'it is there', () => a.peek('k') === 2)
+      await until(a, 'the value has arrived', () => a.peek('k') === 2)
     },
   },
   {
-    name: 'brings all values to a node that joins later',
+    name: 'replicates all values to a node that joins later',
     async check(trial) {
       const early = [trial.store(0), trial.store(1)]
       await trial.ready(early)
@@ -488,28 +502,33 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
         wait,
       )
       for (let i = 0; i < 100; i++) await a.delete(`k${i}`, wait)
+
       const late = trial.store(2)
       await late.ready(wait)
       strictEqual([...late.keys()].length, 400)
       strictEqual(late.peek('k499'), 499)
       strictEqual(String(late.entry('k499')?.version), String(a.entry('k499')?.version))
+
       await late.put('k499', 'late', wait)
-      await until(a, 'it is there', () => a.peek('k499') === 'late')
+      await until(a, 'the value has arrived', () => a.peek('k499') === 'late')
     },
   },
   {
-    name: 'watches the existing values, and then the changes of other nodes',
+    name: 'watches the existing values, and then the changes from other nodes',
     async check(trial) {
       const [a, b] = await trial.stores()
       await a.put('user.1', 'ada', wait)
-      await until(b, 'it is there', () => b.has('user.1'))
+      await until(b, 'the value has arrived', () => b.has('user.1'))
+
       const watch = b.watch({ prefix: 'user.' })
       deepStrictEqual(short(await watch.next()), ['put', 'user.1', 'snapshot'])
       deepStrictEqual(short(await watch.next()), ['synced', undefined, undefined])
+
       const next = watch.next()
       await a.put('other', 1, wait)
       await a.put('user.2', 'bob', wait)
       deepStrictEqual(short(await next), ['put', 'user.2', 'put'])
+
       const last = watch.next()
       await a.delete('user.1', wait)
       deepStrictEqual(short(await last), ['delete', 'user.1', 'delete'])
@@ -517,12 +536,13 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'supports the durabilities and options that it declares, and refuses others',
+    name: 'supports the durability levels and options that it declares, and rejects the rest',
     async check(trial) {
       const { capabilities } = trial
       const refused = (options: Omit<StoreOptions, 'engine'>): void => {
         throws(() => trial.store(0, { name: 'refused', ...options }), { code: 'ERR_UNSUPPORTED' })
       }
+
       const all: readonly Durability[] = ['local', 'majority', 'all']
       for (const durability of all) if (!capabilities.durability.includes(durability)) refused({ durability })
       if (!capabilities.loader) refused({ loader: trial.name(0) })
@@ -531,15 +551,16 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       if (!trial.subject.engine.limits) refused({ maxEntries: 1 })
       if (!trial.subject.engine.keep) refused({ keep: 'used' })
       if (!capabilities.functions) refused({ functions: { from: [trial.name(0)] } })
+
       const [a, b] = await trial.stores()
       for (const durability of capabilities.durability) {
         await a.put('k', durability, { ...wait, durability })
-        await until(b, 'it is there', () => b.peek('k') === durability)
+        await until(b, 'the value has arrived', () => b.peek('k') === durability)
       }
     },
   },
   {
-    name: 'distributes functions, if it has the capability',
+    name: 'distributes functions, if supported',
     async check(trial) {
       if (!trial.capabilities.functions) return
       const from = [0, 1, 2].map((node) => trial.name(node))
@@ -556,6 +577,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       const told = rejects(a.get('other', new HeldComputation().run, wait), { code: 'ERR_CLOSED' })
       const writes = Array.from({ length: 20 }, (_, i) => a.put(`late ${i}`, i, wait))
       const outcomes = Promise.allSettled(writes)
+
       await a.close()
       await told
       for (const outcome of await outcomes) {
@@ -563,11 +585,12 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       }
       await rejects(a.put('k', 2), { code: 'ERR_CLOSED' })
       strictEqual(a.status.role, 'closed')
+
       const again = trial.store(0)
       await again.ready(wait)
       strictEqual(again.peek('k'), 1)
       await again.put('k', 2, wait)
-      await until(b, 'it is 2', () => b.peek('k') === 2)
+      await until(b, 'the value is 2', () => b.peek('k') === 2)
     },
   },
 ]

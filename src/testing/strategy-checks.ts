@@ -8,33 +8,33 @@ import { type ConformanceCheck, conformanceChecks, type Expectation, soon } from
 import { FakeClock } from './fake-clock.ts'
 import { type StrategyContextOptions, strategyContext } from './strategy-context.ts'
 
-/** A strategy over a world that its author has made for it. */
+/** A discovery strategy and the test fixture that its author provides for it. */
 export interface StrategyUnderTest {
   readonly strategy: Strategy
-  /** The names that are to be found, apart from the node's own. */
+  /** The node names that the strategy should find, excluding the local node. */
   readonly nodes: readonly string[]
-  /** What the strategy's context has to be like: the node's name, its EPMD. */
+  /** Settings for the strategy's context, such as the node's name and its EPMD. */
   readonly context?: Omit<StrategyContextOptions, 'signal' | 'clock' | 'logger'>
   /**
-   * Milliseconds by which the clock goes on every few moments while an answer is awaited, for a strategy that does
-   * something now and then. Default 0: it stands still.
+   * For strategies that use timers: how many milliseconds the fake clock advances every 5 real milliseconds while a
+   * check waits for a result. Default 0: the clock stands still.
    */
   readonly tick?: number
-  /** Changes the world; answers the names that are to be found then. */
+  /** Changes the set of nodes, and returns the names that the strategy should now find. */
   readonly change?: () => Promise<readonly string[]> | readonly string[]
-  /** Makes it impossible to know: the server is dead, the file is gone. */
+  /** Makes lookups fail, for example by stopping the server or deleting the file. */
   readonly fail?: () => Promise<void> | void
   /** Undoes `fail`. */
   readonly recover?: () => Promise<void> | void
-  /** Makes every answer late for ever. */
+  /** Makes every lookup hang forever. */
   readonly hang?: () => Promise<void> | void
-  /** Ends the world. */
+  /** Tears down the fixture. */
   readonly close?: () => Promise<void> | void
 }
 
 /**
- * What a topology expects of a strategy, as named checks. `make` is called for each; those that need a part of the
- * world which it does not provide (`change`, `fail`, `hang`) are left out, so say which it has in `parts`.
+ * Conformance checks for a discovery strategy. `make` is called once per check. Checks that need an optional hook
+ * (`change`, `fail`, `recover` or `hang`) are included only if you list that hook in `parts`.
  *
  * @example
  * describe('myStrategy', () => {
@@ -50,7 +50,7 @@ export function strategyChecks(
     name,
     async check(trial: StrategyTrial) {
       for (const part of needs)
-        ok(typeof trial.subject[part] === 'function', `the world has no ${part}, though it was announced`)
+        ok(typeof trial.subject[part] === 'function', `${part} is listed in parts, but the fixture does not provide it`)
       await check(trial)
     },
   }))
@@ -61,13 +61,13 @@ interface Check extends Expectation<StrategyTrial> {
   readonly needs?: readonly ('change' | 'fail' | 'recover' | 'hang')[]
 }
 
-/** A strategy at work, as a topology would run it. */
+/** Runs a strategy the way a topology would. */
 class StrategyTrial {
   readonly subject: StrategyUnderTest
   readonly logged: string[] = []
   readonly #clock = new FakeClock()
   readonly #logger: Logger
-  /** As a topology keeps them: who was found is lost only by an answer that is whole. */
+  /** As in a topology, a discovered node is removed only by a complete result. */
   readonly #known = new DiscoveredNodes(10_000)
 
   constructor(subject: StrategyUnderTest) {
@@ -76,19 +76,19 @@ class StrategyTrial {
     this.#logger = { debug: note, info: note, warn: note, error: note }
   }
 
-  /** One answer: a lookup's, or the first of a watch. */
+  /** Returns one result: from a lookup, or the first from a watch. */
   once(): Promise<SelectedNodes> {
-    return this.#run(first, 'it did not answer')
+    return this.#run(first, 'the strategy did not answer')
   }
 
-  /** What comes of one answer. */
+  /** Like `once`, but returns the settled result instead of rejecting. */
   async outcome(signal?: AbortSignal): Promise<PromiseSettledResult<SelectedNodes>> {
     const settled = (answers: Answers) => Promise.allSettled([first(answers)])
-    const [outcome] = await this.#run(settled, 'it neither answered nor rejected', signal)
+    const [outcome] = await this.#run(settled, 'the strategy neither answered nor rejected', signal)
     return outcome
   }
 
-  /** Answers until one has exactly these names. */
+  /** Reads results until one contains exactly these names. */
   async sees(expected: readonly string[]): Promise<void> {
     const wanted = [...expected].sort()
     let last: string[] = []
@@ -98,7 +98,8 @@ class StrategyTrial {
         if (last.join() === wanted.join()) return
       }
     }
-    await this.#run(until, 'it found nothing').catch((error: unknown) => {
+
+    await this.#run(until, 'the strategy found nothing').catch((error: unknown) => {
       if (last.length === 0) throw error
     })
     deepStrictEqual(last, wanted)
@@ -109,12 +110,13 @@ class StrategyTrial {
     deepStrictEqual(this.#clock.pending, 0, 'a timer is still set after its signal aborted')
   }
 
-  /** Reads answers, which should come at once. After that, the signal of the strategy aborts. */
+  /** Reads results with a timeout, then aborts the strategy's signal. */
   async #run<T>(read: (answers: Answers) => Promise<T>, complaint: string, signal?: AbortSignal): Promise<T> {
     const { context, tick = 0 } = this.subject
     const end = new AbortController()
     const either = signal === undefined ? end.signal : AbortSignal.any([end.signal, signal])
     const given = strategyContext({ ...context, signal: either, clock: this.#clock, logger: this.#logger })
+
     const moment = every(5, systemClock, () => this.#clock.advance(tick), { keepAlive: true })
     try {
       return await soon(read(this.#answers(given)), complaint)
@@ -143,12 +145,12 @@ const CHECKS: readonly Check[] = [
   {
     name: 'has a name, and either discover or watch',
     async check({ subject: { strategy } }) {
-      ok(typeof strategy.name === 'string' && strategy.name !== '', 'it has no name')
-      ok('discover' in strategy !== 'watch' in strategy, 'it has both discover and watch, or neither')
+      ok(typeof strategy.name === 'string' && strategy.name !== '', 'the strategy has no name')
+      ok('discover' in strategy !== 'watch' in strategy, 'the strategy has both discover and watch, or neither')
     },
   },
   {
-    name: 'finds the nodes there are, and names them as nodes are named',
+    name: 'finds the existing nodes and returns valid node names',
     async check(trial) {
       const { rejected } = await trial.once()
       deepStrictEqual(rejected, [])
@@ -156,7 +158,7 @@ const CHECKS: readonly Check[] = [
     },
   },
   {
-    name: 'finds the same again, and when it is asked twice at a time',
+    name: 'returns the same nodes for repeated and concurrent lookups',
     async check(trial) {
       const { nodes } = trial.subject
       await trial.sees(nodes)
@@ -180,14 +182,14 @@ const CHECKS: readonly Check[] = [
     },
   },
   {
-    name: 'rejects, or ends, when its signal has aborted before',
+    name: 'rejects or finishes if its signal is already aborted',
     async check(trial) {
       await trial.outcome(AbortSignal.abort(new Error('gone')))
       await trial.leavesNoTimer()
     },
   },
   {
-    name: 'sees what has changed',
+    name: 'detects changes',
     needs: ['change'],
     async check(trial) {
       await trial.sees(trial.subject.nodes)
@@ -195,18 +197,18 @@ const CHECKS: readonly Check[] = [
     },
   },
   {
-    name: 'rejects when it cannot know, instead of finding nothing',
+    name: 'rejects when a lookup fails, instead of returning no nodes',
     needs: ['fail'],
     async check(trial) {
       await trial.sees(trial.subject.nodes)
       await trial.subject.fail?.()
       const outcome = await trial.outcome()
-      ok(outcome.status === 'rejected', 'it answered, although it could not know')
-      ok(outcome.reason instanceof Error, 'it rejected with what is no Error')
+      ok(outcome.status === 'rejected', 'the strategy answered although its source had failed')
+      ok(outcome.reason instanceof Error, 'the strategy rejected with a value that is not an Error')
     },
   },
   {
-    name: 'finds the nodes again when it can know again',
+    name: 'finds the nodes again after its source recovers',
     needs: ['fail', 'recover'],
     async check(trial) {
       await trial.subject.fail?.()
@@ -216,7 +218,7 @@ const CHECKS: readonly Check[] = [
     },
   },
   {
-    name: 'gives a lookup up when its signal aborts',
+    name: 'cancels a lookup when its signal aborts',
     needs: ['hang'],
     async check(trial) {
       await trial.subject.hang?.()

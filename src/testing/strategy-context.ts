@@ -5,7 +5,7 @@ import type { StrategyContext } from '../cluster/strategy.ts'
 import { epmdDirectory } from '../node/epmd-directory.ts'
 import { FakeClock } from './fake-clock.ts'
 
-/** What a {@link strategyContext} can be made of. */
+/** Options for {@link strategyContext}. */
 export interface StrategyContextOptions {
   /** The node's name. Default `self@127.0.0.1`. */
   readonly self?: string
@@ -13,17 +13,17 @@ export interface StrategyContextOptions {
   readonly cookie?: string
   /** Default `test`. */
   readonly topology?: string
-  /** The node's own EPMD. Default: it uses none. */
+  /** The node's own EPMD. Default: none. */
   readonly epmd?: { readonly host?: string; readonly port: number }
-  /** Default: one that never aborts. */
+  /** Default: a signal that never aborts. */
   readonly signal?: AbortSignal
   /** Default: a {@link FakeClock}. */
   readonly clock?: Clock
-  /** Default: a silent one. */
+  /** Default: a silent logger. */
   readonly logger?: Logger
 }
 
-/** What a topology hands to its strategy, without a topology or a node. @throws OptionError */
+/** Creates the context that a topology passes to its strategy, without starting a node. @throws OptionError */
 export function strategyContext(options: StrategyContextOptions = {}): StrategyContext {
   const { signal = new AbortController().signal, clock = new FakeClock(), logger = silentLogger } = options
   const { self = 'self@127.0.0.1', cookie = 'a secret', topology = 'test', epmd } = options

@@ -14,7 +14,7 @@ const SYS_CONFIG = `%% a comment
    {config, [{port, 45892}, {if_addr, "0.0.0.0"}, {multicast_addr, {233,252,1,32}}, {secret, <<"hush">>}]}]}]}]}].
 `
 
-/** Replaces random parts of a text. */
+/** Replaces random parts of a string. */
 const mutated = (text: string): fc.Arbitrary<string> =>
   fc
     .array(fc.tuple(fc.nat(text.length), fc.nat(8), fc.string({ maxLength: 3 })), { minLength: 1, maxLength: 4 })

@@ -44,16 +44,16 @@ async function findEachOther(options: StartOptions): Promise<void> {
   expect(nodes.map((node) => node.nodes())).toEqual([[B], [A]])
 }
 
-describe('a topology of libcluster in a sys.config finds nodes', () => {
-  it('by Cluster.Strategy.Epmd', async () => {
+describe('a libcluster topology in a sys.config finds nodes', () => {
+  it('with Cluster.Strategy.Epmd', async () => {
     await findsIt(await optionsOf('Cluster.Strategy.Epmd', `{hosts, ['${A}']}, {timeout, 200}`))
   })
 
-  it('by Cluster.Strategy.LocalEpmd', async () => {
+  it('with Cluster.Strategy.LocalEpmd', async () => {
     await findsIt(await optionsOf('Cluster.Strategy.LocalEpmd', ''))
   })
 
-  it('by Cluster.Strategy.ErlangHosts', async () => {
+  it('with Cluster.Strategy.ErlangHosts', async () => {
     using folder = new Folder({ '.hosts.erlang': "'127.0.0.1'.\n" })
     const { ROOTDIR } = process.env
     process.env.ROOTDIR = folder.path
@@ -68,14 +68,14 @@ describe('a topology of libcluster in a sys.config finds nodes', () => {
   it.each([
     ['plain', ''],
     ['encrypted', ', {secret, <<"a secret">>}'],
-  ])('by Cluster.Strategy.Gossip, %s', async (_, secret) => {
+  ])('with Cluster.Strategy.Gossip, %s', async (_, secret) => {
     const place = `{port, ${await freePort()}}, {if_addr, "0.0.0.0"}, {multicast_if, "127.0.0.1"}`
     const group = `{multicast_addr, {239,${Math.ceil(Math.random() * 250)},83,1}}, {multicast_ttl, 1}`
     await findEachOther(await optionsOf('Cluster.Strategy.Gossip', `${place}, ${group}${secret}`))
   })
 
   describeTools('by the API of Kubernetes', ['openssl'], () => {
-    it('by Cluster.Strategy.Kubernetes', async () => {
+    it('with Cluster.Strategy.Kubernetes', async () => {
       await using api = await KubeApi.open([pod('app-0', '127.0.0.1')])
       const config = `{mode, ip}, {kubernetes_node_basename, "app"}, {kubernetes_selector, "app=nodes"},
         {kubernetes_namespace, "apps"}, {kubernetes_ip_lookup_mode, pods}, {polling_interval, 1000},
@@ -95,7 +95,7 @@ const byPostgres = (): void => {
     await server[Symbol.asyncDispose]()
   })
 
-  it('by LibclusterPostgres.Strategy', async () => {
+  it('with LibclusterPostgres.Strategy', async () => {
     const config = `{hostname, "127.0.0.1"}, {port, ${server.port}}, {username, "tsunagi"}, {password, "any"},
       {database, "postgres"}, {channel_name, "a_channel"}, {heartbeat_interval, 200}`
     await findEachOther(await optionsOf('LibclusterPostgres.Strategy', config))
@@ -162,7 +162,7 @@ const dnsTitle = 'a topology of libcluster in a sys.config finds nodes in DNS'
 if (missingForDns.length === 0) describe(dnsTitle, byDns)
 else describeSkipped(dnsTitle, missingForDns, byDns)
 
-describe('the strategies of libcluster', () => {
+describe('the libcluster strategies', () => {
   it('are all covered by these tests', () => {
     const text = readFileSync(new URL(import.meta.url), 'utf8')
     for (const name of Object.keys(translations)) expect(text).toContain(`'${name.replace(/^Elixir\./, '')}'`)

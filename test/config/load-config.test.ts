@@ -23,7 +23,7 @@ async function refused(work: Promise<unknown>): Promise<ConfigError> {
 }
 
 describe('loadConfig', () => {
-  it('returns no options without a file and variables', async () => {
+  it('returns no options when there is no file and no variable', async () => {
     using folder = new Folder()
     expect(await loadConfig({ cwd: folder.path, ...none })).toEqual({ options: {}, file: undefined, ignored: [] })
   })
@@ -131,7 +131,7 @@ describe('loadConfig', () => {
     expect(inspect(wrong, { depth: 10 })).not.toContain('hush')
   })
 
-  it('reads JSON in the encodings of Windows editors and shells', async () => {
+  it('reads JSON in the encodings used by Windows editors and shells', async () => {
     using folder = new Folder()
     for (const encoding of ['utf8', 'utf16le'] as const) {
       const file = folder.write('x.json', Buffer.from('\ufeff{ "sname": "büro" }', encoding))
@@ -143,7 +143,7 @@ describe('loadConfig', () => {
     )
   })
 
-  it('knows the extensions of files in capitals', async () => {
+  it('recognizes uppercase file extensions', async () => {
     using folder = new Folder({ 'A.JSON': '{ "sname": "a" }', 'SYS.CONFIG': '[{kernel, [{net_ticktime, 30}]}].' })
     const load = async (file: string) => (await loadConfig({ cwd: folder.path, file, ...none })).options
     expect(await load('A.JSON')).toEqual({ sname: 'a' })
@@ -224,7 +224,7 @@ describe('loadConfig', () => {
     expect(wrong.message).toContain(text)
   })
 
-  it('names TSUNAGI_PORTS, and not the variable or file that is checked with it', async () => {
+  it('blames TSUNAGI_PORTS, not the variable or file being validated', async () => {
     using folder = new Folder({ 'tsunagi.config.json': '{ "name": "a@127.0.0.1" }' })
     vi.stubEnv('TSUNAGI_PORTS', 'many')
     try {
@@ -259,7 +259,7 @@ describe('the host in a node name', () => {
       code: 'ERR_LISTEN',
       message: expect.stringContaining('no-such-host.invalid, has no address'),
     })
-    // A network for documentation, RFC 5737.
+    // An address range reserved for documentation (RFC 5737).
     await expect(start('a@192.0.2.1')).rejects.toMatchObject({
       code: 'ERR_LISTEN',
       message: expect.stringContaining('does not have that address'),

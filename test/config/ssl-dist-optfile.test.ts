@@ -7,7 +7,7 @@ async function read(text: string) {
   return await readSslDistOptfile(folder.write('dist.conf', text))
 }
 
-it('reads the options of OTP', async () => {
+it("reads OTP's options", async () => {
   const { options, ignored } = await read(`%% TLS
 [{server,
   [{certfile, "/ssl/node.pem"}, {keyfile, "/ssl/node.key"}, {password, "pass"}, {cacertfile, "/ssl/ca.pem"},
@@ -34,7 +34,7 @@ it('reads the options of OTP', async () => {
   expect(ignored).toEqual(['client.depth'])
 })
 
-it('uses the defaults of OTP', async () => {
+it("uses OTP's defaults", async () => {
   const { options } = await read('[{server, [{certfile, "s.pem"}]}, {client, [{cacertfile, "c.pem"}]}].')
   expect(options).toEqual({
     server: { certFile: 's.pem', verify: 'none' },

@@ -28,7 +28,7 @@ describe('a sys.config', () => {
     expect(ignored).toEqual([])
   })
 
-  it('waits without limit for infinity, and not at all without a timeout', async () => {
+  it('waits indefinitely for infinity, and not at all without a timeout', async () => {
     const infinite = await kernel(`{sync_nodes_mandatory, ['a@h']}, {sync_nodes_timeout, infinity}`)
     expect(infinite.options.syncNodes).toEqual({ mandatory: ['a@h'], timeout: Number.POSITIVE_INFINITY })
     expect((await kernel(`{sync_nodes_mandatory, ['a@h']}`)).options).toEqual({ visible: true })
@@ -133,7 +133,7 @@ describe('a sys.config', () => {
   })
 })
 
-describe('the topologies of libcluster in a sys.config', () => {
+describe('libcluster topologies in a sys.config', () => {
   it.each([
     ["{strategy, 'Elixir.Cluster.Strategy.Epmd'}, {config, [{hosts, ['a@h']}, {timeout, 7000}]}", 'staticNodes', 7000],
     [
@@ -227,7 +227,7 @@ describe('the topologies of libcluster in a sys.config', () => {
   })
 })
 
-it("accepts libcluster's own defaults written out, and a list of hosts that is still empty", async () => {
+it("accepts libcluster's defaults when spelled out, and an empty host list", async () => {
   const epmd = "{strategy, 'Elixir.Cluster.Strategy.Epmd'}"
   const defaults = `{connect, {net_kernel, connect_node, []}}, {disconnect, {erlang, disconnect_node, []}},
     {list_nodes, {erlang, nodes, [connected]}}`

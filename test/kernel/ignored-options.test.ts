@@ -9,10 +9,10 @@ beforeEach(() => {
 })
 afterEach(() => vi.restoreAllMocks())
 
-/** Options with a name that does not exist. TypeScript refuses it. */
+/** Options with an unknown name, which TypeScript would reject. */
 const wrong = (name: string) => ({ [name]: 1 }) as object
 
-it('options that version 0.1.0 ignored cause a warning, and the call goes on', async () => {
+it('options that version 0.1.0 ignored cause a warning, and the call proceeds', async () => {
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
   const echo = await node.start({ handleCall: (request) => request }, { name: 'echo', terms: wrong('float') })
@@ -49,7 +49,7 @@ it('options that version 0.1.0 ignored cause a warning, and the call goes on', a
   ])
 })
 
-it('options that version 0.1.0 refused are refused', async () => {
+it('options that version 0.1.0 rejected are still rejected', async () => {
   await using cluster = await Cluster.create()
   await expect(cluster.start('a', wrong('conectTo') as never)).rejects.toThrow('did you mean connectTo?')
   const node = await cluster.start('a')

@@ -10,7 +10,7 @@ import { Cluster, event } from '../node/cluster.ts'
 const ample = { timeout: 60_000 }
 const patient = { deadline: Number.POSITIVE_INFINITY }
 
-/** A function that a peer calls. The test ends it. */
+/** A function for a peer to call. It runs until the test releases it. */
 function slow() {
   let finish!: (value: string) => void
   let began!: () => void
@@ -28,7 +28,7 @@ function slow() {
 }
 
 describe('leave', () => {
-  it('frees the name at once, keeps links until called functions have ended, and then closes', async () => {
+  it('releases the name immediately, keeps links until in-flight calls finish, and then closes', async () => {
     await using cluster = await Cluster.create()
     // This node runs the EPMD, and stays.
     const b = await cluster.start('b')
@@ -113,7 +113,7 @@ describe('leave', () => {
     expect(cluster.log.filter(({ level }) => level === 'warn')).toEqual([])
   })
 
-  it('frees global names at once, registers no new ones, and joins no group', async () => {
+  it('releases global names immediately, registers no new ones, and joins no group', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a', { visible: true }), await cluster.start('b', { visible: true })]
     await b.connect(a.name, ample)
@@ -149,7 +149,7 @@ describe('leave', () => {
     await failed
   })
 
-  it('stops dialling for connectTo and topologies, and is not dialled by other Tsunagi nodes', async () => {
+  it('stops dialing for connectTo and topologies, and is not dialed by other Tsunagi nodes', async () => {
     await using cluster = await Cluster.create()
     const b = await cluster.start('b')
     const wanted = { connectTo: ['c@127.0.0.1'], topologies: { t: { strategy: staticNodes(['d@127.0.0.1']) } } }
@@ -175,7 +175,7 @@ describe('leave', () => {
     await left
   })
 
-  it('is idempotent, ends when the node closes, and refuses an invalid deadline', async () => {
+  it('is idempotent, resolves when the node closes, and rejects an invalid deadline', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     await expect(a.leave({ deadline: -1 })).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'deadline' })
@@ -193,7 +193,7 @@ describe('leave', () => {
 })
 
 describe('isReady', () => {
-  it('lets the first node in, and others when they have connected', async () => {
+  it('is true for the first node, and for later nodes once they have connected', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     expect([a.isReady(), a.isReady({ nodes: 0 }), a.isReady({ nodes: 1 })]).toEqual([true, true, false])

@@ -92,7 +92,7 @@ describe('a node', () => {
     await expect(c.connect([a.name, 'nonsense'])).rejects.toMatchObject({ option: 'name[1]' })
   })
 
-  it('says why it cannot connect, with a code', async () => {
+  it('reports why it cannot connect, with a code', async () => {
     const a = await cluster.start('a')
     await cluster.start('b', { cookie: 'another' })
     await cluster.start('strict', { allow: ['nobody@127.0.0.1'] })
@@ -140,7 +140,7 @@ describe('a node', () => {
     // Pings are answered after the hello, in order.
     await Promise.all([a.ping(b.name), b.ping(a.name)])
     const link = a.serviceHost.linkTo(atom(b.name))!
-    // Many calls, because the nodes may send other messages meanwhile.
+    // Many calls, because the nodes may send other messages at the same time.
     const signalsOf = async (call: () => Promise<Term>) => {
       const before = a.links()[0]!
       for (let i = 0; i < 50; i++) expect(await call()).toBe('hello')
@@ -155,7 +155,7 @@ describe('a node', () => {
     expect(await signalsOf(() => a.call(server.pid, 'hello'))).toEqual([3, 1])
   })
 
-  it('uses the cookies set for single peers', async () => {
+  it('uses per-node cookies', async () => {
     const a = await cluster.start('a', { cookie: 'x' })
     const b = await cluster.start('b', { cookie: 'y', cookies: { [a.name]: 'x' } })
     await b.connect(a.name)
@@ -204,7 +204,7 @@ describe('a node', () => {
     })
   })
 
-  it('allows a node only if the function allow returns true', async () => {
+  it('allows a node only if the allow function returns true', async () => {
     const a = await cluster.start('a')
     const asked: string[] = []
     const promise = (async () => true) as unknown as () => boolean
@@ -226,7 +226,7 @@ describe('a node', () => {
 })
 
 describe('waits', () => {
-  it('end with their signal, while a shared dial continues', async () => {
+  it('abort with their signal, while a shared dial continues', async () => {
     const a = await cluster.start('a')
     const b = await cluster.start('b')
     const abort = new AbortController()
@@ -239,7 +239,7 @@ describe('waits', () => {
     await expect(a.ping(b.name, { signal: abort.signal })).rejects.toThrow('enough')
   })
 
-  it('have a timeout that is a number, also for a ping', async () => {
+  it('require a numeric timeout, including for a ping', async () => {
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const timeout = Number(undefined)
     for (const wait of [a.connect(b.name, { timeout }), a.ping(b.name, { timeout })]) {
@@ -275,7 +275,7 @@ describe('waits', () => {
     await never
   })
 
-  it('for room on a link end when it drains, and reject when the link is lost', async () => {
+  it('for a link to drain resolve when it does, and reject when the link is lost', async () => {
     const a = await cluster.start('a', { limits: { linkHighWater: 1000 } })
     const b = await cluster.start('b', { connectTo: a.name })
     await Promise.all([a.ready(), b.ready()])
@@ -305,8 +305,8 @@ describe('ping', () => {
   })
 })
 
-describe('events of nodes', () => {
-  it('come as an iterator that ends with its signal, with the node, or when its reader leaves', async () => {
+describe('node events', () => {
+  it('are available as an iterator that stops on abort, when the node closes, or when the reader stops', async () => {
     const a = await cluster.start('a')
     const abort = new AbortController()
     const [all, visible, aborted] = [
@@ -368,7 +368,7 @@ describe('sending to a node that is not connected', () => {
     for (let i = 0; i < 10; i++) expect((await received.next()).value).toBe(i)
   })
 
-  it('refuses a value that is not a term at once, as a link does', async () => {
+  it('immediately rejects a value that is not a term, as a link does', async () => {
     const a = await cluster.start('a')
     const b = await cluster.start('b')
     const to = { name: 'server', node: b.name }
@@ -403,7 +403,7 @@ describe('sending to a node that is not connected', () => {
     expect(cluster.lines('debug', 'gone')).toHaveLength(4)
   })
 
-  it('names the place of a value that is not a term within what was sent', async () => {
+  it('reports the path to a value that is not a term', async () => {
     const a = await cluster.start('a')
     const b = await cluster.start('b')
     await b.start({ handleCall: () => ({ at: new Date() }) as never }, { name: 'clock' })
@@ -449,7 +449,7 @@ describe('sending to a node that is not connected', () => {
 })
 
 describe('a peer that is down', () => {
-  it('is dialled again and again, logged once, and connected when it comes up', async () => {
+  it('is redialed repeatedly, logged once, and connected when it comes up', async () => {
     const a = await cluster.start('a', { connectTo: 'b@127.0.0.1' })
     for (let i = 0; i < 3; i++) expect((await event(a, 'connect-failed'))[2]).toEqual(expect.any(Number))
     expect(cluster.lines('warn', 'b@127.0.0.1')).toHaveLength(1)
@@ -472,7 +472,7 @@ describe('a peer that is down', () => {
 })
 
 describe('close', () => {
-  it('is idempotent, ends everything under way, and refuses later calls', async () => {
+  it('is idempotent, cancels everything in flight, and rejects later calls', async () => {
     const a = await cluster.start('a')
     const closed = event(a, 'close')
     const connecting = expect(a.connect('gone@127.0.0.1')).rejects.toMatchObject({ code: 'ERR_CONNECT_CLOSED' })

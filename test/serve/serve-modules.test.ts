@@ -10,13 +10,13 @@ import { programs, ServedProcess } from './served-process.ts'
 
 const OK = atom('ok')
 const ERROR = atom('error')
-/** What `call` makes of an answer that is no tuple. */
+/** The result of `call` for a reply that is not a tuple. */
 const RESTART = [atom('restart')]
 const top = fileURLToPath(new URL('../../', import.meta.url))
 const home = mkdtempSync(join(tmpdir(), 'tsunagi-serve-'))
 const folder = join(home, 'js')
 
-/** Writes a file of the served folder. Each time it is newer, however fast a test writes. */
+/** Writes a file in the served folder. Each write gets a later modification time, however fast the test runs. */
 let time = 1_800_000_000
 function write(file: string, text: string): void {
   const path = join(folder, file)
@@ -51,13 +51,13 @@ describe.each(Object.entries(programs))('the %s', (_name, program) => {
     expect(await served.call(['cowsay', 'say'], ['moo'])).toEqual([OK, 'moo!'])
   })
 
-  it('ends with the pipe', async () => {
+  it('exits when the pipe closes', async () => {
     await using served = new ServedProcess([...program, folder])
     await served.call(['math.mjs', 'add'], [1, 2])
     expect(await served.close()).toBe(0)
   })
 
-  it('says that it needs pipes, when it is started by hand', () => {
+  it('reports that it needs pipes when started manually', () => {
     const { status, stderr } = spawnSync(process.execPath, [...program, folder], { encoding: 'utf8' })
     expect(status).toBe(1)
     expect(stderr).toContain('there are no pipes to serve')
@@ -65,7 +65,7 @@ describe.each(Object.entries(programs))('the %s', (_name, program) => {
 })
 
 describe('a served folder', () => {
-  it('serves nothing from outside, and nothing that every object inherits', async () => {
+  it('serves nothing outside the folder, and no inherited built-ins', async () => {
     await using served = new ServedProcess([...programs.worker, folder])
     const missing = ['../outside', join(home, 'outside.js'), 'above', 'fs', 'node:fs', 'inner/../../outside', '..', '']
     for (const name of missing) {
@@ -89,18 +89,18 @@ describe('a served folder', () => {
     expect(await served.call(['math.mjs', 'add'], [1, 2])).toEqual([OK, 3])
   })
 
-  it('says what is wrong with a module or its name', async () => {
+  it('explains what is wrong with a module or its name', async () => {
     write('broken.mjs', 'export const x = (;')
     await using served = new ServedProcess([...programs.worker, folder])
     const [, , extension] = await served.call(['math', 'add'])
-    expect(extension).toBe(`Cannot find module 'math' in ${folder}. Do you mean 'math.mjs'?`)
+    expect(extension).toBe(`Cannot find module 'math' in ${folder}. Did you mean 'math.mjs'?`)
     const [, , syntax] = await served.call(['broken.mjs'])
     expect(syntax).toBe(`Unexpected token ';', in ${join(folder, 'broken.mjs')} or a module that it imports`)
     const [, , missing] = await served.call(['echo.mjs'])
     expect(missing).toBe("Could not find a default function in module 'echo.mjs'")
   })
 
-  it('runs TypeScript where Node.js does, and says else what to do', async () => {
+  it('runs TypeScript if Node.js supports it, and otherwise explains what to do', async () => {
     write('types.ts', 'export const double = (x: number): number => x * 2')
     write('view.tsx', 'export const view = (text: string) => <p>{text}</p>')
     await using served = new ServedProcess([...programs.worker, folder])
@@ -108,13 +108,13 @@ describe('a served folder', () => {
     if ((process.features as { typescript?: unknown }).typescript) expect(answer).toEqual([OK, 4])
     else
       expect(answer[2]).toContain(
-        `${process.version} runs no TypeScript: use version 22.18 or newer, or compile the file`,
+        `${process.version} cannot run TypeScript: use version 22.18 or newer, or compile the file`,
       )
-    expect((await served.call(['types', 'double']))[2]).toContain("Do you mean 'types.ts'?")
-    expect((await served.call(['view.tsx', 'view']))[2]).toContain('Node.js runs no JSX: compile or bundle the file')
+    expect((await served.call(['types', 'double']))[2]).toContain("Did you mean 'types.ts'?")
+    expect((await served.call(['view.tsx', 'view']))[2]).toContain('Node.js cannot run JSX: compile or bundle the file')
   })
 
-  it('asks for a new process when a file has changed that is in use, but not in production', async () => {
+  it('requests a restart when a loaded file changes, except in production', async () => {
     write('page.mjs', "import { text } from './text.mjs'\nexport default () => text")
     write('common-page.js', "const { text } = require('./common-text')\nmodule.exports = () => text")
     for (const [page, text] of [
@@ -142,7 +142,7 @@ describe('a served function', () => {
   })
   afterAll(() => served[Symbol.asyncDispose]())
 
-  it('is answered as soon as it is ready, whatever else is under way', async () => {
+  it('is answered as soon as it finishes, regardless of other calls in flight', async () => {
     write(
       'gate.mjs',
       `const open = []
@@ -156,7 +156,7 @@ describe('a served function', () => {
     expect(await waiting[0]).toEqual([OK, 'first'])
   })
 
-  it('is not called if nobody waits for it any more', async () => {
+  it('is not called if the caller has already given up', async () => {
     write(
       'count.mjs',
       `let count = 0
@@ -174,7 +174,7 @@ describe('a served function', () => {
     await served.ping()
   })
 
-  it('gets and returns text, bytes, numbers of any size, lists and maps', async () => {
+  it('accepts and returns strings, bytes, numbers of any size, lists and maps', async () => {
     const values = ['é', new Uint8Array([255, 0]), 2n ** 80n, -1.5, null, true, [], { a: [{ b: 1 }] }]
     for (const value of values) {
       const [status, result] = await served.call(['echo.mjs', 'echo'], [value])
@@ -187,7 +187,7 @@ describe('a served function', () => {
     expect(await served.call(['echo.mjs', 'echo'], [long])).toEqual([OK, long])
   })
 
-  it('returns what JSON makes of all else', async () => {
+  it('converts any other result as JSON would', async () => {
     write(
       'values.mjs',
       `export const all = () => [new Date(0), undefined, { a: undefined, b: Buffer.from([255]) }]
@@ -216,7 +216,7 @@ describe('a served function', () => {
     expect(await served.call(['values.mjs', 'all'], [], 'json')).toEqual([OK, [date, null, json]])
   })
 
-  it('fails with the name, message and stack of its error, without the frames of Tsunagi and Node.js', async () => {
+  it('fails with the name, message and stack of its error, without Tsunagi or Node.js frames', async () => {
     write(
       'errors.mjs',
       `export const inner = () => { throw new TypeError('oops') }
@@ -244,7 +244,7 @@ describe('an error', () => {
     return served.call(path)
   }
 
-  it('has its code and cause for those who know them', async () => {
+  it('includes its code and cause for pools that support them', async () => {
     write(
       'details.mjs',
       `export const file = () => process.getBuiltinModule('fs').readFileSync('/nowhere')
@@ -273,7 +273,7 @@ describe('an error', () => {
     expect((await fail(served, ['details.mjs', 'circle'])).slice(0, 3)).toEqual([ERROR, 'Error', 'round'])
   })
 
-  it('has the places in the files that a compiler has read', async () => {
+  it('has source-mapped locations', async () => {
     const source = 'interface Page {\n  title: string\n}\n\nexport const render = (page: Page) => page.title.trim()\n'
     const { code, map } = await transformWithOxc(source, join(folder, 'src/page.ts'))
     write('src/page.ts', source)
@@ -290,7 +290,7 @@ describe('an error', () => {
     expect((await served.call(['dist/missing.mjs', 'render'], [{}]))[3]).toContain('dist/missing.mjs:1:')
   })
 
-  it('has its places also if the modules are bundled with Tsunagi', async () => {
+  it('has locations even if the modules are bundled with Tsunagi', async () => {
     write(
       'ssr/page.ts',
       'type Page = { title: string }\n\nexport const render = async (page: Page) => page.title.trim()\n',
@@ -331,7 +331,7 @@ describe('a served stream', () => {
     )
   })
 
-  it('sends two parts ahead, and gathers what follows until the reader has taken one', async () => {
+  it('sends two parts ahead, and batches further items until the reader has taken one', async () => {
     await using served = new ServedProcess([...programs.worker, folder])
     const parts: Term[][] = []
     let arrived = (): void => {}
@@ -351,7 +351,7 @@ describe('a served stream', () => {
     expect(parts.length).toBeLessThan(1000)
   })
 
-  it("takes what React's renderToPipeableStream returns, and ends it early", async () => {
+  it("accepts the result of React's renderToPipeableStream, and can stop it early", async () => {
     await using served = new ServedProcess([...programs.worker, folder])
     const end = await new Promise<Promise<Term>>((resolve) => {
       const answer = served.stream(['stream.mjs', 'render'], [], (items) => {
@@ -364,7 +364,7 @@ describe('a served stream', () => {
     expect(await served.call(['stream.mjs', 'wasAborted'])).toEqual([OK, true])
   })
 
-  it('is an error for a plain call, which ends it', async () => {
+  it('is closed and reported as an error by a plain call', async () => {
     await using served = new ServedProcess([...programs.worker, folder])
     for (const name of ['numbers', 'render', 'endless']) {
       const [status, , message] = await served.call(['stream.mjs', name], [5])
@@ -374,7 +374,7 @@ describe('a served stream', () => {
   })
 })
 
-it('a function calls handlers of Elixir on behalf of its own call, also after it has waited', async () => {
+it('a function calls Elixir handlers in the context of its call, even after an await', async () => {
   write(
     'shop.mjs',
     `export const price = async (name) => { await null; return (await elixir.price(name)) + 1 }
@@ -397,7 +397,7 @@ it('a function calls handlers of Elixir on behalf of its own call, also after it
   expect(stack).toBe('KeyError: no tea\nat all\n    lib/shop.ex:1: Shop.price/1')
 })
 
-it('a function reads a stream of Elixir, as far as it needs it', async () => {
+it('a function reads an Elixir stream on demand', async () => {
   write(
     'input.mjs',
     `export const sum = async (items, to) => {
@@ -438,7 +438,7 @@ it('modules that are given by name are served without a folder', async () => {
   expect(await served.close()).toBe(0)
 })
 
-it('the worker in the Elixir package is the one of this build', () => {
+it('the worker in the Elixir package matches this build', () => {
   const [committed, built] = ['elixir/priv/worker.cjs', 'dist/elixir/worker.cjs'].map((file) =>
     readFileSync(join(top, file), 'utf8'),
   )

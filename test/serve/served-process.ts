@@ -6,13 +6,13 @@ import { atom, decode, encode, isTuple, type Term, tuple } from '../../src/term/
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
-/** The programs that serve a folder: the one of the Elixir package, and the command. */
+/** The programs that serve a folder: the Elixir package's worker and the CLI command. */
 export const programs = {
   worker: [`${top}dist/elixir/worker.cjs`],
   command: [`${top}dist/cli/main.js`, 'serve'],
 }
 
-/** A Node.js process at the other ends of its pipes, as a BEAM port has it. */
+/** Drives a Node.js process through its pipes, as a BEAM port would. */
 export class ServedProcess implements AsyncDisposable {
   readonly child: ChildProcess
   readonly #answers = new Map<number, (answer: Term) => void>()
@@ -21,13 +21,13 @@ export class ServedProcess implements AsyncDisposable {
   /** Answers calls of `elixir`. */
   handler: (call: number, name: string, args: Term[]) => readonly Term[] = () => [false, 'Error', 'no handler', '']
 
-  /** Gets what functions ask for of streams that they got as `{stream, Index}`: a count, or 0 when they stop. */
+  /** Receives a function's requests for items of a `{stream, Index}` argument: a count, or 0 when it stops reading. */
   onPull: (call: number, index: number, count: number) => void = () => {}
 
   constructor(args: readonly string[], env: NodeJS.ProcessEnv = {}) {
     const stdio = ['ignore', 'inherit', 'inherit', 'pipe', 'pipe'] as const
     this.child = spawn(process.execPath, args, { stdio: [...stdio], env: { ...process.env, NODE_ENV: '', ...env } })
-    // A process that is killed has not read all.
+    // A killed process may not have read all of its input.
     for (const fd of [3, 4]) this.#pipe(fd).on('error', () => {})
     let bytes = Buffer.alloc(0)
     this.#pipe(4).on('data', (chunk: Buffer) => {
@@ -67,17 +67,17 @@ export class ServedProcess implements AsyncDisposable {
     return this.#request(encode(tuple(path, args, atom('stream')), { keys: 'strings' }))
   }
 
-  /** Says that a part of the last call's stream has been read. */
+  /** Acknowledges one part of the last call's stream. */
   taken(): void {
     this.tell('taken', this.#next - 1)
   }
 
-  /** Sends what is not about one call. */
+  /** Sends a control message. */
   tell(what: string, ...rest: Term[]): void {
     void this.#request(encode(tuple(atom(what), ...rest)), 0)
   }
 
-  /** Says that nobody waits for the last call. If its function is not called, the call resolves with `[null]`. */
+  /** Cancels the last call. If its function is skipped, the call resolves with `[null]`. */
   giveUp(): void {
     const frame = Buffer.alloc(8)
     frame.writeUInt32BE(4)
@@ -90,7 +90,7 @@ export class ServedProcess implements AsyncDisposable {
     await this.#request(Buffer.alloc(0), 0)
   }
 
-  /** Closes the pipe that calls come in by, as the end of the BEAM does. Resolves with the exit code. */
+  /** Closes the input pipe, as happens when the BEAM exits. Resolves with the exit code. */
   async close(): Promise<number | null> {
     const exited = once(this.child, 'exit')
     this.#pipe(3).end()

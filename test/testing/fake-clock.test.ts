@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 describe('the fake clock', () => {
-  it('fires what falls due, in the order of time and then of setting, at its own moment', () => {
+  it('fires due timers at their due time, ordered by time and then by creation', () => {
     const clock = new FakeClock(100)
     const fired: string[] = []
     clock.after(30, () => fired.push(`c ${clock.now()}`))
@@ -14,7 +14,7 @@ describe('the fake clock', () => {
     expect([fired[2], clock.now(), clock.pending]).toEqual(['c 130', 130, 0])
   })
 
-  it('fires timers that are set while it moves on', () => {
+  it('fires timers that are set while it advances', () => {
     const clock = new FakeClock()
     const ticks: number[] = []
     const tick = () => {
@@ -27,7 +27,7 @@ describe('the fake clock', () => {
     expect(clock.pending).toBe(1)
   })
 
-  it('forgets a timer that is cancelled, also by another of the same moment, and one that never comes', () => {
+  it('drops infinite timers and canceled timers, even if canceled by a timer due at the same time', () => {
     const clock = new FakeClock()
     const fired: string[] = []
     clock.after(5, () => second.cancel())

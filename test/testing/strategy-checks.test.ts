@@ -28,12 +28,12 @@ const good: PullStrategy = {
   },
 }
 
-describe('the checks for strategies', () => {
-  it('let a good one pass', async () => {
+describe('the strategy checks', () => {
+  it('pass a correct strategy', async () => {
     expect(await failures(under(good))).toEqual([])
   })
 
-  it('are named apart, and more with each part of the world', () => {
+  it('have unique names, and include more checks when hooks are listed', () => {
     const names = strategyChecks(under(good), ['change', 'fail', 'recover', 'hang']).map(({ name }) => name)
     expect(new Set(names).size).toBe(names.length)
     expect(names.length).toBeGreaterThan(strategyChecks(under(good)).length)
@@ -42,12 +42,12 @@ describe('the checks for strategies', () => {
   it.each([
     ['without a name', { ...good, name: '' }, ['has a name, and either discover or watch']],
     [
-      'that names what is no node',
+      'that returns an invalid node name',
       { ...good, discover: () => [A, 'b'] },
-      ['finds the nodes there are, and names them as nodes are named'],
+      ['finds the existing nodes and returns valid node names'],
     ],
     [
-      'that sets timers and forgets them',
+      'that leaks timers',
       {
         ...good,
         discover({ clock }: Parameters<PullStrategy['discover']>[0]) {
@@ -55,7 +55,7 @@ describe('the checks for strategies', () => {
           return [A]
         },
       },
-      ['leaves no timer behind', 'rejects, or ends, when its signal has aborted before'],
+      ['leaves no timer behind', 'rejects or finishes if its signal is already aborted'],
     ],
     [
       'that logs the cookie',
@@ -68,11 +68,11 @@ describe('the checks for strategies', () => {
       },
       ['logs no secret'],
     ],
-  ])('find one %s', async (_, strategy, expected) => {
+  ])('detect a strategy %s', async (_, strategy, expected) => {
     expect(await failures(under(strategy))).toEqual(expected)
   })
 
-  it('find one that answers an empty list when it cannot know, and one that sees no change', async () => {
+  it('detect a strategy that returns an empty list on failure, and one that misses changes', async () => {
     let dead = false
     const make = (): StrategyUnderTest => ({
       strategy: { name: 'quiet', discover: () => (dead ? [] : [A]) },
@@ -86,12 +86,12 @@ describe('the checks for strategies', () => {
       },
     })
     expect(await failures(make, ['change', 'fail'])).toEqual([
-      'sees what has changed',
-      'rejects when it cannot know, instead of finding nothing',
+      'detects changes',
+      'rejects when a lookup fails, instead of returning no nodes',
     ])
   })
 
-  it('turn the clock for a strategy that does something now and then', async () => {
+  it('advance the clock for a strategy that uses timers', async () => {
     let names = [A]
     const heartbeat: PushStrategy = {
       name: 'heartbeat',
@@ -123,7 +123,7 @@ describe('the checks for strategies', () => {
     expect(await failures(make, ['change'])).toEqual([])
   })
 
-  it('find a world that lacks what was announced', async () => {
-    expect(await failures(under(good), ['hang'])).toEqual(['gives a lookup up when its signal aborts'])
+  it('detect a fixture that lacks a listed hook', async () => {
+    expect(await failures(under(good), ['hang'])).toEqual(['cancels a lookup when its signal aborts'])
   })
 })

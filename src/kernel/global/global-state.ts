@@ -21,10 +21,10 @@ import {
   serverMessages,
 } from './messages.ts'
 
-/** The most nodes that one message can make this node dial. */
+/** Maximum number of nodes that a single message can make this node dial. */
 const MAX_NODES = 10_000
 
-/** The state that the parts of a name server share. */
+/** State shared by the components of a name server. */
 export class GlobalState {
   readonly core: NodeCore
   readonly process: ServiceProcess
@@ -71,12 +71,12 @@ export class GlobalState {
     return signal === undefined ? closing : AbortSignal.any([signal, closing])
   }
 
-  /** Calls `run` after `ms` milliseconds, unless the node closes before. */
+  /** Calls `run` after `ms` milliseconds, unless the node closes first. */
   later(ms: number, run: () => void): void {
     pause(ms, this.clock, this.untilClosed()).then(run, () => {})
   }
 
-  /** Whether there is room for another name or lock. */
+  /** Whether another name or lock fits within the `globalEntries` limit. */
   get hasRoom(): boolean {
     const { globalEntries } = this.core.options.limits
     if (this.watches.size < globalEntries) return true
@@ -90,12 +90,12 @@ export class GlobalState {
     this.core.options.logger[level](data, message)
   }
 
-  /** Whether a node is connected and visible. Other nodes take no part in `global`. */
+  /** Whether a node is connected and visible. Only such nodes participate in `global`. */
   isPeer(node: Atom): boolean {
     return this.core.peers.linkTo(node)?.hidden === false
   }
 
-  /** Whether a message may be sent to a node, which dials it if needed. */
+  /** Whether this node may send to a node: it is connected, or dialing it is allowed. */
   mayDial(node: Atom): boolean {
     const { peers } = this.core
     if (node === this.self || peers.linkTo(node) !== undefined) return true
@@ -117,7 +117,7 @@ export class GlobalState {
       this.process.send({ name: NAME_SERVER, node }, message)
     } catch (error) {
       if (!(error instanceof TsunagiError)) throw error
-      // If only this message were missing, the two servers would disagree. After a disconnect both start again.
+      // Dropping just this message would leave the two servers inconsistent. Disconnecting makes both resynchronize.
       this.log('error', `global: cannot send to ${node.name}; disconnecting from it`, { err: error })
       this.disconnect(node)
     }
@@ -125,13 +125,13 @@ export class GlobalState {
 
   /** Registers a name (`ins_name`). */
   insert(entry: NameEntry, externalNode: Atom | undefined): void {
-    // To monitor the process, its node has to be dialled.
+    // Monitoring the process requires a connection to its node.
     if (this.mayDial(entry.pid.nodeAtom) && this.hasRoom) this.names.insert(entry, externalNode)
   }
 
   /**
-   * Closes the connection to a node soon, as `net_kernel:async_disconnect/1`. If the node is wanted, it is dialled
-   * again.
+   * Closes the connection to a node asynchronously, like `net_kernel:async_disconnect/1`. A node that should stay
+   * connected is redialed.
    */
   disconnect(node: Atom): void {
     const link = this.core.peers.linkTo(node)
@@ -151,7 +151,7 @@ export class GlobalState {
     }
   }
 
-  /** Limits how many nodes of one message are used. */
+  /** Truncates a node list from a message to `MAX_NODES`. */
   atMost<T>(nodes: readonly T[]): readonly T[] {
     if (nodes.length > MAX_NODES) {
       this.log('warn', `global: a message names ${nodes.length} nodes; only ${MAX_NODES} of them are used`)
@@ -166,7 +166,7 @@ interface Registered extends NameEntry {
   readonly node: Atom | undefined
 }
 
-/** The global names that this node knows. A name is removed when its process ends. */
+/** The global names that this node knows. A name is removed when its process exits. */
 export class NameTable {
   readonly #watches: Watches
   readonly #names = new Map<unknown, Registered>()
@@ -196,7 +196,7 @@ export class NameTable {
     return names
   }
 
-  /** The names a process has. */
+  /** The names registered for a process. */
   namesOf(pid: Pid): Term[] {
     return Array.from(this.#ofPid.get(pid.key) ?? [], (key) => this.#names.get(key)?.name)
   }
@@ -226,7 +226,7 @@ export class NameTable {
   }
 }
 
-/** Returns a lookup: which node registered a name for a C node; undefined for all other names. */
+/** Returns a function that finds the node that registered a name on behalf of a C node, if any. */
 export function externalNodes(external: readonly ExternalName[]): (entry: NameEntry) => Atom | undefined {
   const names = new Map(external.map((it) => [termKey(it.name), it]))
   return ({ name, pid }) => {
@@ -235,10 +235,10 @@ export function externalNodes(external: readonly ExternalName[]): (entry: NameEn
   }
 }
 
-/** The most nodes in a partition: each is dialled, and peers can name any number of them. */
+/** Maximum number of nodes in a partition. Peers can report any number of nodes, and each one is dialed. */
 export const MAX_KNOWN = 10_000
 
-/** A node whose partition is about to be joined with ours. */
+/** A node whose partition is about to merge with ours. */
 export interface Partner {
   readonly node: Atom
   readonly locker: Pid
@@ -247,13 +247,13 @@ export interface Partner {
   readonly theirTag: Term
 }
 
-/** The nodes that a name server knows, and how far it is in sync with them. */
+/** The nodes that a name server knows, and its sync state with each of them. */
 export class KnownNodes {
   readonly #self: Atom
   /** The nodes of our partition with their protocol versions; 0 while the version is not known. */
   readonly #known = new Map<Atom, number>()
   readonly pending = new Map<Atom, Partner>()
-  /** The nodes that we are disconnecting from, or have asked to disconnect. The end of their connection is expected. */
+  /** Nodes that we are disconnecting from or have asked to disconnect. Losing their connection is expected. */
   readonly removing = new Set<Atom>()
   /** The nodes that have the same names as this one. */
   readonly synced = new Set<Atom>()
@@ -283,7 +283,7 @@ export class KnownNodes {
     return this.#known.get(node) || (this.pending.get(node)?.version ?? 0)
   }
 
-  /** Adds nodes, and versions that were not known. Returns the nodes that are new. */
+  /** Adds nodes and fills in unknown versions. Returns the newly added nodes. */
   add(nodes: Iterable<KnownNode>): Atom[] {
     const added: Atom[] = []
     for (const [node, version] of nodes) {
@@ -308,7 +308,7 @@ interface Syncer {
   readonly done: () => void
 }
 
-/** The calls that wait until this node has the same names as some others (`global:sync/0`). */
+/** Pending `global:sync/0` calls, each waiting until this node has the same names as a set of other nodes. */
 export class Syncers {
   readonly #syncers = new Set<Syncer>()
 
@@ -316,7 +316,7 @@ export class Syncers {
     return this.#syncers.size
   }
 
-  /** Calls `done` when all of the nodes are in sync or gone. The returned function ends the wait. */
+  /** Calls `done` when all of the nodes are in sync or gone. The returned function cancels the wait. */
   wait(nodes: Iterable<Atom>, done: () => void): () => void {
     const syncer = { waiting: new Set(nodes), done }
     this.#syncers.add(syncer)
@@ -324,7 +324,7 @@ export class Syncers {
     return () => void this.#syncers.delete(syncer)
   }
 
-  /** A node is in sync with this one, or is gone. */
+  /** Records that a node is in sync with this node or has disconnected. */
   settled(node: Atom): void {
     for (const syncer of [...this.#syncers]) {
       if (syncer.waiting.delete(node)) this.#check(syncer)
@@ -368,27 +368,29 @@ export class LockTable {
     return this.#locks.has(GLOBAL_KEY)
   }
 
-  /** Whether the lock that guards the names was released because its holder is gone, and not because it was deleted. */
+  /** Whether the lock that guards the names was last released because its holder went down, rather than explicitly. */
   get globalLockDown(): boolean {
     return this.#globalLockDown
   }
 
-  /** Whether a requester could have a lock now. */
+  /** Whether a requester could acquire a lock right now. */
   isFreeFor({ resource, requester }: LockId): boolean {
     const lock = this.#locks.get(termKey(resource))
     return lock === undefined || equal(lock.id.requester, requester)
   }
 
-  /** Sets a lock for a process. Returns false when another requester has it. */
+  /** Sets a lock for a process. Returns false when another requester holds it. */
   set(id: LockId, holder: Pid): boolean {
     const key = termKey(id.resource)
     let lock = this.#locks.get(key)
     if (lock !== undefined && !equal(lock.id.requester, id.requester)) return false
     if (lock?.holders.has(holder.key) === true) return true
+
     const watch = this.#watches.add(holder, () => {
       watch.cancel()
       this.#release(key, holder.key, true)
     })
+
     if (lock === undefined) {
       lock = { id, holders: new Map() }
       this.#locks.set(key, lock)
@@ -397,7 +399,7 @@ export class LockTable {
     return true
   }
 
-  /** Removes a process from the holders of a lock. Does nothing if it is none of them. */
+  /** Removes a process from the holders of a lock. Does nothing if the process is not a holder. */
   delete({ resource, requester }: LockId, holder: Pid): void {
     const key = termKey(resource)
     const lock = this.#locks.get(key)

@@ -11,42 +11,42 @@ import type { NameServer } from './name-server.ts'
 import { STANDARD_METHODS, type StandardMethod, standardMethod } from './resolve.ts'
 
 /**
- * Decides which of two processes keeps a name, when two parts of the cluster meet and each has a process of that name:
+ * Decides which process keeps a name when two partitions merge and both have registered it:
  *
  * - `'random_exit_name'` (default): one process keeps the name, the other is killed.
  * - `'random_notify_name'`: one process keeps the name, the other gets the message `{global_name_conflict, Name}`.
  * - `'notify_all_name'`: no process keeps the name, and both get `{global_name_conflict, Name, OtherPid}`.
- * - `[Module, Function]` or an `ExternalFun` of arity 3: a function that every node has, BEAM nodes in a loaded module,
- *   Tsunagi nodes exposed with three parameters. It gets the name and both pids, and returns one of the pids, or
- *   `none`.
+ * - `[Module, Function]` or an `ExternalFun` of arity 3: a function that must be available on every node: in a loaded
+ *   module on BEAM nodes, and exposed with three parameters on Tsunagi nodes. It receives the name and both pids, and
+ *   returns one of the pids, or `none`.
  */
 export type Resolve = StandardMethod | readonly [module: string, name: string] | ExternalFun
 
-/** Options of `registerName` and `reRegisterName`. */
+/** Options for `registerName` and `reRegisterName`. */
 export interface RegisterNameOptions {
   readonly resolve?: Resolve
   /** Stops waiting for the cluster's lock: the call rejects with the signal's reason, and nothing was registered. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** Options of locks. */
+/** Options for acquiring a lock. */
 export interface LockOptions {
   /** The nodes to lock. Default: this node and all connected visible ones. */
   readonly nodes?: readonly string[]
-  /** How many more attempts to make when another requester has the lock. Default: no limit. */
+  /** How many times to retry while another requester holds the lock. Default: no limit. */
   readonly retries?: number
-  /** Stops the attempts: the call rejects with the signal's reason, and nothing is locked. */
+  /** Cancels the retries: the call rejects with the signal's reason, and nothing is locked. */
   readonly signal?: AbortSignal | undefined
   /**
-   * The process that holds the lock. The lock is released when it ends. Default: this node, so that the lock lasts
-   * until it is deleted or the node disconnects.
+   * The process that holds the lock. The lock is released when the process exits. Default: this node, so that the lock
+   * lasts until it is deleted or the node disconnects.
    */
   readonly process?: Process
 }
 
-/** Options of `trans`. */
+/** Options for `trans`. */
 export interface TransOptions extends Omit<LockOptions, 'process'> {
-  /** Equal requesters share the lock. Default: a requester that no other transaction has. */
+  /** Callers with equal requesters share the lock. Default: a requester unique to this transaction. */
   readonly requester?: Term
 }
 
@@ -54,8 +54,8 @@ export interface TransOptions extends Omit<LockOptions, 'process'> {
  * Global names and locks, like OTP's `global`, for nodes started with `visible: true`. On a hidden node all methods
  * fail with `ERR_NOT_VISIBLE`. Call a BEAM node instead: `node.rpc('b@host', 'global', 'whereis_name', [name])`.
  *
- * A name can be any term. It belongs to one process in the cluster, and is free again when that process ends or its
- * node disconnects.
+ * A name can be any term. It belongs to one process in the cluster, and is released when that process exits or its node
+ * disconnects.
  */
 export class Global {
   readonly #service: NameServer | undefined
@@ -65,9 +65,9 @@ export class Global {
   }
 
   /**
-   * Registers a name for a process of any node, in the whole cluster. When it resolves, all nodes know the name.
+   * Registers a cluster-wide name for a process on any node. Resolves once all nodes know the name.
    *
-   * @returns `'no'` when the name is taken, or the process has a global name already
+   * @returns `'no'` when the name is taken, or the process already has a global name
    * @throws TsunagiError `ERR_NOT_VISIBLE`, `ERR_CLOSED`; OptionError
    */
   async registerName(name: Term, process: Pid | ServerRef, options: RegisterNameOptions = {}): Promise<'yes' | 'no'> {
@@ -75,6 +75,7 @@ export class Global {
     const { signal } = options
     const method = methodOf(options)
     const pid = pidOf(process)
+
     return await service.registrar.run(async (client, nodes) => {
       assertStays(service)
       if (service.whereis(name) !== undefined || !service.mayName(name, pid)) return 'no'
@@ -95,7 +96,7 @@ export class Global {
     }, options.signal)
   }
 
-  /** Removes a name in the whole cluster. Does nothing if no process has it. */
+  /** Unregisters a name cluster-wide. Does nothing if the name is not registered. */
   async unregisterName(name: Term, options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
     const service = this.#running()
     knownOnly(options, ['signal'])
@@ -105,7 +106,10 @@ export class Global {
     }, options.signal)
   }
 
-  /** The process that has a name. Names of a node that has just connected may be missing: see {@link Global.sync}. */
+  /**
+   * The process registered under a name. Names from a node that has just connected may be missing: see
+   * {@link Global.sync}.
+   */
   whereisName(name: Term): Pid | undefined {
     return this.#running().whereis(name)
   }
@@ -118,7 +122,7 @@ export class Global {
   }
 
   /**
-   * Sends a message to the process that has a name, and returns its pid.
+   * Sends a message to the process registered under a name, and returns its pid.
    *
    * @throws TsunagiError `ERR_NOPROC` when no process has the name, `ERR_LINK_FULL`, `ERR_ENCODE`
    */
@@ -142,11 +146,13 @@ export class Global {
     const { nodes, ...limits } = options
     const names = nodes === undefined ? service.peers() : nodesOf(nodes)
     const { state } = service
+
     const signal = state.untilClosed(limits.signal)
     let cancel = (): void => {}
     const synced = new Promise<void>((resolve) => {
       cancel = service.sync(names, resolve)
     })
+
     try {
       await withTimeout({ clock: state.clock, ...limits, signal }, 'the names were not in sync', synced)
     } finally {
@@ -155,7 +161,7 @@ export class Global {
   }
 
   /**
-   * Sets a lock on a resource. Resolves to false when another requester has it and all retries have failed. Equal
+   * Sets a lock on a resource. Resolves to false when another requester holds it and all retries have failed. Equal
    * requesters share the lock, and each process that set it must delete it.
    *
    * The resource `global` guards the names: do not lock it.
@@ -165,7 +171,7 @@ export class Global {
     return await client.set({ resource, requester }, nodes, options)
   }
 
-  /** Deletes a lock that {@link Global.setLock} has set. `nodes` and `process` must be the same as there. */
+  /** Releases a lock acquired with {@link Global.setLock}. Pass the same `nodes` and `process` as in that call. */
   async delLock(resource: Term, requester: Term, options: Pick<LockOptions, 'nodes' | 'process'> = {}): Promise<void> {
     const { client, nodes } = this.#lockClient(options)
     await client.delete({ resource, requester }, nodes)
@@ -173,8 +179,8 @@ export class Global {
 
   /**
    * Runs a function while a resource is locked. Resolves to the function's result, or to `'aborted'` when all retries
-   * have failed. The function gets the process that holds the lock. If that process ends, the lock is released and this
-   * rejects with `ExitError`, even while the function is still running.
+   * have failed. The function receives the process that holds the lock. If that process exits, the lock is released and
+   * this rejects with `ExitError`, even while the function is still running.
    */
   async trans<T>(
     resource: Term,
@@ -185,6 +191,7 @@ export class Global {
     checkFunction(run, 'run')
     knownOnly(options, ['requester', 'nodes', 'retries', 'signal'])
     const { requester, ...lock } = options
+
     return await new Promise((resolve, reject) => {
       service.core.processes.spawn(async (holder) => {
         holder.signal.addEventListener('abort', () => reject(holder.signal.reason))
@@ -205,8 +212,8 @@ export class Global {
   }
 
   /**
-   * Disconnects from all nodes of the cluster, which stay connected to each other. Nodes that are wanted, such as those
-   * of `connectTo`, are dialled again. Returns the names of the nodes.
+   * Disconnects from all nodes of the cluster, which stay connected to each other. Nodes that should stay connected,
+   * such as those in `connectTo`, are redialed. Returns the names of the disconnected nodes.
    */
   disconnect(): string[] {
     const service = this.#running()
@@ -220,6 +227,7 @@ export class Global {
     knownOnly(options, ['nodes', 'retries', 'signal', 'process'])
     const { nodes, process, retries } = options
     if (retries !== undefined && !(retries >= 0)) throw new OptionError('retries', retries, 'a number of attempts')
+
     const holder = process ?? service.core.processes
     const targets = nodes === undefined ? [service.core.self, ...service.peers()] : nodesOf(nodes)
     return { client: new LockClient(service.state, holder), nodes: targets }
@@ -234,7 +242,7 @@ export class Global {
   }
 }
 
-/** A name that is registered while the node leaves would be lost at once. */
+/** A name registered during a graceful shutdown would be lost immediately. */
 function assertStays({ core }: NameServer): void {
   if (core.peers.leaving) throw new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is leaving`)
 }
@@ -242,12 +250,14 @@ function assertStays({ core }: NameServer): void {
 function methodOf(options: RegisterNameOptions): ExternalFun {
   knownOnly(options, ['resolve', 'signal'])
   const { resolve = 'random_exit_name' } = options
+
   if (resolve instanceof ExternalFun && resolve.arity === 3) return resolve
   if (typeof resolve === 'string' && STANDARD_METHODS.includes(resolve)) return standardMethod(resolve)
   if (Array.isArray(resolve) && resolve.length === 2 && resolve.every((name) => typeof name === 'string')) {
     const [module, name] = resolve as unknown as readonly [string, string]
     return new ExternalFun(atom(module), atom(name), 3)
   }
+
   const expected = `one of ${STANDARD_METHODS.join(', ')}, or [module, function], or an ExternalFun of arity 3`
   throw new OptionError('resolve', resolve, expected)
 }

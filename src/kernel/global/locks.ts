@@ -25,7 +25,7 @@ export interface LockHolder {
 
 /** Options for setting a lock. */
 export interface SetLockOptions {
-  /** How many more attempts to make after a refusal. Default: no limit. */
+  /** How many times to retry while the lock is taken. Default: no limit. */
   readonly retries?: number
   readonly signal?: AbortSignal | undefined
 }
@@ -46,9 +46,9 @@ export class LockClient {
   }
 
   /**
-   * Calls the name servers of several nodes. Nodes that are gone are missing in the result.
+   * Calls the name servers of several nodes. Unreachable nodes are omitted from the result.
    *
-   * @throws ExitError when the holder has ended; `CallError` or `ERR_CLOSED` when this node's own server is gone
+   * @throws ExitError when the holder has exited; `CallError` or `ERR_CLOSED` when this node's own server is gone
    */
   async callAll(nodes: readonly Atom[], request: ServerRequest): Promise<(readonly [node: Atom, reply: Term])[]> {
     const answers = await Promise.all(nodes.map((node) => this.#call(node, serverRequests.write(request))))
@@ -65,7 +65,7 @@ export class LockClient {
     }
   }
 
-  /** Sets a lock on all nodes, or on none. The pause between attempts grows up to 8 s. */
+  /** Sets a lock on all nodes or on none. Retries with exponential backoff of up to 8 s. */
   async set(id: LockId, nodes: readonly Atom[], options: SetLockOptions = {}): Promise<boolean> {
     const { retries = Number.POSITIVE_INFINITY, signal } = options
     for (let times = 1; ; times++) {
@@ -80,12 +80,13 @@ export class LockClient {
     }
   }
 
-  /** Makes one attempt. If another requester has the lock on one of the nodes, it is deleted on the others again. */
+  /** Makes one attempt. If another requester holds the lock on any node, releases the nodes that were locked. */
   async setOnce(id: LockId, nodes: readonly Atom[]): Promise<boolean> {
     if (nodes.length === 0) return true
     const { locks, self } = this.#state
-    // Checked on this node first: one refusal is enough.
+    // Check locally first: a single conflict fails the attempt, so there is no need to ask other nodes.
     if (nodes.length > 1 && nodes.includes(self) && !locks.isFreeFor(id)) return false
+
     const replies = await this.callAll(nodes, { kind: 'set_lock', id })
     if (replies.every(([, reply]) => reply === true)) return true
     const set = replies.filter(([, reply]) => reply === true).map(([node]) => node)
@@ -94,14 +95,16 @@ export class LockClient {
   }
 
   /**
-   * Sets a lock on this node, all known ones and `extra`: on the boss first, because that is where rivals meet. Returns
-   * the locked nodes; undefined when another requester has the lock on one of them (`lock_nodes_safely`).
+   * Sets a lock on this node, all known nodes and `extra` (`lock_nodes_safely`). The boss is locked first, so that
+   * competing requesters are serialized there. Returns the locked nodes, or undefined if another requester holds the
+   * lock on any of them.
    */
   async setOnAll(id: LockId, extra: readonly Atom[] = []): Promise<Locked | undefined> {
     const { known, locks, self } = this.#state
     const boss = bossOf([self, ...known.nodes])
-    // Only checked, not set: our lock could stop a rival that has locked the boss already.
+    // Check the local lock without setting it: we could otherwise block a competitor that has already locked the boss.
     if (boss !== self && !locks.isFreeFor(id)) return undefined
+
     if (!(await this.setOnce(id, [boss]))) return undefined
     const others = known.nodes.filter((node) => node !== boss)
     const second = [self, ...extra].filter((node) => node !== boss)
@@ -109,6 +112,7 @@ export class LockClient {
       await this.delete(id, [boss])
       return undefined
     }
+
     if (await this.setOnce(id, others)) return [boss, ...second, ...others]
     await this.delete(id, [boss, ...second])
     return undefined
@@ -118,7 +122,7 @@ export class LockClient {
     if (nodes.length > 0) await this.callAll(nodes, { kind: 'del_lock', id })
   }
 
-  /** Deletes a lock on the boss last. It is set there first, so that the next requester finds the other nodes free. */
+  /** Releases a lock, on the boss last. The next requester starts at the boss, and then finds the other nodes free. */
   async deleteBossLast(id: LockId, nodes: Locked): Promise<void> {
     const boss = bossOf(nodes)
     await this.delete(
@@ -128,7 +132,7 @@ export class LockClient {
     await this.delete(id, [boss])
   }
 
-  /** Waits for a random time: up to a quarter of a second at first, and up to 8 seconds after more attempts. */
+  /** Backs off exponentially with jitter: up to 250 ms at first, and up to 8 s after repeated attempts. */
   sleep(times: number, signal?: AbortSignal): Promise<void> {
     const most = times > 5 ? 8000 : (2 ** times * 1000) / 8
     return pause(Math.ceil(Math.random() * most), this.#state.clock, this.#state.untilClosed(signal))
@@ -144,16 +148,17 @@ const LONGEST_WAIT = 3000
 type LockSet = ServerMessage & { kind: 'lock_set' }
 
 /**
- * Joins partitions, one at a time. It locks the names on all nodes of this partition while the partner's locker does so
- * in the other, and keeps the lock until the name servers have exchanged their names (`the_locker` in OTP's global).
- * Both lock with the same requester, made of both lockers, so that nodes in both partitions do not block the join.
+ * Joins partitions, one at a time. It locks the names on all nodes of this partition while the partner's locker does
+ * the same in its partition, and keeps the lock until the name servers have exchanged their names (`the_locker` in
+ * OTP's global). Both lockers use the same requester, the pair of their pids, so that a node that belongs to both
+ * partitions does not block the join.
  */
 export class Locker {
   readonly #state: GlobalState
   readonly #process: LockHolder
   readonly #lockIsSet: (partner: Partner, id: LockId) => void
   readonly #client: LockClient
-  /** What the partners' lockers have sent, oldest first. */
+  /** Unprocessed messages from the partners' lockers, oldest first. */
   #messages: LockSet[] = []
   #wake = (): void => {}
   #justSynced = false
@@ -166,28 +171,28 @@ export class Locker {
     this.#client = new LockClient(state, process)
   }
 
-  /** The pid by which peers know it. */
+  /** The pid that identifies this locker to peers. */
   get pid(): Pid {
     return this.#process.pid
   }
 
-  /** To be called when there is another pending node, and when this node closes. */
+  /** Call when a node becomes pending, and when this node closes. */
   changed(): void {
     this.#wake()
   }
 
-  /** To be called when a node is no longer pending. */
+  /** Call when a node is no longer pending. */
   forget(node: Atom): void {
     this.#messages = this.#messages.filter(({ locker }) => locker.nodeAtom !== node)
     this.#wake()
   }
 
-  /** The locker of a partner has sent a message. */
+  /** Queues a message from a partner's locker. */
   lockSet(message: LockSet): void {
     const { locker, set, tag } = message
     const isSame = (it: LockSet): boolean =>
       it.locker.nodeAtom === locker.nodeAtom && it.set === set && it.tag[0] === tag[0]
-    // A peer that repeats itself while the locker is busy must not exhaust the memory.
+    // Drop duplicates, so that a peer cannot exhaust memory while the locker is busy.
     if (!this.#messages.some(isSame)) this.#messages.push(message)
     this.#wake()
   }
@@ -198,7 +203,7 @@ export class Locker {
       try {
         await this.#step()
       } catch (error) {
-        // The next join must still find a locker.
+        // Keep running, because later joins need the locker.
         if (!this.#state.closed) this.#state.log('error', 'global: joining a partition failed', { err: error })
       }
     }
@@ -207,6 +212,7 @@ export class Locker {
   async #step(): Promise<void> {
     const message = this.#messages.shift()
     if (message !== undefined) return await this.#answer(message)
+
     const patience = this.#patience()
     this.#justSynced = false
     const hasChanged = await this.#change(patience)
@@ -224,7 +230,9 @@ export class Locker {
     })
   }
 
-  /** After a success the next join starts at once. Otherwise other lockers get a chance to lock first. */
+  /**
+   * Delay before starting a join: none after a successful join, otherwise long enough for other lockers to go first.
+   */
   #patience(): number {
     if (this.#partners.length === 0) return Number.POSITIVE_INFINITY
     if (this.#justSynced) return 0
@@ -232,7 +240,7 @@ export class Locker {
     return size === 0 ? FIRST_WAIT : Math.min(WAIT + WAIT_PER_NODE * size, LONGEST_WAIT)
   }
 
-  /** The partners that have not joined our partition by another node. */
+  /** The partners that have not already joined our partition through another node. */
   get #partners(): Partner[] {
     const { known } = this.#state
     return [...known.pending.values()].filter(({ node }) => !known.has(node))
@@ -242,14 +250,15 @@ export class Locker {
     return !this.#state.closed && this.#state.known.pending.get(partner.node) === partner
   }
 
-  /** The partner's locker has set its lock and asks for ours. */
+  /** Handles a partner's locker that has locked its partition and asks us to lock ours. */
   async #answer({ locker, set: asks, tag }: LockSet): Promise<void> {
-    // A late refusal, for a join that was given up already.
+    // Ignore a late rejection of a join that was already abandoned.
     if (!asks) return
     const partner = this.#state.known.pending.get(locker.nodeAtom)
-    // Without a tag, as in older versions, because the partner's tag is not known.
+    // The partner's tag is unknown, so reply without one, as older protocol versions do.
     if (partner === undefined) return this.#sayLock(locker.nodeAtom, false, [])
     if (!isTagOf(tag, partner)) return
+
     const id = this.#lockId(partner)
     const locked = await this.#client.setOnAll(id)
     this.#say(partner, locked !== undefined)
@@ -257,20 +266,21 @@ export class Locker {
     else await this.#whileLocked(partner, id, locked)
   }
 
-  /** No message has come for a while: starts a join with one of the waiting partners. */
+  /** Starts a join with one of the waiting partners. Called when no partner has started one in time. */
   async #begin(): Promise<void> {
     const partner = this.#choose()
     if (partner === undefined) return
     const id = this.#lockId(partner)
-    // The partner's node is locked as well, so that two partitions cannot wait for each other.
+    // Lock the partner's node too, so that the two partitions cannot deadlock.
     const locked = await this.#client.setOnAll(id, [partner.node])
     if (locked === undefined) return
+
     this.#say(partner, true)
     if (await this.#isAccepted(partner)) await this.#whileLocked(partner, id, locked)
     else await this.#client.deleteBossLast(id, locked)
   }
 
-  /** Chooses a waiting partner at random, on this host if there is one. */
+  /** Picks a waiting partner at random, preferring partners on this host. */
   #choose(): Partner | undefined {
     const host = hostOf(this.#state.self.name)
     const partners = this.#partners
@@ -279,7 +289,7 @@ export class Locker {
     return candidates[Math.floor(Math.random() * candidates.length)]
   }
 
-  /** Waits for the answer of the partner's locker. False also when the partner is gone. */
+  /** Waits for the reply from the partner's locker. Resolves to false if it declines or disconnects. */
   async #isAccepted(partner: Partner): Promise<boolean> {
     while (this.#isPending(partner)) {
       const at = this.#messages.findIndex(
@@ -291,7 +301,7 @@ export class Locker {
     return false
   }
 
-  /** The name server exchanges the names now. The partner is pending until that is done, or until it is gone. */
+  /** Holds the lock while the name servers exchange names, until the partner has joined or disconnected. */
   async #whileLocked(partner: Partner, id: LockId, locked: Locked): Promise<void> {
     this.#lockIsSet(partner, id)
     while (this.#isPending(partner)) await this.#change()
@@ -312,7 +322,7 @@ export class Locker {
   }
 }
 
-/** Whether a `lock_set` is about this join. Older versions do not say so. */
+/** Whether a `lock_set` belongs to this join. Older protocol versions send no tag, so their messages always match. */
 function isTagOf(tag: readonly Term[], partner: Partner): boolean {
   return tag.length === 0 || tag[0] === partner.ourTag
 }

@@ -30,22 +30,20 @@ import { isList } from '../../term/term.ts'
 
 // The messages between the name servers of a cluster (lib/kernel/src/global.erl, "Messages in the protocol").
 
-/** The registered name of the server of global names, the same on every node. */
+/** The registered name of the global name server, which is the same on every node. */
 export const NAME_SERVER = 'global_name_server'
 
 /** The protocol version of OTP 25 and later. */
 export const VERSION = 8
-/**
- * From this version on, nodes prevent overlapping partitions. Nodes with older versions (before OTP 25) are refused.
- */
+/** The first version that prevents overlapping partitions. Nodes with older versions (before OTP 25) are rejected. */
 export const OLDEST_VERSION = 7
-/** From this version on, both sides confirm which exchange is under way. */
+/** The first version in which both sides confirm which exchange is in progress. */
 export const VERIFIED_VERSION = 8
 
-/** Decodes without any loss, because names are passed on to other nodes. */
+/** Lossless decoding, because names are forwarded to other nodes. */
 export const EXACT: DecodeOptions = { binaries: 'auto', floats: 'exact', maps: 'map' }
 
-/** The resource that is locked for every change of the names. */
+/** The resource that is locked for every change to the name table. */
 export const GLOBAL = atom('global')
 
 const METHODS = 3
@@ -68,13 +66,11 @@ const integer = only(isInteger)
 const version = only((term): term is number => Number.isInteger(term))
 
 const nameEntry = tupleOf({ name: any, pid, method: only(isMethod) })
-/**
- * A registered name. `method` decides which process keeps the name when two partitions meet that both have it.
- */
+/** A registered name. `method` decides which process keeps the name if two merging partitions both have it. */
 export type NameEntry = Formed<typeof nameEntry>
 
 const operation = tagged({ insert: { entry: nameEntry }, delete: { name: any } })
-/** A change of the names. */
+/** A change to the name table. */
 export type Operation = Formed<typeof operation>
 
 const externalName = tupleOf({ name: any, pid, node })
@@ -109,7 +105,7 @@ const extra: Form<{ readonly version: Term; readonly lock: Term }> = {
 
 /**
  * The messages between name servers, sent as casts, except `init_connect_ack`, `lost_connection`, `remove_connection`
- * and `cancel_connect`. A `tag` is the receiver's own, unless it says otherwise.
+ * and `cancel_connect`. Unless noted otherwise, `tag` is the receiver's session tag.
  */
 export const serverMessages = tagged({
   init_connect: {
@@ -137,7 +133,7 @@ export const serverMessages = tagged({
     extra,
   },
   in_sync: { node, _known: ignored(true) },
-  /** `operation` grows with each report of `from`. */
+  /** `operation` increases with each report that `from` sends. */
   lost_connection: { from: node, creation: integer, operation: integer, to: node },
   remove_connection: { node },
   cancel_connect: { node, tag: any },
@@ -152,9 +148,7 @@ export const lockTerm = (id: LockId): Term => lockId.write(id)
 
 const registration = { name: any, pid, method: only(isMethod) }
 
-/**
- * The calls that a name server answers (lib/kernel/src/global.erl, `handle_call`), except those that are only an atom.
- */
+/** The calls that a name server handles (`handle_call` in lib/kernel/src/global.erl), except bare atoms. */
 export const serverRequests = tagged({
   set_lock: { id: lockId },
   del_lock: { id: lockId },
@@ -165,19 +159,19 @@ export const serverRequests = tagged({
 })
 export type ServerRequest = Formed<typeof serverRequests>
 
-// Both sides of a lock must sort in the same order, which is the emulator's (erts/emulator/beam/utils.c).
+// All nodes must sort lock participants identically, so we use the emulator's order (erts/emulator/beam/utils.c).
 
-/** Erlang's order of atoms: by their UTF-8. Negative when `a` comes first. */
+/** Erlang's atom order, by UTF-8 bytes. Negative when `a` comes first. */
 export function compareAtoms(a: Atom, b: Atom): number {
   return a === b ? 0 : Buffer.compare(a.utf8, b.utf8)
 }
 
-/** Erlang's order of pids: by serial and id, then by node, then by creation. */
+/** Erlang's pid order: by serial and id, then by node, then by creation. */
 export function comparePids(a: Pid, b: Pid): number {
   return a.serial - b.serial || a.id - b.id || compareAtoms(a.nodeAtom, b.nodeAtom) || a.creation - b.creation
 }
 
-/** The node that is locked first and released last: the one with the greatest name. */
+/** The boss, OTP's term for the node that is locked first and released last. It is the node with the greatest name. */
 export function bossOf(nodes: readonly [Atom, ...Atom[]]): Atom {
   return nodes.reduce((boss, node) => (compareAtoms(node, boss) > 0 ? node : boss))
 }

@@ -1,3 +1,24 @@
+/*
+ * A port of OTP's `global` (lib/kernel/src/global.erl): cluster-wide names and locks.
+ *
+ * Every visible node keeps a full replica of the name table, so lookups are local. There is no leader and no quorum.
+ * Instead, a partition (a set of nodes that have exchanged their names) maintains these invariants:
+ *
+ * 1. The name table changes only under the `global` lock, which is set on every node of the partition. The only
+ *    exception is that each node monitors the registered processes and drops a name when its process goes down.
+ * 2. That lock is acquired first and released last on the boss, the node with the greatest name. A requester that
+ *    meets a conflict releases what it holds and backs off, so requesters cannot deadlock (locks.ts).
+ * 3. Two partitions merge only while both are locked. If both have registered a name, only the node with the lesser
+ *    name resolves the conflict, so both partitions apply the same result (partition-join.ts, resolve.ts).
+ * 4. Each merge attempt has a tag on either side. Messages from an abandoned attempt do not affect a later one.
+ * 5. Partitions do not overlap. A lost connection is reported to all nodes, which disconnect until the remaining nodes
+ *    are fully connected again (partitions.ts). Otherwise two nodes could lock different sets of nodes and diverge.
+ *
+ * The design favors availability: during a network partition each side can register the same name, and the conflict is
+ * resolved when they merge. We follow OTP message for message because BEAM nodes share the same locks and names.
+ * Deliberate differences are noted where they occur.
+ */
+
 import type { Link } from '../../link/link.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import type { From } from '../../process/from.ts'
@@ -25,8 +46,8 @@ import { Partitions } from './partitions.ts'
 import { NameExchange, ResolveMethods } from './resolve.ts'
 
 /**
- * Changes the names on all known nodes, one change after the other, each under the lock that guards the names
- * (`the_registrar` and `trans_all_known` in OTP's global).
+ * Applies name changes to all known nodes, one at a time, each under the lock that guards the names (`the_registrar`
+ * and `trans_all_known` in OTP's global).
  */
 export class Registrar {
   readonly #state: GlobalState
@@ -41,8 +62,7 @@ export class Registrar {
   }
 
   /**
-   * Runs a change with all known nodes locked, after the changes before it. `signal` has an effect until the lock is
-   * set.
+   * Runs a change with all known nodes locked, after all earlier changes. `signal` applies until the lock is acquired.
    *
    * @throws the signal's reason; `ERR_CLOSED` or ExitError when the node closes
    */
@@ -68,9 +88,9 @@ export class Registrar {
   }
 
   /**
-   * `set_lock_known`: locks all known nodes, and starts again if they have changed in between. OTP checks only for new
-   * nodes. But a node that has left and come back may have given the lock to a partition whose names are not known
-   * here.
+   * Locks all known nodes, and retries if the set of known nodes changed during locking (`set_lock_known`). OTP checks
+   * only for new nodes, but a node that left and rejoined may have granted the lock to a partition whose names we do
+   * not know.
    */
   async #lock(signal: AbortSignal | undefined): Promise<Locked> {
     for (let times = 0; ; times++) {
@@ -96,13 +116,13 @@ const NO_TRACE = atom('no_trace')
 const NOT_SUPPORTED = tuple(atom('error'), atom('not_supported'))
 const BADARG = tuple(atom('error'), atom('badarg'))
 
-/** The most calls of `sync` that can wait at once. */
+/** Maximum number of pending `sync` calls. */
 const MAX_SYNCERS = 10_000
 
 /**
- * The server of global names on a visible node, `global_name_server`. It answers the calls of other nodes, and handles
- * the messages of their name servers. Each message is handled as soon as it arrives, in order with links that come up
- * and go down. Only calls of `sync` have to wait for their reply.
+ * The global name server of a visible node, `global_name_server`. It handles calls from other nodes and messages from
+ * their name servers. Each message is handled synchronously on arrival, so messages stay ordered relative to connection
+ * changes. Only `sync` calls get a deferred reply.
  */
 export class NameServer implements NodeService {
   readonly core: NodeCore
@@ -116,6 +136,7 @@ export class NameServer implements NodeService {
     this.core = core
     const server = core.processes.serve(NAME_SERVER, EXACT, (message, peer) => this.#receive(message, peer))
     server.callHandler = (request, from, peer) => this.#call(request, from, peer)
+
     this.state = new GlobalState(core, server)
     const methods = new ResolveMethods(core, rpc)
     this.join = new PartitionJoin(this.state, new NameExchange(this.state, methods, rpc), (node, isRefused) => {
@@ -127,7 +148,8 @@ export class NameServer implements NodeService {
       this.state,
       core.processes.serve(undefined, EXACT, () => {}),
     )
-    // The only function that name servers call on other nodes: it decides which of two processes keeps a name.
+
+    // The only function that name servers call on other nodes: it decides which process keeps a conflicting name.
     const resolveIt = async (method: Term, name: Term, pid1: Term, pid2: Term): Promise<Term> => {
       if (!isMethod(method) || !(pid1 instanceof Pid) || !(pid2 instanceof Pid)) return undefined
       return await methods.run(method, name, pid1, pid2)
@@ -135,7 +157,7 @@ export class NameServer implements NodeService {
     this.#exposure = exposed.expose('global', { resolve_it: { arity: 4, call: resolveIt } }, { terms: EXACT })
   }
 
-  /** `global` connects the nodes of two partitions when they join. */
+  /** True during a join, because `global` then connects the nodes of the two partitions. */
   get isLearning(): boolean {
     return this.join.sessions > 0
   }
@@ -148,7 +170,7 @@ export class NameServer implements NodeService {
     if (!hidden && !this.state.closed) this.partitions.nodeDown(peer)
   }
 
-  /** Frees the names of this node's processes, so that processes of other nodes can have them. */
+  /** Unregisters the names of local processes, so that processes on other nodes can take them over. */
   async leave(): Promise<void> {
     const { names, self } = this.state
     const own = names.entries().filter(({ pid }) => pid.nodeAtom === self)
@@ -173,16 +195,14 @@ export class NameServer implements NodeService {
       .map(({ peer }) => peer)
   }
 
-  /**
-   * The process that has a name. One that has ended on this node does not count, even if its name is still registered.
-   */
+  /** The process registered under a name. A local process that has exited is ignored, even if still registered. */
   whereis(name: Term): Pid | undefined {
     const pid = this.state.names.find(name)?.pid
     if (pid === undefined || pid.nodeAtom !== this.core.self) return pid
     return this.core.processes.isAlive(pid) ? pid : undefined
   }
 
-  /** Whether a process may get a name: each process can have only one (`check_dupname`). */
+  /** Whether a process may register a name: each process can have only one (`check_dupname`). */
   mayName(name: Term, pid: Pid): boolean {
     const names = this.state.names.namesOf(pid)
     if (names.length === 0) return true
@@ -195,7 +215,7 @@ export class NameServer implements NodeService {
     if (this.state.closed) return
     if (peer === undefined) this.state.watches.receive(message)
     const read = serverMessages.read(contentOf(message))
-    // Only messages of visible nodes count, and only when they are about the sender itself.
+    // Accept messages only from visible nodes, and only if they concern the sender itself.
     if (read !== INVALID && peer !== undefined && this.state.isPeer(peer) && isFrom(read, peer))
       this.#handle(read, peer)
   }
@@ -230,8 +250,9 @@ export class NameServer implements NodeService {
     if (isAtom(request)) return this.#answerPlain(request.name)
     const read = serverRequests.read(request)
     if (read === INVALID) return NOT_SUPPORTED
-    // A peer must not set locks in the name of another node's process.
+    // A peer must not set locks on behalf of another node's process.
     if (peer !== undefined && from.pid.nodeAtom !== peer) return BADARG
+
     try {
       return this.#answer(read, from)
     } catch (error) {
@@ -284,9 +305,9 @@ export class NameServer implements NodeService {
   }
 
   /**
-   * Whether a registrar may change names here: it must hold the lock, and be in our partition. After a lost connection
-   * neither is the case until the partitions are joined. Its changes then arrive with the join, and are compared with
-   * our names.
+   * Whether a registrar may change names on this node: it must hold the lock and belong to our partition. After a lost
+   * connection, neither is true until the partitions merge. Its changes then arrive as part of the merge, where they
+   * are checked for conflicts.
    */
   #mayChange({ pid }: From): boolean {
     const { known, locks, self } = this.state
@@ -299,7 +320,7 @@ export class NameServer implements NodeService {
     return noReply
   }
 
-  /** Calls `done` when this node has the names of all these nodes, not counting those that cannot be reached. */
+  /** Calls `done` once this node has the names of all the given nodes. Unreachable nodes are skipped. */
   sync(nodes: readonly Atom[], done: () => void): () => void {
     const { known, self } = this.state
     const wanted = this.state.atMost(nodes).filter((node) => node !== self && !known.synced.has(node))
@@ -312,7 +333,7 @@ export class NameServer implements NodeService {
     if ((await this.state.connect(node)) !== 'connected') this.state.syncers.settled(node)
   }
 
-  /** OTP's record `#state{}`, as `global:info/0` returns it. */
+  /** OTP's `#state{}` record, as `global:info/0` returns it. */
   #info(): Term {
     const { connectAll, known, locks, process, self } = this.state
     const nodes = new Map<Term, Term>(known.versions)
@@ -324,7 +345,7 @@ export class NameServer implements NodeService {
   }
 }
 
-/** Whether a message is about its sender. Only reports of lost connections are passed on by others. */
+/** Whether a message concerns its sender. Only `lost_connection` reports are relayed on behalf of other nodes. */
 function isFrom(message: ServerMessage, peer: Atom): boolean {
   if (message.kind === 'lost_connection') return true
   if (message.kind === 'lock_set') return message.locker.nodeAtom === peer

@@ -18,14 +18,14 @@ import {
 } from './messages.ts'
 import { type Compared, killsLoser, type NameExchange } from './resolve.ts'
 
-/** How long a node that is in sync with another may take to learn of it, in ms. */
+/** How long to wait, after a node's `in_sync`, for that node to be announced to our partition. */
 const GRACE = 5000
 
 /**
- * Joins two partitions when a node of one connects to a node of the other. Both nodes send `init_connect`, and their
- * lockers lock both partitions. Then the nodes exchange their names, and decide on those that both have. They tell the
- * other nodes of their partitions (`new_nodes`), which then connect to all nodes that are new to them. Follows the
- * "Connection algorithm" in lib/kernel/src/global.erl; functions have the same names as there.
+ * Joins two partitions when a node in one connects to a node in the other. Both nodes send `init_connect`, and their
+ * lockers lock both partitions. Then the nodes exchange their names, and resolve conflicts. Each notifies the other
+ * nodes in its partition (`new_nodes`), which then connect to all nodes that are new to them. Follows the "Connection
+ * algorithm" in lib/kernel/src/global.erl; methods are named after the functions there.
  */
 export class PartitionJoin {
   readonly locker: Locker
@@ -36,8 +36,7 @@ export class PartitionJoin {
   #tags = 0
 
   /**
-   * @param onUnreachable called with a node of the partition that cannot be reached, or that this node may not connect
-   *   to
+   * @param onUnreachable called for a node in the partition that is unreachable or that this node may not connect to
    */
   constructor(state: GlobalState, exchange: NameExchange, onUnreachable: (node: Atom, isRefused: boolean) => void) {
     this.#state = state
@@ -58,10 +57,11 @@ export class PartitionJoin {
     this.locker.changed()
   }
 
-  /** `handle_nodeup`: starts to join a node, unless that is done or under way. */
+  /** Starts a join with a node, unless one is complete or in progress (`handle_nodeup`). */
   nodeUp(node: Atom): void {
     const { known, self } = this.#state
     if (known.has(node) || this.#sessions.get(node)?.ourTag !== undefined) return
+
     const session = this.#open(node)
     const tag = ++this.#tags
     session.ourTag = tag
@@ -70,7 +70,7 @@ export class PartitionJoin {
     if (session.early !== undefined) this.#meet(session.early, tag)
   }
 
-  /** The first half of `handle_nodedown`: gives up everything that was under way with a node. */
+  /** Abandons any join in progress with a node (the first half of `handle_nodedown`). */
   nodeDown(node: Atom): void {
     const partner = this.#state.known.pending.get(node)
     if (partner !== undefined && partner.version >= VERIFIED_VERSION) this.#sendCancel(node, partner.theirTag)
@@ -78,9 +78,9 @@ export class PartitionJoin {
   }
 
   /**
-   * Our partition, or that of `node`, has lost a node. The lists of nodes and names that the two have exchanged are out
-   * of date: a node could be added without its names. Until the join is decided neither partition has changed, so both
-   * sides start again. OTP continues with the old lists.
+   * Called when our partition, or the partition of `node`, has lost a node. The node and name lists exchanged so far
+   * are stale, so a node could be added without its names. Neither partition changes until the join is decided, so both
+   * sides restart it. OTP continues with the stale lists.
    */
   outdated(node: Atom): void {
     const session = this.#sessions.get(node)
@@ -88,7 +88,7 @@ export class PartitionJoin {
     if (isExchanging && session.decided === undefined) this.#restart(node)
   }
 
-  /** Our partition has lost a node. */
+  /** Restarts all undecided exchanges, because our partition has lost a node. */
   outdatedAll(): void {
     for (const node of [...this.#sessions.keys()]) this.outdated(node)
   }
@@ -102,23 +102,26 @@ export class PartitionJoin {
       this.#state.disconnect(node)
       return
     }
+
     if (known.pending.has(node)) {
-      // The two sides disagree on what has happened, so both start again.
+      // The two sides disagree about the state of the join, so both restart it.
       this.#sendCancel(node, sender.tag)
       this.#restart(node)
       return
     }
+
     const session = this.#open(node)
     if (session.ourTag !== undefined) return this.#meet(message, session.ourTag)
     const isRepeated = session.early !== undefined
     session.early = message
     if (!isRepeated || !known.has(node)) return
-    // It asks to join although it is in our partition: it does not know us any more.
+
+    // A node that is already in our partition asks to join, so it must have forgotten us.
     known.remove(node)
     this.nodeUp(node)
   }
 
-  /** Both nodes have noticed that they are connected. */
+  /** Marks a node as pending, once both sides have seen the connection come up. */
   #meet({ init: { locker }, node, sender: { tag: theirTag, version } }: InitConnect, ourTag: number): void {
     const { known, self } = this.#state
     if (version >= VERIFIED_VERSION) {
@@ -139,13 +142,13 @@ export class PartitionJoin {
     if (this.#current(node, tag) !== undefined) this.#restart(node)
   }
 
-  /** The partner's locker has sent a message to ours. */
+  /** Forwards a message from the partner's locker to our locker. */
   lockSet(message: ServerMessage & { kind: 'lock_set' }): void {
     const { locker, tag } = message
     if (tag.length === 0 || this.#current(locker.nodeAtom, tag[0]) !== undefined) this.locker.lockSet(message)
   }
 
-  /** Both partitions are locked: sends our names to the partner. */
+  /** Sends our names to the partner, once both partitions are locked. */
   #lockIsSet(partner: Partner, id: LockId): void {
     const { node, ourTag, theirTag } = partner
     const session = this.#current(node, ourTag)
@@ -156,7 +159,7 @@ export class PartitionJoin {
     this.#compare(session)
   }
 
-  /** The partner has sent its names. */
+  /** Handles the partner's name list. */
   exchange({ node, names, tag }: ServerMessage & { kind: 'exchange' }): void {
     const session = this.#current(node, tag)
     if (session === undefined || session.names !== undefined) return
@@ -171,7 +174,7 @@ export class PartitionJoin {
     this.#join(session)
   }
 
-  /** Without the lock, the message is from before a lost connection, and the next join brings its content again. */
+  /** If the lock is not held, the message predates a lost connection. The next join delivers its content again. */
   newNodes({ operations, external, nodes, extra }: ServerMessage & { kind: 'new_nodes' }): void {
     if (!this.#state.locks.guardsForLock(extra.lock)) return
     const added = this.#state.known.add(this.#state.atMost(nodes))
@@ -188,8 +191,8 @@ export class PartitionJoin {
   }
 
   /**
-   * A node counts this one to its partition, but is not in ours. Another node of its partition will report it, unless
-   * it has lost the connection to us before it could. In that case we ask to join until we have.
+   * Handles a node that considers us part of its partition but is not yet in ours. Another node normally announces it,
+   * but may lose its connection to us first. In that case we keep requesting a join until one succeeds.
    */
   #awaitNews(node: Atom): void {
     const { known, core } = this.#state
@@ -208,16 +211,17 @@ export class PartitionJoin {
     this.#exchange.compare(names, locked.partner.node, ended.signal).then(
       (compared) => this.#compared(session, locked, compared),
       () => {
-        // The session has ended.
+        // The session was aborted.
       },
     )
   }
 
-  /** `exchange_ops`: our part of the decisions is made. */
+  /** Sends the result of our conflict resolution to the partner (`exchange_ops`). */
   #compared(session: Session, { partner, id }: Locked, { ours, theirs }: Compared): void {
     if (session.ended.signal.aborted) return
     const { known, names, self } = this.#state
     const { node, theirTag, version } = partner
+
     this.#state.cast(node, {
       kind: 'resolved',
       node: self,
@@ -226,11 +230,12 @@ export class PartitionJoin {
       external: names.external(),
       tag: theirTag,
     })
+
     session.decided = { operations: ours, extra: { version: Math.min(version, VERSION), lock: lockTerm(id) } }
     this.#join(session)
   }
 
-  /** Both sides have decided. */
+  /** Merges the partitions, once both sides have resolved their conflicts. */
   #join({ decided, resolved }: Session): void {
     if (decided === undefined || resolved === undefined) return
     const { known, self, syncers } = this.#state
@@ -239,12 +244,15 @@ export class PartitionJoin {
     const theirNodes = this.#state.atMost(resolved.known)
     const nodes = [[node, 0] as KnownNode, ...theirNodes].map((it) => this.#withVersion(it))
     const others = theirNodes.map(([other]) => other)
+
     this.#syncOthers(others)
     this.#apply(operations, external)
     syncers.settled(node)
+
     // Sent before the lock is released, so that it arrives before `del_lock`.
     const message = { kind: 'new_nodes', node: self, operations, external, nodes, extra: decided.extra } as const
     for (const other of known.nodes) this.#state.cast(other, message)
+
     for (const other of [node, ...others]) this.#end(other)
     known.add(nodes)
     known.synced.add(node)
@@ -254,22 +262,24 @@ export class PartitionJoin {
     return [node, version === 0 ? this.#state.known.versionOf(node) : version]
   }
 
-  /** `do_ops`. */
+  /** Applies changes to the name table (`do_ops`). */
   #apply(operations: readonly Operation[], external: readonly ExternalName[]): void {
     const { names } = this.#state
     const nodeOf = externalNodes(external)
+
     for (const operation of operations) {
       if (operation.kind !== 'insert') continue
       const { entry } = operation
       this.#endLoser(entry)
       this.#state.insert(entry, nodeOf(entry))
     }
+
     for (const operation of operations) if (operation.kind === 'delete') names.remove(operation.name)
   }
 
   /**
-   * The node that decided between two processes has killed one of them, but the signal may have been lost with a
-   * connection. So the node of that process kills it as well, when it sees that the process loses its name.
+   * Kills a local process that loses its name. The node that resolved the conflict has already sent a kill signal, but
+   * that signal may have been lost with a connection.
    */
   #endLoser({ name, pid, method }: NameEntry): void {
     const { names, process, self } = this.#state
@@ -285,7 +295,7 @@ export class PartitionJoin {
 
   async #syncOther(node: Atom): Promise<void> {
     const outcome = await this.#state.connect(node)
-    // The node may have left the partition in the meantime.
+    // The node may have left the partition while we were connecting.
     if (this.#state.closed || !this.#state.known.has(node)) return
     if (outcome === 'connected') return this.#state.cast(node, { kind: 'in_sync', node: this.#state.self })
     this.#state.log('warn', `'global' at ${this.#state.self.name} failed to connect to ${node.name}`)
@@ -303,13 +313,13 @@ export class PartitionJoin {
     return getOrAdd(this.#sessions, node, () => ({ ended: new AbortController() }))
   }
 
-  /** The session of a message that contains our tag; undefined when that session has ended. */
+  /** The session that our tag in a message refers to; undefined if that session is over. */
   #current(node: Atom, tag: Term): Session | undefined {
     const session = this.#sessions.get(node)
     return session?.ourTag !== undefined && session.ourTag === tag ? session : undefined
   }
 
-  /** The exchange with a node is complete, or was given up. */
+  /** Discards the session with a node, whether it completed or was abandoned. */
   #end(node: Atom): void {
     this.#sessions.get(node)?.ended.abort()
     this.#sessions.delete(node)
@@ -324,24 +334,24 @@ export class PartitionJoin {
 
 type InitConnect = ServerMessage & { kind: 'init_connect' }
 
-/** Both partitions are locked with this lock. */
+/** The lock held on both partitions during a join. */
 interface Locked {
   readonly partner: Partner
   readonly id: LockId
 }
 
-/** The exchange with one node. The messages of both sides can arrive in either order. */
+/** The state of a join with one node. Local steps and the partner's messages can happen in either order. */
 interface Session {
   readonly ended: AbortController
-  /** Set when the node has connected. Messages of other sessions have other tags. */
+  /** Set once the node has connected. Identifies the messages that belong to this session. */
   ourTag?: number
   /** An `init_connect` that arrived before we noticed that the node has connected. */
   early?: InitConnect
   locked?: Locked
-  /** The partner's names. They may come before our lock is set. */
+  /** The partner's names. They may arrive before our lock is set. */
   names?: readonly NameEntry[]
-  /** Our decisions about the names, and what `new_nodes` says about the lock. */
+  /** Our changes to the name table, and the lock information to send in `new_nodes`. */
   decided?: Pick<ServerMessage & { kind: 'new_nodes' }, 'operations' | 'extra'>
-  /** The partner's decisions. They may come before ours. */
+  /** The partner's changes. They may arrive before ours are ready. */
   resolved?: ServerMessage & { kind: 'resolved' }
 }

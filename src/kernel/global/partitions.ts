@@ -7,16 +7,16 @@ import type { PartitionJoin } from './partition-join.ts'
 /** Why a node is removed: the connection was lost, one side has asked for a disconnect, or this node ignores it. */
 type Reason = 'disconnected' | 'remove_connection' | 'ignore_node'
 
-/** How long a node may take to disconnect after it was asked to, in ms. */
+/** How long a node has to comply with a request to disconnect. */
 const GRACE = 5000
 
-/** OTP's numbers here have 60 bits and start below zero: `?MIN_64BIT_SMALL_INT`. */
+/** OTP uses 60-bit integers here, starting at a negative value (`?MIN_64BIT_SMALL_INT`). */
 const OFFSET = 1n << 59n
 
 /**
  * Prevents overlapping partitions ("Prevent Overlapping Partitions Algorithm" in lib/kernel/src/global.erl): a node
- * that loses a connection tells all others, and they disconnect from the lost node as well. The remaining nodes are
- * fully connected.
+ * that loses a connection notifies all other nodes, and they disconnect from the lost node as well. The remaining nodes
+ * are fully connected.
  */
 export class Partitions {
   readonly #state: GlobalState
@@ -29,24 +29,27 @@ export class Partitions {
     this.#state = state
     this.#join = join
     this.#lost = new LostConnections(state.clock)
-    // The random part tells two runs of a node apart that got the same creation.
+    // The random part distinguishes two runs of a node that were assigned the same creation.
     const extension = crypto.getRandomValues(new BigUint64Array(1))[0] as bigint
     this.#creation = ((extension >> 36n) << 32n) + BigInt(state.core.creation) + OFFSET
   }
 
-  /** A connection was lost. */
+  /** Handles a lost connection. */
   nodeDown(node: Atom): void {
     this.#state.syncers.settled(node)
     this.#remove(node, 'disconnected')
   }
 
-  /** Another node has lost a connection. */
+  /** Handles a report that another node has lost a connection. */
   lostConnection({ from, creation, operation, to }: ServerMessage & { kind: 'lost_connection' }): void {
     const { connectAll, known, self } = this.#state
     if (!connectAll || from === self || !this.#lost.isNew(from, creation, operation, to)) return
-    // Passed on, because the connection that brought it may be the only one that still works.
+
+    // Relay the report, because the connection it arrived on may be the reporter's only working connection.
     this.#broadcast({ kind: 'lost_connection', from, creation, operation, to }, from)
-    // If this node is the lost one, only the reporter is asked to disconnect: the others do so by themselves.
+
+    // If we are the lost node, ask only the reporter to disconnect. The other nodes disconnect when they get the
+    // report.
     const node = to === self ? from : to
     if (!known.isKnownOrPending(node)) return
     if (known.versionOf(node) < OLDEST_VERSION) this.#state.disconnect(node)
@@ -57,24 +60,24 @@ export class Partitions {
   }
 
   /**
-   * A node that does not know us yet ignores our request to disconnect, as OTP does. It would stay connected without
-   * being part of our cluster, so we disconnect after a while. A node that does know us has read the request by then,
-   * and expects it.
+   * Disconnects from a node after a grace period. In OTP, a node that does not know us yet ignores our request to
+   * disconnect, and would stay connected without being part of our cluster. A node that does know us has read the
+   * request by then and expects the disconnect.
    */
   #insist(node: Atom): void {
     const { core, known } = this.#state
     const link = core.peers.linkTo(node)
     if (link === undefined) return
     this.#state.later(GRACE, () => {
-      // Other nodes may have joined the two again in the meantime.
+      // The node may have rejoined our partition through another node.
       const isLeft = known.removing.has(node) && !known.isKnownOrPending(node)
       if (isLeft && core.peers.linkTo(node) === link) this.#state.disconnect(node)
     })
   }
 
   /**
-   * A node asks this one to disconnect. That counts even if we do not know the node yet: it has forgotten us already,
-   * and only a new connection can join the two.
+   * Handles a request to disconnect. We comply even if we do not know the node yet: it has already forgotten us, and
+   * only a new connection can start another join.
    */
   removeConnection({ node }: ServerMessage & { kind: 'remove_connection' }): void {
     this.#remove(node, 'remove_connection')
@@ -82,7 +85,7 @@ export class Partitions {
     this.#warn('disconnected', node)
   }
 
-  /** Disconnects from nodes without reporting a loss to the others (`global:disconnect/0`). */
+  /** Disconnects from nodes without reporting a loss to the rest of the cluster (`global:disconnect/0`). */
   disconnectAll(nodes: readonly Atom[]): void {
     for (const node of nodes) {
       this.#state.syncers.settled(node)
@@ -92,8 +95,8 @@ export class Partitions {
   }
 
   /**
-   * This node may not connect to another node of the cluster. If it reported that node as lost, all others would
-   * disconnect from it, because of an option of this node. So this node leaves the cluster instead.
+   * Leaves the cluster because this node may not connect to one of its members. Reporting that member as lost would
+   * make every node disconnect from it, merely because of our local configuration.
    */
   leaveBecauseOf(node: Atom): void {
     const { core, known, self } = this.#state
@@ -107,14 +110,15 @@ export class Partitions {
     this.#lost.clear()
   }
 
-  /** `handle_nodedown`. */
+  /** Removes a node from our partition (`handle_nodedown`). */
   #remove(node: Atom, reason: Reason): void {
     const { core, known } = this.#state
     this.#join.nodeDown(node)
     if (reason === 'remove_connection') {
-      // The connection is still up, and its end is expected.
+      // The connection is still up, but we expect it to close.
       if (core.peers.linkTo(node) !== undefined) known.removing.add(node)
     } else if (!known.removing.delete(node) && reason === 'disconnected') this.#report(node)
+
     const isLoss = known.has(node)
     known.remove(node)
     if (isLoss) this.#join.outdatedAll()
@@ -149,12 +153,12 @@ interface Report {
   readonly timer: Timer
 }
 
-/** How long a report is remembered, in ms: `?lost_conn_info_cleanup_time` of OTP, an hour. */
+/** How long a report is remembered: one hour, like OTP's `?lost_conn_info_cleanup_time`. */
 const REMEMBERED = 60 * 60 * 1000
-/** The most reports that are remembered. Beyond that the oldest is dropped. */
+/** Maximum number of remembered reports. Beyond that, the oldest is evicted. */
 const MAX_REPORTS = 10_000
 
-/** The lost connections that were reported, so that each report is passed on once. */
+/** Deduplicates `lost_connection` reports, so that each is relayed only once. */
 export class LostConnections {
   readonly #clock: Clock
   readonly #reports = new Map<string, Report>()
@@ -168,16 +172,17 @@ export class LostConnections {
   }
 
   /**
-   * Remembers a report. Returns false when it was seen before, or a later one of the same connection.
+   * Records a report. Returns false if this report, or a later one for the same connection, was already seen.
    *
    * @param creation the reporter's incarnation
-   * @param operation grows with each of its reports
+   * @param operation increases with each report from that node
    */
   isNew(from: Atom, creation: Integer, operation: Integer, to: Atom): boolean {
     // Node names contain no line feeds.
     const key = `${from.name}\n${to.name}`
     const seen = this.#reports.get(key)
     if (seen !== undefined && seen.creation === creation && operation <= seen.operation) return false
+
     this.#forget(key)
     const [oldest] = this.#reports.keys()
     if (oldest !== undefined && this.#reports.size >= MAX_REPORTS) this.#forget(oldest)

@@ -11,7 +11,7 @@ const GLOBAL = atom('global')
 const NONE = atom('none')
 const CONFLICT = atom('global_name_conflict')
 
-/** The resolve functions that every node has (`global:random_exit_name/3` and the others). */
+/** The built-in resolve functions, such as `global:random_exit_name/3`. */
 export const STANDARD_METHODS = ['random_exit_name', 'random_notify_name', 'notify_all_name'] as const
 export type StandardMethod = (typeof STANDARD_METHODS)[number]
 
@@ -26,8 +26,9 @@ export function killsLoser(method: ExternalFun | Fun): boolean {
 }
 
 /**
- * Runs resolve functions, which decide which of two processes keeps a name. There are the three standard ones, and
- * functions that were exposed with three parameters. All others are undefined, as on a BEAM node without their module.
+ * Runs resolve functions, which decide which process keeps a conflicting name. The three built-in functions and any
+ * function exposed with three parameters are available. Anything else is undefined, as on a BEAM node that lacks the
+ * module.
  */
 export class ResolveMethods {
   readonly #self: Atom
@@ -53,6 +54,7 @@ export class ResolveMethods {
       if (standard === 'random_notify_name') return this.#randomNotify(name, pid1, pid2)
       if (standard === 'notify_all_name') return this.#notifyAll(name, pid1, pid2)
     }
+
     try {
       const options = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
       return await this.#rpc.call(this.#self.name, 'erlang', 'apply', [method, [name, pid1, pid2]], options)
@@ -82,12 +84,12 @@ export class ResolveMethods {
   }
 }
 
-/** Returns the process on the lesser node first (`minmax`). */
+/** Orders two pids by node name, lesser first (`minmax`). */
 function byNode(pid1: Pid, pid2: Pid): [keeps: Pid, loses: Pid] {
   return compareAtoms(pid1.nodeAtom, pid2.nodeAtom) < 0 ? [pid1, pid2] : [pid2, pid1]
 }
 
-/** The changes that follow from comparing two partitions: in our names, and in the partner's. */
+/** The result of comparing two partitions: the changes to our name table and to the partner's. */
 export interface Compared {
   readonly ours: readonly Operation[]
   readonly theirs: readonly Operation[]
@@ -107,13 +109,15 @@ export class NameExchange {
 
   /**
    * Compares a partner's names with ours. If both sides have different processes for a name, the node with the lesser
-   * name decides, so that each resolve function runs once. It runs on the node of the process on that side.
+   * name decides, so that each resolve function runs once. The function runs on the node that hosts that side's
+   * process.
    *
    * @throws the signal's reason
    */
   async compare(names: readonly NameEntry[], partner: Atom, signal: AbortSignal): Promise<Compared> {
     const ours: Operation[] = []
     const theirs: Operation[] = []
+
     for (const entry of names) {
       signal.throwIfAborted()
       const own = this.#state.names.find(entry.name)
@@ -122,10 +126,12 @@ export class NameExchange {
         continue
       }
       if (own.pid.equals(entry.pid) || compareAtoms(this.#state.self, partner) > 0) continue
+
       const answer = await this.#ask(own, entry, signal)
       // `rpc:call` also treats this result as a crash. The partner's process then gets the name.
       const hasFailed = isTuple(answer) && answer.length === 2 && answer[0] === EXIT
       if (hasFailed) this.#note(entry, own, 'could not decide')
+
       if (hasFailed || entry.pid.equals(answer)) ours.push({ kind: 'insert', entry })
       else if (own.pid.equals(answer)) theirs.push({ kind: 'insert', entry: own })
       else {
@@ -137,7 +143,7 @@ export class NameExchange {
     return { ours, theirs }
   }
 
-  /** The answer of the resolve function; `{'EXIT', _}` when it crashed or could not be called. */
+  /** The result of the resolve function; `{'EXIT', _}` when it crashed or could not be called. */
   async #ask(own: NameEntry, { name, pid }: NameEntry, signal: AbortSignal): Promise<Term> {
     const { method, pid: ownPid } = own
     const node = ownPid.nodeAtom

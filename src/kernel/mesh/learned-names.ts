@@ -7,40 +7,37 @@ import type { Link } from '../../link/link.ts'
 import type { Peers } from '../../node/peers.ts'
 import { type Atom, atom, isAtom, isTuple, mapGet, type Term } from '../../term/index.ts'
 
-/** The most names read from one list, and the most names that one peer can make this node dial. */
+/** Maximum number of names read from one list, and of names that one peer can make this node dial. */
 export const MAX_NAMES = 10_000
 
-/** An `active` node dials the nodes that its peers report. A `passive` one waits for others to dial it. */
+/** An `active` node dials the nodes that its peers report. A `passive` node waits to be dialed. */
 export type DialRole = 'active' | 'passive'
 
-/**
- * If two active nodes would dial each other, how long the one with the greater name waits for the other, in
- * milliseconds.
- */
+/** When two active nodes would dial each other, how long the node with the greater name waits to be dialed. */
 export const COURTESY = 1_000
 
-/** The interest under which the mesh keeps peers connected. */
+/** The owner name under which the mesh keeps peers connected. */
 export const MESH_INTEREST = 'mesh'
 
-/** The part of {@link Peers} that this uses; tests replace it. */
+/** The subset of {@link Peers} that `LearnedNames` uses, so that tests can stub it. */
 export type LearnedPeers = Pick<Peers, 'allowsLearned' | 'connector' | 'find'>
 
 /** A name that peers report. */
 interface Learned {
   /** How many peers report it. */
   reporters: number
-  /** Runs while the dial is left to the other node. */
+  /** Set while we wait for the other node to dial us. */
   timer: Timer | undefined
-  /** The node closed its link on purpose: earlier reports no longer count. */
+  /** The node disconnected deliberately, so earlier reports are ignored. */
   departed: boolean
-  /** A reporter has lost the node since. If a peer reports it again, the node has come up again. */
+  /** A reporter has since lost the node. A new report therefore means that the node has restarted. */
   lost: boolean
 }
 
 /**
- * Which peer reports which names. A name is wanted while a connected peer reports it. If its node closes the link on
- * purpose, the name is wanted again only when the node has come up again. Of two nodes that would dial each other, only
- * the one with the lesser name does: otherwise half of the dials would be wasted.
+ * Tracks which peer reports which node names, and keeps a node connected while any connected peer reports it. A node
+ * that disconnects deliberately is redialed only after it comes up again. When two nodes would dial each other, the
+ * node with the lesser name goes first, because half of the dials would otherwise be wasted.
  */
 export class LearnedNames {
   readonly #self: string
@@ -63,7 +60,7 @@ export class LearnedNames {
     return this.#names.size
   }
 
-  /** Whether nodes that were reported are about to dial this one. */
+  /** Whether we are still waiting for a reported node to dial us. */
   get isWaiting(): boolean {
     for (const { timer } of this.#names.values()) if (timer !== undefined) return true
     return false
@@ -79,6 +76,7 @@ export class LearnedNames {
     const reported = getOrAdd(this.#reports, reporter, () => new Set())
     if (reported.has(name) || reported.size >= MAX_NAMES) return
     reported.add(name)
+
     const learned = getOrAdd(this.#names, name, () => ({
       reporters: 0,
       timer: undefined,
@@ -86,6 +84,7 @@ export class LearnedNames {
       lost: false,
     }))
     learned.reporters++
+
     if (learned.reporters > 1 && !learned.lost) return
     learned.departed = false
     learned.lost = false
@@ -106,7 +105,7 @@ export class LearnedNames {
     for (const name of reported ?? []) this.#withdraw(name)
   }
 
-  /** The node of this name has closed its link on purpose, or is about to. */
+  /** Records that a node has disconnected deliberately, or is about to. */
   departed(name: string): void {
     const learned = this.#names.get(name)
     if (learned === undefined) return
@@ -124,6 +123,7 @@ export class LearnedNames {
     if (!this.#peers.allowsLearned(name)) return
     learned.timer?.cancel()
     learned.timer = undefined
+
     const linked = this.#peers.find(atom(name))?.link !== undefined
     const isOurTurn = linked || role === 'passive' || !this.#listening || this.#self < name
     if (isOurTurn) return this.#want(name)
@@ -133,7 +133,7 @@ export class LearnedNames {
     })
   }
 
-  /** Also dials again after a permanent failure. */
+  /** Keeps a node connected. Redials even after a permanent failure. */
   #want(name: string): void {
     this.#peers.connector(name).want(MESH_INTEREST, 'learned')
   }
@@ -152,7 +152,8 @@ export class LearnedNames {
       this.#names.delete(name)
       return this.#unwant(learned, name)
     }
-    // An existing link counts more than any report.
+
+    // An existing connection takes precedence over any report.
     const connector = this.#peers.find(atom(name))
     if (learned.departed || (connector?.link === undefined && connector?.lastError?.permanent === true))
       learned.lost = true
@@ -160,49 +161,48 @@ export class LearnedNames {
 }
 
 /**
- * How long after a nodeup peers are asked, in milliseconds. Many nodes may come at once, and Tsunagi nodes report by
- * themselves.
+ * Delay between a nodeup and querying the peers. It batches nodes that connect together, and gives Tsunagi nodes time
+ * to send their own reports.
  */
 export const SETTLE = 100
 
-/** How long a peer that could be a Tsunagi node has to say so before it is asked, in milliseconds. */
+/** How long a peer that might be a Tsunagi node has to identify itself before it is queried as a BEAM node. */
 export const DOUBT = 1_000
 
-/** How long a peer may take to answer, in milliseconds. */
 const ANSWER = 5_000
 
 const VISIBLE = atom('visible')
 const HIDDEN = atom('hidden')
 const NODE_TYPE = atom('node_type')
 const CONNECTION_ID = atom('connection_id')
-/** A Map, because the node's option `keys` applies to plain objects. */
+/** A Map, because the node's `keys` option applies to plain objects. */
 const INFO = new Map<Term, Term>([
   [NODE_TYPE, true],
   [CONNECTION_ID, true],
 ])
 
-/** Calls a function of the module `erlang` on a connected node. */
+/** Calls a function in the `erlang` module on a connected node. */
 export type AskErlang = (node: Atom, name: string, args: readonly Term[], timeout: number) => Promise<Term>
 
 interface Seen {
   readonly hidden: boolean
-  /** A different number means that the node was disconnected in between. */
+  /** The connection ID. A change means that the node reconnected between two queries. */
   readonly connection: number | undefined
 }
 
 interface Neighbour {
-  /** The earliest time at which it may be asked. */
+  /** The earliest time at which the peer may be queried. */
   readonly from: number
   asking: boolean
-  /** Whether it has answered, or failed to. */
+  /** Whether the first query has completed or failed. */
   asked: boolean
   nodes: Map<string, Seen>
 }
 
 /**
- * Asks connected BEAM nodes which nodes they know: when they connect, when any node connects, and at regular intervals.
- * Visible nodes are learned. Hidden ones are learned only if the EPMD of their host marks them as Tsunagi nodes, since
- * others hide for a reason: shells, C nodes. If a request fails, the last answer stays valid.
+ * Queries connected BEAM nodes for the nodes they know: on connect, whenever any node connects, and periodically.
+ * Visible nodes are always added to the mesh. Hidden nodes are added only if their host's EPMD marks them as Tsunagi
+ * nodes, because shells and C nodes are hidden for a reason. If a query fails, the previous result stays valid.
  */
 export class BeamNeighbours {
   readonly #clock: Clock
@@ -225,8 +225,8 @@ export class BeamNeighbours {
   }
 
   /**
-   * A link is up. Only peers that can spawn processes are asked: C and Java nodes do not answer. `doubtful`: the peer
-   * could be a Tsunagi node, which would soon say so.
+   * Handles a new connection. Only peers that accept spawn requests are queried, because C and Java nodes do not reply.
+   * `mayBeTsunagi` delays the query, so that a Tsunagi node can identify itself first.
    */
   up(link: Link, doubtful: boolean): void {
     const from = this.#clock.now() + (doubtful ? DOUBT : 0)
@@ -236,25 +236,25 @@ export class BeamNeighbours {
     if (this.#neighbours.size > 0) this.#schedule(SETTLE)
   }
 
-  /** Whether the first answer of a peer is missing, or the kind of a node that it knows. */
+  /** Whether we are waiting for a peer's first reply, or for an EPMD lookup of a node that it reported. */
   get isAsking(): boolean {
     if (this.#marks.isAsking) return true
     for (const { asked } of this.#neighbours.values()) if (!asked) return true
     return false
   }
 
-  /** The link is down, or the peer turned out to be a Tsunagi node, which reports by itself. */
+  /** Stops querying a peer that has disconnected or turned out to be a Tsunagi node, which sends its own reports. */
   drop(peer: Atom): void {
     this.#neighbours.delete(peer)
     this.#prune()
     if (this.#neighbours.size === 0) this.#cancel()
   }
 
-  /** Asks a peer at once, because it knows a node that has just come up. */
+  /** Queries a peer immediately, because it knows a node that has just come up. */
   askNow(peer: Atom): void {
     const neighbour = this.#neighbours.get(peer)
     if (neighbour === undefined) return
-    // The answer under way may be out of date.
+    // The reply to the query in flight may be stale.
     if (neighbour.asking) this.#schedule(SETTLE)
     else void this.#query(peer, neighbour)
   }
@@ -293,7 +293,7 @@ export class BeamNeighbours {
       const seen = await this.#nodesOf(peer)
       if (this.#neighbours.get(peer) === neighbour) this.#take(peer, neighbour, seen)
     } catch {
-      // It is gone, busy, or refuses to answer: its last answer stays valid until its link is down.
+      // The peer is down, busy or rejects the query. Its previous result stays valid until it disconnects.
     } finally {
       neighbour.asking = false
       neighbour.asked = true
@@ -304,7 +304,7 @@ export class BeamNeighbours {
     try {
       return readInfo(await this.#ask(peer, 'nodes', [[VISIBLE, HIDDEN], INFO], ANSWER))
     } catch (error) {
-      // erlang:nodes/2 came with OTP 25.1.
+      // erlang:nodes/2 was added in OTP 25.1.
       if (!hasCode(error, 'ERR_RPC_UNDEF')) throw error
       const ask = async (kind: Atom): Promise<Term> => await this.#ask(peer, 'nodes', [kind], ANSWER)
       const [visible, hidden] = await Promise.all([ask(VISIBLE), ask(HIDDEN)])
@@ -315,10 +315,12 @@ export class BeamNeighbours {
   #take({ name: reporter }: Atom, neighbour: Neighbour, seen: Map<string, Seen>): void {
     const before = neighbour.nodes
     neighbour.nodes = seen
+
     for (const [name, { connection }] of before) {
       const now = seen.get(name)
       if (now === undefined || now.connection !== connection) this.#learned.remove(reporter, name)
     }
+
     for (const [name, { hidden }] of seen) {
       if (this.#learned.has(reporter, name)) continue
       if (!hidden) this.#learned.add(reporter, name, 'passive')
@@ -327,7 +329,7 @@ export class BeamNeighbours {
     this.#prune()
   }
 
-  /** A hidden name turned out to be a Tsunagi node. */
+  /** Adds a hidden node that turned out to be a Tsunagi node. */
   #ours(name: string): void {
     for (const [{ name: reporter }, { nodes }] of this.#neighbours) {
       if (nodes.get(name)?.hidden === true) this.#learned.add(reporter, name, 'active')
@@ -344,7 +346,7 @@ export class BeamNeighbours {
   }
 }
 
-/** The answer of `erlang:nodes/2`: `[{Name, #{node_type => …, connection_id => …}}]`. */
+/** Parses the result of `erlang:nodes/2`: `[{Name, #{node_type => …, connection_id => …}}]`. */
 function readInfo(answer: Term): Map<string, Seen> {
   const seen = new Map<string, Seen>()
   if (!Array.isArray(answer)) return seen
@@ -361,7 +363,7 @@ function readInfo(answer: Term): Map<string, Seen> {
   return seen
 }
 
-/** The answer of `erlang:nodes/1`. */
+/** Parses the result of `erlang:nodes/1`. */
 function readNames(answer: Term, hidden: boolean): [string, Seen][] {
   if (!Array.isArray(answer)) return []
   const names = (answer.slice(0, MAX_NAMES) as Term[]).filter(isNodeName)
@@ -372,20 +374,20 @@ function isNodeName(name: Term): name is Atom {
   return isAtom(name) && splitNodeName(name.name) !== undefined
 }
 
-/** Reads a value of a map with atoms as keys, in any form to which the node's options decode it. */
+/** Reads a value from an atom-keyed map, whichever form the node's options decoded the map to. */
 function infoOf(info: Term, key: Atom): Term {
   if (info instanceof Map) return mapGet(info, key)
   if (typeof info !== 'object' || info === null || !Object.hasOwn(info, key.name)) return undefined
   return (info as Record<string, Term>)[key.name]
 }
 
-/** The most EPMD queries under way at once. */
+/** Maximum number of concurrent EPMD queries. */
 const MAX_IN_FLIGHT = 8
 
-/** The longest pause between two queries about a name that is not marked as a Tsunagi node, in milliseconds. */
+/** Maximum backoff between queries for a name that is not marked as a Tsunagi node. */
 export const MAX_PAUSE = 60_000
 
-/** Asks the EPMD of a name's host whether the name is marked as a Tsunagi node. */
+/** Asks the EPMD on a node's host whether the node is marked as a Tsunagi node. */
 export type AskMark = (name: string, signal: AbortSignal) => Promise<boolean>
 
 interface Mark {
@@ -396,11 +398,11 @@ interface Mark {
 }
 
 /**
- * Remembers which hidden names are Tsunagi nodes, according to the EPMD of their host. Names that are not marked or not
- * found are queried again after growing pauses, since a name can pass from one node to another.
+ * Caches which hidden nodes are Tsunagi nodes, according to their host's EPMD. Names that are unmarked or not found are
+ * queried again with exponential backoff, because a different node can take over a name.
  */
 export class Marks {
-  /** Called once for each name that turns out to be a Tsunagi node, unless `isOurs` returned so. */
+  /** Called once for each name that turns out to be a Tsunagi node, unless `isOurs` already returned true for it. */
   onOurs: (name: string) => void = () => {}
   readonly #clock: Clock
   readonly #ask: AskMark
@@ -420,10 +422,7 @@ export class Marks {
     return this.#inFlight + this.#queue.size > 0
   }
 
-  /**
-   * Whether a name is known to be a Tsunagi node. If not, its EPMD is queried, unless the pause since the last query
-   * lasts.
-   */
+  /** Whether a name is known to belong to a Tsunagi node. If not, queries its EPMD, subject to the backoff. */
   isOurs(name: string): boolean {
     const mark = getOrAdd(this.#marks, name, () => ({ state: 'unknown', next: 0, pause: this.#firstPause }))
     if (mark.state === 'unknown' && this.#clock.now() >= mark.next) {
@@ -463,9 +462,10 @@ export class Marks {
     try {
       ours = await this.#ask(name, this.#closing.signal)
     } catch {
-      // Without an answer the name counts as not marked.
+      // If the lookup fails, treat the name as unmarked.
     }
     this.#inFlight--
+
     const mark = this.#marks.get(name)
     if (mark?.state === 'asking' && !this.#queue.has(name)) {
       mark.state = ours ? 'ours' : 'unknown'

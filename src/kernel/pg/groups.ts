@@ -1,11 +1,11 @@
 import { getOrAdd } from '../../base/maps.ts'
 import type { Pid, Term } from '../../term/index.ts'
 
-/** Processes joined a group, or left it. */
+/** Reports that processes joined or left a group. */
 export interface PgEvent {
   readonly type: 'join' | 'leave'
   readonly group: Term
-  /** The processes, each as often as it joined or left. All are on the same node. */
+  /** The processes, repeated once per join or leave. All are on the same node. */
   readonly pids: readonly Pid[]
 }
 
@@ -15,21 +15,21 @@ export interface Membership {
   readonly pids: readonly Pid[]
 }
 
-/** The memberships on one side: this node, or a peer's scope. */
+/** The memberships contributed by one node: either this node or a peer. */
 export class Holder {
-  /** By the key of their group. */
+  /** Indexed by group key. */
   readonly parts = new Map<unknown, Part>()
-  /** Some memberships were refused because of the limit. */
+  /** Whether any membership was rejected because of the limit. */
   full = false
   readonly #limit: number
   #weight = 0
 
-  /** @param limit for the members and the names of their groups, see {@link weigh} */
+  /** @param limit caps the number of members plus the weight of their group names; see {@link weigh} */
   constructor(limit: number = Number.POSITIVE_INFINITY) {
     this.#limit = limit
   }
 
-  /** Returns those of `pids` that may still be added to a group. */
+  /** Returns as many of `pids` as fit within the limit. */
   room(key: unknown, pids: readonly Pid[]): readonly Pid[] {
     const own = this.parts.has(key) ? 0 : weigh(key)
     const left = this.#limit - this.#weight - own
@@ -38,13 +38,13 @@ export class Holder {
     return pids.slice(0, Math.max(0, left))
   }
 
-  /** Counts memberships that were added, or, if negative, removed. */
+  /** Adjusts the usage by a number of added (positive) or removed (negative) memberships. */
   count(memberships: number): void {
     this.#weight += memberships
   }
 }
 
-/** One side's members of a group. Exists only while there are any. */
+/** One node's members of a group. Exists only while it is non-empty. */
 class Part {
   readonly group: Group
   bag = new Bag()
@@ -68,7 +68,7 @@ class Group {
     this.name = name
   }
 
-  /** Cached until a member joins or leaves, because senders ask for it for every message. */
+  /** Cached until a member joins or leaves, because senders read it for every message. */
   get members(): readonly Pid[] {
     this.#members ??= Object.freeze(this.parts.flatMap(({ bag }) => [...bag]))
     return this.#members
@@ -87,7 +87,7 @@ class Group {
 
 const NONE: readonly Pid[] = Object.freeze([])
 
-/** All groups, with the memberships of every side. A group is identified by the key of its name (`termKey`). */
+/** All groups, with the memberships from every node. A group is identified by the key of its name (`termKey`). */
 export class Groups {
   /** The memberships of this node's own processes. */
   readonly local = new Holder()
@@ -101,7 +101,7 @@ export class Groups {
     return this.#groups.get(key)?.localMembers ?? NONE
   }
 
-  /** How many members of this node a group has. */
+  /** The number of local members in a group. */
   localSize(key: unknown): number {
     return this.local.parts.get(key)?.bag.size ?? 0
   }
@@ -115,12 +115,12 @@ export class Groups {
     for (const [key, { group }] of this.local.parts) yield { key, name: group.name, pids: group.localMembers }
   }
 
-  /** A group's name, if it has members: the term with which the first one joined. */
+  /** A group's name, if the group has members. This is the term that its first member joined with. */
   find(key: unknown): { readonly name: Term } | undefined {
     return this.#groups.get(key)
   }
 
-  /** Adds members on one side. Returns those that its limit allowed. */
+  /** Adds members for one node. Returns the pids that fit within that node's limit. */
   add(holder: Holder, key: unknown, { name, pids }: Membership): readonly Pid[] {
     const added = holder.room(key, pids)
     if (added.length === 0) return added
@@ -131,7 +131,7 @@ export class Groups {
     return added
   }
 
-  /** Removes members on one side, each once. Returns those that were in the group. */
+  /** Removes one membership per pid for one node. Returns the pids that were members. */
   take(holder: Holder, key: unknown, pids: readonly Pid[]): readonly Pid[] {
     const part = holder.parts.get(key)
     if (part === undefined) return NONE
@@ -142,7 +142,7 @@ export class Groups {
     return taken
   }
 
-  /** Replaces all memberships on one side. Returns the changes. */
+  /** Replaces all memberships of one node. Returns the changes. */
   replace(holder: Holder, wanted: ReadonlyMap<unknown, Membership>): PgEvent[] {
     const events: PgEvent[] = []
     for (const [key, part] of [...holder.parts]) {
@@ -156,7 +156,7 @@ export class Groups {
     return events
   }
 
-  /** Removes all memberships on one side. Returns the changes. */
+  /** Removes all memberships of one node. Returns the changes. */
   clear(holder: Holder): PgEvent[] {
     return Array.from(holder.parts.values(), (part) => this.#empty(holder, part))
   }
@@ -166,11 +166,13 @@ export class Groups {
     const old = part.bag
     holder.count(-old.size)
     part.bag = new Bag()
+
     const joined: Pid[] = []
     for (const pid of holder.room(group.key, pids)) {
       part.bag.add(pid)
       if (!old.take(pid)) joined.push(pid)
     }
+
     holder.count(part.bag.size)
     if (part.bag.size === 0) this.#removePart(holder, part)
     addEvent(events, 'leave', group.name, [...old])
@@ -207,8 +209,7 @@ export class Groups {
 }
 
 /**
- * How much the name of a group counts towards the limit, so that long names cannot exhaust the memory: one per 256
- * units.
+ * The weight of a group name toward the limit: 1 per 256 characters or bytes, so that long names cannot exhaust memory.
  */
 function weigh(key: unknown): number {
   if (typeof key === 'string') return key.length >>> 8
@@ -219,27 +220,27 @@ function addEvent(events: PgEvent[], type: PgEvent['type'], group: Term, pids: r
   if (pids.length > 0) events.push({ type, group, pids })
 }
 
-/** With fewer pids than this, a search goes through the list. */
+/** Bags with fewer pids than this use a linear search instead of an index. */
 const MANY = 9
-/** With serials below this, both numbers of a pid fit into one. */
+/** With a serial below this, a pid's serial and ID fit into one safe integer. */
 const SERIALS = 2 ** 21
 
-/** Identifies a pid among those of one incarnation of a node. */
+/** A key that is unique among the pids of one node incarnation. */
 export function pidKey(pid: Pid): number | string {
   return pid.serial < SERIALS ? pid.serial * 2 ** 32 + pid.id : pid.key
 }
 
-/** A multiset of pids from one incarnation of one node, in no order. Adding and removing take O(1). */
+/** An unordered multiset of pids from one node incarnation. Adding and removing take O(1). */
 export class Bag {
-  /** Each pid once. */
+  /** The distinct pids. */
   readonly #pids: Pid[] = []
-  /** The index of each pid in the list, once there are many. */
+  /** The index of each pid in the list, built once the list is long. */
   #places: Map<number | string, number> | undefined
-  /** For pids that are here more than once: how many times more. */
+  /** For pids that occur more than once: the number of extra occurrences. */
   #more: Map<number | string, number> | undefined
   #size = 0
 
-  /** The number of pids, each counted as often as it was added. */
+  /** The number of pids, including duplicates. */
   get size(): number {
     return this.#size
   }
@@ -252,6 +253,7 @@ export class Bag {
       this.#more.set(key, (this.#more.get(key) ?? 0) + 1)
       return
     }
+
     this.#places?.set(pidKey(pid), this.#pids.length)
     this.#pids.push(pid)
     if (this.#places === undefined && this.#pids.length >= MANY) {
@@ -259,7 +261,7 @@ export class Bag {
     }
   }
 
-  /** Removes a pid once. False when it is not here. */
+  /** Removes one occurrence of a pid. Returns false if there is none. */
   take(pid: Pid): boolean {
     const place = this.#placeOf(pid)
     if (place === undefined) return false

@@ -8,23 +8,23 @@ import { type Atom, atom, isTuple, Pid, type Reference, type Term, type Tuple, t
 import { entries, isList, isMapLike } from '../../term/term.ts'
 import { type Groups, Holder, type Membership, type PgEvent } from './groups.ts'
 
-/** Sends to the scope on one peer, over an existing link. Throws as a link does, and never dials. */
+/** Sends to the scope on one peer, over an existing link. Throws the link's send errors, and never dials. */
 export interface ScopeLine {
   readonly peer: Atom
   /** Our own scope's process, the sender of all messages. */
   readonly self: Pid
-  /** Sends to the peer's process of the scope's name. */
+  /** Sends to the process registered under the scope's name on the peer. */
   sendToName(message: Term): void
   sendTo(scope: Pid, message: Term): void
   /**
-   * Monitors a scope, or the process with its name. Its DOWN must go to {@link PeerScope.down}, after this has
-   * returned.
+   * Monitors a scope by pid, or by name if no pid is given. The DOWN must be passed to {@link PeerScope.down}, but only
+   * after this call has returned.
    */
   monitor(scope?: Pid): Reference
   demonitor(ref: Reference): void
 }
 
-/** What the conversations of one scope with its peers share. */
+/** State shared by all `PeerScope` instances of one scope. */
 export interface ScopeState {
   readonly name: string
   readonly groups: Groups
@@ -32,9 +32,9 @@ export interface ScopeState {
   readonly logger: Logger
   /** See `Limits.pgMembers`. */
   readonly pgMembers: number
-  /** Memberships have changed. Called after the whole change. */
+  /** Called after a membership change has been applied completely. */
   changed(events: readonly PgEvent[]): void
-  /** {@link PeerScope.scope} has changed. */
+  /** Called when {@link PeerScope.scope} changes. */
   scopeChanged?(): void
 }
 
@@ -42,31 +42,34 @@ export interface ScopeState {
 export interface Left {
   readonly key: unknown
   readonly name: Term
-  /** Whether no process of this node is left in it. */
+  /** Whether the group has no local members left. */
   readonly empty: boolean
 }
 
-/** How long after a full link a peer gets the whole list of members again, in milliseconds. */
+/** Delay before resending the full member list to a peer whose send queue was full. */
 const RESEND = 1000
-/** How many lists a peer can get in that time by replacing its scope: sending them must not keep this node busy. */
+/**
+ * Maximum number of full syncs per `RESYNC_DELAY_MS`, so that a peer that keeps restarting its scope cannot keep us
+ * busy.
+ */
 const MOST_SYNCS = 5
 
 /**
- * The conversation with the scope of one connected peer.
+ * The protocol state machine for the scope on one connected peer.
  *
  * | state | next |
  * |---|---|
  * | asked by name: monitored by name, `discover` sent | its sync: known. DOWN (`noproc`): waiting |
- * | waiting, with growing delays up to 5 s | end of the delay: asked by name. Its `discover`: met |
+ * | waiting, with backoff of up to 5 s | backoff expires: asked by name. Its `discover`: met |
  * | met: monitored by pid, has all our members, asked for its own | its sync: known. DOWN: waiting |
  * | known: both sides send changes | DOWN: waiting |
  *
  * OTP's scopes find each other when a node comes up, but only on visible nodes. If the peer's scope starts later, a
- * hidden node may learn that from another peer ({@link PeerScope.askNow}); otherwise it asks until there is a scope. A
- * process that has the name but has not answered yet is not asked again: it is monitored.
+ * hidden node may learn of it from another peer ({@link PeerScope.askNow}); otherwise it polls until the scope exists.
+ * A registered process that has not replied yet is monitored rather than polled.
  *
- * A scope on the BEAM crashes when a process leaves a group that the scope does not know. So it first gets the list of
- * all our members, and then each change exactly once. {@link PeerScope.#withheld} holds the groups that could not be
+ * A scope on the BEAM crashes when a process leaves a group that the scope does not know. We therefore send our full
+ * member list first, and then each change exactly once. {@link PeerScope.#withheld} holds the groups that could not be
  * sent.
  */
 export class PeerScope {
@@ -77,18 +80,18 @@ export class PeerScope {
   /** The monitor by name, while the process with that name has not answered. */
   #probe: Reference | undefined
   #met: { readonly scope: Pid; readonly ref: Reference } | undefined
-  /** A sync was requested by pid. */
+  /** Whether we have requested a sync by pid. */
   #asked = false
-  /** Its sync has arrived. */
+  /** Whether the peer's sync has arrived. */
   #known = false
-  /** Its protocol version, once it has sent it. */
+  /** The peer's protocol version, once received. */
   #version: Term
-  /** It knows all our members, except in the groups withheld. */
+  /** Whether the peer knows all our members, except in withheld groups. */
   #synced = false
-  /** How many syncs it got since `#syncsSince`. */
+  /** The number of syncs sent to the peer since `#syncsSince`. */
   #syncs = 0
   #syncsSince = 0
-  /** The keys of groups that could not be sent to it, for example because the limit on atoms was reached. */
+  /** The keys of groups that could not be sent to the peer, for example because the limit on atoms was reached. */
   #withheld: Set<unknown> | undefined
   #timer: Timer | undefined
   #warned = false
@@ -121,7 +124,7 @@ export class PeerScope {
     this.#probeName()
   }
 
-  /** Another peer reports that there is a scope now: asks at once instead of after the delay. */
+  /** Probes immediately, skipping the backoff. Called when another peer reports that the scope now exists. */
   askNow(): void {
     if (this.#met === undefined && this.#probe === undefined) this.#probeName()
   }
@@ -132,7 +135,7 @@ export class PeerScope {
     return scope !== undefined && this.#trySend(() => this.#line.sendTo(scope, message)) === 'sent'
   }
 
-  /** The link is gone, or our scope has closed. Monitors over the link are gone as well. */
+  /** Called when the connection is lost or our scope closes. Monitors on the connection no longer exist. */
   stop(): readonly PgEvent[] {
     this.#timer?.cancel()
     this.#probe = undefined
@@ -161,7 +164,7 @@ export class PeerScope {
         return this.#state.scopeChanged?.()
       }
       case 'update':
-        // Updates from other scopes, or from before the sync, add nothing to the sync.
+        // Ignore updates from another scope process, and updates that precede the sync, which already includes them.
         if (this.#known && scope.equals(this.#met?.scope)) this.#update(message.updates)
     }
   }
@@ -180,18 +183,18 @@ export class PeerScope {
     return true
   }
 
-  /** Processes of this node joined a group. `all`: how many of them are in it now. */
+  /** Sends a local join to the peer. `all` is the group's new number of local members. */
   joined(key: unknown, membership: Membership, all: number): void {
     const { self } = this.#line
     const scope = this.#receiver
     if (scope === undefined || this.#withheld?.has(key)) return
     if (this.#sent(() => this.#line.sendTo(scope, join(self, membership))) !== 'refused') return
     this.#withhold(key)
-    // The members that it knows in this group would be out of date.
+    // The peer's view of this group would go stale, so resync without the group.
     if (all > membership.pids.length) this.#sendSync(scope)
   }
 
-  /** Processes of this node left groups. Each group is listed as often as they left it. */
+  /** Sends local leaves to the peer. A group is listed once for each time it was left. */
   left(pids: readonly Pid[], groups: readonly Left[]): void {
     const { self } = this.#line
     const scope = this.#receiver
@@ -199,11 +202,11 @@ export class PeerScope {
     for (const { key, empty } of groups) if (empty) this.#withheld?.delete(key)
     if (scope === undefined || known.length === 0) return
     const names = known.map(({ name }) => name)
-    // A change that cannot be sent is replaced by the list of all remaining members.
+    // If the change cannot be sent, send the full list of remaining members instead.
     if (this.#sent(() => this.#line.sendTo(scope, leave(self, pids, names))) === 'refused') this.#sendSync(scope)
   }
 
-  /** The scope that gets changes; undefined before its first sync, and while it needs a new one. */
+  /** The scope to send changes to; undefined until it has our full member list, and while it needs a resync. */
   get #receiver(): Pid | undefined {
     return this.#synced ? this.#met?.scope : undefined
   }
@@ -234,8 +237,8 @@ export class PeerScope {
   }
 
   /**
-   * This process is the peer's scope now. An earlier one is gone, whether its DOWN has arrived or not. Returns false if
-   * the process cannot be monitored: its end would go unnoticed.
+   * Records a process as the peer's scope. Any earlier scope has exited, even if its DOWN has not arrived. Returns
+   * false if the process cannot be monitored, because its exit would go unnoticed.
    */
   #meet(scope: Pid): boolean {
     if (scope.equals(this.#met?.scope)) return true
@@ -243,6 +246,7 @@ export class PeerScope {
     this.#trySend(() => {
       ref = this.#line.monitor(scope)
     })
+
     if (ref === undefined) return false
     const before = this.#met
     const events = this.#forget()
@@ -264,7 +268,7 @@ export class PeerScope {
     return this.#state.groups.clear(this.#held)
   }
 
-  /** Requests a sync, unless one is on its way. */
+  /** Requests a sync, unless one is already pending. */
   #ask(): void {
     const met = this.#met
     if (met === undefined || this.#known || this.#asked || this.#probe !== undefined) return
@@ -282,6 +286,7 @@ export class PeerScope {
       this.#syncsSince = now
       this.#syncs = 0
     }
+
     if (++this.#syncs <= MOST_SYNCS) this.#sendSync(this.#met.scope)
     else this.#tryLater(RESEND - since)
   }
@@ -291,6 +296,7 @@ export class PeerScope {
     this.#synced = true
     const memberships = [...this.#state.groups.localMemberships()].filter(({ key }) => !this.#withheld?.has(key))
     if (this.#sent(() => this.#line.sendTo(scope, sync(self, memberships))) !== 'refused') return
+
     // Part of the list cannot be sent to this peer: send the groups one by one, without that part.
     if (this.#sent(() => this.#line.sendTo(scope, sync(self, []))) !== 'sent') return
     for (const { key, name, pids } of memberships) {
@@ -324,7 +330,7 @@ export class PeerScope {
     } catch (error) {
       if (!(error instanceof TsunagiError)) throw error
       if (error.code === 'ERR_LINK_FULL') return 'full'
-      this.#warn(`cannot get all members: ${error.message}`, { err: error })
+      this.#warn(`cannot receive all members: ${error.message}`, { err: error })
       return 'refused'
     }
   }
@@ -347,7 +353,7 @@ export class PeerScope {
 
   #checkRoom(): void {
     if (!this.#held.full) return
-    this.#warn(`has more members than the limit pgMembers (${this.#state.pgMembers}) allows; the others are ignored`)
+    this.#warn(`has more members than the pgMembers limit (${this.#state.pgMembers}) allows; the rest are ignored`)
   }
 
   #warn(what: string, data: object = {}): void {
@@ -359,7 +365,8 @@ export class PeerScope {
   }
 }
 
-// The messages between scopes. Source: OTP lib/kernel/src/pg.erl, and from OTP 29 on data_publisher.erl beside it.
+// The messages between scopes. Source: OTP lib/kernel/src/pg.erl, and from OTP 29 on data_publisher.erl in the same
+// folder.
 
 const DISCOVER = atom('discover')
 const SYNC = atom('sync')
@@ -369,8 +376,8 @@ const LOCAL_DATA = atom('local_data')
 const UPDATE = atom('update')
 
 /**
- * The most memberships that one leave may end: pids times groups. Scopes send one process that leaves many groups, or
- * many that leave one; a message with many of both would only keep this node busy.
+ * Maximum number of memberships (pids × groups) that one leave may remove. Real scopes send either one pid with many
+ * groups or many pids with one group; a message with many of both would only waste CPU time.
  */
 const MOST_LEAVES = 10_000_000
 
@@ -380,7 +387,7 @@ export interface Update extends Membership {
   readonly type: 'join' | 'leave'
 }
 
-/** A message of a peer's scope, in a form that fits both versions of the protocol. */
+/** A message from a peer's scope, normalized across both protocol versions. */
 export type ScopeMessage =
   /** Requests a sync. */
   | { readonly kind: 'discover'; readonly scope: Pid; readonly version: Term }
@@ -388,7 +395,9 @@ export type ScopeMessage =
   | { readonly kind: 'sync'; readonly scope: Pid; readonly groups: ReadonlyMap<unknown, Membership> }
   | { readonly kind: 'update'; readonly scope: Pid; readonly updates: readonly Update[] }
 
-/** `{discover, Scope}` of version 0. OTP 25 does not understand the version that later ones append. */
+/**
+ * `{discover, Scope}` in protocol version 0. OTP 25 does not understand the version field that later releases append.
+ */
 export function discover(scope: Pid): Tuple {
   return tuple(DISCOVER, scope)
 }
@@ -410,8 +419,8 @@ export function leave(scope: Pid, pids: readonly Pid[], names: readonly Term[]):
 }
 
 /**
- * Reads a message; undefined for any other term. The caller must check the scope named in it, since only pids of its
- * node and incarnation are read.
+ * Parses a message; returns undefined for any other term. The caller must verify the scope pid in it, because members
+ * are filtered by that pid's node and incarnation.
  *
  *     {discover, Scope} | {discover, Scope, Version}
  *     {sync, Scope, [{Group, [Pid]}]}                    cast
@@ -486,7 +495,7 @@ function addUpdate(updates: Update[], type: Update['type'], name: Term, pids: re
   if (key !== undefined) updates.push({ type, key: key.key, name, pids })
 }
 
-/** Reads a pid or a list of pids. A scope speaks only for its own node, so pids of other nodes are left out. */
+/** Reads a pid or a list of pids. A scope is authoritative only for its own node, so other pids are dropped. */
 function readPids(scope: Pid, term: Term): readonly Pid[] {
   const list = term instanceof Pid ? [term] : isList(term) ? term : []
   return list.filter((pid): pid is Pid => isOnNodeOf(scope, pid))

@@ -38,7 +38,7 @@ export type PgMember = Pid | HasPid
 export interface PgScopeEvents {
   /** Processes joined a group, on any node. */
   join: [group: Term, pids: readonly Pid[]]
-  /** Processes left a group or ended, or their node disconnected. */
+  /** Processes left a group or exited, or their node disconnected. */
   leave: [group: Term, pids: readonly Pid[]]
   /** The scope has closed. */
   close: []
@@ -46,30 +46,30 @@ export interface PgScopeEvents {
 
 /**
  * Process groups: named groups of processes anywhere in the cluster. All nodes that run a scope of the same name share
- * its groups, whether they are Tsunagi nodes or BEAM nodes with OTP's `pg`. Each node knows its own members and those
- * of all nodes it is connected to. There is no lock and no leader, so different nodes may see different members until
+ * its groups, whether they are Tsunagi nodes or BEAM nodes with OTP's `pg`. Each node knows its own members and the members
+ * on every connected node. There is no lock and no leader, so different nodes may see different members until
  * changes have arrived.
  *
  * A group is named by any term, and exists while it has members. A process can be in a group several times. A process
- * that ends leaves all its groups, and so do the processes of a node that disconnects. Created by `node.pg`.
+ * that exits leaves all its groups, and so do the processes of a node that disconnects. Created by `node.pg`.
  * ```ts
  * const scope = node.pg()
  * scope.join('workers', node.spawn(worker))
  * for (const pid of scope.members('workers')) node.send(pid, atom('work'))
  * ```
  *
- * Behaviour: OTP's `pg`. It speaks protocol version 0 and understands version 1 (OTP 29).
+ * Behaves like OTP's `pg`. Sends protocol version 0, and also accepts version 1 (OTP 29).
  */
 export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposable {
   /** The scope's name, the same on all nodes. */
   readonly name: string
   readonly #server: ScopeServer
-  /** What the monitors of single groups call, by the groups' keys, and those of all groups, by {@link ALL}. */
+  /** Monitor callbacks by group key. Monitors of the whole scope use the key {@link ALL}. */
   readonly #monitors = new Map<unknown, Callbacks<[PgEvent]>>()
   readonly #messages = new ReferenceMap<() => void>()
   readonly #queues = new Set<{ close(): void }>()
   readonly #onClosed: () => void
-  /** Events still to be emitted. If a listener makes a change itself, its event follows those before it. */
+  /** Events waiting to be emitted. If a listener makes a change, its event is queued behind the earlier ones. */
   #events: PgEvent[] = []
   #emitting = false
 
@@ -95,8 +95,8 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   }
 
   /**
-   * Adds processes of this node to a group. A process that is a member already is added once more. A process that has
-   * ended is skipped without an error, since it could just as well end right after joining.
+   * Adds local processes to a group. A process that is already a member joins again. A process that has exited is
+   * skipped without an error, since it could just as well exit right after joining.
    *
    * @param group any term without −0.0, which OTP 25 and 26 treat as 0.0
    * @throws OptionError for a pid of another node, which must join through the scope there (OTP: `nolocal`);
@@ -112,8 +112,8 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   }
 
   /**
-   * Removes processes of this node from a group, each once, even if it is in the group several times. Returns false
-   * when none of them was a member (OTP: `not_joined`).
+   * Removes local processes from a group. A process that joined several times loses only one membership. Returns false
+   * if none of them was a member (OTP: `not_joined`).
    *
    * @throws OptionError for a pid of another node; TsunagiError `ERR_CLOSED`
    */
@@ -144,8 +144,8 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   }
 
   /**
-   * All members of a group, in no order. The array is frozen. Until the group changes, each call returns the same
-   * array, so that calling this for every message is cheap.
+   * All members of a group, in no particular order. The array is frozen. Until the group changes, each call returns the
+   * same array, so that calling this for every message is cheap.
    */
   members(group: Term): readonly Pid[] {
     return this.#server.groups.members(termKey(group))
@@ -168,8 +168,8 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
 
   /**
    * Monitors a group. Returns an async iterator over the processes that join and leave from now on, with the current
-   * `members`. It ends when the scope closes. With `to`, a process gets messages `{Ref, join | leave, Group, [Pid]}`
-   * instead, until it ends or {@link PgScope.demonitor} is called. OTP: `pg:monitor/2`.
+   * `members`. Iteration stops when the scope closes. With `to`, a process gets messages `{Ref, join | leave, Group,
+   * [Pid]}` instead, until it exits or {@link PgScope.demonitor} is called. OTP: `pg:monitor/2`.
    *
    * @throws TsunagiError `ERR_CLOSED`; `ERR_NOPROC` if `to` is not a running process of this node
    */
@@ -182,7 +182,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     return this.#monitor(termKey(group), options, { members: this.members(group) })
   }
 
-  /** Monitors all groups of the scope, as {@link PgScope.monitor} does one. OTP: `pg:monitor_scope/1`. */
+  /** Monitors all groups of the scope, like {@link PgScope.monitor}. OTP: `pg:monitor_scope/1`. */
   monitorScope(options?: PgMonitorOptions): PgScopeMonitor
   monitorScope(options: PgMessageOptions): {
     readonly ref: Reference
@@ -195,7 +195,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     return this.#monitor(ALL, options, { groups })
   }
 
-  /** Stops a monitor with `to`. Returns false when there is none. Messages that were sent stay in the mailbox. */
+  /** Stops a monitor with `to`. Returns false when there is none. Messages already sent stay in the mailbox. */
   demonitor(ref: Reference): boolean {
     const end = this.#messages.delete(ref)
     end?.()
@@ -204,8 +204,8 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   }
 
   /**
-   * Closes the scope: its members leave their groups on all nodes but keep running, iterators end, and the scope's name
-   * is free. `node.pg` then creates a new scope. Idempotent.
+   * Closes the scope: its members leave their groups on all nodes but keep running, iterators finish, and the scope's
+   * name is released. `node.pg` then creates a new scope. Idempotent.
    */
   close(): Promise<void> {
     if (this.closed) return Promise.resolve()
@@ -226,16 +226,18 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
 
   #changed(events: readonly PgEvent[]): void {
     if (events.length === 0) return
-    // One by one: a peer that disconnects can be in more groups than a call takes arguments.
+    // Not spread into `push`: a disconnecting peer can be in more groups than a call can have arguments.
     for (const event of events) this.#events.push(event)
     if (this.#emitting) return
+
     this.#emitting = true
-    // Includes events that listeners add meanwhile.
+    // The loop also picks up events that listeners add while it runs.
     for (const event of this.#events) {
       this.#monitors.get(ALL)?.call(event)
       if (this.#monitors.size > 0) this.#monitors.get(termKey(event.group))?.call(event)
       emit(this, event.type, event.group, event.pids)
     }
+
     this.#events = []
     this.#emitting = false
   }
@@ -250,11 +252,13 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     if ('to' in options) return { ref: this.#sendTo(options, key), ...snapshot }
     knownOnly(options, ['signal', 'capacity', 'to'])
     if (options.capacity !== undefined) integer(1, Number.MAX_SAFE_INTEGER)(options.capacity, 'capacity')
+
     let end = (): void => {}
     const onClose = (): void => {
       end()
       this.#queues.delete(queue)
     }
+
     const queue = new AsyncQueue<PgEvent>({ capacity: 10_000, ...options, onClose })
     if (!queue.closed) {
       end = this.#listen(key, (event) => queue.push(event))
@@ -298,7 +302,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
 }
 
 /**
- * Copies a group's name, in case the program changes the original. Peers must get the same name in all messages,
+ * Copies a group's name, in case the application mutates the original. Peers must get the same name in all messages,
  * because a scope on the BEAM crashes when processes leave a group that it does not know.
  *
  * @throws EncodeError when it is not a term
@@ -309,8 +313,8 @@ export function ownName(group: Term): Term {
 }
 
 /**
- * Refuses −0.0 in the name of a group. Before OTP 27 it equals 0.0, so that an older node would take two groups for
- * one. `key`: the `termKey` of the name.
+ * Rejects −0.0 in a group name. Before OTP 27 it equals 0.0, so an older node would treat two groups as one. `key` is
+ * the name's `termKey`.
  */
 export function checkZeros(group: Term, key: unknown): void {
   if (typeof key !== 'string' || !key.includes('f-0;') || !hasNegativeZero(group)) return
@@ -330,20 +334,20 @@ function partsOf(term: Term): readonly Term[] {
   return isMapLike(term) ? Array.from(entries(term)).flat() : []
 }
 
-/** Options of `scope.monitor` and `scope.monitorScope`. */
+/** Options for `scope.monitor` and `scope.monitorScope`. */
 export interface PgMonitorOptions {
-  /** Ends the iteration. */
+  /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
   /**
-   * How many events are kept for a slow reader. Beyond that the oldest is dropped, see {@link PgMonitor.dropped}.
+   * How many events are buffered for a slow reader. Beyond that the oldest is dropped, see {@link PgMonitor.dropped}.
    * Default 10,000.
    */
   readonly capacity?: number
 }
 
-/** Options of a monitor that sends messages to a process. */
+/** Options for a monitor that sends messages to a process. */
 export interface PgMessageOptions {
-  /** A process of this node. It gets `{Ref, join | leave, Group, [Pid]}`. */
+  /** The local process that receives `{Ref, join | leave, Group, [Pid]}`. */
   readonly to: Pid
 }
 
@@ -362,7 +366,7 @@ export interface PgScopeMonitor extends AsyncQueue<PgEvent> {
   readonly groups: ReadonlyMap<Term, readonly Pid[]>
 }
 
-/** The key of monitors of all groups. */
+/** The key under which monitors of the whole scope are stored. */
 const ALL = Symbol('all groups')
 
 interface OpenScope {
@@ -383,7 +387,7 @@ export class Pg implements NodeService {
   }
 
   /**
-   * The scope of this name, opened if it is not open.
+   * Returns the scope with this name, opening it if necessary.
    * @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`; OptionError
    */
   scope(given: string | Atom): PgScope {
@@ -404,7 +408,7 @@ export class Pg implements NodeService {
     for (const { server } of this.#open.values()) server.down(peer)
   }
 
-  /** All processes of this node leave their groups. */
+  /** Removes all local processes from their groups. */
   leave(): void {
     for (const { server } of this.#open.values()) server.leaveAll()
   }

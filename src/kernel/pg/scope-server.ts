@@ -14,12 +14,10 @@ import { isList } from '../../term/term.ts'
 import { Groups, type Membership, type PgEvent, pidKey } from './groups.ts'
 import { type Left, PeerScope, readMessage, type ScopeLine } from './peer-scope.ts'
 
-/**
- * Independent of the node's options: `1` and `1.0` are different groups, and so are two binaries that are not UTF-8.
- */
+/** Fixed decoding options, so that `1` and `1.0`, or two different non-UTF-8 binaries, always name different groups. */
 const TERMS = { binaries: 'auto', floats: 'exact', maps: 'auto' } as const
 
-/** Called when something happens to a scope. */
+/** Callbacks for a scope's events. */
 export interface ScopeEvents {
   /** Memberships have changed. */
   changed(events: readonly PgEvent[]): void
@@ -28,8 +26,8 @@ export interface ScopeEvents {
 }
 
 /**
- * One scope on this node: its process, which is registered under the scope's name, its groups, and the conversations
- * with the scopes of the same name on the peers. Behaviour: OTP's `pg`.
+ * The local server of one scope: the process registered under the scope's name, its groups, and the protocol state for
+ * the same scope on each peer. Behaves like OTP's `pg`.
  */
 export class ScopeServer {
   events: ScopeEvents = { changed() {}, down() {} }
@@ -41,8 +39,8 @@ export class ScopeServer {
   readonly #peers = new Map<Atom, PeerScope>()
   readonly #monitors: GroupMonitors | undefined
   /**
-   * The process that monitors groups at a peer. It is not the scope's own: the `pg` of OTP 25.1 to 28 crashes when a
-   * process ends that is both a scope and a monitor of groups.
+   * The process that monitors groups on a peer. It is separate from the scope's process, because `pg` in OTP 25.1 to 28
+   * crashes on the exit of a process that is both a scope and a group monitor.
    */
   readonly #groupMonitor: ServiceProcess | undefined
   /** Called when a peer may have answered, and when this scope closes. */
@@ -55,6 +53,7 @@ export class ScopeServer {
     this.#core = core
     this.#process = core.processes.serve(name.name, TERMS, (message, peer) => this.#receive(message, peer))
     this.#process.about = 'the process groups of a scope'
+
     if (finder !== undefined) {
       this.#groupMonitor = core.processes.serve(undefined, TERMS, (message, peer) => {
         if (peer !== undefined) this.#monitors?.receive(peer, message)
@@ -86,7 +85,7 @@ export class ScopeServer {
 
   /** Resolves when all connected peers that have this scope have sent their members. @throws as `withTimeout` does */
   async ready(options: WaitOptions): Promise<void> {
-    const late = `not all nodes sent their members of the pg scope ${this.#name.name}`
+    const late = `not all nodes sent their member lists for the pg scope ${this.#name.name}`
     const isKnown = (): boolean => ![...this.#peers.values()].some((peer) => peer.asked)
     await withTimeout({ clock: this.#core.options.clock, ...options }, late, (signal) =>
       until(isKnown, (changed) => this.#answered.add(changed), signal),
@@ -116,7 +115,7 @@ export class ScopeServer {
     this.#answered.call(name)
   }
 
-  /** Processes of this node join. Those that have ended are skipped, and while the node leaves, all are. */
+  /** Adds local processes to a group, skipping any that have exited. Does nothing during a graceful shutdown. */
   join(key: unknown, { name, pids }: Membership): void {
     if (this.#core.peers.leaving) return
     const living = pids.filter((pid) => this.#watch(pid, key))
@@ -128,7 +127,7 @@ export class ScopeServer {
     this.events.changed([{ type: 'join', group: name, pids: living }])
   }
 
-  /** Processes of this node leave, each as often as it is listed. Returns false when none of them was a member. */
+  /** Removes local processes from a group, once per occurrence in `pids`. Returns false if none was a member. */
   leave(key: unknown, pids: readonly Pid[]): boolean {
     const name = this.groups.find(key)?.name
     const current = pids.filter(({ creation }) => creation === this.pid.creation)
@@ -147,7 +146,7 @@ export class ScopeServer {
   /** Monitors a process of this node. @throws TsunagiError `ERR_NOPROC` */
   watchLocal(pid: Pid): Reference {
     if (!this.#core.processes.isAlive(pid)) {
-      throw new TsunagiError('ERR_NOPROC', `${pid} is no living process of this node`)
+      throw new TsunagiError('ERR_NOPROC', `${pid} is not a running process on this node`)
     }
     return this.#process.monitor(pid)
   }
@@ -161,13 +160,14 @@ export class ScopeServer {
     this.#core.processes.send(to, message)
   }
 
-  /** Ends the scope's process. The peers monitor it, and then know that all its members are gone. */
+  /** Stops the scope's process. Peers monitor it, and drop all its members when it exits. */
   close(): void {
     if (this.#closed) return
     this.#closed = true
     this.#monitors?.close()
     for (const peer of this.#peers.values()) peer.stop()
     this.#peers.clear()
+
     this.#answered.call()
     for (const member of this.#members.values()) this.#core.processes.find(member.pid)?.unwatch(member.onEnd)
     this.#members.clear()
@@ -181,12 +181,14 @@ export class ScopeServer {
       if (isTuple(message) && message[0] === DOWN && message[1] instanceof Reference) this.#down(message[1], message[3])
       return
     }
+
     const read = readMessage(message)
     if (read === undefined) return
     const { scope } = read
     const creation = this.#core.peers.linkTo(node)?.peerCreation
-    // A peer speaks only for its own scope, and only for its current incarnation.
+    // Accept only messages about the peer's own scope in its current incarnation.
     if (scope.nodeAtom !== node || (creation !== 0 && scope.creation !== creation)) return
+
     this.#peers.get(node)?.receive(read)
     this.#answered.call(node)
   }
@@ -199,7 +201,7 @@ export class ScopeServer {
     this.#answered.call(node)
   }
 
-  /** Watches a process while it is a member of any group. Returns false when it has ended. */
+  /** Watches a process while it is a member of any group. Returns false if the process has exited. */
   #watch(pid: Pid, key: unknown): boolean {
     if (pid.creation !== this.pid.creation) return false
     const id = pidKey(pid)
@@ -212,6 +214,7 @@ export class ScopeServer {
       this.#members.set(id, made)
       member = made
     }
+
     member.groups.set(key, (member.groups.get(key) ?? 0) + 1)
     return true
   }
@@ -225,6 +228,7 @@ export class ScopeServer {
       member.groups.set(key, times - 1)
       return
     }
+
     member.groups.delete(key)
     if (member.groups.size > 0) return
     this.#members.delete(id)
@@ -242,6 +246,7 @@ export class ScopeServer {
       for (let time = 0; time < times; time++) left.push({ key, name })
       events.push({ type: 'leave', group: name, pids })
     }
+
     this.#sendLeft([pid], left)
     this.events.changed(events)
   }
@@ -252,7 +257,9 @@ export class ScopeServer {
     for (const { key, empty } of left) if (empty) this.#monitors?.left(key)
   }
 
-  /** Sends keys of plain objects as atoms, whatever the node's option: that is how the keys of groups treat them. */
+  /**
+   * Always encodes plain-object keys as atoms, regardless of the node's options, to match how group keys are computed.
+   */
   #lineOver(link: Link): ScopeLine {
     const { peer, send } = link
     const process = this.#process
@@ -268,10 +275,10 @@ export class ScopeServer {
   }
 }
 
-/** A process of this node that is in groups. */
+/** A local process that belongs to at least one group. */
 interface Member {
   readonly pid: Pid
-  /** How often it is in each group, by the groups' keys. */
+  /** The number of memberships in each group, by group key. */
   readonly groups: Map<unknown, number>
   readonly onEnd: EndListener
 }
@@ -283,18 +290,18 @@ const UNSUBSCRIBE = atom('unsubscribe')
 const GROUP = atom('group')
 const JOIN = atom('join')
 
-/** The most groups that are monitored. A node that starts and works with this one joins at least one of them. */
+/** Maximum number of monitored groups. A new node that works with this node is likely to join at least one of them. */
 const MOST_GROUPS = 16
-/** How many nodes are remembered as found. */
+/** Maximum number of found nodes to remember. */
 const MOST_NODES = 10_000
 
-/** The calls behind `pg:monitor/2` and `pg:demonitor/2`. A scope crashes when it gets a call that it does not know. */
+/** The calls behind `pg:monitor/2` and `pg:demonitor/2`. A scope crashes on an unknown call. */
 interface Calls {
   monitor(group: Term): Term
   demonitor(ref: Reference): Term
 }
 
-/** By protocol version of the scope. */
+/** Indexed by the scope's protocol version. */
 const CALLS = new Map<Term, Calls>([
   // OTP 25.1 to 28.
   [0, { monitor: (group) => tuple(MONITOR, group), demonitor: (ref) => tuple(DEMONITOR, ref) }],
@@ -306,7 +313,7 @@ const CALLS = new Map<Term, Calls>([
 export interface NodeFinder {
   /** Whether the peer is a BEAM node that has `pg:monitor/2`. */
   canMonitor(peer: Atom): Promise<boolean>
-  /** The scope of `peer` has members on a node to which there is no link. */
+  /** Reports that the scope on `peer` has members on a node that we are not connected to. */
   found(node: Atom, peer: Atom): void
 }
 
@@ -315,16 +322,16 @@ interface Observer {
   readonly peer: PeerScope
   readonly scope: Pid
   readonly calls: Calls
-  /** The monitors by the keys of their groups; undefined until the scope has answered. */
+  /** Monitor references by group key; undefined until the scope has replied. */
   readonly monitors: Map<unknown, Reference | undefined>
 }
 
 /**
  * Finds scopes that have just started. OTP's scopes announce themselves to visible nodes only. So a hidden node
- * monitors its own groups at one BEAM peer, as `pg:monitor/2` does: that peer reports new members as soon as it knows
+ * monitors its own groups on one BEAM peer, as `pg:monitor/2` does: that peer reports new members as soon as it knows
  * them.
  *
- * The peer's scope drops the monitors when our process ends or the link goes down. Then another peer takes over.
+ * The peer's scope drops the monitors when our process exits or the link goes down. Then another peer takes over.
  */
 export class GroupMonitors {
   readonly #self: Pid
@@ -345,13 +352,12 @@ export class GroupMonitors {
     this.#finder = finder
   }
 
-  /**
-   * Chooses a peer that monitors `groups`, if there is none. To be called when the scope of a peer is known, or gone.
-   */
+  /** Picks a peer to monitor `groups`, unless there is one. Call whenever a peer's scope appears or goes down. */
   async choose(groups: () => Iterable<{ readonly key: unknown; readonly name: Term }>): Promise<void> {
-    // Identity: a scope that is rediscovered after a reconnect has lost its monitors, even with the same pid.
+    // Compare by identity: a scope rediscovered after a reconnect has lost its monitors, even if its pid is the same.
     if (this.#observer !== undefined && this.#observer.peer.scope !== this.#observer.scope) this.#observer = undefined
     if (this.#observer !== undefined || this.#choosing || this.#closed) return
+
     this.#choosing = true
     for (let peer = this.#candidate(); peer !== undefined; peer = this.#candidate()) {
       const calls = await this.#callsOf(peer)
@@ -363,19 +369,20 @@ export class GroupMonitors {
       }
     }
     this.#choosing = false
+
     if (this.#closed || this.#observer === undefined) return
     for (const { key, name } of groups()) this.joined(key, name)
   }
 
-  /** Processes of this node joined a group. */
+  /** Starts monitoring a group that local processes have joined. */
   joined(key: unknown, name: Term): void {
     const observer = this.#observer
     if (observer === undefined || observer.monitors.size >= MOST_GROUPS || observer.monitors.has(key)) return
-    // The reply contains the tag, and so names its group.
+    // The reply echoes the tag, which identifies the group.
     if (this.#call(observer, tuple(MONITOR, name), observer.calls.monitor(name))) observer.monitors.set(key, undefined)
   }
 
-  /** The last process of this node left a group. */
+  /** Stops monitoring a group that the last local process has left. */
   left(key: unknown): void {
     const observer = this.#observer
     const ref = observer?.monitors.get(key)
@@ -384,7 +391,7 @@ export class GroupMonitors {
   }
 
   /**
-   * Handles the messages that a peer's scope sends for a monitor, and ignores all others.
+   * Handles the messages that a peer's scope sends for a monitor, and ignores all other messages.
    *
    *     {{monitor, Group}, {Ref, Members}}    the reply
    *     {Ref, join | leave, Group, Pids}
@@ -395,10 +402,12 @@ export class GroupMonitors {
     const [tag, said, , pids] = message
     if (message.length === 4 && tag instanceof Reference && said === JOIN) return this.#findNodes(node, pids)
     if (message.length !== 2 || !isTuple(tag) || tag[0] !== MONITOR || !isTuple(said)) return
+
     const key = termKey(tag[1])
     const [ref, members] = said
     if (!(ref instanceof Reference)) return
-    // Our processes may have left the group in the meantime, or left it and joined it again.
+
+    // Since the request, our processes may have left the group, or left and rejoined it.
     if (observer.monitors.has(key) && observer.monitors.get(key) === undefined) observer.monitors.set(key, ref)
     else this.#demonitor(observer, ref)
     this.#findNodes(node, members)
@@ -428,6 +437,7 @@ export class GroupMonitors {
       if (node === this.#self.nodeAtom || this.#found.get(node) === creation) continue
       if (this.#found.size >= MOST_NODES) this.#found.clear()
       this.#found.set(node, creation)
+
       const known = this.#peers.get(node)
       if (known === undefined) this.#finder.found(node, peer)
       else known.askNow()

@@ -8,17 +8,17 @@ import { atom, isAtom, type OwnTermOptions, type Pid, type Term } from '../../te
 import { isPlainObject } from '../../term/recognize.ts'
 import { isList, TERM_OPTIONS } from '../../term/term.ts'
 
-/** The `this` of an exposed function: who called it, and the process it runs in. */
+/** The `this` of an exposed function: its caller and the process it runs in. */
 export interface CallContext {
-  /** The node that called, as proven by the link over which the request came. */
+  /** The calling node, as established by the connection that the request arrived on. */
   readonly caller: string
-  /** The process that called. A cast through `rex` does not name it; then this is the node's own `rex`. */
+  /** The calling process. A cast through `rex` has no sender, so this is then the local `rex` process. */
   readonly from: Pid
   /** The process the function runs in. */
   readonly self: Process
   /**
-   * Aborts when the process is ended from outside, and when the result is no longer needed: the caller gave up or
-   * ended, or its node disconnected.
+   * Aborts when the process is killed, or when the result is no longer needed because the caller gave up, exited or
+   * disconnected.
    */
   readonly signal: AbortSignal
 }
@@ -26,7 +26,7 @@ export interface CallContext {
 /**
  * A function that peers may call. Its result, or the value that its promise resolves to, must be a term.
  *
- * What it throws reaches the caller as an Erlang exception: an `ErlangError` as `error` with its reason, any other
+ * Anything it throws reaches the caller as an Erlang exception: an `ErlangError` as `error` with its reason, any other
  * `Error` as `error` with `{Name, Message}`, an `ExitError` (as thrown by `self.exit(reason)`) as `exit`, and any other
  * value, such as in `throw atom('not_found')`, as `throw`.
  */
@@ -35,21 +35,21 @@ export type ExposedFunction = (this: CallContext, ...args: any[]) => unknown
 
 /** A function with explicit arity, for default and rest parameters, which `fn.length` does not count. */
 export interface ExposedWithArity {
-  /** The number of arguments, or all the numbers that are allowed. */
+  /** The number of arguments, or a list of the accepted numbers. */
   readonly arity: number | readonly number[]
   readonly call: ExposedFunction
 }
 
-/** Functions by the names under which peers call them. Only own enumerable properties count. */
+/** Functions, keyed by the names that peers call them by. Only own enumerable properties are exposed. */
 export type ExposedFunctions = Readonly<Record<string, ExposedFunction | ExposedWithArity>>
 
-/** Options of `node.expose`. */
+/** Options for `node.expose`. */
 export interface ExposeOptions {
-  /** How the arguments and results of these functions are converted, instead of as the node's options say. */
+  /** Overrides the node's term options for the arguments and results of these functions. */
   readonly terms?: OwnTermOptions
 }
 
-/** Functions that are exposed until this is closed. */
+/** A handle to exposed functions. They stay exposed until it is closed. */
 export interface Exposure extends AsyncDisposable {
   readonly module: string
   /**
@@ -65,14 +65,15 @@ export interface ExposedEntry {
   readonly terms: OwnTermOptions | undefined
 }
 
-/** The functions of a node that peers may call, by module, name and arity. Peers cannot call any others. */
+/** The functions of a node that peers may call, by module, name and arity. Peers cannot call anything else. */
 export class Exposed {
   readonly #entries = new Map<string, Map<string, Map<number, ExposedEntry>>>()
 
   /**
    * Exposes functions under a module's name.
    *
-   * @throws TsunagiError `ERR_NAME_TAKEN` when one of them is exposed already; then none is exposed. OptionError
+   * @throws TsunagiError `ERR_NAME_TAKEN` when one of them is already exposed, in which case none is added;
+   *   OptionError
    */
   expose(module: string, functions: ExposedFunctions, options: ExposeOptions = {}): Exposure {
     checkAtom(module, 'module')
@@ -84,6 +85,7 @@ export class Exposed {
     if (Object.keys(functions).length === 0 && !isPlainObject(functions)) {
       throw new OptionError('functions', functions, 'functions as own properties; methods of a class are not exposed')
     }
+
     const { terms } = options
     const made: [name: string, arity: number, entry: ExposedEntry][] = []
     for (const [name, given] of Object.entries(functions)) {
@@ -91,11 +93,13 @@ export class Exposed {
       const { call, arities } = spelt(given, `functions.${name}`)
       for (const arity of arities) made.push([name, arity, { call, terms }])
     }
+
     for (const [name, arity] of made) {
       if (this.#at(module, name)?.has(arity) === true) {
-        throw new TsunagiError('ERR_NAME_TAKEN', `${module}:${name}/${arity} is exposed already`)
+        throw new TsunagiError('ERR_NAME_TAKEN', `${module}:${name}/${arity} is already exposed`)
       }
     }
+
     for (const [name, arity, entry] of made) this.#add(module, name, arity, entry)
     let closed = false
     const close = async (): Promise<void> => {
@@ -141,6 +145,7 @@ function spelt(given: unknown, option: string): { call: ExposedFunction; arities
   if (typeof call !== 'function' || arity === undefined) {
     throw new OptionError(option, given, 'a function, or { arity, call }')
   }
+
   knownOnly(given as object, ['arity', 'call'], `${option}.`)
   const arities = typeof arity === 'number' ? [arity] : arity
   if (!Array.isArray(arities) || arities.length === 0) {
@@ -161,11 +166,12 @@ type Kind = 'visible' | 'hidden' | 'connected' | 'known'
 const KINDS: readonly Kind[] = ['visible', 'hidden', 'connected', 'known']
 
 /**
- * Exposes the functions that every node has: `erlang:nodes/0,1`, which `tsunagi nodes`, `erl_call` and nodes in search
- * of others call, and `net_kernel:get_net_ticktime/0`, which must return the same value in the whole cluster.
+ * Exposes the functions that every node has: `erlang:nodes/0,1`, which `tsunagi nodes`, `erl_call` and nodes
+ * discovering their peers call, and `net_kernel:get_net_ticktime/0`, which must return the same value in the whole
+ * cluster.
  *
  * @param netTickTime in milliseconds
- * @param nodes returns this node's peers of a kind
+ * @param nodes returns this node's peers of the given kind
  */
 export function exposeBuiltins(exposed: Exposed, netTickTime: number, nodes: (kind: Kind) => readonly string[]): void {
   const call = (...args: readonly Term[]): Term => {
@@ -179,7 +185,7 @@ export function exposeBuiltins(exposed: Exposed, netTickTime: number, nodes: (ki
   exposed.expose('net_kernel', { get_net_ticktime: () => seconds })
 }
 
-/** A kind, or a list of them. */
+/** Parses a node kind or a list of kinds. */
 function kindsOf(given: Term): readonly Kind[] | undefined {
   const wanted: readonly Term[] = isList(given) ? given : [given]
   const kinds = wanted.map((kind) => KINDS.find((known) => isAtom(kind) && kind.name === known))

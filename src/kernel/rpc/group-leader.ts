@@ -7,7 +7,7 @@ import { atomName } from '../../term/atom.ts'
 import { atom, decode, encode, ImproperList, isTuple, Pid, print, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 
-/** Calls a function of a peer. */
+/** Calls a function on a peer. */
 type Call = (node: string, module: string, name: string, args: readonly Term[]) => Promise<Term>
 
 const IO_REQUEST = atom('io_request')
@@ -26,10 +26,10 @@ const ENOTSUP = tuple(ERROR, atom('enotsup'))
 const SYSTEM_LIMIT = tuple(ERROR, atom('system_limit'))
 const UNKNOWN = tuple(ERROR, atom('request'))
 
-/** Decodes without any loss: text to be formatted is sent back to its node. */
+/** Lossless decoding, because data to be formatted is sent back to its node. */
 export const LOSSLESS = { binaries: 'bytes', maps: 'map', floats: 'exact' } as const
 
-/** The levels of Erlang's logger, and ours. */
+/** Maps Erlang's log levels to ours. */
 const LEVELS: Readonly<Record<string, 'debug' | 'info' | 'warn' | 'error'>> = {
   debug: 'debug',
   info: 'info',
@@ -39,8 +39,8 @@ const LEVELS: Readonly<Record<string, 'debug' | 'info' | 'warn' | 'error'>> = {
 
 /**
  * The group leader of the processes that this node spawns on other nodes. It implements "The Erlang I/O Protocol"
- * (STDLIB User's Guide) for a standard output without an input. OTP does not log the log events of such processes
- * itself, but sends them to the name `logger_proxy` on the group leader's node. This node's logger logs them.
+ * (STDLIB User's Guide) for standard output only. OTP forwards the log events of such processes to `logger_proxy` on
+ * the group leader's node, where we write them to this node's logger.
  *
  * Most requests contain a function that produces the text, such as `io_lib:format/2`. It is called on the node that
  * sent the request.
@@ -51,7 +51,7 @@ export class GroupLeader {
   readonly #process: ServiceProcess
   /** The last line that each peer logged, while it is being formatted. Keeps the lines in order. */
   readonly #logging = new Map<string, Promise<void>>()
-  /** Requests and log events under way. */
+  /** The number of requests and log events in flight. */
   #open = 0
   #openBytes = 0
   #drops = false
@@ -72,9 +72,10 @@ export class GroupLeader {
     const { limits, logger } = this.#core.options
     const full = this.#open >= limits.spawnedPerPeer || this.#openBytes + bytes > limits.mailboxBytes
     const [label, from, replyAs, request] = message
+
     if (label === LOG) {
       if (!full) void this.#count(bytes, this.#log(message, peer))
-      else if (!this.#drops) logger.warn({ node: peer }, `drops log events of ${peer}: too many wait to be formatted`)
+      else if (!this.#drops) logger.warn({ node: peer }, `dropping log events from ${peer}: the backlog is full`)
       this.#drops = full
     } else if (label === IO_REQUEST && message.length === 4 && from instanceof Pid && from.node === peer) {
       const reply = full ? Promise.resolve(SYSTEM_LIMIT) : this.#count(bytes, this.#answer(request, peer))
@@ -105,6 +106,7 @@ export class GroupLeader {
   async #answer(request: Term, peer: string): Promise<Term> {
     if (!isTuple(request))
       return request === atom('getopts') ? [tuple(BINARY, true), tuple(ENCODING, UNICODE)] : UNKNOWN
+
     const [name, ...rest] = request
     switch (atomName(name)) {
       case 'put_chars':
@@ -138,8 +140,7 @@ export class GroupLeader {
   }
 
   /**
-   * `[Encoding, Characters]` or `[Encoding, Module, Function, Arguments]`; nodes without UNICODE_IO leave the encoding
-   * out.
+   * `[Encoding, Characters]` or `[Encoding, Module, Function, Arguments]`; nodes without UNICODE_IO omit the encoding.
    */
   async #putChars(given: readonly Term[], peer: string): Promise<Term> {
     const [encoding, ...what] = given.length % 2 === 0 ? given : [LATIN1, ...given]
@@ -168,6 +169,7 @@ export class GroupLeader {
       const level = logger === stderrLogger ? 'warn' : (LEVELS[atomName(event[1]) ?? ''] ?? 'error')
       logger[level]({ node: peer }, `${peer}: ${text}`)
     })
+
     this.#logging.set(peer, line)
     await line
     if (this.#logging.get(peer) === line) this.#logging.delete(peer)
@@ -178,6 +180,7 @@ export class GroupLeader {
     const isReport = what[0] instanceof Map || (isList(what[0]) && isTuple(what[0][0]))
     const msg = what.length === 2 ? tuple(...what) : tuple(atom(isReport ? 'report' : 'string'), what[0])
     const config = { template: [atom('msg')], single_line: false }
+
     try {
       const text = await this.#call(peer, 'logger_formatter', 'format', [{ level, msg, meta }, config])
       return textOf(text, 'utf8').trim()
@@ -194,7 +197,7 @@ function isOurOption(option: Term): boolean {
   return option[0] === BINARY || (option[0] === ENCODING && (option[1] === UNICODE || option[1] === UTF8))
 }
 
-/** Erlang's character data as text: a binary, or a list of characters, binaries and such lists. */
+/** Converts Erlang chardata (a binary, or a nested list of characters and binaries) to a string. */
 function textOf(data: Term, encoding: 'latin1' | 'utf8'): string {
   if (typeof data === 'number') return String.fromCodePoint(data)
   if (data instanceof Uint8Array) return bufferOf(data).toString(encoding)
@@ -212,7 +215,7 @@ function write(text: string): Promise<void> {
   return new Promise((resolve) => {
     stdout.once('error', ignore)
     stdout.write(text, (error) => {
-      // After an error, the event `error` is still to come.
+      // After a failed write, the `error` event has yet to be emitted.
       if (!error) stdout.off('error', ignore)
       resolve()
     })

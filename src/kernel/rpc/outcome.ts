@@ -6,11 +6,11 @@ import { quoteAtom } from '../../term/atom.ts'
 import { type Atom, atom, isTuple, Reference, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 
-/** How a call ended. */
+/** The outcome of a call. */
 export type Outcome =
   | { readonly kind: 'return'; readonly value: Term }
   | { readonly kind: ExceptionClass; readonly reason: Term; readonly stack: readonly Term[] }
-  /** An exit signal ended the process that ran the function. */
+  /** An exit signal killed the process that ran the function. */
   | { readonly kind: 'signal'; readonly reason: Term }
   /** The function was not called. */
   | { readonly kind: 'refused'; readonly reason: Term }
@@ -28,9 +28,10 @@ export function thrownOutcome(thrown: unknown, stack: readonly Term[]): Outcome 
     const [kind, reason] = thrown.exception
     return { kind, reason, stack: kind === 'error' ? stack : [] }
   }
+
   const reason = exitReasonOf(thrown)
   if (thrown instanceof TsunagiError && 'exitReason' in thrown) return { kind: 'exit', reason, stack: [] }
-  // `{{Name, Message}, Stack}` of an error, `{{nocatch, Value}, []}` of anything else.
+  // The reason is `{{Name, Message}, Stack}` for an Error, and `{{nocatch, Value}, []}` for anything else.
   const what = isTuple(reason) ? reason[0] : reason
   if (thrown instanceof Error) return { kind: 'error', reason: what, stack }
   return { kind: 'throw', reason: isTuple(what) ? what[1] : what, stack: [] }
@@ -52,7 +53,9 @@ export function erpcReply(ref: Term, outcome: Outcome): Term {
   }
 }
 
-/** Reads an exit reason of `erpc:execute_call/4`. A reason without our reference says why the process itself ended. */
+/**
+ * Parses an exit reason from `erpc:execute_call/4`. A reason without our reference means that the process was killed.
+ */
 export function readErpcReply(ref: Reference, reason: Term): Outcome {
   if (!isTuple(reason) || !(reason[0] instanceof Reference) || !ref.equals(reason[0])) return { kind: 'signal', reason }
   const [, kind, value, stack] = reason
@@ -66,7 +69,7 @@ export function readErpcReply(ref: Reference, reason: Term): Outcome {
   return { kind: 'signal', reason }
 }
 
-/** Replaces a result or a reason that is not a term. `error` says why it is not, and where in the result. */
+/** The outcome for a result or reason that cannot be encoded. `error` gives the cause and the path to the bad value. */
 export function unencodable(error: unknown): Outcome {
   const { message, path = '' } = error as Error & { readonly path?: string }
   const what = path === '' ? message : `${message.slice(0, -path.length)}result${path}`
@@ -114,7 +117,7 @@ export function resultOf(target: RpcTarget, outcome: Outcome): Term {
   }
 }
 
-/** Whether a stack frame is that of the called function. Frames contain its arity or its arguments. */
+/** Whether a stack frame belongs to the called function. Frames contain its arity or its arguments. */
 function isAbout(frame: Term, { module, name, arity }: RpcTarget): boolean {
   if (!isTuple(frame)) return false
   const [itsModule, itsName, its] = frame
@@ -131,7 +134,7 @@ export type RpcErrorCode = Extract<
   'ERR_CALL_EXIT' | 'ERR_NOCONNECTION' | 'ERR_RPC_EXCEPTION' | 'ERR_RPC_REFUSED' | 'ERR_RPC_UNDEF' | 'ERR_TIMEOUT'
 >
 
-/** The class of an Erlang exception: of `error(Reason)`, `exit(Reason)` or `throw(Value)`. */
+/** The class of an Erlang exception: raised by `error(Reason)`, `exit(Reason)` or `throw(Value)`. */
 export type ExceptionClass = 'error' | 'exit' | 'throw'
 
 /** The parts of an {@link RpcError}. */
@@ -156,10 +159,10 @@ export interface RpcTarget {
  *
  * - `ERR_RPC_EXCEPTION`: the function raised an exception, with `class`, `reason` and `stacktrace`.
  * - `ERR_RPC_UNDEF`: the function does not exist, or is not exposed.
- * - `ERR_CALL_EXIT`: the process that ran the function was ended from outside, with `reason`.
+ * - `ERR_CALL_EXIT`: the process that ran the function was killed, with `reason`.
  * - `ERR_RPC_REFUSED`: the node did not run the function; `reason` is an atom such as `system_limit` or `notsup`.
- * - `ERR_NOCONNECTION`: the node cannot be reached, and `cause` is a `ConnectError` that says why; or the connection
- *   was lost during the call, and the function may have run.
+ * - `ERR_NOCONNECTION`: the node cannot be reached, and `cause` is a `ConnectError` with the details; or the
+ *   connection was lost during the call, and the function may have run.
  * - `ERR_TIMEOUT`: there was no result in time. The function may still be running; its result is dropped.
  */
 export class RpcError extends TsunagiError {
@@ -169,7 +172,7 @@ export class RpcError extends TsunagiError {
   /** The function in Erlang's notation: `lists:sum/1`. */
   readonly function: string
   readonly class: ExceptionClass
-  // Not own properties: Node.js would print them in full below the stack.
+  // Private fields, because Node.js would print own properties in full below the stack trace.
   readonly #reason: Term
   readonly #stacktrace: readonly Term[]
 
@@ -232,14 +235,14 @@ export function raised(target: RpcTarget, kind: ExceptionClass, reason: Term, st
 export function undefinedFunction(target: RpcTarget, stacktrace: readonly Term[]): RpcError {
   const failure: RpcFailure = { code: 'ERR_RPC_UNDEF', class: 'error', reason: atom('undef'), stacktrace }
   const { name } = target.module
-  // Only Elixir's modules begin with a capital, and their atoms with `Elixir.`.
+  // A capitalized name is probably an Elixir module, whose atom needs the `Elixir.` prefix.
   const hint = /^[A-Z]/.test(name) && !name.startsWith('Elixir.') ? `; an Elixir module is named Elixir.${name}` : ''
-  return new RpcError(target, failure, `is undefined there, or not exposed${hint}`)
+  return new RpcError(target, failure, `is undefined or not exposed on that node${hint}`)
 }
 
-/** An exit signal ended the process that ran the function. */
+/** Creates the error for a call whose process was killed by an exit signal. */
 export function ended(target: RpcTarget, reason: Term): RpcError {
-  const how = `was ended with reason ${reasonText(reason)}`
+  const how = `was terminated with reason ${reasonText(reason)}`
   return new RpcError(target, { code: 'ERR_CALL_EXIT', class: 'exit', reason }, how)
 }
 
@@ -252,10 +255,10 @@ export function refused(target: RpcTarget, reason: Term): RpcError {
 export function noConnection(target: RpcTarget, cause: ConnectError | undefined): RpcError {
   const failure: RpcFailure = { code: 'ERR_NOCONNECTION', class: 'error', reason: atom('noconnection'), cause }
   const why = cause === undefined ? '' : `: ${cause.reason}`
-  return new RpcError(target, failure, `has no answer: there is no connection${why}`)
+  return new RpcError(target, failure, `failed: there is no connection${why}`)
 }
 
 export function timedOut(target: RpcTarget, timeout: number): RpcError {
   const failure: RpcFailure = { code: 'ERR_TIMEOUT', class: 'error', reason: atom('timeout') }
-  return new RpcError(target, failure, `has no answer within ${timeout} ms`)
+  return new RpcError(target, failure, `got no answer within ${timeout} ms`)
 }

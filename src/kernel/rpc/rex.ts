@@ -23,7 +23,7 @@ const SYSTEM_LIMIT = atom('system_limit')
 const UNTIED = { link: false, monitor: undefined } as const
 
 /**
- * The server `rex`. OTP's `rpc` used it before there was `erpc`; C and Java nodes, `rpc:block_call` and `rpc:sbcast`
+ * The `rex` server. OTP's `rpc` used it before there was `erpc`; C and Java nodes, `rpc:block_call` and `rpc:sbcast`
  * still do. It calls exposed functions only. `block_call` is handled like `call`: it does not make other callers wait.
  */
 export class Rex {
@@ -40,8 +40,9 @@ export class Rex {
 
   #handleCall(request: Term, from: From, peer: Atom | undefined): Term | typeof noReply {
     if (peer === undefined) return tuple(BADRPC, atom('badarg'))
-    // The named caller is on another node, and has not sent this request.
+    // Ignore a request that claims to come from a process on a different node.
     if (from.pid.nodeAtom !== peer) return noReply
+
     const application = this.#application(request, [CALL, BLOCK_CALL], from.pid)
     if (application === undefined) return tuple(BADRPC, atom('badarg'))
     this.#call(application, (reply) => from.reply(reply))
@@ -49,15 +50,18 @@ export class Rex {
   }
 
   #handle(message: Term, peer: Atom | undefined): void {
-    // A message without a peer proves nothing: a peer can make one of our servers send its reply here.
+    // Ignore local messages: a peer could trick one of our servers into sending its reply here.
     if (peer === undefined || !isTuple(message) || message.length !== 2) return
+
     const [from, request] = message
     if (from === GEN_CAST) return this.#cast(request, peer)
     if (!(from instanceof Pid) || from.nodeAtom !== peer) return
+
     if (request === FEATURES_REQUEST) {
       return this.#send(from, tuple(atom('features_reply'), this.#core.self, [atom('erpc')]))
     }
     if (!isTuple(request)) return
+
     // The form that C nodes use, including erl_call.
     const application = this.#application(request, [CALL], from)
     if (application !== undefined) return this.#call(application, (reply) => this.#send(from, tuple(REX, reply)))
@@ -70,7 +74,8 @@ export class Rex {
     const { options, processes, self } = this.#core
     const to = processes.signalsFrom(from.nodeAtom).receiverByName(name)
     if (to === undefined) return this.#send(from, tuple(REX, self, tuple(atom('nonexisting_name'), name)))
-    // Delivered as if the peer had sent it to that process, and counted with its size.
+
+    // Deliver the message as if the peer had sent it directly, and account for its size.
     const encoded = encode(how === SEND ? tuple(from, message) : message)
     const given = decode(encoded, { ...(to.terms ?? options.terms), atoms: 'atoms', limits: options.limits })
     to.deliver(given, encoded.length, from.nodeAtom)
@@ -78,7 +83,7 @@ export class Rex {
   }
 
   #cast(request: Term, peer: Atom): void {
-    // A cast does not name the process that sent it.
+    // A cast does not identify its sender.
     const application = this.#application(request, [CAST], this.#process.pid, peer)
     if (application !== undefined) this.#runner.start(application, UNTIED, runBody(this.#runner, application))
   }
@@ -111,7 +116,7 @@ export class Rex {
     return { caller: caller.name, from, module, name, args }
   }
 
-  /** The request was decoded without loss. This decodes it as the options of the node or the function say. */
+  /** Re-decodes a losslessly decoded term with the function's or the node's term options. */
   #decodeAgain(term: Term, terms = this.#core.options.terms): Term {
     return decode(encode(term), { ...terms, atoms: 'atoms', limits: this.#core.options.limits })
   }

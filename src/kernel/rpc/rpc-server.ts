@@ -24,9 +24,9 @@ import { entries, isList, isMapLike } from '../../term/term.ts'
 import type { CallContext, Exposed, ExposedEntry } from './exposed.ts'
 import { type ExceptionClass, erpcReply, type Outcome, thrownOutcome, unencodable } from './outcome.ts'
 
-/** A function call that was requested. Module and name can be any terms, because peers send them. */
+/** A requested function call. The module and name come from a peer, so they can be any terms. */
 export interface Application {
-  /** The node that called. */
+  /** The calling node. */
   readonly caller: string
   readonly from: Pid
   readonly module: Term
@@ -49,7 +49,7 @@ export type RunnerTies = Pick<SpawnTies, 'link' | 'monitor' | 'unencodable'>
 
 type Raised = Extract<Outcome, { readonly kind: ExceptionClass }>
 
-/** The body of a process that runs a function. `running` is the function's `this`; `end` ends the process. */
+/** The body of a process that runs a function. `running` is the function's `this`; `end` terminates the process. */
 export type RunnerBody = (running: RunningCall, end: (reason: Term) => void) => unknown
 
 const ERLANG = atom('erlang')
@@ -59,11 +59,11 @@ const BADARG = atom('badarg')
 /** Lets Erlang's shell explain what is wrong with the arguments of a built-in function. */
 const ERROR_INFO: Term = [tuple(atom('error_info'), { module: atom('erl_erts_errors') })]
 
-/** Runs exposed functions, each in a process of its own. */
+/** Runs exposed functions, each in its own process. */
 export class Runner implements NodeService {
   readonly #core: NodeCore
   readonly #exposed: Exposed
-  /** How many functions run for each peer. */
+  /** The number of running functions per peer. */
   readonly #running = new Map<string, number>()
   /** The number of running functions whose result is awaited. */
   #calls = 0
@@ -77,7 +77,7 @@ export class Runner implements NodeService {
     return this.#calls > 0
   }
 
-  /** Runs a function for code of this node. Returns a function that abandons the call. */
+  /** Runs a function for a local caller. Returns a function that abandons the call. */
   call(application: Application, conclude: (outcome: Outcome) => void): () => void {
     const running = new RunningCall(application)
     this.#core.processes.spawn(async (self) => {
@@ -87,7 +87,7 @@ export class Runner implements NodeService {
     return () => running.abandon()
   }
 
-  /** Spawns a process that runs a function for code of this node. */
+  /** Spawns a process that runs a function for a local caller. */
   spawn(application: Application): Pid {
     return this.#core.processes.spawn(async (self) => {
       const running = new RunningCall(application)
@@ -97,18 +97,20 @@ export class Runner implements NodeService {
     })
   }
 
-  /** Starts a process for a process of a peer. Returns undefined when the limit for that peer is reached. */
+  /** Starts a process for a remote caller. Returns undefined when the limit for that peer is reached. */
   start(application: Application, ties: RunnerTies, body: RunnerBody): Pid | undefined {
     const { caller, from } = application
     const running = this.#running.get(caller) ?? 0
     if (running >= this.#core.options.limits.spawnedPerPeer) return undefined
     this.#running.set(caller, running + 1)
+
     const call = new RunningCall(application)
     const abandoned = (): void => call.abandon()
-    // A function counts while it runs, even after its process has ended. This is for processes that never ran theirs.
+    // A running function holds its slot even after its process exits. This releases the slot if the function never ran.
     const ended = (): void => {
       if (call.self === undefined) this.#ended(caller)
     }
+
     try {
       return this.#core.processes.spawnFor(from, { ...ties, abandoned, ended }, async (self, end) => {
         call.self = self
@@ -128,6 +130,7 @@ export class Runner implements NodeService {
   async apply(application: Application, running: RunningCall): Promise<Outcome> {
     const found = this.#find(application)
     if ('kind' in found) return found
+
     this.#calls++
     try {
       const result = await this.#invoke(application, found, running)
@@ -140,8 +143,8 @@ export class Runner implements NodeService {
   }
 
   /**
-   * Calls the function and then `done` with the outcome, once. If the process is ended before that, `done` is called
-   * then.
+   * Calls the function and passes the outcome to `done`, exactly once. If the process is killed first, `done` is called
+   * at that point.
    */
   async conclude(application: Application, running: RunningCall, done: (outcome: Outcome) => void): Promise<void> {
     const { signal } = running.self
@@ -153,8 +156,8 @@ export class Runner implements NodeService {
   }
 
   /**
-   * Calls the function as the body of a process: throws what the function throws. If there is no such function, it
-   * resolves to the reason to exit with.
+   * Calls the function as the body of a process: rethrows anything the function throws. If there is no such function,
+   * it resolves to the reason to exit with.
    */
   async run(application: Application, running: RunningCall): Promise<Term> {
     const found = this.#find(application)
@@ -163,7 +166,7 @@ export class Runner implements NodeService {
     return undefined
   }
 
-  /** The exposed function of this name. Does not look behind `erlang:apply`. */
+  /** The exposed function with this name. Does not unwrap `erlang:apply`. */
   entryOf({ module, name, args }: Pick<Application, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
     return this.#exposed.find(module, name, args.length)
   }
@@ -172,6 +175,7 @@ export class Runner implements NodeService {
     const { processes, self } = this.#core
     const terms = entry.terms ?? this.#core.options.terms
     const invoke = (): unknown => entry.call.apply(running, [...(received(args, terms) as readonly Term[])])
+
     if (!tracesIncoming(processes.tracer)) return invoke()
     const [module, name, arity] = frame as Tuple
     const target = `${atomName(module)}:${atomName(name)}/${arity}`
@@ -184,14 +188,17 @@ export class Runner implements NodeService {
     else this.#running.set(peer, running)
   }
 
-  /** Finds the exposed function, also behind `erlang:apply`. Otherwise returns the error that OTP raises. */
+  /**
+   * Finds the exposed function, unwrapping `erlang:apply`. If there is none, returns the error that OTP would raise.
+   */
   #find(application: Application): Found | Raised {
     let { module, name, args } = application
-    // For a function behind apply, the stack trace shows the call of apply as well.
+    // If the function was called through `apply`, the stack trace includes that frame too.
     let behind: readonly Term[] = []
     for (;;) {
       const entry = this.entryOf({ module, name, args })
       if (entry !== undefined) return { entry, args, frame: tuple(module, name, args.length, []) }
+
       const applied = module === ERLANG && name === APPLY ? appliedBy(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
       if (applied === undefined) return undef([tuple(module, name, args, []), ...behind])
@@ -235,7 +242,7 @@ function undef(stack: readonly Term[]): Raised {
 export class RunningCall implements CallContext {
   readonly caller: string
   readonly from: Pid
-  /** Set when its process begins to run. */
+  /** Set when its process starts running. */
   self!: Process
   #abandoned = false
   #controller: AbortController | undefined
@@ -258,7 +265,7 @@ export class RunningCall implements CallContext {
     return this.#controller.signal
   }
 
-  /** The result is no longer needed. */
+  /** Signals that the result is no longer needed. */
   abandon(): void {
     this.#abandoned = true
     this.#controller?.abort()
@@ -278,8 +285,8 @@ interface Reading extends Pick<RunnerTies, 'unencodable'> {
 
 /**
  * Answers spawn requests: `erlang:spawn` and its variants for exposed functions, and `erpc:execute_call/4`, which
- * `erpc` and `rpc` spawn. If a function is not exposed, its process is spawned all the same and ends with `undef`, as
- * on OTP.
+ * `erpc` and `rpc` spawn. If a function is not exposed, its process is spawned anyway and exits with `undef`, as on
+ * OTP.
  */
 export class SpawnRequests implements NodeService {
   readonly #core: NodeCore
@@ -297,9 +304,11 @@ export class SpawnRequests implements NodeService {
     if (request.refused) return this.#refuse(send, request, SYSTEM_LIMIT)
     const options = readSpawnOptions(request.options)
     if (options === undefined) return this.#refuse(send, request, BADOPT)
+
     const monitor = options.monitor ? request.id : undefined
     const pid = this.#start(peer, request, { link: options.link, monitor })
     if (pid === undefined) return this.#refuse(send, request, SYSTEM_LIMIT)
+
     const flags = (options.link ? SPAWN_LINKED : 0) | (options.monitor ? SPAWN_MONITORED : 0)
     send.spawnReply(request.id, request.from, flags, pid)
   }
@@ -319,7 +328,7 @@ export class SpawnRequests implements NodeService {
     send.spawnReply(id, from, 0, reason)
   }
 
-  /** Reads which function to call, and how its process returns the result. */
+  /** Determines which function to call and how its process returns the result. */
   #read(caller: string, request: SpawnRequest): Reading {
     const { from, module, function: name, args } = request
     const carrier = readTraceToken(request.token)
@@ -329,6 +338,7 @@ export class SpawnRequests implements NodeService {
       const body: RunnerBody = async (running, end) => end(erpcReply(args[0], await runner.apply(application, running)))
       return { application, body, unencodable: (error) => erpcReply(args[0], unencodable(EncodeError.of(error, 2))) }
     }
+
     let application: Application
     if (module === ERPC && name === EXECUTE_CAST && args.length === 3) {
       application = this.#applied(caller, request, 0)
@@ -339,7 +349,9 @@ export class SpawnRequests implements NodeService {
     return { application, body: runBody(runner, application) }
   }
 
-  /** Reads a call whose module, function and arguments are arguments themselves, starting at index `at`. */
+  /**
+   * Parses a call whose module, function and arguments are nested in the request's arguments, starting at index `at`.
+   */
   #applied(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): Application {
     const [module, name, args] = given.slice(at)
     const carrier = readTraceToken(token)

@@ -40,9 +40,9 @@ import {
 import type { Application, Runner } from './rpc-server.ts'
 import { checkSchema, SchemaError, type StandardSchemaV1 } from './schema.ts'
 
-/** Options of `node.rpc`. */
+/** Options for `node.rpc`. */
 export interface RpcOptions extends WaitOptions {
-  /** How the result is decoded. Default: as the node's other terms. */
+  /** How the result is decoded. Default: the node's term options. */
   readonly terms?: DecodeOptions
 }
 
@@ -51,19 +51,19 @@ const EXECUTE_CALL = [ERPC, atom('execute_call')] as const
 const EXECUTE_CAST = [ERPC, atom('execute_cast')] as const
 const REX = atom('rex')
 const NOTSUP = atom('notsup')
-/** The group leader in requests to `rex`: the process `user` of the peer itself. */
+/** The group leader in requests to `rex`: the peer's own `user` process. */
 const USER = atom('user')
 const MONITORED: Term = [atom('monitor')]
 
-/** A call whose arguments were checked. */
+/** A call whose arguments have been validated. */
 interface Question extends RpcTarget {
   readonly peer: Atom
   readonly args: readonly Term[]
 }
 
 /**
- * Calls functions of other nodes as OTP's `erpc` does: it spawns a process there and monitors it, and the exit reason
- * of the process contains the result. Peers that do not accept spawn requests are called through their server `rex`.
+ * Calls functions on other nodes like OTP's `erpc`: it spawns and monitors a remote process, whose exit reason carries
+ * the result. Peers that do not accept spawn requests are called through their `rex` server.
  */
 export class Rpc implements NodeService {
   readonly #core: NodeCore
@@ -91,10 +91,12 @@ export class Rpc implements NodeService {
   ): Promise<Term> {
     knownOnly(options, [...WAIT_OPTIONS, 'terms'])
     warnOfUnknown(options.terms, TERM_OPTIONS, 'terms')
+
     const question = check(node, module, name, args)
     const pending = new PendingResult(question, options.terms)
     this.#open(pending, options)
     const followed = this.#follow(question)
+
     if (question.peer === this.#core.self) {
       pending.try(() => {
         pending.abandon = this.#runner.call(this.#asOwn(question, followed), (outcome) => pending.settle(outcome))
@@ -105,6 +107,7 @@ export class Rpc implements NodeService {
         else this.#askRex(pending, question)
       })
     }
+
     try {
       const result = await pending.result
       followed?.end()
@@ -116,8 +119,8 @@ export class Rpc implements NodeService {
   }
 
   /**
-   * Calls a function on many nodes at once. The results, including errors of single nodes, are in the order of the
-   * nodes.
+   * Calls a function on several nodes concurrently. The results, including per-node errors, are in the order of
+   * `nodes`.
    *
    * @throws OptionError
    */
@@ -146,6 +149,7 @@ export class Rpc implements NodeService {
       this.#runner.spawn(this.#asOwn(question))
       return true
     }
+
     const link = peers.linkTo(peer)
     if (link !== undefined) return this.#cast(link, question)
     peers.checkTerm([question.module, question.name, args])
@@ -154,7 +158,7 @@ export class Rpc implements NodeService {
   }
 
   /**
-   * Spawns a process that runs a function, and resolves to its pid. How the function ends is not reported.
+   * Spawns a process that runs a function, and resolves to its pid. The function's outcome is not reported.
    *
    * @throws the errors of {@link Rpc.call}, except those that the function raises
    */
@@ -168,6 +172,7 @@ export class Rpc implements NodeService {
     knownOnly(options, WAIT_OPTIONS)
     const question = check(node, module, name, args)
     if (question.peer === this.#core.self) return this.#runner.spawn(this.#asOwn(question))
+
     const pending = new PendingPid(question)
     this.#open(pending, options)
     this.#request(pending, question, args, (link) => {
@@ -176,10 +181,11 @@ export class Rpc implements NodeService {
       const { ref } = this.#remote(pending, question)
       this.#spawn(link, ref, [question.module, question.name], args, [])
     })
+
     return await pending.result
   }
 
-  /** The node is closing: all pending calls fail. */
+  /** Rejects all pending calls. */
   close(): void {
     for (const pending of [...this.#pending]) pending.giveUp(new TsunagiError('ERR_CLOSED', 'the node is closed'))
   }
@@ -193,7 +199,7 @@ export class Rpc implements NodeService {
     pending.follow(signal)
   }
 
-  /** Sends a request once there is a link. `payload`: the part of the request that the program supplied. */
+  /** Sends a request once there is a link. `payload`: the part of the request that the application supplied. */
   #request<Result>(
     pending: PendingRequest<Result>,
     question: Question,
@@ -207,7 +213,7 @@ export class Rpc implements NodeService {
     pending.try(() => {
       if (link !== undefined) return send(link)
       peers.checkTerm(payload)
-      // A dial that fails then rejects it.
+      // Register the request first, so that a failed dial rejects it.
       this.#remote(pending, question)
       peers.hold(peer, (opened) => pending.try(() => send(opened)))
     })
@@ -253,10 +259,12 @@ export class Rpc implements NodeService {
   #askRex(pending: PendingResult, { peer, module, name, args }: Question): void {
     pending.abandon?.()
     const stop = new AbortController()
+
     pending.abandon = () => stop.abort()
     const { terms } = pending
     const limits = { timeout: Number.POSITIVE_INFINITY, signal: stop.signal }
     const options = terms === undefined ? limits : { ...limits, terms }
+
     const request = tuple(atom('call'), module, name, args, USER)
     this.#core.processes.call({ name: REX, node: peer }, request, options).then(
       (reply) => pending.settle(readRpcReply(reply)),
@@ -273,13 +281,13 @@ export class Rpc implements NodeService {
     return OutgoingCall.begin(processes.tracer, () => ({ kind: 'rpc', self: self.name, node, target: target() }))
   }
 
-  /** A call by this node itself. */
+  /** Describes a call that this node makes to itself. */
   #asOwn({ module, name, args }: Question, followed?: OutgoingCall): Application {
     const { processes, self } = this.#core
     return { caller: self.name, from: processes.pid, module, name, args, carrier: followed?.carrier }
   }
 
-  /** Requests count towards the limit of the link, like messages. */
+  /** Applies the link's queue limit to requests, as for messages. */
   #admit({ peer, send }: Link): void {
     const { linkMax } = this.#core.options.limits
     if (send.queuedBytes <= linkMax) return
@@ -287,7 +295,7 @@ export class Rpc implements NodeService {
   }
 }
 
-/** A pending request, whatever its result is. */
+/** A pending request of any result type. */
 type Opened = Pick<PendingRequest<unknown>, 'expireAfter' | 'follow' | 'giveUp' | 'onSettled' | 'target'>
 
 const NO_LISTENER = { terms: undefined, refused() {}, down() {} }
@@ -304,16 +312,16 @@ function spawns(link: Link): boolean {
   return (link.flags & DFLAG.SPAWN) !== 0n
 }
 
-/** A request to another node that waits for its result. It settles once; later events are ignored. */
+/** A pending request to another node. It settles once; later events are ignored. */
 export abstract class PendingRequest<Result> extends Pending<Result> implements SpawnListener {
   readonly result: Promise<Result>
   readonly terms: DecodeOptions | undefined
   readonly target: RpcTarget
-  /** Called once, when it settles. */
+  /** Called once, when the request settles. */
   onSettled: () => void = () => {}
   /** Tells the other side that the result is no longer needed. */
   abandon: (() => void) | undefined
-  /** Returns why the node could not be dialled, if that is the case. */
+  /** Returns the last dial error for the node, if any. */
   dialError: () => ConnectError | undefined = () => undefined
   spawn: RemoteSpawn | undefined
 
@@ -345,7 +353,7 @@ export abstract class PendingRequest<Result> extends Pending<Result> implements 
     else this.ended(reason)
   }
 
-  /** The spawned process has ended. */
+  /** Called when the spawned process exits. */
   protected abstract ended(reason: Term): void
 
   override giveUp(error: unknown): void {
@@ -358,7 +366,7 @@ export abstract class PendingRequest<Result> extends Pending<Result> implements 
   }
 }
 
-/** A call that waits for its result. */
+/** A call waiting for its result. */
 export class PendingResult extends PendingRequest<Term> {
   protected ended(reason: Term): void {
     if (this.spawn !== undefined) this.settle(readErpcReply(this.spawn.ref, reason))
@@ -373,7 +381,7 @@ export class PendingResult extends PendingRequest<Term> {
   }
 }
 
-/** A spawn that waits for the pid. */
+/** A spawn request waiting for the pid. */
 export class PendingPid extends PendingRequest<Pid> {
   spawned(pid: Pid): void {
     this.abandon?.()
@@ -401,7 +409,7 @@ export interface FunctionSchemas<Function extends AnyFunction = AnyFunction> {
   readonly result?: StandardSchemaV1<unknown, Awaited<ReturnType<Function>>>
 }
 
-/** Options of `node.proxy`. `timeout`, `signal` and `terms` apply to each call. */
+/** Options for `node.proxy`. `timeout`, `signal` and `terms` apply to each call. */
 export interface ProxyOptions<Api = Record<string, AnyFunction>> extends RpcOptions {
   readonly schemas?: {
     readonly [Name in keyof Api]?: Api[Name] extends AnyFunction ? FunctionSchemas<Api[Name]> : never
@@ -411,10 +419,7 @@ export interface ProxyOptions<Api = Record<string, AnyFunction>> extends RpcOpti
 /** Properties that are never remote functions: `await` and `JSON.stringify` read them. */
 const NOT_REMOTE = new Set(['then', 'toJSON'])
 
-/**
- * Creates an object for a remote module. Each of its properties is a function that calls the remote one of the same
- * name.
- */
+/** Creates a proxy for a remote module. Each property is a function that calls the remote function of the same name. */
 export function makeProxy<Api extends object>(
   rpc: Rpc['call'],
   node: string,
@@ -424,6 +429,7 @@ export function makeProxy<Api extends object>(
   checkNodeName(node, 'node')
   checkAtom(module, 'module')
   knownOnly(options, ['timeout', 'signal', 'terms', 'schemas'])
+
   const { schemas, ...callOptions } = options
   const checked = checkSchemas(schemas)
   const functions = new Map<string, (...args: Term[]) => Promise<unknown>>()
@@ -438,6 +444,7 @@ export function makeProxy<Api extends object>(
     }
     return (...given) => call(given).catch(rethrowToCaller)
   }
+
   const target = Object.freeze({ [inspect.custom]: () => `RemoteModule<${module} on ${node}>` })
   const get = (_: object, name: string | symbol): unknown => {
     if (typeof name === 'symbol' || name in target) return Reflect.get(target, name)

@@ -1,7 +1,7 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 
 /**
- * A schema that implements Standard Schema, version 1 (https://standardschema.dev), such as those of zod, valibot and
+ * A schema that implements Standard Schema, version 1 (https://standardschema.dev), as provided by zod, valibot and
  * arktype.
  */
 export interface StandardSchemaV1<Input = unknown, Output = Input> {
@@ -42,13 +42,13 @@ export interface SchemaIssue {
   readonly path: readonly PropertyKey[]
 }
 
-/** How many issues an error message lists. */
+/** Maximum number of issues listed in an error message. */
 const SHOWN = 3
 
-/** A schema of a proxy refused the arguments, which were then not sent, or the result. `code` is `ERR_SCHEMA`. */
+/** A proxy's schema rejected the arguments (which were then not sent) or the result. `code` is `ERR_SCHEMA`. */
 export class SchemaError extends TsunagiError {
   readonly issues: readonly SchemaIssue[]
-  /** Whether the arguments or the result were refused. */
+  /** Whether the arguments or the result failed validation. */
   readonly of: 'args' | 'result'
 
   constructor(where: string, of: 'args' | 'result', issues: readonly StandardIssue[]) {

@@ -25,7 +25,7 @@ async function start(...names: string[]): Promise<LocalNode[]> {
   const nodes: LocalNode[] = []
   for (const name of names) {
     const node = await cluster.start(name, { visible: true })
-    // Connects without staying connected, so that a split lasts.
+    // Connects without staying connected, so that a partition persists.
     if (nodes[0] !== undefined) await node.ping(nodes[0].name)
     nodes.push(node)
   }
@@ -73,7 +73,7 @@ describe('visible Tsunagi nodes', () => {
     expect(await process.receive()).toBe('hello')
   })
 
-  test('a name that is taken, and a second name for a process, are refused', SPLIT, async () => {
+  test('rejects a name that is taken, and a second name for a process', SPLIT, async () => {
     const [a, b] = (await start('a', 'b')) as [LocalNode, LocalNode]
     const [one, two] = [await openProcess(a), await openProcess(b)]
     expect(await a.global.registerName('x', one.pid)).toBe('yes')
@@ -101,7 +101,7 @@ describe('visible Tsunagi nodes', () => {
     })
   })
 
-  test('a node that connects gets the names that exist already', SPLIT, async () => {
+  test('a node that connects receives the existing names', SPLIT, async () => {
     const [a, b] = (await start('a', 'b')) as [LocalNode, LocalNode]
     const process = await openProcess(a)
     await a.global.registerName('x', process.pid)
@@ -121,7 +121,7 @@ describe('visible Tsunagi nodes', () => {
     expect(await a.global.setLock('r', 2, { retries: 0 })).toBe(true)
   })
 
-  test('a lock is free when its process ends, and when its node disconnects', SPLIT, async () => {
+  test('a lock is released when its process exits or its node disconnects', SPLIT, async () => {
     const [a, b, c] = (await start('a', 'b', 'c')) as [LocalNode, LocalNode, LocalNode]
     const holder = await openProcess(a)
     expect(await a.global.setLock('r', 1, { process: holder })).toBe(true)
@@ -133,7 +133,7 @@ describe('visible Tsunagi nodes', () => {
     expect(await c.global.setLock('r', 3)).toBe(true)
   })
 
-  test('trans loses no update when many run at once', SPLIT, async () => {
+  test('trans loses no update when many run concurrently', SPLIT, async () => {
     const nodes = await start('a', 'b', 'c')
     let counter = 0
     const increment = async (): Promise<void> => {
@@ -163,12 +163,12 @@ describe('visible Tsunagi nodes', () => {
     },
   )
 
-  test('sync waits for the given nodes, but not for those that are gone', SPLIT, async () => {
+  test('sync waits for the given nodes, but skips unreachable ones', SPLIT, async () => {
     const [a] = (await start('a', 'b')) as [LocalNode]
     await a.global.sync({ nodes: ['nobody@127.0.0.1'], timeout: 20_000 })
   })
 
-  describe('after a split', () => {
+  describe('after a network partition', () => {
     /** Two disconnected nodes, each with a process of the same name. */
     async function clash(
       resolve?: Parameters<LocalNode['global']['registerName']>[2],
@@ -231,14 +231,14 @@ describe('visible Tsunagi nodes', () => {
     test('if the function is undefined or fails, one process gets the name and none is killed', SPLIT, async () => {
       const [a, b, one, two] = await clash({ resolve: ['Elixir.Resolver', 'nobody_has_it'] })
       await heal(a, b)
-      // As in OTP: each side takes the process of the node that could not decide.
+      // As in OTP: if the resolve function fails on one side, the other side's process keeps the name.
       has(a, 'x', two.pid)
       has(b, 'x', two.pid)
       expect(one.signal.aborted || two.signal.aborted).toBe(false)
     })
   })
 
-  test('a lost connection leaves parts that are fully connected', SPLIT, async () => {
+  test('a lost connection leaves partitions that are fully connected', SPLIT, async () => {
     const nodes = await start('a', 'b', 'c', 'd')
     const [a, b, c, d] = nodes as [LocalNode, LocalNode, LocalNode, LocalNode]
     await a.disconnect(b.name)

@@ -60,7 +60,7 @@ async function flap(size: number, run: number): Promise<string[]> {
   return wrong
 }
 
-test.each([2, 3, 5])('however links flap, no two living processes of %d nodes keep one name', async (size) => {
+test.each([2, 3, 5])('however links flap, no two live processes on %d nodes keep the same name', async (size) => {
   for (let run = seed; run < seed + runs; run++) {
     expect(await flap(size, run), `TSUNAGI_SEED=${run}`).toEqual([])
   }

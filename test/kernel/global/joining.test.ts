@@ -44,7 +44,7 @@ async function begun() {
   const theirs = await peer.hears('init_connect')
   peer.cast(peer.initConnect())
   await peer.hears('init_connect_ack')
-  // Our locker waits for the other one for a while, and then starts itself.
+  // Our locker waits a while for the partner's locker, then starts the join itself.
   ours.node.clock.advance(200)
   return { ours, peer, theirs, lockSet: await peer.hears('lock_set') }
 }
@@ -127,7 +127,7 @@ describe('joining a partition', () => {
     expect(c.told.map(({ kind }) => kind)).toEqual([])
   })
 
-  test('a process that lost its name ends, even if the node that decided could not reach it', async () => {
+  test('a process that lost its name is killed, even if the resolving node could not reach it', async () => {
     const [ours, b] = (await joined()) as [GlobalNode, ScriptedPeer]
     const own = pidOf(ours)
     await ours.global.registerName('x', own)
@@ -135,7 +135,7 @@ describe('joining a partition', () => {
     expect(ours.node.system.isAlive(own)).toBe(false)
   })
 
-  test('a node that counts us to its partition while we do not know it is joined again', async () => {
+  test('a node that considers us part of its partition is joined again if we do not know it', async () => {
     const ours = new GlobalNode('a@h')
     const b = ours.peer('b@h')
     ours.connect(b)
@@ -267,7 +267,7 @@ describe('joining a partition', () => {
     peer.say({ kind: 'cancel_connect', node: peer.name, tag: first.sender.tag })
     const second = await peer.hears('init_connect')
     expect(second.sender.tag).not.toBe(first.sender.tag)
-    // Also after a confirmation of tags that we do not have.
+    // The same happens after an acknowledgment with unknown tags.
     peer.cast(peer.initConnect(2))
     await peer.hears('init_connect_ack')
     peer.say({ kind: 'init_connect_ack', node: peer.name, tag: 4711, senderTag: 4712 })
@@ -286,7 +286,7 @@ describe('joining a partition', () => {
       },
     ],
     ['our partition', (ours: GlobalNode, b: ScriptedPeer) => ours.disconnect(b)],
-  ])('when %s loses a node before the names are compared, they are exchanged anew', async (_, lose) => {
+  ])('when %s loses a node before the names are compared, they are exchanged again', async (_, lose) => {
     const [ours, b] = (await joined()) as [GlobalNode, ScriptedPeer]
     await ours.global.registerName('x', pidOf(b))
     ours.answer = () => new Promise(() => {})
@@ -357,7 +357,7 @@ describe('joining a partition', () => {
     expect((await peer.hears('init_connect_ack')).senderTag).toBe(1)
   })
 
-  test('hidden nodes take no part', async () => {
+  test('hidden nodes do not participate', async () => {
     const ours = new GlobalNode('a@h')
     const peer = ours.peer('b@h')
     ours.connect(peer, { hidden: true })

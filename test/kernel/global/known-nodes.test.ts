@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { KnownNodes, MAX_KNOWN } from '../../../src/kernel/global/global-state.ts'
 import { atom } from '../../../src/term/index.ts'
 
-test('the known nodes of a name server are limited, however many nodes peers name', () => {
+test('a name server limits its known nodes, however many nodes peers report', () => {
   const known = new KnownNodes(atom('a@host'))
   for (let from = 0; from < 3; from++) {
     known.add(Array.from({ length: MAX_KNOWN }, (_, i) => [atom(`n${from}x${i}@host`), 8] as const))

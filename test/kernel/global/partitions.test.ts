@@ -54,7 +54,7 @@ test('a connection that another node lost is reported to others, and the lost no
   expect(d.told).toEqual([])
 })
 
-test('a report is passed on only once, and older reports of the same node are not', async () => {
+test('a report is relayed only once, and older reports from the same node are dropped', async () => {
   const [, b, c, d] = (await joined('b@h', 'c@h', 'd@h')) as [GlobalNode, ScriptedPeer, ScriptedPeer, ScriptedPeer]
   b.say(loss(b, c, 2))
   c.say(loss(b, c, 2))
@@ -128,7 +128,7 @@ test('a node that does not disconnect when asked is disconnected by us, without 
   ours.node.clock.advance(5000)
   await settle()
   expect(ours.isConnected(c)).toBe(true)
-  // Neither is a node that another one has brought back into the cluster.
+  // Neither is a node that has rejoined the cluster through another node.
   b.say(loss(b, c, 3))
   await c.hears('remove_connection')
   await b.newNodes([[c.name, 8]])
@@ -138,7 +138,7 @@ test('a node that does not disconnect when asked is disconnected by us, without 
   expect(ours.isConnected(c)).toBe(true)
 })
 
-test('a node cannot have a third node disconnected, or speak for it', async () => {
+test('a node cannot have a third node disconnected, or impersonate it', async () => {
   const [ours, b, c] = (await joined('b@h', 'c@h')) as [GlobalNode, ScriptedPeer, ScriptedPeer]
   b.say({ kind: 'remove_connection', node: c.name })
   b.cast({ kind: 'in_sync', node: c.name })

@@ -33,7 +33,7 @@ function living({ node }: ScriptedPeer | GlobalNode): Pid {
 /** The lock that guards the names. */
 const NAMES = { resource: atom('global'), requester: 1 }
 
-test('messages and requests have the elements of those of OTP', () => {
+test('messages and requests have the same elements as in OTP', () => {
   const [node, c, known] = [atom('b@h'), atom('c@h'), atom('known')]
   const names = [{ name: 'x', pid, method }]
   const operations = [
@@ -138,7 +138,7 @@ test('unknown and malformed requests are refused at once', async () => {
   expect(ours.held).toMatchObject({ names: 0, locks: 0, known: [peer.name] })
 })
 
-test('only a process that holds the lock of the names can change them', async () => {
+test('only a process that holds the global lock can change names', async () => {
   const [ours, peer] = await connected()
   const it = living(peer)
   await peer.call({ kind: 'register', name: 'x', pid: it, method })

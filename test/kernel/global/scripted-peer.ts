@@ -39,11 +39,11 @@ export class GlobalNode {
   readonly global: Global
   readonly #links = new Map<Atom, FakeLink>()
   readonly #peers = new Map<Atom, ScriptedPeer>()
-  /** Names that it may not connect to. */
+  /** Nodes that this node may not connect to. */
   readonly forbidden = new Set<string>()
-  /** The calls that it made by rpc. */
+  /** The RPC calls that this node made. */
   readonly asked: Term[] = []
-  /** The result of calls by rpc. */
+  /** The result that RPC calls return. */
   answer: () => Promise<Term> = () => Promise.reject(new Error('no rpc in this test'))
 
   constructor(name: string, options: Pick<NodeOptions, 'connectAll' | 'limits'> = {}) {
@@ -99,7 +99,7 @@ export class GlobalNode {
     return this.#links.has(peer.node.name)
   }
 
-  /** Everything that is kept for peers. Nothing may be left of a peer that has disconnected. */
+  /** All per-peer state. It must be empty once the peers have disconnected. */
   get held(): object {
     const { state, join } = this.service
     const { known, locks, names, syncers, watches } = state
@@ -142,13 +142,13 @@ export function termOf(said: Said): Term {
 /** A visible node whose name server does only what the test says. */
 export class ScriptedPeer {
   readonly node: FakeNode
-  /** Whether a dial to it succeeds. */
+  /** Whether dialing this peer succeeds. */
   dialable = false
-  /** The messages that its name server got. */
+  /** The messages that this peer's name server received. */
   readonly told: ServerMessage[] = []
   /** The locks set on this peer. */
   readonly locks: string[] = []
-  /** Its reply to `set_lock`; undefined: it does not reply. */
+  /** The reply to `set_lock`; undefined means no reply. */
   setLock: boolean | undefined = true
   readonly #ours: GlobalNode
   readonly #server: ServiceProcess
@@ -215,7 +215,7 @@ export class ScriptedPeer {
     return { kind: 'resolved', node: this.name, operations, known, external: [], tag }
   }
 
-  /** Reports nodes that joined its partition, which is ours as well, under the lock of the names. */
+  /** Announces nodes that joined our shared partition, while holding the global lock. */
   async newNodes(nodes: readonly KnownNode[], operations: readonly Operation[] = []): Promise<void> {
     const id = { resource: atom('global'), requester: ['locker'] }
     await this.lockerCalls({ kind: 'set_lock', id })
@@ -235,9 +235,7 @@ export class ScriptedPeer {
     return { resource: atom('global'), requester: [this.#locker.pid, theirs.init.locker].sort(comparePids) }
   }
 
-  /**
-   * Joins as a BEAM node does, as far as `upTo`, and answers the tag that messages to ours carry.
-   */
+  /** Performs a join like a BEAM node, up to the step `upTo`, and returns the tag for messages to our node. */
   async join(
     upTo: JoinStep = 'in_sync',
     { names = [], known = [] }: { names?: readonly NameEntry[]; known?: readonly KnownNode[] } = {},

@@ -13,7 +13,7 @@ import { BucketClock } from '../../scale/bucket-clock.ts'
 import { Random } from '../../support/random.ts'
 import { SimulatedLinks } from '../../support/simulated-links.ts'
 
-/** How long a dial may take, in milliseconds. */
+/** Dial timeout. */
 const PATIENCE = 5000
 
 /** The part of a visible node that `global` needs, with its real processes and name server. */
@@ -25,7 +25,7 @@ export class SimulatedNode {
   readonly #cluster: GlobalSimulation
   readonly #exposed = new Exposed()
   readonly #links = new Map<Atom, Link>()
-  /** The callbacks that wait for a dial. */
+  /** Callbacks waiting for a dial. */
   readonly #waiting = new Map<Atom, { up: () => void; failed: () => void }[]>()
 
   constructor(text: string, cluster: GlobalSimulation) {
@@ -119,7 +119,7 @@ export class SimulatedNode {
   }
 }
 
-/** Visible nodes in simulated time. Their links break, come back and are slow. */
+/** Visible nodes in simulated time, with links that fail, recover and delay messages. */
 export class GlobalSimulation {
   readonly clock = new BucketClock()
   readonly random: Random

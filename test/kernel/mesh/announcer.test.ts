@@ -41,14 +41,14 @@ function link(name: string): Link {
   return { peer: atom(name), down: false, send: { sendToName } } as unknown as Link
 }
 
-/** What was reported since the last call, after changes were collected. */
+/** What was reported since the last call, after changes were batched. */
 function later(ms = GATHER): string[] {
   clock.advance(ms)
   return told.splice(0)
 }
 
 describe('the announcer', () => {
-  it('sends the whole list first, and then collected changes', () => {
+  it('sends the full list first, and then batched changes', () => {
     announcer.up('b@host', 'passive')
     announcer.up('c@host', 'active')
     announcer.subscribe(link(X))
@@ -85,7 +85,7 @@ describe('the announcer', () => {
     expect(later()).toEqual([`${X} +c@host`])
   })
 
-  it('reports a node that disconnected and came back at once as restarted', () => {
+  it('reports a node that disconnected and immediately reconnected as restarted', () => {
     announcer.subscribe(link(X))
     announcer.up('c@host', 'active')
     later()
@@ -94,7 +94,7 @@ describe('the announcer', () => {
     expect(later()).toEqual([`${X} +c@host -c@host`])
   })
 
-  it('does not report a node that connected and disconnected at once', () => {
+  it('does not report a node that connected and immediately disconnected', () => {
     announcer.subscribe(link(X))
     announcer.up('c@host', 'active')
     announcer.down('c@host')

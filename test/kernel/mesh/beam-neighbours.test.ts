@@ -55,8 +55,8 @@ async function pass(ms: number): Promise<string[]> {
   return events.splice(0)
 }
 
-describe('a BEAM neighbour', () => {
-  it('is asked soon after it connects, after others connect, and at intervals', async () => {
+describe('a BEAM peer', () => {
+  it('is queried soon after it connects, after other nodes connect, and periodically', async () => {
     answer = () => []
     neighbours.up(link(ONE), false)
     await pass(SETTLE - 1)
@@ -74,7 +74,7 @@ describe('a BEAM neighbour', () => {
     expect(questions).toHaveLength(3)
   })
 
-  it('is asked at once when it knows a node that has just come up', async () => {
+  it('is queried immediately when it knows a node that has just come up', async () => {
     answer = () => []
     neighbours.askNow(atom(ONE))
     neighbours.up(link(ONE), false)
@@ -113,7 +113,7 @@ describe('a BEAM neighbour', () => {
     expect(await pass(REFRESH)).toEqual(['-v@host'])
   })
 
-  it('shows by a new connection number that a node was disconnected in between', async () => {
+  it('reveals through a new connection ID that a node has reconnected', async () => {
     answer = () => [entry('v@host', 'visible', 7)]
     neighbours.up(link(ONE), false)
     await pass(SETTLE)
@@ -141,7 +141,7 @@ describe('a BEAM neighbour', () => {
     expect(await pass(SETTLE)).toEqual(['+v@host passive', '+ours@host active'])
   })
 
-  it('counts with its last answer while it gives no new one', async () => {
+  it('keeps its last result while queries fail', async () => {
     answer = () => [entry('v@host', 'visible')]
     neighbours.up(link(ONE), false)
     await pass(SETTLE)
@@ -159,7 +159,7 @@ describe('a BEAM neighbour', () => {
     ['an improper entry', [5, tuple(), tuple(atom('v@host')), tuple(5, {}), tuple(atom('nonsense'), {})]],
     ['info that is none', [tuple(atom('v@host'), 5), tuple(atom('w@host'), null), tuple(atom('x@host'), [])]],
     ['a name that is text', [tuple('v@host', { node_type: atom('visible') })]],
-  ])('tells nothing by what is no answer: %s', async (_what, value) => {
+  ])('reports no nodes if its reply is invalid: %s', async (_what, value) => {
     answer = () => value
     neighbours.up(link(ONE), false)
     expect(await pass(SETTLE)).toEqual([])

@@ -5,7 +5,7 @@ import { Cluster } from '../../node/cluster.ts'
 const ROUNDS = 6
 const NAMES = ['b', 'c', 'd', 'e', 'f', 'g', 'h']
 
-/** Numbers in [0, 1) from a seed, so that a failed run can be repeated. */
+/** Seeded random numbers in [0, 1), so that a failed run can be reproduced. */
 function random(seed: number): () => number {
   let state = seed
   return () => {

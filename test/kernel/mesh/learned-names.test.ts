@@ -18,7 +18,7 @@ interface FakeConnector {
 }
 
 let clock: FakeClock
-/** The changes of the interest in peers, in order. */
+/** The want and unwant calls, in order. */
 let events: string[]
 let connectors: Map<string, FakeConnector>
 let allowed: (name: string) => boolean
@@ -68,7 +68,7 @@ describe('a learned name', () => {
     expect(learned.size).toBe(0)
   })
 
-  it('is left to the other node for a while if that dials as well and has the lesser name', () => {
+  it('is not dialed at first if that node also dials and has the lesser name', () => {
     learned.add(ONE, LESSER, 'active')
     clock.advance(COURTESY - 1)
     expect(seen()).toEqual([])
@@ -78,19 +78,19 @@ describe('a learned name', () => {
     expect(seen()).toEqual(['want b@host learned'])
   })
 
-  it('is dialled at once by a node that others cannot dial', () => {
+  it('is dialed immediately by a node that does not listen', () => {
     const guest = new LearnedNames(SELF, peers, clock, false)
     guest.add(ONE, LESSER, 'active')
     expect(seen()).toEqual([`want ${LESSER} learned`])
   })
 
-  it('is wanted at once when there is a link already', () => {
+  it('is wanted immediately if a link already exists', () => {
     fakeConnector(LESSER).link = {}
     learned.add(ONE, LESSER, 'active')
     expect(seen()).toEqual([`want ${LESSER} learned`])
   })
 
-  it('is not dialled when it is gone before the delay is over', () => {
+  it('is not dialed if it is withdrawn during the delay', () => {
     learned.add(ONE, LESSER, 'active')
     learned.remove(ONE, LESSER)
     learned.add(ONE, 'b@host', 'active')
@@ -123,7 +123,7 @@ describe('a learned name', () => {
     expect(seen()).toEqual([`want ${GREATER} learned`])
   })
 
-  it('is dialled again after a permanent failure only when its node has come up again', () => {
+  it('is redialed after a permanent failure only when its node has come up again', () => {
     learned.add(ONE, GREATER, 'passive')
     learned.add(TWO, GREATER, 'passive')
     fakeConnector(GREATER).lastError = new ConnectError('ERR_CONNECT_COOKIE', GREATER, 'no', { permanent: true })

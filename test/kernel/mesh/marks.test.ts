@@ -26,7 +26,7 @@ async function answer(result: boolean | 'fail'): Promise<void> {
   await settle(1)
 }
 
-describe('marks', () => {
+describe('EPMD marks', () => {
   it('are queried once, reported, and remembered', async () => {
     expect([marks.isOurs('a@host'), marks.isOurs('a@host')]).toEqual([false, false])
     expect(asked.map(({ name }) => name)).toEqual(['a@host'])
@@ -34,7 +34,7 @@ describe('marks', () => {
     expect([ours, marks.isOurs('a@host'), asked.length]).toEqual([['a@host'], true, 0])
   })
 
-  it.each([false, 'fail'] as const)('that are missing (%s) are queried again after growing pauses', async (result) => {
+  it.each([false, 'fail'] as const)('that are missing (%s) are queried again with backoff', async (result) => {
     const times: number[] = []
     for (let now = 0; now < 400_000; now += 1_000) {
       if (!marks.isOurs('a@host') && asked.length > 0) {
@@ -52,7 +52,7 @@ describe('marks', () => {
     expect(ours).toEqual(['a@host'])
   })
 
-  it('are not queried all at once', async () => {
+  it('are queried with limited concurrency', async () => {
     for (let i = 0; i < 20; i++) marks.isOurs(`n${i}@host`)
     expect(asked).toHaveLength(8)
     await answer(false)

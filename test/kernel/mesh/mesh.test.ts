@@ -17,7 +17,7 @@ const C = 'c@127.0.0.1'
 const D = 'd@127.0.0.1'
 const GHOST = 'ghost@127.0.0.1'
 
-/** Sends a report to a node in the name of `reporter`, which must be connected to it. */
+/** Sends a report to a node on behalf of `reporter`, which must be connected to it. */
 function report(reporter: LocalNode, to: LocalNode, changes: Partial<NodesMessage>): void {
   const message = encodeMeshMessage({ kind: 'nodes', active: [], passive: [], gone: [], ...changes })
   reporter.send({ name: MESH_NAME, node: to.name }, message)
@@ -31,7 +31,7 @@ async function barrier(from: LocalNode, to: LocalNode): Promise<void> {
 
 /** Resolves when a node neither dials a name nor is about to. */
 async function forgotten(node: LocalNode, name: string): Promise<void> {
-  // Its last dial may still be under way, but no other follows.
+  // Its last dial may still be in flight, but no other follows.
   while (node.nodes('known').includes(name)) await event(node, 'connect-failed', name)
 }
 
@@ -159,7 +159,7 @@ describe('the mesh', () => {
     const down = event(b, 'nodedown', C)
     await c.disconnect(B)
     expect((await down)[1].reason).toBe('connection_closed')
-    // The reports of a are still valid. If they counted, b would be about to dial.
+    // Node a's reports are still valid. If b honored them, it would be about to dial.
     expect(b.nodes('known')).toEqual([A])
     report(a, c, { gone: [B], passive: [B] })
     await barrier(a, c)
@@ -184,7 +184,7 @@ describe('the mesh', () => {
     expect(b.nodes().sort()).toEqual([A, C])
   })
 
-  it('attributes reports to the node whose link brought them', async () => {
+  it('attributes reports to the node whose link delivered them', async () => {
     const a = await cluster.start('a')
     const b = await cluster.start('b', { connectTo: A })
     const c = await cluster.start('c', { connectTo: [A, B] })

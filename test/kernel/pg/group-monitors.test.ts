@@ -24,7 +24,7 @@ beforeEach(() => {
   })
 })
 
-/** Adds a peer with a scope of this version; undefined: without a scope. The returned function ends the scope. */
+/** Adds a peer with a scope of this version; undefined: without a scope. The returned function stops the scope. */
 function peer(name: string, version?: Term): () => void {
   const scope = version === undefined ? undefined : new Pid(name, 1, 0, 1)
   const send = (message: Term): boolean => did.push(`${name} ${String(message).replaceAll(String(us), 'us')}`) > 0

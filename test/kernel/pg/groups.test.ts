@@ -11,7 +11,7 @@ const sorted = (list: Iterable<Pid>): string[] => Array.from(list, ({ key }) => 
 const operation = fc.tuple(fc.boolean(), fc.integer({ min: 0, max: pids.length - 1 }))
 
 describe('a bag of pids', () => {
-  it('contains the same as a list after the same changes', () => {
+  it('matches a plain list after the same changes', () => {
     fc.assert(
       fc.property(fc.array(operation, { maxLength: 200 }), (operations) => {
         const bag = new Bag()
@@ -107,7 +107,7 @@ describe('groups', () => {
     )
   })
 
-  it('accept no more members of one side than its limit, including long names', () => {
+  it('limit the members of each node, counting long names toward the limit', () => {
     const groups = new Groups()
     const peer = new Holder(3)
     expect(add(groups, peer, 'g', [p, q])).toEqual([p, q])

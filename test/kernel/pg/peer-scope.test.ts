@@ -103,7 +103,7 @@ function leaves(name: string, ...pids: Pid[]): void {
 
 const members = (name: string): readonly Pid[] => groups.members(termKey(name))
 const sync = (text: string): void => says(`{'$gen_cast',{sync,$scope,${text}}}`)
-/** Brings the conversation to the state in which both sides send changes. */
+/** Advances the protocol to the state in which both sides send changes. */
 function meet(): void {
   peer.start()
   sync('[]')
@@ -112,7 +112,7 @@ function meet(): void {
 const fullLink = new TsunagiError('ERR_LINK_FULL', 'full')
 const atomLimit = new TsunagiError('ERR_ATOM_LIMIT', 'too many atoms')
 
-describe('the conversation with a scope', () => {
+describe("the protocol with a peer's scope", () => {
   it('starts with a monitor and a discover by name, and then each scope sends all its members once', () => {
     joins('g', mine[0], mine[0])
     peer.start()
@@ -136,7 +136,7 @@ describe('the conversation with a scope', () => {
     expect(groups.members(termKey(atom('g')))).toEqual([theirs[0]])
   })
 
-  it('asks again, after growing delays, while there is no such scope', () => {
+  it('polls with backoff while there is no such scope', () => {
     peer.start()
     const times: number[] = []
     for (let round = 0; round < 200; round++) {
@@ -156,7 +156,7 @@ describe('the conversation with a scope', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('asks again at once when another peer reports that there is a scope now', () => {
+  it('polls immediately when another peer reports that the scope exists', () => {
     peer.start()
     peer.askNow()
     peer.down(refs[0] as Reference)
@@ -431,7 +431,7 @@ describe('a change that cannot be sent', () => {
     expect(done()).toEqual([`{scope,{'$gen_cast',{sync,us,[{<<"g">>,[m1]}]}}}`])
   })
 
-  it('removes the whole group on the peer when part of it is there', () => {
+  it('removes the whole group on the peer if the peer knows part of it', () => {
     joins('g', mine[0])
     joins('h', mine[0])
     meet()

@@ -58,7 +58,7 @@ describe('a scope', () => {
     await expect(scope.ready()).rejects.toMatchObject({ code: 'ERR_CLOSED' })
   })
 
-  it('survives a peer that was in more groups than a call takes arguments', () => {
+  it('survives a peer that was in more groups than a call can have arguments', () => {
     const server = { closed: false } as unknown as ScopeServer
     const scope = new PgScope('pg', server, () => {})
     let heard = 0
@@ -105,7 +105,7 @@ describe('a scope', () => {
     expect(scope.groups()).toEqual([])
   })
 
-  it('counts its own members as often as they joined, until they leave or end', async () => {
+  it('lists local members once per join, until they leave or exit', async () => {
     const node = await cluster.start('a')
     const scope = node.pg()
     const [p, q] = [node.spawn(idle), node.spawn(idle)]
@@ -252,7 +252,7 @@ describe('scopes of two nodes', () => {
     expect(cluster.lines('error', '')).toEqual([])
   })
 
-  it('ignore messages that speak for other nodes', async () => {
+  it('ignore messages sent on behalf of other nodes', async () => {
     const [a, b] = await pair()
     const [p, q] = [a.spawn(idle), b.spawn(idle)]
     a.pg().join('g', p)
@@ -351,7 +351,7 @@ describe('a monitor', () => {
     expect(await all(whole)).toEqual([first, joined, ...rest, left])
   })
 
-  it('ends with its signal, and keeps no more events than its capacity', async () => {
+  it('stops when its signal aborts, and buffers no more events than its capacity', async () => {
     const node = await cluster.start('a')
     const scope = node.pg()
     const pid = node.spawn(idle)
@@ -369,7 +369,7 @@ describe('a monitor', () => {
     }
   })
 
-  it('sends messages to a process, until demonitor or the end of the process', async () => {
+  it('sends messages to a process until demonitor is called or the process exits', async () => {
     const node = await cluster.start('a')
     const scope = node.pg()
     const pid = node.spawn(idle)
@@ -407,7 +407,7 @@ describe('a monitor', () => {
     expect(() => scope.monitor('g', { to: observer })).toThrowError(expect.objectContaining({ code: 'ERR_NOPROC' }))
   })
 
-  it('gets the changes that listeners make after earlier ones', async () => {
+  it('receives changes made by listeners after the earlier changes', async () => {
     const node = await cluster.start('a')
     const scope = node.pg()
     const pid = node.spawn(idle)

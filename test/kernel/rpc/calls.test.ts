@@ -27,10 +27,10 @@ afterEach(async () => {
   await cluster[Symbol.asyncDispose]()
 })
 
-/** For calls that wait for the test, on machines of any speed. */
+/** A timeout long enough for calls that the test holds open, even on a slow machine. */
 const FOREVER = { timeout: Number.POSITIVE_INFINITY }
 
-/** Waits until nothing of a call is left on a node, except some processes. */
+/** Waits until a call has left no state on a node, except for some processes. */
 async function idle(node: LocalNode, more = 0): Promise<void> {
   while (node.counts.references > 0 || node.counts.processes > own + more) await new Promise(setImmediate)
 }
@@ -52,7 +52,7 @@ describe.each([
     expect(await a.rpc(name, 'Elixir.Math', 'nothing')).toBeUndefined()
   })
 
-  it("rejects with the class, reason and place of the function's error", async () => {
+  it("rejects with the class, reason and location of the function's error", async () => {
     const { name } = there()
     const math = {
       reason: () => {
@@ -152,7 +152,7 @@ describe.each([
     expect(context?.self.pid.equals(pid)).toBe(true)
   })
 
-  it('rejects after its timeout, and leaves nothing behind when the function ends', async () => {
+  it('rejects after its timeout, and leaves nothing behind when the function returns', async () => {
     const { name } = there()
     const job = new Held()
     there().expose('m', { hold: job.hold })
@@ -186,7 +186,7 @@ describe.each([
     await idle(b)
   })
 
-  it("rejects when the function's process is ended from outside", async () => {
+  it("rejects when the function's process is killed", async () => {
     const { name } = there()
     const job = new Held()
     there().expose('m', { hold: job.hold })
@@ -198,7 +198,7 @@ describe.each([
     await idle(a)
   })
 
-  it('spawns, casts and calls many at once', async () => {
+  it('supports spawn, cast and multicall', async () => {
     const { name } = there()
     const inbox = await openProcess(there(), { name: 'inbox' })
     there().expose('m', {
@@ -270,7 +270,7 @@ describe('a call', () => {
     await b.call('rex', 'anything')
   })
 
-  it('rejects arguments that are not terms at once, whether the node is connected or not', async () => {
+  it('immediately rejects arguments that are not terms, whether or not the node is connected', async () => {
     b.expose('m', { f: (_: Term) => 1 })
     const symbol = Symbol('x') as unknown as Term
     for (let time = 0; time < 2; time++) {
@@ -288,14 +288,14 @@ describe('a call', () => {
     expect(String(error.reason)).toMatch(/^\{unencodable,<<".*, at result\[1\]\.when">>\}$/)
   })
 
-  it('decodes its result as its options say', async () => {
+  it('decodes its result according to its options', async () => {
     b.expose('m', { f: () => [new Float(1), new Map([[1, 2]])] })
     expect(await a.rpc(b.name, 'm', 'f')).toEqual([1, new Map([[1, 2]])])
     expect(await a.rpc(b.name, 'm', 'f', [], { terms: { floats: 'exact' } })).toEqual([new Float(1), new Map([[1, 2]])])
     expect(await a.rpc(b.name, 'm', 'f')).toEqual([1, new Map([[1, 2]])])
   })
 
-  it('many at once each get their own result', async () => {
+  it('gets its own result when many run concurrently', async () => {
     b.expose('m', { echo: async (value: Term) => value })
     const results = await Promise.all(Array.from({ length: 500 }, (_, i) => a.rpc(b.name, 'm', 'echo', [i], FOREVER)))
     expect(results).toEqual(Array.from({ length: 500 }, (_, i) => i))
@@ -311,7 +311,7 @@ describe('a call', () => {
     ['args', ['b@h', 'm', 'f', 'x']],
     ['timeout', ['b@h', 'm', 'f', [], { timeout: -1 }]],
     ['retries', ['b@h', 'm', 'f', [], { retries: 1 }]],
-  ])('says which argument is wrong: %s', async (option, args) => {
+  ])('reports which argument is invalid: %s', async (option, args) => {
     const call = a.rpc(...(args as Parameters<LocalNode['rpc']>))
     expect(await failure(call)).toMatchObject({ code: 'ERR_INVALID_OPTION', option })
   })

@@ -58,11 +58,11 @@ describe('exposed functions', () => {
     expect(exposed.find(undefined, true, 0)).toBeUndefined()
   })
 
-  it('are exposed all or none: a name that is taken refuses the others, too', async () => {
+  it('are exposed atomically: if one name is taken, none is exposed', async () => {
     const exposed = new Exposed()
     const first = exposed.expose('Elixir.Math', { add: (a, b) => a + b })
     expect(() => exposed.expose('Elixir.Math', { other: () => 1, add: (a, b) => a - b })).toThrow(
-      expect.objectContaining({ code: 'ERR_NAME_TAKEN', message: 'Elixir.Math:add/2 is exposed already' }),
+      expect.objectContaining({ code: 'ERR_NAME_TAKEN', message: 'Elixir.Math:add/2 is already exposed' }),
     )
     expect(find(exposed, 'other', 0)).toBeUndefined()
     const beside = exposed.expose('Elixir.Math', { add: { arity: 3, call: () => 1 } })
@@ -76,7 +76,7 @@ describe('exposed functions', () => {
     expect(find(exposed, 'add', 2)).toBeDefined()
   })
 
-  it('are removed at the end of a block with using', async () => {
+  it('are removed at the end of a using block', async () => {
     const exposed = new Exposed()
     {
       await using _ = exposed.expose('Elixir.Math', { pi: () => 3 })
@@ -96,7 +96,7 @@ describe('exposed functions', () => {
     ['functions.f.arity', 'm', { f: { arity: 256, call: one } }],
     ['functions.f.arity', 'm', { f: { arity: [], call: one } }],
     ['functions.f.arty', 'm', { f: { arity: 1, arty: 2, call: one } }],
-  ])('say which option is wrong: %s', (option, module, functions) => {
+  ])('report which option is invalid: %s', (option, module, functions) => {
     expect(() => new Exposed().expose(module as string, functions as unknown as ExposedFunctions)).toThrow(
       expect.objectContaining({ code: 'ERR_INVALID_OPTION', option }),
     )

@@ -6,7 +6,7 @@ interface HeldCall {
   readonly finish: () => void
 }
 
-/** A function to expose. It runs until the test ends it, and records its calls. */
+/** A function to expose. It runs until the test releases it, and records its calls. */
 export class Held {
   readonly #calls: HeldCall[] = []
   #woken: (() => void) | undefined
@@ -32,7 +32,7 @@ export class Held {
     return this.#calls.length
   }
 
-  /** Resolves when it was called this many times. */
+  /** Resolves when the function has been called the given number of times. */
   async called(count: number): Promise<void> {
     while (this.#calls.length < count) {
       await new Promise<void>((resolve) => {

@@ -275,7 +275,7 @@ describe('a request to spawn', () => {
     expect(await result(1)).toEqual(tuple(atom('undef'), [tuple(atom('erpc'), atom('execute_call'), [ref(1)], [])]))
   })
 
-  it('beyond the limit is refused with system_limit, also when processes are killed and functions run on', async () => {
+  it('beyond the limit is rejected with system_limit, even if processes are killed while their functions keep running', async () => {
     const job = new Held()
     target.node.expose('m', { hold: job.hold, f: () => 1 })
     for (let id = 1; id <= 4; id++) execute(id, atom('m'), atom('hold'), [])
@@ -305,7 +305,7 @@ describe('a request to spawn', () => {
     expect(await result(6)).toEqual(tuple(ref(6), atom('return'), 1))
   })
 
-  it('frees its place when its process is killed before it runs', async () => {
+  it('releases its slot when its process is killed before it runs', async () => {
     let runs = 0
     target.node.expose('m', { f: () => ++runs })
     const mfa = tuple(atom('m'), atom('f'), 0)
@@ -326,7 +326,7 @@ describe('a request to spawn', () => {
     expect(await result(10)).toEqual(tuple(ref(10), atom('return'), 2))
   })
 
-  it('leaves nothing behind, however often', async () => {
+  it('leaves nothing behind, however often it is repeated', async () => {
     target.node.expose('m', { f: () => 1 })
     const { processes } = target.node.counts
     for (let round = 0; round < 100; round++) {
@@ -358,7 +358,7 @@ describe('rex', () => {
     expect(target.node.whereis('rex')).toBeDefined()
   })
 
-  it('runs nothing, and answers nobody, in the name of a process of another node', async () => {
+  it('neither runs nor answers a request on behalf of a process on another node', async () => {
     let runs = 0
     target.node.expose('m', { f: () => ++runs })
     const request = tuple(atom('call'), atom('m'), atom('f'), [], atom('user'))
@@ -395,7 +395,7 @@ describe('rex', () => {
     sendPlain(peer, tuple(op.REG_SEND, theirs(1), atom(''), atom('echo')), forged)
     await handled()
     expect(callers).toEqual([])
-    // A message that is passed on in the peer's own name counts as the peer's.
+    // A message relayed under the peer's own pid is treated as coming from the peer.
     say(tuple(theirs(1), tuple(atom('sbcast'), atom('rex'), cast)))
     await handled()
     expect(callers).toEqual([peer.name])

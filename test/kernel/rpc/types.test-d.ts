@@ -28,7 +28,7 @@ it('a proxy without an interface calls anything', () => {
   expectTypeOf(math.whatever).toBeCallableWith(1, 'two')
 })
 
-it('the schemas of a proxy are for what its interface says', () => {
+it('the schemas of a proxy are typed by its interface', () => {
   const args = {} as StandardSchemaV1<[number, number]>
   const text = {} as StandardSchemaV1<unknown, string>
   node.proxy<MathModule>('b@host', 'Elixir.Math', { schemas: { add: { args }, later: { result: text } } })
@@ -48,7 +48,7 @@ it('an exposed function has its context as this, and arguments of any type', () 
     },
     defaults: { arity: [1, 2], call: (x: number, y = 1) => x + y },
   })
-  // @ts-expect-error a number is no function
+  // @ts-expect-error a number is not a function
   node.expose('Elixir.Math', { pi: 3 })
 })
 
