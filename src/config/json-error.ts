@@ -4,7 +4,7 @@
  */
 export function jsonError(text: string, error: SyntaxError): string {
   const [what = ''] = error.message.split(/^"|,? (?:\.\.\.)?"| in JSON| at position/)
-  const before = text.slice(0, offsetOf(text, error)).split('\n')
+  const before = text.slice(0, findErrorOffset(text, error)).split('\n')
   return `${what === '' ? 'invalid JSON' : what} (line ${before.length}, column ${(before.at(-1)?.length ?? 0) + 1})`
 }
 
@@ -12,7 +12,7 @@ export function jsonError(text: string, error: SyntaxError): string {
  * The offset of a syntax error. Some engine messages include it. For messages that only quote the text, a binary search
  * finds the shortest prefix that fails in the same way.
  */
-function offsetOf(text: string, error: SyntaxError): number {
+function findErrorOffset(text: string, error: SyntaxError): number {
   const offset = /at position (\d+)/.exec(error.message)?.[1]
   if (offset !== undefined) return Number(offset)
   if (!isQuoted(error)) return text.length
@@ -20,7 +20,7 @@ function offsetOf(text: string, error: SyntaxError): number {
   let [good, bad] = [0, text.length]
   while (bad - good > 1) {
     const middle = Math.floor((good + bad) / 2)
-    if (failsByQuote(text.slice(0, middle))) bad = middle
+    if (failsWithQuotedText(text.slice(0, middle))) bad = middle
     else good = middle
   }
   return good
@@ -30,7 +30,7 @@ function isQuoted({ message }: SyntaxError): boolean {
   return message.endsWith('is not valid JSON')
 }
 
-function failsByQuote(text: string): boolean {
+function failsWithQuotedText(text: string): boolean {
   try {
     JSON.parse(text)
     return false

@@ -11,10 +11,10 @@ import { type Setting, Settings } from './setting.ts'
  * @throws ConfigError
  */
 export function libclusterTopologies(topologies: Setting): Topologies {
-  return Object.fromEntries(Array.from(topologies.properties(), ([name, topology]) => [name, topologyOf(topology)]))
+  return Object.fromEntries(Array.from(topologies.properties(), ([name, topology]) => [name, toTopology(topology)]))
 }
 
-function topologyOf(topology: Setting): Topology {
+function toTopology(topology: Setting): Topology {
   const settings = topology.properties()
   const strategy = settings.get('strategy')
   if (strategy === undefined) throw topology.invalid("a topology with {strategy, 'Elixir.Cluster.Strategy…'}")
@@ -26,7 +26,7 @@ function topologyOf(topology: Setting): Topology {
     }
   }
 
-  const name = nameOf(strategy.term)
+  const name = strategyName(strategy.term)
   const reason = unsupported[name]
   if (reason !== undefined) {
     const message = `${strategy.path}: ${name} is not supported: ${reason}. You can also write your own strategy with custom()`
@@ -61,7 +61,7 @@ function isDefault(key: string, term: Term): boolean {
   return given !== undefined && equal(term, parse(given))
 }
 
-function nameOf(term: Term): string {
+function strategyName(term: Term): string {
   return isAtom(term) ? term.name : ''
 }
 
@@ -73,40 +73,40 @@ type Translation = (config: Settings) => Topology
 /** libcluster's strategies. The defaults match, except that Tsunagi repeats lookups that libcluster runs only once. */
 export const translations: Readonly<Record<string, Translation>> = {
   'Elixir.Cluster.Strategy.Epmd': (config) => {
-    const interval = intervalOf(config, 'timeout')
+    const interval = takeInterval(config, 'timeout')
     const hosts = config.take('hosts')?.nodes() ?? []
     return { strategy: staticNodes(hosts), ...interval }
   },
   'Elixir.Cluster.Strategy.LocalEpmd': () => ({ strategy: localEpmd() }),
-  'Elixir.Cluster.Strategy.ErlangHosts': (config) => ({ strategy: erlangHosts(), ...intervalOf(config, 'timeout') }),
-  'Elixir.Cluster.Strategy.Gossip': (config) => ({ strategy: gossip(gossipOf(config)) }),
+  'Elixir.Cluster.Strategy.ErlangHosts': (config) => ({ strategy: erlangHosts(), ...takeInterval(config, 'timeout') }),
+  'Elixir.Cluster.Strategy.Gossip': (config) => ({ strategy: gossip(gossipOptions(config)) }),
   'Elixir.Cluster.Strategy.DNSPoll': (config) => ({
     strategy: dns({
       query: config.take('query')?.text() ?? '',
       ...defined({ basename: config.take('node_basename')?.text() }),
     }),
-    ...intervalOf(config, 'polling_interval'),
+    ...takeInterval(config, 'polling_interval'),
   }),
   'Elixir.Cluster.Strategy.Kubernetes': (config) => ({
-    strategy: kubernetes(kubernetesOf(config)),
-    ...intervalOf(config, 'polling_interval'),
+    strategy: kubernetes(kubernetesOptions(config)),
+    ...takeInterval(config, 'polling_interval'),
   }),
   'Elixir.Cluster.Strategy.Kubernetes.DNS': (config) => ({
     strategy: dns({
       query: config.take('service')?.text() ?? '',
       ...defined({ basename: config.take('application_name')?.text() }),
     }),
-    ...intervalOf(config, 'polling_interval'),
+    ...takeInterval(config, 'polling_interval'),
   }),
   'Elixir.Cluster.Strategy.Kubernetes.DNSSRV': (config) => {
     const service = `${config.take('service')?.text() ?? ''}.${config.take('namespace')?.text() ?? 'default'}`
     const query = `${service}.svc.${process.env.CLUSTER_DOMAIN || 'cluster.local.'}`
     return {
       strategy: dnsSrv({ query, ...defined({ basename: config.take('application_name')?.text() }) }),
-      ...intervalOf(config, 'polling_interval'),
+      ...takeInterval(config, 'polling_interval'),
     }
   },
-  'Elixir.LibclusterPostgres.Strategy': (config) => ({ strategy: postgres(postgresOf(config)) }),
+  'Elixir.LibclusterPostgres.Strategy': (config) => ({ strategy: postgres(postgresOptions(config)) }),
 }
 
 /** libcluster strategies that have no equivalent, with the reason. */
@@ -115,7 +115,7 @@ export const unsupported: Readonly<Record<string, string>> = {
     "it needs the metadata service of Rancher 1, which no longer exists. For Rancher 2, use 'Elixir.Cluster.Strategy.Kubernetes'",
 }
 
-function gossipOf(config: Settings) {
+function gossipOptions(config: Settings) {
   return defined({
     port: config.take('port')?.integer(1, 65535),
     bind: config.take('if_addr')?.address(),
@@ -127,7 +127,7 @@ function gossipOf(config: Settings) {
   })
 }
 
-function kubernetesOf(config: Settings) {
+function kubernetesOptions(config: Settings) {
   // Has no effect: this strategy watches for changes instead of polling, with or without the cache.
   config.take('kubernetes_use_cached_resources')?.boolean()
   const domain = config.take('kubernetes_cluster_name')?.text()
@@ -145,7 +145,7 @@ function kubernetesOf(config: Settings) {
   })
 }
 
-function postgresOf(config: Settings) {
+function postgresOptions(config: Settings) {
   const connection = defined({
     host: config.take('hostname')?.text(),
     port: config.take('port')?.integer(1, 65535),
@@ -164,7 +164,7 @@ function postgresOf(config: Settings) {
  * libcluster uses `infinity` for lists that never change. Repeating the lookup does no harm, so the default interval
  * applies.
  */
-function intervalOf(config: Settings, key: string): { interval?: number } {
+function takeInterval(config: Settings, key: string): { interval?: number } {
   const interval = config.take(key)?.time('milliseconds')
   return interval === undefined || interval === Number.POSITIVE_INFINITY ? {} : { interval }
 }

@@ -17,7 +17,7 @@ export interface SslDistOptfile {
 }
 
 /** Options that are ignored silently. They control renegotiation, sessions, logging and memory, but not access. */
-const HARMLESS = new Set([
+const HARMLESS_OPTIONS = new Set([
   'beast_mitigation',
   'client_renegotiation',
   'dhfile',
@@ -67,8 +67,8 @@ const VERSIONS: Readonly<Record<string, TlsVersion>> = { 'tlsv1.2': 'TLSv1.2', '
 export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> {
   const whole = new Setting(path, '', await readTerm(path, '[{server, […]}, {client, […]}]'))
   const roles = whole.properties()
-  const [server, client] = [roleOf(roles.take('server')), roleOf(roles.take('client'))]
-  const own = { server: optionsOf(server, 'none'), client: optionsOf(client, 'peer') }
+  const [server, client] = [readRole(roles.take('server')), readRole(roles.take('client'))]
+  const own = { server: toRoleOptions(server, 'none'), client: toRoleOptions(client, 'peer') }
 
   const required = server.take('fail_if_no_peer_cert')?.boolean()
   const serverName = client.take('server_name_indication')
@@ -76,7 +76,7 @@ export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> 
   const checkHost = isDisabled ? false : (serverName?.text() ?? true)
   const options = { ...own, checkHost, requireCertificate: required ?? own.server.verify === 'peer' }
 
-  const ignored = [...roles, ...server, ...client].filter(([key]) => !HARMLESS.has(key))
+  const ignored = [...roles, ...server, ...client].filter(([key]) => !HARMLESS_OPTIONS.has(key))
   return { options, ignored: ignored.map(([, { path }]) => path) }
 }
 
@@ -93,8 +93,8 @@ export async function tlsOfOptfile(
 }
 
 /** The settings of a role. @throws ConfigError for unsupported settings that control access */
-function roleOf(setting: Setting | undefined): Settings {
-  const settings = setting === undefined ? new Settings() : propertiesOf(setting)
+function readRole(setting: Setting | undefined): Settings {
+  const settings = setting === undefined ? new Settings() : readProplist(setting)
   for (const [key, { source, path, term }] of settings) {
     const reason = UNSUPPORTED[key]
     if (reason !== undefined && !(key === 'crl_check' && term === false)) {
@@ -104,7 +104,7 @@ function roleOf(setting: Setting | undefined): Settings {
   return settings
 }
 
-function optionsOf(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptions {
+function toRoleOptions(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptions {
   const verify = role.take('verify')?.oneOf('verify_peer', 'verify_none')
   return defined({
     verify: verify === undefined ? defaultVerify : verify === 'verify_peer' ? 'peer' : 'none',
@@ -112,19 +112,19 @@ function optionsOf(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptio
     keyFile: role.take('keyfile')?.text(),
     caFile: role.take('cacertfile')?.text(),
     passphrase: role.take('password')?.text(),
-    ciphers: ciphersOf(role.take('ciphers')),
-    ...versionsOf(role.take('versions')),
+    ciphers: readCiphers(role.take('ciphers')),
+    ...readVersions(role.take('versions')),
   })
 }
 
 /** Follows OTP's `proplists`: an atom is short for `{Atom, true}`, and the first value of a key wins. */
-function propertiesOf(setting: Setting): Settings {
+function readProplist(setting: Setting): Settings {
   const whole = setting.list('a list of {Key, Value}').map((entry) => (isAtom(entry) ? tuple(entry, true) : entry))
   const pairs = whole.filter((entry) => isTuple(entry) && entry.length === 2).reverse()
   return new Setting(setting.source, setting.path, pairs).properties()
 }
 
-function versionsOf(setting: Setting | undefined): { minVersion?: TlsVersion; maxVersion?: TlsVersion } {
+function readVersions(setting: Setting | undefined): { minVersion?: TlsVersion; maxVersion?: TlsVersion } {
   if (setting === undefined) return {}
   const found = setting.list("a list such as ['tlsv1.3', 'tlsv1.2']").flatMap((term) => {
     const version = isAtom(term) ? VERSIONS[term.name] : undefined
@@ -137,7 +137,7 @@ function versionsOf(setting: Setting | undefined): { minVersion?: TlsVersion; ma
 }
 
 /** OTP accepts both OpenSSL cipher names and standard TLS names. */
-function ciphersOf(setting: Setting | undefined): string | undefined {
+function readCiphers(setting: Setting | undefined): string | undefined {
   if (setting === undefined) return undefined
   const text = textOf(setting.term)
   if (text !== undefined) return text

@@ -98,10 +98,11 @@ export async function readTerm(path: string, example: string): Promise<Term> {
 }
 
 /** Parameters that have nothing to do with distribution. */
-const UNRELATED = /^(logger|logger_.*|error_logger.*|start_(?!distribution$).*|standard_io_encoding|shell_.*|os_cmd.*)$/
+const UNRELATED_PARAMETERS =
+  /^(logger|logger_.*|error_logger.*|start_(?!distribution$).*|standard_io_encoding|shell_.*|os_cmd.*)$/
 
 /** Parameters with a fixed value. Any other value is reported as unsupported. */
-const FIXED: Readonly<Record<string, Term>> = {
+const FIXED_PARAMETERS: Readonly<Record<string, Term>> = {
   net_tickintensity: 4,
   prevent_overlapping_partitions: true,
   start_distribution: true,
@@ -115,20 +116,21 @@ const FIXED: Readonly<Record<string, Term>> = {
  */
 export function kernelOptions(kernel: Settings): { options: StartOptions; ignored: string[] } {
   const tick = kernel.take('net_ticktime')?.integer(1, 2 ** 31, 'seconds')
-  const setup = setupTimeOf(kernel.get('net_setuptime'))
+  const setup = readSetupTimeMs(kernel.get('net_setuptime'))
   if (setup !== undefined) kernel.delete('net_setuptime')
 
   const options: StartOptions = defined({
-    syncNodes: syncOf(kernel),
+    syncNodes: takeSyncNodes(kernel),
     netTickTime: tick && tick * 1000,
     setupTimeout: setup,
     distAutoConnect: kernel.take('dist_auto_connect')?.oneOf('never', 'once', 'always'),
     connectAll: kernel.take('connect_all')?.boolean(),
-    listen: listenOf(kernel),
+    listen: takeListen(kernel),
   })
 
-  const isFixed = (key: string, term: Term): boolean => Object.hasOwn(FIXED, key) && term === FIXED[key]
-  const ignored = [...kernel].filter(([key, { term }]) => !UNRELATED.test(key) && !isFixed(key, term))
+  const isFixed = (key: string, term: Term): boolean =>
+    Object.hasOwn(FIXED_PARAMETERS, key) && term === FIXED_PARAMETERS[key]
+  const ignored = [...kernel].filter(([key, { term }]) => !UNRELATED_PARAMETERS.test(key) && !isFixed(key, term))
   return { options, ignored: ignored.map(([, { path }]) => path) }
 }
 
@@ -136,14 +138,14 @@ export function kernelOptions(kernel: Settings): { options: StartOptions; ignore
  * The setup time in milliseconds. As in OTP, fractions are allowed, the maximum is 120 seconds, and invalid values fall
  * back to the default. Source: `net_kernel:connecttime/0`.
  */
-function setupTimeOf(setting: Setting | undefined): number | undefined {
+function readSetupTimeMs(setting: Setting | undefined): number | undefined {
   const seconds = setting?.term instanceof Float ? setting.term.value : setting?.term
   if (typeof seconds !== 'number' || seconds <= 0) return undefined
   return Math.min(Math.max(Math.round(seconds * 1000), 1), 120_000)
 }
 
 /** As in OTP, the node waits for peers only if a timeout is set. */
-function syncOf(kernel: Settings): StartOptions['syncNodes'] {
+function takeSyncNodes(kernel: Settings): StartOptions['syncNodes'] {
   const timeout = kernel.take('sync_nodes_timeout')
   const [mandatory, optional] = [kernel.take('sync_nodes_mandatory'), kernel.take('sync_nodes_optional')]
   if (timeout === undefined) return undefined
@@ -154,20 +156,20 @@ function syncOf(kernel: Settings): StartOptions['syncNodes'] {
 }
 
 /** As in OTP, a minimum port alone means a single port, and a maximum port alone has no effect. */
-function listenOf(kernel: Settings): StartOptions['listen'] {
+function takeListen(kernel: Settings): StartOptions['listen'] {
   const [min, max] = [kernel.take('inet_dist_listen_min'), kernel.take('inet_dist_listen_max')]
   const address = kernel.take('inet_dist_use_interface')
   if (kernel.take('dist_listen')?.boolean() === false) return false
   if (min === undefined && address === undefined) return undefined
 
-  const host = address === undefined ? {} : hostOf(address)
+  const host = address === undefined ? {} : readHost(address)
   const first = min?.integer(0, 65535) ?? 0
   if (first === 0) return host
   const last = max === undefined ? first : max.integer(first, 65535)
   return { ...host, port: [first, last] }
 }
 
-function hostOf(address: Setting): { host?: string } {
+function readHost(address: Setting): { host?: string } {
   if (!isAtom(address.term)) return { host: address.address() }
   return address.oneOf('loopback', 'any') === 'any' ? {} : { host: '127.0.0.1' }
 }

@@ -52,7 +52,7 @@ export interface LinkInfo extends LinkStats {
 
 const CONNECT_TO = 'connectTo'
 /** Upper limit on the time that GenServers get to terminate. */
-const MOST_GRACE = 5000
+const MAX_TERMINATE_GRACE_MS = 5000
 
 /** A node of an Erlang-style cluster, in this process. Created by `startNode`. One process can run many nodes. */
 export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDisposable {
@@ -63,7 +63,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   #closed: Promise<void> | undefined
   #leaving: Promise<void> | undefined
   /** How long GenServers may take to terminate when the node closes, in milliseconds. */
-  #grace: number | undefined
+  #terminateGraceMs: number | undefined
 
   protected constructor(foundation: Foundation) {
     super()
@@ -196,7 +196,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    *   cases nothing is sent
    */
   send(to: Destination, message: Sendable): boolean {
-    return this.#core.processes.send(to, this.#sent(message))
+    return this.#core.processes.send(to, this.#toOutgoing(message))
   }
 
   /**
@@ -209,13 +209,13 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   call<To extends Destination>(to: To, request: RequestOf<To>, options?: CallOptions): Promise<ReplyOf<To>>
   call<To extends Destination>(to: To, request: RequestOf<To>, options?: CallOptions): Promise<ReplyOf<To>> {
     const { options: own, processes } = this.#core
-    const ask = () => processes.call(to, this.#sent(request) as RequestOf<To>, options) as Promise<Term>
+    const ask = () => processes.call(to, this.#toOutgoing(request) as RequestOf<To>, options) as Promise<Term>
     return receivedFrom(ask, options?.terms ?? own.terms) as Promise<ReplyOf<To>>
   }
 
   /** Casts to a GenServer on any node. */
   cast<To extends Destination>(to: To, message: CastOf<To>): boolean {
-    return this.#core.processes.cast(to, this.#sent(message) as CastOf<To>)
+    return this.#core.processes.cast(to, this.#toOutgoing(message) as CastOf<To>)
   }
 
   /**
@@ -234,8 +234,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
       | [string, Sendable, (CallOptions | undefined)?]
       | [readonly string[], string, Sendable, (CallOptions | undefined)?]
   ): Promise<MultiCallResult> {
-    const [nodes, name, request, options] = this.#onNodes(args)
-    const { replies, badNodes } = await this.#core.processes.multiCall(nodes, name, this.#sent(request), options)
+    const [nodes, name, request, options] = this.#withDefaultNodes(args)
+    const { replies, badNodes } = await this.#core.processes.multiCall(nodes, name, this.#toOutgoing(request), options)
     for (const [node, reply] of replies) replies.set(node, received(reply, options?.terms ?? this.#core.options.terms))
     return { replies, badNodes }
   }
@@ -249,8 +249,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   abcast(name: string, message: Sendable): boolean
   abcast(nodes: readonly string[], name: string, message: Sendable): boolean
   abcast(...args: [string, Sendable] | [readonly string[], string, Sendable]): boolean {
-    const [nodes, name, message] = this.#onNodes(args)
-    return this.#core.processes.abcast(nodes, name, this.#sent(message))
+    const [nodes, name, message] = this.#withDefaultNodes(args)
+    return this.#core.processes.abcast(nodes, name, this.#toOutgoing(message))
   }
 
   /** Sends an exit signal, like Erlang's `exit/2`. */
@@ -479,7 +479,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     const { options: own, reports } = this.#core
     const enough = (): boolean => this.nodes().length >= nodes || this.closed
     const { timeout = 5000 } = options
-    const late = (): TsunagiError => {
+    const timeoutError = (): TsunagiError => {
       const text = `fewer than ${nodes} other nodes were connected within ${timeout} ms`
       const [first, ...others] = Array.from(this.#core.peers.connectors, (connector) =>
         connector.link === undefined ? connector.lastError : undefined,
@@ -490,7 +490,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     }
 
     const follow = (changed: () => void): (() => void) => reports.follow(changed)
-    await withTimeout({ clock: own.clock, ...options }, late, (signal) => until(enough, follow, signal))
+    await withTimeout({ clock: own.clock, ...options }, timeoutError, (signal) => until(enough, follow, signal))
     this.#assertOpen()
   }
 
@@ -550,7 +550,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     args?: readonly Sendable[],
     options?: RpcOptions,
   ): Promise<PromiseSettledResult<Term>[]> {
-    const results = await this.#kernel.rpc.multicall(names, module, fn, this.#args(args), options)
+    const results = await this.#kernel.rpc.multicall(names, module, fn, this.#toOutgoingArgs(args), options)
     const reading = options?.terms ?? this.#core.options.terms
     return results.map((it) => (it.status === 'rejected' ? it : { ...it, value: received(it.value, reading) }))
   }
@@ -562,7 +562,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * @throws TsunagiError `ERR_LINK_FULL`, `ERR_ENCODE`; OptionError
    */
   rpcCast(name: string, module: string, fn: string, args?: readonly Sendable[]): boolean {
-    return this.#kernel.rpc.cast(name, module, fn, this.#args(args))
+    return this.#kernel.rpc.cast(name, module, fn, this.#toOutgoingArgs(args))
   }
 
   /**
@@ -572,7 +572,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * @throws RpcError `ERR_RPC_REFUSED`, `ERR_NOCONNECTION`, `ERR_TIMEOUT`; TsunagiError `ERR_LINK_FULL`, `ERR_ENCODE`
    */
   spawnAt(name: string, module: string, fn: string, args?: readonly Sendable[], options?: WaitOptions): Promise<Pid> {
-    const ask = () => this.#kernel.rpc.spawn(name, module, fn, this.#args(args), options)
+    const ask = () => this.#kernel.rpc.spawn(name, module, fn, this.#toOutgoingArgs(args), options)
     return receivedFrom(ask, {}).catch(rethrowToCaller) as Promise<Pid>
   }
 
@@ -675,7 +675,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
 
   /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
-    this.#closed ??= this.#core.close(this.#grace)
+    this.#closed ??= this.#core.close(this.#terminateGraceMs)
     return this.#closed
   }
 
@@ -695,14 +695,17 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
 
       await withTimeout({ clock, timeout: deadlineMs }, 'not all was sent', this.flush()).catch(() => {})
       this.withdraw()
-      this.#grace = Math.min(MOST_GRACE, await this.#core.leave(left(deadlineMs), left(handoverMs)))
+      this.#terminateGraceMs = Math.min(
+        MAX_TERMINATE_GRACE_MS,
+        await this.#core.leave(left(deadlineMs), left(handoverMs)),
+      )
       if (!this.closed) this.#kernel.host.data.handoverEndsAt = startedAt + handoverMs
     }
     await this.close()
   }
 
   /** Normalizes the arguments of a multi-node call. The node list defaults to this node and all connected nodes. */
-  #onNodes<A extends unknown[]>(
+  #withDefaultNodes<A extends unknown[]>(
     args: [string, ...A] | [readonly string[], string, ...A],
   ): [readonly string[], string, ...A] {
     if (Array.isArray(args[0])) return args as [readonly string[], string, ...A]
@@ -710,16 +713,16 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   #rpc(name: string, module: string, fn: string, args?: readonly Sendable[], options?: RpcOptions): Promise<Term> {
-    const ask = () => this.#kernel.rpc.call(name, module, fn, this.#args(args), options)
+    const ask = () => this.#kernel.rpc.call(name, module, fn, this.#toOutgoingArgs(args), options)
     return receivedFrom(ask, options?.terms ?? this.#core.options.terms)
   }
 
-  #sent(value: unknown): Term {
+  #toOutgoing(value: unknown): Term {
     return sent(value, this.#core.options.terms)
   }
 
   /** Converts arguments individually, because JSON arrays cannot contain `undefined`. */
-  #args(args: readonly Sendable[] | undefined): readonly Term[] | undefined {
+  #toOutgoingArgs(args: readonly Sendable[] | undefined): readonly Term[] | undefined {
     const { terms } = this.#core.options
     return terms.values === 'json' && Array.isArray(args) ? args.map((each) => sent(each, terms)) : (args as Term[])
   }

@@ -15,7 +15,7 @@ import { Runner, SpawnRequests } from './rpc/rpc-server.ts'
 import { ServiceHost } from './service-host.ts'
 
 /** Timeout for asking a BEAM node whether it has `pg:monitor/2`. */
-const PATIENCE = 1000
+const PROBE_TIMEOUT_MS = 1000
 
 /** The services that every node runs: the equivalent of OTP's `kernel` application, plus the mesh. */
 export class Kernel {
@@ -44,7 +44,7 @@ export class Kernel {
     const finder: NodeFinder = {
       canMonitor: async (peer) => {
         if (core.peers.find(peer)?.ours !== false) return false
-        const asked = ask(peer, 'function_exported', [atom('pg'), atom('monitor_scope'), 1], PATIENCE)
+        const asked = ask(peer, 'function_exported', [atom('pg'), atom('monitor_scope'), 1], PROBE_TIMEOUT_MS)
         return (await asked.catch(() => false)) === true
       },
       found: (name, peer) => this.mesh.found(name, peer),

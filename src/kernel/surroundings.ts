@@ -4,8 +4,8 @@ import type { Atom } from '../term/index.ts'
 import { SilentPeers } from './silent-peers.ts'
 
 /** How long a starting node waits for nodes that it has not reached yet. */
-const PATIENCE = 2_000
-const CHECK = 20
+const SEARCH_TIMEOUT_MS = 2_000
+const POLL_INTERVAL_MS = 20
 /** How long a new node without connections distrusts its discovery. CoreDNS caches answers for 30 s by default. */
 export const DISCOVERY_TIMEOUT_MS = 35_000
 
@@ -67,7 +67,7 @@ export class Surroundings implements NodeService {
 
   /** See {@link SilentPeers.since}. Peers that are still being dialed are included for the first 2 s. */
   silentSince(time: number, onAnswer: () => void): string[] {
-    const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < PATIENCE
+    const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < SEARCH_TIMEOUT_MS
     return this.#silentPeers.since(time, isRecent, onAnswer)
   }
 
@@ -77,7 +77,7 @@ export class Surroundings implements NodeService {
 
   /** Whether there may be peers that this node has not tried to reach yet. */
   get unexplored(): boolean {
-    return this.#core.age < PATIENCE && (this.#lookups.size > 0 || this.#isSearching)
+    return this.#core.age < SEARCH_TIMEOUT_MS && (this.#lookups.size > 0 || this.#isSearching)
   }
 
   /**
@@ -89,10 +89,10 @@ export class Surroundings implements NodeService {
     const { clock } = this.#core.options
     await Promise.all(this.#lookups)
 
-    const until = clock.now() + PATIENCE
+    const until = clock.now() + SEARCH_TIMEOUT_MS
     const asked = new Set<Atom>()
     for (;;) {
-      while (this.#isSearching && clock.now() < until) await pause(CHECK, clock, this.#closing.signal)
+      while (this.#isSearching && clock.now() < until) await pause(POLL_INTERVAL_MS, clock, this.#closing.signal)
       const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
       if (others.length === 0) return
       for (const peer of others) asked.add(peer)

@@ -1,5 +1,5 @@
 /** Maximum number of items to prefetch from the caller. */
-const AHEAD = 32
+const PREFETCH_COUNT = 32
 
 /** An Elixir stream passed as an argument. The caller enumerates it on demand, as the function reads it. */
 export class Input implements AsyncIterable<unknown, undefined> {
@@ -19,9 +19,9 @@ export class Input implements AsyncIterable<unknown, undefined> {
     try {
       for (;;) {
         const ahead = this.#asked + this.#items.length
-        if (!this.#isDone && ahead <= AHEAD / 2) {
-          this.#asked += AHEAD - ahead
-          this.#ask(AHEAD - ahead)
+        if (!this.#isDone && ahead <= PREFETCH_COUNT / 2) {
+          this.#asked += PREFETCH_COUNT - ahead
+          this.#ask(PREFETCH_COUNT - ahead)
         }
 
         if (this.#items.length > 0) yield this.#items.shift()

@@ -8,7 +8,7 @@ import { OptionError } from '../base/errors.ts'
 export type ModuleNamespace = { readonly [name: string]: unknown }
 
 /** Matches an `import` or `require` of a relative path. */
-const RELATIVE = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g
+const RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g
 
 /** Loads modules and packages from one folder, and from nowhere else. */
 export class ModuleFolder {
@@ -41,15 +41,15 @@ export class ModuleFolder {
     if (!this.#isProduction) this.#watch(file)
     try {
       // Faster than `import()`, whose loader Node.js would have to start first.
-      return this.#keep(name, this.#require(file))
+      return this.#cache(name, this.#require(file))
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException
       if (code !== 'ERR_REQUIRE_ASYNC_MODULE' && code !== 'ERR_REQUIRE_ESM') throw withFile(error, file)
-      return import(pathToFileURL(file).href).then((namespace) => this.#keep(name, namespace))
+      return import(pathToFileURL(file).href).then((namespace) => this.#cache(name, namespace))
     }
   }
 
-  #keep(name: string, namespace: ModuleNamespace): ModuleNamespace {
+  #cache(name: string, namespace: ModuleNamespace): ModuleNamespace {
     this.#loaded.set(name, namespace)
     return namespace
   }
@@ -59,7 +59,7 @@ export class ModuleFolder {
     if (this.#modified.has(file) || file.includes(`${sep}node_modules${sep}`)) return
     this.#modified.set(file, modifiedAt(file))
     const { resolve } = createRequire(file)
-    for (const [, path = ''] of readFileSync(file, 'utf8').matchAll(RELATIVE)) {
+    for (const [, path = ''] of readFileSync(file, 'utf8').matchAll(RELATIVE_IMPORT)) {
       try {
         this.#watch(resolve(path))
       } catch {
@@ -71,7 +71,7 @@ export class ModuleFolder {
   /** Resolves a name, which is either a path inside the folder or a package in its `node_modules`. */
   #find(name: string): string {
     const path = resolve(this.#root, name)
-    if (isBelow(this.#root, path)) {
+    if (isInside(this.#root, path)) {
       for (const request of [path, name]) {
         // Without this check, Node.js built-ins and packages in parent folders would resolve too.
         if (request === name && !this.#hasPackage(name)) continue
@@ -95,20 +95,22 @@ export class ModuleFolder {
   }
 }
 
-function isBelow(folder: string, path: string): boolean {
-  const way = relative(folder, path)
-  return way !== '' && way !== '..' && !way.startsWith(`..${sep}`) && !isAbsolute(way)
+function isInside(folder: string, path: string): boolean {
+  const relativePath = relative(folder, path)
+  return (
+    relativePath !== '' && relativePath !== '..' && !relativePath.startsWith(`..${sep}`) && !isAbsolute(relativePath)
+  )
 }
 
 /** Adds the file name to a syntax error. For ES modules, Node.js prints the location but omits it from the error. */
 function withFile(error: unknown, file: string): unknown {
   if (!(error instanceof SyntaxError)) return error
-  const place = error.stack?.includes(file) === true ? '' : `, in ${file} or a module that it imports`
-  const cure = cureOf(file)
-  return place === '' && cure === '' ? error : new SyntaxError(`${error.message}${place}${cure}`)
+  const location = error.stack?.includes(file) === true ? '' : `, in ${file} or a module that it imports`
+  const hint = syntaxErrorHint(file)
+  return location === '' && hint === '' ? error : new SyntaxError(`${error.message}${location}${hint}`)
 }
 
-function cureOf(file: string): string {
+function syntaxErrorHint(file: string): string {
   if (/\.[jt]sx$/.test(file)) return '. Node.js cannot run JSX: compile or bundle the file'
   const { typescript } = process.features as { readonly typescript?: string | false }
   if (!/\.[cm]?ts$/.test(file) || typescript) return ''

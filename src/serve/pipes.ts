@@ -2,8 +2,8 @@ import { fstatSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { TsunagiError } from '../base/errors.ts'
 
-const INPUT = 3
-const OUTPUT = 4
+const INPUT_FD = 3
+const OUTPUT_FD = 4
 
 /**
  * Opens the pipe from the BEAM and calls `onFrame` for each frame. Frames have a 4-byte length prefix, as written by
@@ -13,11 +13,11 @@ const OUTPUT = 4
  * @throws TsunagiError `ERR_NO_PIPE`
  */
 export function readFrames(onFrame: (frame: Buffer) => void): Socket {
-  if (!isPipe(INPUT) || !isPipe(OUTPUT)) {
+  if (!isPipe(INPUT_FD) || !isPipe(OUTPUT_FD)) {
     throw new TsunagiError('ERR_NO_PIPE', 'there are no pipes to serve: this process must be started from the BEAM')
   }
 
-  const input = new Socket({ fd: INPUT, writable: false })
+  const input = new Socket({ fd: INPUT_FD, writable: false })
   let chunks: Buffer[] = []
   let size = 0
   let needed = 4
@@ -61,7 +61,7 @@ export function writeFrame(id: number, body: Buffer): void {
 
   for (let written = 0; written < frame.length; ) {
     try {
-      written += writeSync(OUTPUT, frame, written)
+      written += writeSync(OUTPUT_FD, frame, written)
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException
       // The reader has exited, and this process will follow.

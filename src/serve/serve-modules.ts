@@ -100,9 +100,9 @@ export async function serveModules(modules: string | ServedModules): Promise<voi
     }
 
     if (id !== 0) {
-      const place = waiting.findIndex((call) => call.readUInt32BE() === id)
-      if (place === -1) return calls.giveUp(id)
-      waiting.splice(place, 1)
+      const index = waiting.findIndex((call) => call.readUInt32BE() === id)
+      if (index === -1) return calls.giveUp(id)
+      waiting.splice(index, 1)
     }
     writeFrame(id, EMPTY)
   })
@@ -159,7 +159,7 @@ class Calls {
         : values
       const answer = (result: unknown): void => {
         if (view === STREAM_VIEW) return this.#stream(id, result, fail)
-        if (isStream(result)) throw refusedStream(result, path)
+        if (isStream(result)) throw rejectStream(result, path)
         const term = view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? 'null') : (jsonTerm(result) ?? null)
         this.#answer(id, encode(tuple(OK, term as Term), { keys: 'strings' }))
       }
@@ -249,7 +249,7 @@ function memory(): Buffer {
 }
 
 /** Closes a stream that the caller did not expect, and returns the error to report. */
-function refusedStream(result: object, path: Path): Error {
+function rejectStream(result: object, path: Path): Error {
   new ServedStream(result, () => {}).close()
   return new TypeError(`${path.slice(1).join('.') || path[0]} returned a stream: call it with Tsunagi.JS.stream!`)
 }

@@ -20,10 +20,10 @@ export function sourcePlace(frame: string): string {
   const source = files.get(file)
   const entry = source?.map.findEntry(Number(line) - 1, Number(column) - 1)
   if (source === undefined || entry === undefined || !('originalSource' in entry)) return frame
-  return `${before}${placeOf(entry.originalSource, source.url)}:${entry.originalLine + 1}:${entry.originalColumn + 1}${after}`
+  return `${before}${resolveSourcePath(entry.originalSource, source.url)}:${entry.originalLine + 1}:${entry.originalColumn + 1}${after}`
 }
 
-function placeOf(name: string, from: string): string {
+function resolveSourcePath(name: string, from: string): string {
   const url = URL.canParse(name, from) ? new URL(name, from) : undefined
   return url?.protocol === 'file:' ? fileURLToPath(url) : name
 }

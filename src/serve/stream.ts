@@ -18,11 +18,11 @@ interface Pipeable {
 }
 
 /** Maximum number of parts sent but not yet acknowledged by the reader. */
-const PARTS_AHEAD = 2
+const MAX_UNACKED_PARTS = 2
 /** The size at which a part is full. */
-const PART_SIZE = 65_536
+const PART_BYTES = 65_536
 /** How long a stream may run before it yields to the event loop. */
-const TURN = 5
+const TIME_SLICE_MS = 5
 
 /** Whether a return value is a stream, an async iterable or a generator. */
 export function isStream(value: unknown): value is object {
@@ -79,7 +79,7 @@ export class ServedStream {
   readonly #send: (part: Buffer) => void
   #items: Buffer[] = []
   #size = 0
-  #ahead = 0
+  #unacked = 0
   #isClosed = false
   #proceed = (): void => {}
 
@@ -92,18 +92,18 @@ export class ServedStream {
   /** Resolves when all items are sent, or after `close`. Rejects if the source fails. */
   async run(): Promise<void> {
     try {
-      let turn = performance.now()
+      let sliceStart = performance.now()
       for (;;) {
         const { done, value } = await this.#source.next()
         if (this.#isClosed) return
         if (done === true) break
 
         this.#add(encode(jsonTerm(value) ?? null, { keys: 'strings' }))
-        while (this.#size >= PART_SIZE && !this.#isClosed) await new Promise<void>((done) => (this.#proceed = done))
+        while (this.#size >= PART_BYTES && !this.#isClosed) await new Promise<void>((done) => (this.#proceed = done))
 
-        if (performance.now() - turn < TURN) continue
+        if (performance.now() - sliceStart < TIME_SLICE_MS) continue
         await nextTurn()
-        turn = performance.now()
+        sliceStart = performance.now()
       }
       if (this.#size > 0) this.#sendPart()
     } catch (error) {
@@ -115,7 +115,7 @@ export class ServedStream {
 
   /** Handles the reader's acknowledgment of a part. */
   taken(): void {
-    this.#ahead--
+    this.#unacked--
     if (this.#size > 0) this.#sendPart()
   }
 
@@ -132,14 +132,14 @@ export class ServedStream {
     length.writeUInt32BE(item.length)
     this.#items.push(length, item)
     this.#size += 4 + item.length
-    if (this.#ahead < PARTS_AHEAD) this.#sendPart()
+    if (this.#unacked < MAX_UNACKED_PARTS) this.#sendPart()
   }
 
   #sendPart(): void {
     const part = Buffer.concat([Buffer.of(0), ...this.#items])
     this.#items = []
     this.#size = 0
-    this.#ahead++
+    this.#unacked++
     this.#proceed()
     this.#send(part)
   }

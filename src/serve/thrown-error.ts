@@ -8,7 +8,7 @@ import { sourcePlace } from './source-maps.ts'
 
 const ERROR = atom('error')
 const VALUE = atom('value')
-const MOST_CAUSES = 5
+const MAX_CAUSE_DEPTH = 5
 const FRAME = /^\s+at /
 /** Matches the stack frame that calls the user's function. */
 const CALL = /^\s+at callFunction\b/
@@ -23,15 +23,15 @@ export type IsOurs = (frame: string) => boolean
  */
 export function errorTerm(error: unknown, isOurs: IsOurs, details: boolean, depth = 0): Term {
   const { name, code, cause } = (error ?? {}) as Partial<NodeJS.ErrnoException>
-  const text = [typeof name === 'string' ? name : 'Error', messageOf(error), stackOf(error, isOurs)]
+  const text = [typeof name === 'string' ? name : 'Error', messageOf(error), formatStack(error, isOurs)]
   const fields = text.map((it) => it.toWellFormed())
   if (!details) return tuple(ERROR, ...fields)
   const hasCode = typeof code === 'string' || typeof code === 'number'
-  const causeTerm = cause == null || depth === MOST_CAUSES ? null : causeOf(cause, isOurs, depth + 1)
+  const causeTerm = cause == null || depth === MAX_CAUSE_DEPTH ? null : encodeCause(cause, isOurs, depth + 1)
   return tuple(ERROR, ...fields, tuple(hasCode ? code : null, causeTerm))
 }
 
-function causeOf(cause: unknown, isOurs: IsOurs, depth: number): Term {
+function encodeCause(cause: unknown, isOurs: IsOurs, depth: number): Term {
   if (cause instanceof Error) return errorTerm(cause, isOurs, true, depth)
   try {
     const value = jsonTerm(cause) ?? null
@@ -43,7 +43,7 @@ function causeOf(cause: unknown, isOurs: IsOurs, depth: number): Term {
 }
 
 /** The source-mapped stack trace without Node.js and Tsunagi frames, followed by the stack traces of the causes. */
-function stackOf(error: unknown, isOurs: IsOurs, depth = 0): string {
+function formatStack(error: unknown, isOurs: IsOurs, depth = 0): string {
   const { stack, cause } = (error ?? {}) as Partial<Error>
   if (typeof stack !== 'string') return depth === 0 ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY })
 
@@ -53,6 +53,6 @@ function stackOf(error: unknown, isOurs: IsOurs, depth = 0): string {
     .slice(0, end === -1 ? undefined : end)
     .filter((line) => !FRAME.test(line) || !(/\bnode:/.test(line) || isOurs(line)))
     .map((line) => (FRAME.test(line) ? sourcePlace(line) : line))
-  if (cause !== undefined && depth < MOST_CAUSES) own.push(`[cause]: ${stackOf(cause, isOurs, depth + 1)}`)
+  if (cause !== undefined && depth < MAX_CAUSE_DEPTH) own.push(`[cause]: ${formatStack(cause, isOurs, depth + 1)}`)
   return own.join('\n')
 }

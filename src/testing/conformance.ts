@@ -27,19 +27,19 @@ export interface Expectation<Trial> {
 }
 
 /** Turns expectations into checks. Each check gets a fresh fixture, wrapped by `begin` and closed afterward. */
-export function conformanceChecks<World extends { readonly close?: () => Promise<void> | void }, Trial>(
-  make: () => Promise<World> | World,
-  begin: (world: World) => Trial,
+export function conformanceChecks<Fixture extends { readonly close?: () => Promise<void> | void }, Trial>(
+  make: () => Promise<Fixture> | Fixture,
+  begin: (fixture: Fixture) => Trial,
   expectations: readonly Expectation<Trial>[],
 ): ConformanceCheck[] {
   return expectations.map(({ name, check }) => ({
     name,
     async run() {
-      const world = await make()
+      const fixture = await make()
       try {
-        await check(begin(world))
+        await check(begin(fixture))
       } finally {
-        await world.close?.()
+        await fixture.close?.()
       }
     },
   }))
@@ -71,8 +71,8 @@ export abstract class EngineTrial<Engine extends { readonly capabilities: unknow
 export const PATIENCE = 30_000
 
 /** Awaits a promise, but rejects after {@link PATIENCE}. */
-export function soon<T>(promise: Promise<T>, complaint: string): Promise<T> {
-  return withTimeout({ clock: systemClock, timeout: PATIENCE }, complaint, promise)
+export function soon<T>(promise: Promise<T>, failureMessage: string): Promise<T> {
+  return withTimeout({ clock: systemClock, timeout: PATIENCE }, failureMessage, promise)
 }
 
 /** A value that cannot be encoded as a term, because of the function at `.list[1]`. */

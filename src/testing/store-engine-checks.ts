@@ -33,7 +33,7 @@ export type StoreEngineUnderTest = EngineUnderTest<EngineFactory>
 export function storeEngineChecks(
   make: () => Promise<StoreEngineUnderTest> | StoreEngineUnderTest,
 ): ConformanceCheck[] {
-  return conformanceChecks(make, (world) => new StoreTrial(world), CHECKS)
+  return conformanceChecks(make, (fixture) => new StoreTrial(fixture), CHECKS)
 }
 
 const wait = { timeout: PATIENCE }
@@ -129,7 +129,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     async check(trial) {
       const stores = await trial.stores()
       const [a, b, c] = stores
-      const heard = stores.map((store) => {
+      const observed = stores.map((store) => {
         const changes: Change[] = []
         store.on('change', (change) => void changes.push(change))
         return changes
@@ -140,13 +140,13 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       await c.put('last', 1, wait)
       await Promise.all(stores.map((store) => until(store, 'the last value has arrived', () => store.has('last'))))
 
-      const said = heard.map((changes) =>
+      const summaries = observed.map((changes) =>
         changes.map(({ key, entry, cause, version }) => [key, entry?.value, cause, version.sequence]),
       )
-      deepStrictEqual(said[1], said[0])
-      deepStrictEqual(said[2], said[0])
-      strictEqual(said[0]?.length, 22)
-      for (const changes of heard) {
+      deepStrictEqual(summaries[1], summaries[0])
+      deepStrictEqual(summaries[2], summaries[0])
+      strictEqual(summaries[0]?.length, 22)
+      for (const changes of observed) {
         for (const [i, { version }] of changes.entries()) {
           const before = changes[i - 1]?.version
           ok(before === undefined || version.compare(before) > 0, 'a version did not increase')
@@ -369,7 +369,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       await failing.begun.promise
       const others = [b, c].map((store) => store.get('k', never, wait))
 
-      const heard = [
+      const observed = [
         rejects(here, (error: unknown) => error === failure),
         ...others.map((other) => rejects(other, { code: 'ERR_COMPUTE', message: /too far/, node: trial.name(0) })),
       ]
@@ -377,7 +377,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       // Gives the other callers time to start waiting, which cannot be observed.
       for (let i = 0; i < 50; i++) await yieldToEventLoop()
       failing.value.reject(failure)
-      await Promise.all(heard)
+      await Promise.all(observed)
 
       deepStrictEqual(
         [a, b, c].map((store) => store.has('k')),
@@ -396,19 +396,19 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       strictEqual(await b.get('slow', () => 'by b', wait), 'by b')
       await tooLate
 
-      const giver = new AbortController()
-      const gaveUp = rejects(a.get('given', given.run, { ...wait, signal: giver.signal }), /enough/)
+      const controller = new AbortController()
+      const gaveUp = rejects(a.get('given', given.run, { ...wait, signal: controller.signal }), /enough/)
       await given.begun.promise
       const next = b.get('given', () => 'by b', wait)
-      giver.abort(new Error('enough'))
+      controller.abort(new Error('enough'))
       strictEqual(await next, 'by b')
       await gaveUp
 
       const closed = rejects(c.get('held', held.run, wait), { code: 'ERR_CLOSED' })
       await held.begun.promise
-      const heir = b.get('held', () => 'by b', wait)
+      const successor = b.get('held', () => 'by b', wait)
       await c.close()
-      strictEqual(await heir, 'by b')
+      strictEqual(await successor, 'by b')
       await closed
     },
   },
@@ -521,17 +521,17 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       await until(b, 'the value has arrived', () => b.has('user.1'))
 
       const watch = b.watch({ prefix: 'user.' })
-      deepStrictEqual(short(await watch.next()), ['put', 'user.1', 'snapshot'])
-      deepStrictEqual(short(await watch.next()), ['synced', undefined, undefined])
+      deepStrictEqual(summarize(await watch.next()), ['put', 'user.1', 'snapshot'])
+      deepStrictEqual(summarize(await watch.next()), ['synced', undefined, undefined])
 
       const next = watch.next()
       await a.put('other', 1, wait)
       await a.put('user.2', 'bob', wait)
-      deepStrictEqual(short(await next), ['put', 'user.2', 'put'])
+      deepStrictEqual(summarize(await next), ['put', 'user.2', 'put'])
 
       const last = watch.next()
       await a.delete('user.1', wait)
-      deepStrictEqual(short(await last), ['delete', 'user.1', 'delete'])
+      deepStrictEqual(summarize(await last), ['delete', 'user.1', 'delete'])
       watch.close()
     },
   },
@@ -574,12 +574,12 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     async check(trial) {
       const [a, b] = await trial.stores()
       await b.put('k', 1, wait)
-      const told = rejects(a.get('other', new HeldComputation().run, wait), { code: 'ERR_CLOSED' })
+      const rejected = rejects(a.get('other', new HeldComputation().run, wait), { code: 'ERR_CLOSED' })
       const writes = Array.from({ length: 20 }, (_, i) => a.put(`late ${i}`, i, wait))
       const outcomes = Promise.allSettled(writes)
 
       await a.close()
-      await told
+      await rejected
       for (const outcome of await outcomes) {
         if (outcome.status === 'rejected') strictEqual(outcome.reason.code, 'ERR_CLOSED')
       }
@@ -595,6 +595,6 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
   },
 ]
 
-function short({ value }: IteratorResult<{ type: string; key?: string; cause?: string }, undefined>) {
+function summarize({ value }: IteratorResult<{ type: string; key?: string; cause?: string }, undefined>) {
   return [value?.type, value?.key, value?.cause]
 }

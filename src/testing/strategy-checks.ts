@@ -106,22 +106,22 @@ class StrategyTrial {
   }
 
   async leavesNoTimer(): Promise<void> {
-    await turns()
+    await flushEventLoop()
     deepStrictEqual(this.#clock.pending, 0, 'a timer is still set after its signal aborted')
   }
 
   /** Reads results with a timeout, then aborts the strategy's signal. */
-  async #run<T>(read: (answers: Answers) => Promise<T>, complaint: string, signal?: AbortSignal): Promise<T> {
+  async #run<T>(read: (answers: Answers) => Promise<T>, failureMessage: string, signal?: AbortSignal): Promise<T> {
     const { context, tick = 0 } = this.subject
     const end = new AbortController()
     const either = signal === undefined ? end.signal : AbortSignal.any([end.signal, signal])
     const given = strategyContext({ ...context, signal: either, clock: this.#clock, logger: this.#logger })
 
-    const moment = every(5, systemClock, () => this.#clock.advance(tick), { keepAlive: true })
+    const ticker = every(5, systemClock, () => this.#clock.advance(tick), { keepAlive: true })
     try {
-      return await soon(read(this.#answers(given)), complaint)
+      return await soon(read(this.#answers(given)), failureMessage)
     } finally {
-      moment.cancel()
+      ticker.cancel()
       end.abort()
     }
   }
@@ -224,7 +224,7 @@ const CHECKS: readonly Check[] = [
       await trial.subject.hang?.()
       const abort = new AbortController()
       const outcome = trial.outcome(abort.signal)
-      await turns()
+      await flushEventLoop()
       abort.abort(new Error('late'))
       deepStrictEqual((await outcome).status, 'rejected')
       await trial.leavesNoTimer()
@@ -232,7 +232,7 @@ const CHECKS: readonly Check[] = [
   },
 ]
 
-async function turns(): Promise<void> {
+async function flushEventLoop(): Promise<void> {
   for (let i = 0; i < 10; i++) await yieldToEventLoop()
 }
 

@@ -160,7 +160,7 @@ export class GlobalState {
   }
 }
 
-interface Registered extends NameEntry {
+interface Registration extends NameEntry {
   readonly watch: Watch
   /** For a name of a C node: the node that registered it. */
   readonly node: Atom | undefined
@@ -169,8 +169,8 @@ interface Registered extends NameEntry {
 /** The global names that this node knows. A name is removed when its process exits. */
 export class NameTable {
   readonly #watches: Watches
-  readonly #names = new Map<unknown, Registered>()
-  readonly #ofPid = new Map<string, Set<unknown>>()
+  readonly #names = new Map<unknown, Registration>()
+  readonly #keysByPid = new Map<string, Set<unknown>>()
 
   constructor(watches: Watches) {
     this.#watches = watches
@@ -198,7 +198,7 @@ export class NameTable {
 
   /** The names registered for a process. */
   namesOf(pid: Pid): Term[] {
-    return Array.from(this.#ofPid.get(pid.key) ?? [], (key) => this.#names.get(key)?.name)
+    return Array.from(this.#keysByPid.get(pid.key) ?? [], (key) => this.#names.get(key)?.name)
   }
 
   /** Registers a name, even if another process has it. */
@@ -208,7 +208,7 @@ export class NameTable {
     const { name, pid, method } = entry
     const watch = this.#watches.add(pid, () => this.#delete(key))
     this.#names.set(key, { name, pid, method, watch, node })
-    getOrAdd(this.#ofPid, pid.key, () => new Set()).add(key)
+    getOrAdd(this.#keysByPid, pid.key, () => new Set()).add(key)
   }
 
   remove(name: Term): void {
@@ -220,9 +220,9 @@ export class NameTable {
     if (entry === undefined) return
     entry.watch.cancel()
     this.#names.delete(key)
-    const keys = this.#ofPid.get(entry.pid.key)
+    const keys = this.#keysByPid.get(entry.pid.key)
     keys?.delete(key)
-    if (keys?.size === 0) this.#ofPid.delete(entry.pid.key)
+    if (keys?.size === 0) this.#keysByPid.delete(entry.pid.key)
   }
 }
 
@@ -303,14 +303,14 @@ export class KnownNodes {
   }
 }
 
-interface Syncer {
+interface SyncWaiter {
   readonly waiting: Set<Atom>
   readonly done: () => void
 }
 
 /** Pending `global:sync/0` calls, each waiting until this node has the same names as a set of other nodes. */
 export class Syncers {
-  readonly #syncers = new Set<Syncer>()
+  readonly #syncers = new Set<SyncWaiter>()
 
   get size(): number {
     return this.#syncers.size
@@ -335,7 +335,7 @@ export class Syncers {
     this.#syncers.clear()
   }
 
-  #check(syncer: Syncer): void {
+  #check(syncer: SyncWaiter): void {
     if (syncer.waiting.size > 0) return
     this.#syncers.delete(syncer)
     syncer.done()

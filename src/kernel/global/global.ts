@@ -71,13 +71,13 @@ export class Global {
    * @throws TsunagiError `ERR_NOT_VISIBLE`, `ERR_CLOSED`; OptionError
    */
   async registerName(name: Term, process: Pid | ServerRef, options: RegisterNameOptions = {}): Promise<'yes' | 'no'> {
-    const service = this.#running()
+    const service = this.#requireServer()
     const { signal } = options
-    const method = methodOf(options)
-    const pid = pidOf(process)
+    const method = toResolveMethod(options)
+    const pid = toPid(process)
 
     return await service.registrar.run(async (client, nodes) => {
-      assertStays(service)
+      assertNotLeaving(service)
       if (service.whereis(name) !== undefined || !service.mayName(name, pid)) return 'no'
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes'
@@ -86,11 +86,11 @@ export class Global {
 
   /** Registers a name for a process, even if another process has it. Otherwise like {@link Global.registerName}. */
   async reRegisterName(name: Term, process: Pid | ServerRef, options: RegisterNameOptions = {}): Promise<'yes'> {
-    const service = this.#running()
-    const method = methodOf(options)
-    const pid = pidOf(process)
+    const service = this.#requireServer()
+    const method = toResolveMethod(options)
+    const pid = toPid(process)
     return await service.registrar.run(async (client, nodes) => {
-      assertStays(service)
+      assertNotLeaving(service)
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes' as const
     }, options.signal)
@@ -98,7 +98,7 @@ export class Global {
 
   /** Unregisters a name cluster-wide. Does nothing if the name is not registered. */
   async unregisterName(name: Term, options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
-    const service = this.#running()
+    const service = this.#requireServer()
     knownOnly(options, ['signal'])
     if (service.whereis(name) === undefined) return
     await service.registrar.run(async (client, nodes) => {
@@ -111,12 +111,12 @@ export class Global {
    * {@link Global.sync}.
    */
   whereisName(name: Term): Pid | undefined {
-    return this.#running().whereis(name)
+    return this.#requireServer().whereis(name)
   }
 
   /** All registered names. */
   registeredNames(): Term[] {
-    return this.#running()
+    return this.#requireServer()
       .state.names.entries()
       .map(({ name }) => name)
   }
@@ -127,7 +127,7 @@ export class Global {
    * @throws TsunagiError `ERR_NOPROC` when no process has the name, `ERR_LINK_FULL`, `ERR_ENCODE`
    */
   send(name: Term, message: Term): Pid {
-    const service = this.#running()
+    const service = this.#requireServer()
     const pid = service.whereis(name)
     if (pid === undefined) throw new TsunagiError('ERR_NOPROC', `no process is registered globally as ${String(name)}`)
     service.core.processes.send(pid, message)
@@ -141,10 +141,10 @@ export class Global {
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000)
    */
   async sync(options: WaitOptions & { readonly nodes?: readonly string[] } = {}): Promise<void> {
-    const service = this.#running()
+    const service = this.#requireServer()
     knownOnly(options, ['nodes', ...WAIT_OPTIONS])
     const { nodes, ...limits } = options
-    const names = nodes === undefined ? service.peers() : nodesOf(nodes)
+    const names = nodes === undefined ? service.peers() : toNodeAtoms(nodes)
     const { state } = service
 
     const signal = state.untilClosed(limits.signal)
@@ -187,7 +187,7 @@ export class Global {
     run: (holder: Process) => T | PromiseLike<T>,
     options: TransOptions = {},
   ): Promise<T | 'aborted'> {
-    const service = this.#running()
+    const service = this.#requireServer()
     checkFunction(run, 'run')
     knownOnly(options, ['requester', 'nodes', 'retries', 'signal'])
     const { requester, ...lock } = options
@@ -216,24 +216,24 @@ export class Global {
    * such as those in `connectTo`, are redialed. Returns the names of the disconnected nodes.
    */
   disconnect(): string[] {
-    const service = this.#running()
+    const service = this.#requireServer()
     const nodes = service.peers()
     service.partitions.disconnectAll(nodes)
     return nodes.map(({ name }) => name)
   }
 
   #lockClient(options: LockOptions): { client: LockClient; nodes: Atom[] } {
-    const service = this.#running()
+    const service = this.#requireServer()
     knownOnly(options, ['nodes', 'retries', 'signal', 'process'])
     const { nodes, process, retries } = options
     if (retries !== undefined && !(retries >= 0)) throw new OptionError('retries', retries, 'a number of attempts')
 
     const holder = process ?? service.core.processes
-    const targets = nodes === undefined ? [service.core.self, ...service.peers()] : nodesOf(nodes)
+    const targets = nodes === undefined ? [service.core.self, ...service.peers()] : toNodeAtoms(nodes)
     return { client: new LockClient(service.state, holder), nodes: targets }
   }
 
-  #running(): NameServer {
+  #requireServer(): NameServer {
     if (this.#service?.state.closed === true) throw new TsunagiError('ERR_CLOSED', 'the node is closed')
     if (this.#service !== undefined) return this.#service
     const reason =
@@ -243,11 +243,11 @@ export class Global {
 }
 
 /** A name registered during a graceful shutdown would be lost immediately. */
-function assertStays({ core }: NameServer): void {
+function assertNotLeaving({ core }: NameServer): void {
   if (core.peers.leaving) throw new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is leaving`)
 }
 
-function methodOf(options: RegisterNameOptions): ExternalFun {
+function toResolveMethod(options: RegisterNameOptions): ExternalFun {
   knownOnly(options, ['resolve', 'signal'])
   const { resolve = 'random_exit_name' } = options
 
@@ -262,12 +262,12 @@ function methodOf(options: RegisterNameOptions): ExternalFun {
   throw new OptionError('resolve', resolve, expected)
 }
 
-function pidOf(process: Pid | ServerRef): Pid {
+function toPid(process: Pid | ServerRef): Pid {
   const pid = process instanceof Pid ? process : process?.pid
   if (!(pid instanceof Pid)) throw new OptionError('process', process, 'a pid')
   return pid
 }
 
-function nodesOf(nodes: readonly string[]): Atom[] {
+function toNodeAtoms(nodes: readonly string[]): Atom[] {
   return checkNodeNames(nodes, 'nodes').map((name) => atom(name))
 }

@@ -33,7 +33,7 @@ export interface SetLockOptions {
 /** The locked nodes. */
 export type Locked = readonly [Atom, ...Atom[]]
 
-const patient: CallOptions = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
+const NO_TIMEOUT: CallOptions = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
 
 /** Sets and deletes locks on several nodes, for one process (`set_lock`, `del_lock` and `trans` in OTP's global). */
 export class LockClient {
@@ -58,7 +58,7 @@ export class LockClient {
   async #call(node: Atom, request: Term): Promise<readonly [Atom, Term] | undefined> {
     if (!this.#state.mayDial(node)) return undefined
     try {
-      return [node, await this.#holder.call({ name: NAME_SERVER, node }, request, patient)]
+      return [node, await this.#holder.call({ name: NAME_SERVER, node }, request, NO_TIMEOUT)]
     } catch (error) {
       if (error instanceof ExitError || node === this.#state.self) throw error
       return undefined
@@ -68,15 +68,15 @@ export class LockClient {
   /** Sets a lock on all nodes or on none. Retries with exponential backoff of up to 8 s. */
   async set(id: LockId, nodes: readonly Atom[], options: SetLockOptions = {}): Promise<boolean> {
     const { retries = Number.POSITIVE_INFINITY, signal } = options
-    for (let times = 1; ; times++) {
+    for (let attempt = 1; ; attempt++) {
       signal?.throwIfAborted()
       if (await this.setOnce(id, nodes)) {
         if (signal?.aborted !== true) return true
         await this.delete(id, nodes)
         signal.throwIfAborted()
       }
-      if (times > retries) return false
-      await this.sleep(times, signal)
+      if (attempt > retries) return false
+      await this.sleep(attempt, signal)
     }
   }
 
@@ -133,17 +133,17 @@ export class LockClient {
   }
 
   /** Backs off exponentially with jitter: up to 250 ms at first, and up to 8 s after repeated attempts. */
-  sleep(times: number, signal?: AbortSignal): Promise<void> {
-    const most = times > 5 ? 8000 : (2 ** times * 1000) / 8
-    return pause(Math.ceil(Math.random() * most), this.#state.clock, this.#state.untilClosed(signal))
+  sleep(attempt: number, signal?: AbortSignal): Promise<void> {
+    const maxDelayMs = attempt > 5 ? 8000 : (2 ** attempt * 1000) / 8
+    return pause(Math.ceil(Math.random() * maxDelayMs), this.#state.clock, this.#state.untilClosed(signal))
   }
 }
 
 /** How long a locker waits for other lockers to start a join, in ms (`loop_the_locker`). */
-const FIRST_WAIT = 200
-const WAIT = 1000
-const WAIT_PER_NODE = 100
-const LONGEST_WAIT = 3000
+const FIRST_JOIN_DELAY_MS = 200
+const JOIN_DELAY_MS = 1000
+const JOIN_DELAY_PER_NODE_MS = 100
+const MAX_JOIN_DELAY_MS = 3000
 
 type LockSet = ServerMessage & { kind: 'lock_set' }
 
@@ -211,16 +211,16 @@ export class Locker {
 
   async #step(): Promise<void> {
     const message = this.#messages.shift()
-    if (message !== undefined) return await this.#answer(message)
+    if (message !== undefined) return await this.#handleLockRequest(message)
 
-    const patience = this.#patience()
+    const delayMs = this.#joinDelayMs()
     this.#justSynced = false
-    const hasChanged = await this.#change(patience)
-    if (!hasChanged && !this.#state.locks.globalIsSet) await this.#begin()
+    const hasChanged = await this.#waitForChange(delayMs)
+    if (!hasChanged && !this.#state.locks.globalIsSet) await this.#startJoin()
   }
 
   /** Resolves to true at the next change or message, or to false after `ms` milliseconds. */
-  #change(ms = Number.POSITIVE_INFINITY): Promise<boolean> {
+  #waitForChange(ms = Number.POSITIVE_INFINITY): Promise<boolean> {
     return new Promise((resolve) => {
       const timer = ms === Number.POSITIVE_INFINITY ? undefined : this.#state.clock.after(ms, () => resolve(false))
       this.#wake = () => {
@@ -233,11 +233,11 @@ export class Locker {
   /**
    * Delay before starting a join: none after a successful join, otherwise long enough for other lockers to go first.
    */
-  #patience(): number {
+  #joinDelayMs(): number {
     if (this.#partners.length === 0) return Number.POSITIVE_INFINITY
     if (this.#justSynced) return 0
     const { size } = this.#state.known.versions
-    return size === 0 ? FIRST_WAIT : Math.min(WAIT + WAIT_PER_NODE * size, LONGEST_WAIT)
+    return size === 0 ? FIRST_JOIN_DELAY_MS : Math.min(JOIN_DELAY_MS + JOIN_DELAY_PER_NODE_MS * size, MAX_JOIN_DELAY_MS)
   }
 
   /** The partners that have not already joined our partition through another node. */
@@ -251,41 +251,41 @@ export class Locker {
   }
 
   /** Handles a partner's locker that has locked its partition and asks us to lock ours. */
-  async #answer({ locker, set: asks, tag }: LockSet): Promise<void> {
+  async #handleLockRequest({ locker, set: asks, tag }: LockSet): Promise<void> {
     // Ignore a late rejection of a join that was already abandoned.
     if (!asks) return
     const partner = this.#state.known.pending.get(locker.nodeAtom)
     // The partner's tag is unknown, so reply without one, as older protocol versions do.
-    if (partner === undefined) return this.#sayLock(locker.nodeAtom, false, [])
-    if (!isTagOf(tag, partner)) return
+    if (partner === undefined) return this.#castLockSet(locker.nodeAtom, false, [])
+    if (!matchesTag(tag, partner)) return
 
     const id = this.#lockId(partner)
     const locked = await this.#client.setOnAll(id)
-    this.#say(partner, locked !== undefined)
+    this.#sendLockStatus(partner, locked !== undefined)
     if (locked === undefined) this.#justSynced = false
     else await this.#whileLocked(partner, id, locked)
   }
 
   /** Starts a join with one of the waiting partners. Called when no partner has started one in time. */
-  async #begin(): Promise<void> {
-    const partner = this.#choose()
+  async #startJoin(): Promise<void> {
+    const partner = this.#choosePartner()
     if (partner === undefined) return
     const id = this.#lockId(partner)
     // Lock the partner's node too, so that the two partitions cannot deadlock.
     const locked = await this.#client.setOnAll(id, [partner.node])
     if (locked === undefined) return
 
-    this.#say(partner, true)
+    this.#sendLockStatus(partner, true)
     if (await this.#isAccepted(partner)) await this.#whileLocked(partner, id, locked)
     else await this.#client.deleteBossLast(id, locked)
   }
 
   /** Picks a waiting partner at random, preferring partners on this host. */
-  #choose(): Partner | undefined {
+  #choosePartner(): Partner | undefined {
     const host = hostOf(this.#state.self.name)
     const partners = this.#partners
-    const near = partners.filter(({ node }) => hostOf(node.name) === host)
-    const candidates = near.length > 0 ? near : partners
+    const sameHost = partners.filter(({ node }) => hostOf(node.name) === host)
+    const candidates = sameHost.length > 0 ? sameHost : partners
     return candidates[Math.floor(Math.random() * candidates.length)]
   }
 
@@ -293,10 +293,10 @@ export class Locker {
   async #isAccepted(partner: Partner): Promise<boolean> {
     while (this.#isPending(partner)) {
       const at = this.#messages.findIndex(
-        ({ locker, tag }) => locker.nodeAtom === partner.node && isTagOf(tag, partner),
+        ({ locker, tag }) => locker.nodeAtom === partner.node && matchesTag(tag, partner),
       )
       if (at !== -1) return this.#messages.splice(at, 1)[0]?.set === true
-      await this.#change()
+      await this.#waitForChange()
     }
     return false
   }
@@ -304,7 +304,7 @@ export class Locker {
   /** Holds the lock while the name servers exchange names, until the partner has joined or disconnected. */
   async #whileLocked(partner: Partner, id: LockId, locked: Locked): Promise<void> {
     this.#lockIsSet(partner, id)
-    while (this.#isPending(partner)) await this.#change()
+    while (this.#isPending(partner)) await this.#waitForChange()
     await this.#client.deleteBossLast(id, locked)
     this.#justSynced = true
   }
@@ -313,16 +313,16 @@ export class Locker {
     return { resource: GLOBAL, requester: [this.#process.pid, locker].sort(comparePids) }
   }
 
-  #say({ node, theirTag, version }: Partner, set: boolean): void {
-    this.#sayLock(node, set, version < VERIFIED_VERSION ? [] : [theirTag])
+  #sendLockStatus({ node, theirTag, version }: Partner, set: boolean): void {
+    this.#castLockSet(node, set, version < VERIFIED_VERSION ? [] : [theirTag])
   }
 
-  #sayLock(node: Atom, set: boolean, tag: readonly Term[]): void {
+  #castLockSet(node: Atom, set: boolean, tag: readonly Term[]): void {
     this.#state.cast(node, { kind: 'lock_set', locker: this.#process.pid, set, known: this.#state.known.nodes, tag })
   }
 }
 
 /** Whether a `lock_set` belongs to this join. Older protocol versions send no tag, so their messages always match. */
-function isTagOf(tag: readonly Term[], partner: Partner): boolean {
+function matchesTag(tag: readonly Term[], partner: Partner): boolean {
   return tag.length === 0 || tag[0] === partner.ourTag
 }

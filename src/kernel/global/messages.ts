@@ -46,7 +46,7 @@ export const EXACT: DecodeOptions = { binaries: 'auto', floats: 'exact', maps: '
 /** The resource that is locked for every change to the name table. */
 export const GLOBAL = atom('global')
 
-const METHODS = 3
+const RESOLVE_ARITY = 3
 
 function isNode(term: Term): term is Atom {
   return isAtom(term) && splitNodeName(term.name) !== undefined
@@ -58,7 +58,7 @@ function isInteger(term: Term): term is number | bigint {
 
 /** Whether a term is a resolve method: a fun of arity 3. */
 export function isMethod(term: Term): term is ExternalFun | Fun {
-  return (term instanceof ExternalFun || term instanceof Fun) && term.arity === METHODS
+  return (term instanceof ExternalFun || term instanceof Fun) && term.arity === RESOLVE_ARITY
 }
 
 const node = only(isNode)
@@ -92,7 +92,7 @@ const knownNode: Form<KnownNode> = {
 const VSN = atom('vsn')
 const LOCK = atom('lock')
 
-function inList(list: Term, key: Atom): Term {
+function findProperty(list: Term, key: Atom): Term {
   const found = isList(list) ? list.find((item) => isTuple(item) && item.length === 2 && item[0] === key) : undefined
   return isTuple(found) ? found[1] : undefined
 }
@@ -100,7 +100,7 @@ function inList(list: Term, key: Atom): Term {
 /** `[{vsn, Version}, {lock, {global, LockRequester}}]`. Later versions may add to it. */
 const extra: Form<{ readonly version: Term; readonly lock: Term }> = {
   write: ({ version, lock }) => [tuple(VSN, version), tuple(LOCK, lock)],
-  read: (term) => ({ version: inList(term, VSN), lock: inList(term, LOCK) }),
+  read: (term) => ({ version: findProperty(term, VSN), lock: findProperty(term, LOCK) }),
 }
 
 /**

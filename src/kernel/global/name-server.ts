@@ -93,7 +93,7 @@ export class Registrar {
    * not know.
    */
   async #lock(signal: AbortSignal | undefined): Promise<Locked> {
-    for (let times = 0; ; times++) {
+    for (let attempt = 0; ; attempt++) {
       signal?.throwIfAborted()
       const known = this.#state.known.nodes
       const nodes = await this.#client.setOnAll(this.#id)
@@ -102,7 +102,7 @@ export class Registrar {
         if (now.length === known.length && now.every((node) => known.includes(node))) return nodes
         await this.#client.deleteBossLast(this.#id, nodes)
       }
-      await this.#client.sleep(times, signal)
+      await this.#client.sleep(attempt, signal)
     }
   }
 }
@@ -117,7 +117,7 @@ const NOT_SUPPORTED = tuple(atom('error'), atom('not_supported'))
 const BADARG = tuple(atom('error'), atom('badarg'))
 
 /** Maximum number of pending `sync` calls. */
-const MAX_SYNCERS = 10_000
+const MAX_PENDING_SYNCS = 10_000
 
 /**
  * The global name server of a visible node, `global_name_server`. It handles calls from other nodes and messages from
@@ -247,21 +247,21 @@ export class NameServer implements NodeService {
   }
 
   #call(request: Term, from: From, peer: Atom | undefined): Term | typeof noReply {
-    if (isAtom(request)) return this.#answerPlain(request.name)
+    if (isAtom(request)) return this.#handleAtomRequest(request.name)
     const read = serverRequests.read(request)
     if (read === INVALID) return NOT_SUPPORTED
     // A peer must not set locks on behalf of another node's process.
     if (peer !== undefined && from.pid.nodeAtom !== peer) return BADARG
 
     try {
-      return this.#answer(read, from)
+      return this.#handleRequest(read, from)
     } catch (error) {
       this.state.log('warn', 'global: a request could not be handled', { err: error, node: from.pid.node })
       return BADARG
     }
   }
 
-  #answer(request: ServerRequest, from: From): Term | typeof noReply {
+  #handleRequest(request: ServerRequest, from: From): Term | typeof noReply {
     const { locks, names } = this.state
     switch (request.kind) {
       case 'set_lock':
@@ -281,7 +281,7 @@ export class NameServer implements NodeService {
     }
   }
 
-  #answerPlain(request: string): Term {
+  #handleAtomRequest(request: string): Term {
     const { known, names } = this.state
     switch (request) {
       case 'get_known':
@@ -315,7 +315,7 @@ export class NameServer implements NodeService {
   }
 
   #sync(nodes: readonly Atom[], from: From): typeof noReply | Term {
-    if (this.state.syncers.size >= MAX_SYNCERS) return BADARG
+    if (this.state.syncers.size >= MAX_PENDING_SYNCS) return BADARG
     this.sync(nodes, () => void from.reply(OK))
     return noReply
   }
@@ -325,11 +325,11 @@ export class NameServer implements NodeService {
     const { known, self } = this.state
     const wanted = this.state.atMost(nodes).filter((node) => node !== self && !known.synced.has(node))
     const cancel = this.state.syncers.wait(wanted, done)
-    for (const node of wanted) void this.#reachToSync(node)
+    for (const node of wanted) void this.#connectForSync(node)
     return cancel
   }
 
-  async #reachToSync(node: Atom): Promise<void> {
+  async #connectForSync(node: Atom): Promise<void> {
     if ((await this.state.connect(node)) !== 'connected') this.state.syncers.settled(node)
   }
 

@@ -19,7 +19,7 @@ import {
 import { type Compared, killsLoser, type NameExchange } from './resolve.ts'
 
 /** How long to wait, after a node's `in_sync`, for that node to be announced to our partition. */
-const GRACE = 5000
+const ANNOUNCE_TIMEOUT_MS = 5000
 
 /**
  * Joins two partitions when a node in one connects to a node in the other. Both nodes send `init_connect`, and their
@@ -53,7 +53,7 @@ export class PartitionJoin {
   }
 
   close(): void {
-    for (const node of [...this.#sessions.keys()]) this.#end(node)
+    for (const node of [...this.#sessions.keys()]) this.#closeSession(node)
     this.locker.changed()
   }
 
@@ -62,19 +62,19 @@ export class PartitionJoin {
     const { known, self } = this.#state
     if (known.has(node) || this.#sessions.get(node)?.ourTag !== undefined) return
 
-    const session = this.#open(node)
+    const session = this.#openSession(node)
     const tag = ++this.#tags
     session.ourTag = tag
     const init = { known: new Map<Term, Term>(known.versions), locker: this.locker.pid }
     this.#state.cast(node, { kind: 'init_connect', sender: { version: VERSION, tag }, node: self, init })
-    if (session.early !== undefined) this.#meet(session.early, tag)
+    if (session.early !== undefined) this.#markPending(session.early, tag)
   }
 
   /** Abandons any join in progress with a node (the first half of `handle_nodedown`). */
   nodeDown(node: Atom): void {
     const partner = this.#state.known.pending.get(node)
     if (partner !== undefined && partner.version >= VERIFIED_VERSION) this.#sendCancel(node, partner.theirTag)
-    this.#end(node)
+    this.#closeSession(node)
   }
 
   /**
@@ -110,8 +110,8 @@ export class PartitionJoin {
       return
     }
 
-    const session = this.#open(node)
-    if (session.ourTag !== undefined) return this.#meet(message, session.ourTag)
+    const session = this.#openSession(node)
+    if (session.ourTag !== undefined) return this.#markPending(message, session.ourTag)
     const isRepeated = session.early !== undefined
     session.early = message
     if (!isRepeated || !known.has(node)) return
@@ -122,7 +122,7 @@ export class PartitionJoin {
   }
 
   /** Marks a node as pending, once both sides have seen the connection come up. */
-  #meet({ init: { locker }, node, sender: { tag: theirTag, version } }: InitConnect, ourTag: number): void {
+  #markPending({ init: { locker }, node, sender: { tag: theirTag, version } }: InitConnect, ourTag: number): void {
     const { known, self } = this.#state
     if (version >= VERIFIED_VERSION) {
       this.#state.send(node, { kind: 'init_connect_ack', node: self, tag: theirTag, senderTag: ourTag })
@@ -132,26 +132,26 @@ export class PartitionJoin {
   }
 
   initConnectAck({ node, tag, senderTag }: ServerMessage & { kind: 'init_connect_ack' }): void {
-    const isCurrent = this.#current(node, tag) !== undefined
+    const isCurrent = this.#findSession(node, tag) !== undefined
     if (isCurrent && this.#state.known.pending.get(node)?.theirTag === senderTag) return
     this.#sendCancel(node, senderTag)
     this.#restart(node)
   }
 
   cancelConnect({ node, tag }: ServerMessage & { kind: 'cancel_connect' }): void {
-    if (this.#current(node, tag) !== undefined) this.#restart(node)
+    if (this.#findSession(node, tag) !== undefined) this.#restart(node)
   }
 
   /** Forwards a message from the partner's locker to our locker. */
   lockSet(message: ServerMessage & { kind: 'lock_set' }): void {
     const { locker, tag } = message
-    if (tag.length === 0 || this.#current(locker.nodeAtom, tag[0]) !== undefined) this.locker.lockSet(message)
+    if (tag.length === 0 || this.#findSession(locker.nodeAtom, tag[0]) !== undefined) this.locker.lockSet(message)
   }
 
   /** Sends our names to the partner, once both partitions are locked. */
   #lockIsSet(partner: Partner, id: LockId): void {
     const { node, ourTag, theirTag } = partner
-    const session = this.#current(node, ourTag)
+    const session = this.#findSession(node, ourTag)
     if (session === undefined) return
     const { names, self } = this.#state
     this.#state.cast(node, { kind: 'exchange', node: self, names: names.entries(), tag: theirTag })
@@ -161,14 +161,14 @@ export class PartitionJoin {
 
   /** Handles the partner's name list. */
   exchange({ node, names, tag }: ServerMessage & { kind: 'exchange' }): void {
-    const session = this.#current(node, tag)
+    const session = this.#findSession(node, tag)
     if (session === undefined || session.names !== undefined) return
     session.names = names
     this.#compare(session)
   }
 
   resolved(message: ServerMessage & { kind: 'resolved' }): void {
-    const session = this.#current(message.node, message.tag)
+    const session = this.#findSession(message.node, message.tag)
     if (session === undefined) return
     session.resolved = message
     this.#join(session)
@@ -186,22 +186,22 @@ export class PartitionJoin {
     const { known, syncers } = this.#state
     syncers.settled(node)
     known.synced.add(node)
-    this.#end(node)
-    if (!known.has(node)) this.#awaitNews(node)
+    this.#closeSession(node)
+    if (!known.has(node)) this.#awaitAnnouncement(node)
   }
 
   /**
    * Handles a node that considers us part of its partition but is not yet in ours. Another node normally announces it,
    * but may lose its connection to us first. In that case we keep requesting a join until one succeeds.
    */
-  #awaitNews(node: Atom): void {
+  #awaitAnnouncement(node: Atom): void {
     const { known, core } = this.#state
     const link = core.peers.linkTo(node)
-    this.#state.later(GRACE, () => {
+    this.#state.later(ANNOUNCE_TIMEOUT_MS, () => {
       if (core.peers.linkTo(node) !== link || known.isKnownOrPending(node)) return
       this.nodeDown(node)
       this.nodeUp(node)
-      this.#awaitNews(node)
+      this.#awaitAnnouncement(node)
     })
   }
 
@@ -253,7 +253,7 @@ export class PartitionJoin {
     const message = { kind: 'new_nodes', node: self, operations, external, nodes, extra: decided.extra } as const
     for (const other of known.nodes) this.#state.cast(other, message)
 
-    for (const other of [node, ...others]) this.#end(other)
+    for (const other of [node, ...others]) this.#closeSession(other)
     known.add(nodes)
     known.synced.add(node)
   }
@@ -265,13 +265,13 @@ export class PartitionJoin {
   /** Applies changes to the name table (`do_ops`). */
   #apply(operations: readonly Operation[], external: readonly ExternalName[]): void {
     const { names } = this.#state
-    const nodeOf = externalNodes(external)
+    const findExternalNode = externalNodes(external)
 
     for (const operation of operations) {
       if (operation.kind !== 'insert') continue
       const { entry } = operation
-      this.#endLoser(entry)
-      this.#state.insert(entry, nodeOf(entry))
+      this.#killLoser(entry)
+      this.#state.insert(entry, findExternalNode(entry))
     }
 
     for (const operation of operations) if (operation.kind === 'delete') names.remove(operation.name)
@@ -281,11 +281,11 @@ export class PartitionJoin {
    * Kills a local process that loses its name. The node that resolved the conflict has already sent a kill signal, but
    * that signal may have been lost with a connection.
    */
-  #endLoser({ name, pid, method }: NameEntry): void {
+  #killLoser({ name, pid, method }: NameEntry): void {
     const { names, process, self } = this.#state
-    const had = names.find(name)
-    if (had === undefined || had.pid.equals(pid) || had.pid.nodeAtom !== self) return
-    if (killsLoser(had.method) && killsLoser(method)) process.exit(had.pid, KILL)
+    const previous = names.find(name)
+    if (previous === undefined || previous.pid.equals(pid) || previous.pid.nodeAtom !== self) return
+    if (killsLoser(previous.method) && killsLoser(method)) process.exit(previous.pid, KILL)
   }
 
   /** Connects to nodes that have become known, and sends them `in_sync`. */
@@ -309,18 +309,18 @@ export class PartitionJoin {
     this.nodeUp(node)
   }
 
-  #open(node: Atom): Session {
+  #openSession(node: Atom): Session {
     return getOrAdd(this.#sessions, node, () => ({ ended: new AbortController() }))
   }
 
   /** The session that our tag in a message refers to; undefined if that session is over. */
-  #current(node: Atom, tag: Term): Session | undefined {
+  #findSession(node: Atom, tag: Term): Session | undefined {
     const session = this.#sessions.get(node)
     return session?.ourTag !== undefined && session.ourTag === tag ? session : undefined
   }
 
   /** Discards the session with a node, whether it completed or was abandoned. */
-  #end(node: Atom): void {
+  #closeSession(node: Atom): void {
     this.#sessions.get(node)?.ended.abort()
     this.#sessions.delete(node)
     this.#state.known.pending.delete(node)

@@ -8,10 +8,10 @@ import type { PartitionJoin } from './partition-join.ts'
 type Reason = 'disconnected' | 'remove_connection' | 'ignore_node'
 
 /** How long a node has to comply with a request to disconnect. */
-const GRACE = 5000
+const DISCONNECT_GRACE_MS = 5000
 
 /** OTP uses 60-bit integers here, starting at a negative value (`?MIN_64BIT_SMALL_INT`). */
-const OFFSET = 1n << 59n
+const CREATION_OFFSET = 1n << 59n
 
 /**
  * Prevents overlapping partitions ("Prevent Overlapping Partitions Algorithm" in lib/kernel/src/global.erl): a node
@@ -31,7 +31,7 @@ export class Partitions {
     this.#lost = new LostConnections(state.clock)
     // The random part distinguishes two runs of a node that were assigned the same creation.
     const extension = crypto.getRandomValues(new BigUint64Array(1))[0] as bigint
-    this.#creation = ((extension >> 36n) << 32n) + BigInt(state.core.creation) + OFFSET
+    this.#creation = ((extension >> 36n) << 32n) + BigInt(state.core.creation) + CREATION_OFFSET
   }
 
   /** Handles a lost connection. */
@@ -56,7 +56,7 @@ export class Partitions {
     else this.#state.send(node, { kind: 'remove_connection', node: self })
     this.#warn('requested disconnect from', node)
     this.#remove(node, 'remove_connection')
-    this.#insist(node)
+    this.#forceDisconnectLater(node)
   }
 
   /**
@@ -64,14 +64,14 @@ export class Partitions {
    * disconnect, and would stay connected without being part of our cluster. A node that does know us has read the
    * request by then and expects the disconnect.
    */
-  #insist(node: Atom): void {
+  #forceDisconnectLater(node: Atom): void {
     const { core, known } = this.#state
     const link = core.peers.linkTo(node)
     if (link === undefined) return
-    this.#state.later(GRACE, () => {
+    this.#state.later(DISCONNECT_GRACE_MS, () => {
       // The node may have rejoined our partition through another node.
-      const isLeft = known.removing.has(node) && !known.isKnownOrPending(node)
-      if (isLeft && core.peers.linkTo(node) === link) this.#state.disconnect(node)
+      const isStillRemoved = known.removing.has(node) && !known.isKnownOrPending(node)
+      if (isStillRemoved && core.peers.linkTo(node) === link) this.#state.disconnect(node)
     })
   }
 
@@ -154,7 +154,7 @@ interface Report {
 }
 
 /** How long a report is remembered: one hour, like OTP's `?lost_conn_info_cleanup_time`. */
-const REMEMBERED = 60 * 60 * 1000
+const REPORT_TTL_MS = 60 * 60 * 1000
 /** Maximum number of remembered reports. Beyond that, the oldest is evicted. */
 const MAX_REPORTS = 10_000
 
@@ -186,7 +186,7 @@ export class LostConnections {
     this.#forget(key)
     const [oldest] = this.#reports.keys()
     if (oldest !== undefined && this.#reports.size >= MAX_REPORTS) this.#forget(oldest)
-    const timer = this.#clock.after(REMEMBERED, () => this.#reports.delete(key))
+    const timer = this.#clock.after(REPORT_TTL_MS, () => this.#reports.delete(key))
     this.#reports.set(key, { creation, operation, timer })
     return true
   }

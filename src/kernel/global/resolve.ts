@@ -65,16 +65,16 @@ export class ResolveMethods {
   }
 
   #randomExit(name: Term, pid1: Pid, pid2: Pid): Pid {
-    const [keeps, loses] = byNode(pid1, pid2)
-    this.#logger.info({ pid: loses.toString() }, `global: Name conflict terminating ${String(tuple(name, loses))}`)
-    this.#processes.exit(loses, KILL)
-    return keeps
+    const [winner, loser] = byNode(pid1, pid2)
+    this.#logger.info({ pid: loser.toString() }, `global: Name conflict terminating ${String(tuple(name, loser))}`)
+    this.#processes.exit(loser, KILL)
+    return winner
   }
 
   #randomNotify(name: Term, pid1: Pid, pid2: Pid): Pid {
-    const [keeps, loses] = byNode(pid1, pid2)
-    this.#processes.send(loses, tuple(CONFLICT, name))
-    return keeps
+    const [winner, loser] = byNode(pid1, pid2)
+    this.#processes.send(loser, tuple(CONFLICT, name))
+    return winner
   }
 
   #notifyAll(name: Term, pid1: Pid, pid2: Pid): Atom {
@@ -127,15 +127,15 @@ export class NameExchange {
       }
       if (own.pid.equals(entry.pid) || compareAtoms(this.#state.self, partner) > 0) continue
 
-      const answer = await this.#ask(own, entry, signal)
+      const answer = await this.#resolveConflict(own, entry, signal)
       // `rpc:call` also treats this result as a crash. The partner's process then gets the name.
       const hasFailed = isTuple(answer) && answer.length === 2 && answer[0] === EXIT
-      if (hasFailed) this.#note(entry, own, 'could not decide')
+      if (hasFailed) this.#logResolveFailure(entry, own, 'could not decide')
 
       if (hasFailed || entry.pid.equals(answer)) ours.push({ kind: 'insert', entry })
       else if (own.pid.equals(answer)) theirs.push({ kind: 'insert', entry: own })
       else {
-        if (answer !== NONE) this.#note(entry, own, `returned ${String(answer)}`)
+        if (answer !== NONE) this.#logResolveFailure(entry, own, `returned ${String(answer)}`)
         ours.push({ kind: 'delete', name: entry.name })
         theirs.push({ kind: 'delete', name: entry.name })
       }
@@ -144,7 +144,7 @@ export class NameExchange {
   }
 
   /** The result of the resolve function; `{'EXIT', _}` when it crashed or could not be called. */
-  async #ask(own: NameEntry, { name, pid }: NameEntry, signal: AbortSignal): Promise<Term> {
+  async #resolveConflict(own: NameEntry, { name, pid }: NameEntry, signal: AbortSignal): Promise<Term> {
     const { method, pid: ownPid } = own
     const node = ownPid.nodeAtom
     const options = { timeout: Number.POSITIVE_INFINITY, signal, terms: EXACT }
@@ -157,7 +157,7 @@ export class NameExchange {
       .finally(() => signal.throwIfAborted())
   }
 
-  #note({ name }: NameEntry, { method }: NameEntry, what: string): void {
+  #logResolveFailure({ name }: NameEntry, { method }: NameEntry, what: string): void {
     this.#state.log('info', `global: the resolve function ${String(method)} for the name ${String(name)} ${what}`)
   }
 }

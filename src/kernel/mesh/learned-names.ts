@@ -23,7 +23,7 @@ export const MESH_INTEREST = 'mesh'
 export type LearnedPeers = Pick<Peers, 'allowsLearned' | 'connector' | 'find'>
 
 /** A name that peers report. */
-interface Learned {
+interface LearnedName {
   /** How many peers report it. */
   reporters: number
   /** Set while we wait for the other node to dial us. */
@@ -45,7 +45,7 @@ export class LearnedNames {
   readonly #clock: Clock
   readonly #listening: boolean
   readonly #reports = new Map<string, Set<string>>()
-  readonly #names = new Map<string, Learned>()
+  readonly #names = new Map<string, LearnedName>()
 
   /** @param listening whether other nodes can dial this one */
   constructor(self: string, peers: LearnedPeers, clock: Clock, listening: boolean) {
@@ -119,7 +119,7 @@ export class LearnedNames {
     this.#reports.clear()
   }
 
-  #dial(learned: Learned, name: string, role: DialRole): void {
+  #dial(learned: LearnedName, name: string, role: DialRole): void {
     if (!this.#peers.allowsLearned(name)) return
     learned.timer?.cancel()
     learned.timer = undefined
@@ -138,7 +138,7 @@ export class LearnedNames {
     this.#peers.connector(name).want(MESH_INTEREST, 'learned')
   }
 
-  #unwant(learned: Learned, name: string): void {
+  #unwant(learned: LearnedName, name: string): void {
     learned.timer?.cancel()
     learned.timer = undefined
     this.#peers.find(atom(name))?.unwant(MESH_INTEREST)
@@ -169,7 +169,7 @@ export const SETTLE = 100
 /** How long a peer that might be a Tsunagi node has to identify itself before it is queried as a BEAM node. */
 export const DOUBT = 1_000
 
-const ANSWER = 5_000
+const QUERY_TIMEOUT_MS = 5_000
 
 const VISIBLE = atom('visible')
 const HIDDEN = atom('hidden')
@@ -184,19 +184,19 @@ const INFO = new Map<Term, Term>([
 /** Calls a function in the `erlang` module on a connected node. */
 export type AskErlang = (node: Atom, name: string, args: readonly Term[], timeout: number) => Promise<Term>
 
-interface Seen {
+interface PeerView {
   readonly hidden: boolean
   /** The connection ID. A change means that the node reconnected between two queries. */
   readonly connection: number | undefined
 }
 
-interface Neighbour {
+interface Neighbor {
   /** The earliest time at which the peer may be queried. */
   readonly from: number
   asking: boolean
   /** Whether the first query has completed or failed. */
   asked: boolean
-  nodes: Map<string, Seen>
+  nodes: Map<string, PeerView>
 }
 
 /**
@@ -206,115 +206,115 @@ interface Neighbour {
  */
 export class BeamNeighbours {
   readonly #clock: Clock
-  readonly #refresh: number
+  readonly #refreshMs: number
   readonly #ask: AskErlang
   readonly #learned: LearnedNames
   readonly #marks: Marks
-  readonly #neighbours = new Map<Atom, Neighbour>()
+  readonly #neighbors = new Map<Atom, Neighbor>()
   #timer: Timer | undefined
-  #dueIn = Number.POSITIVE_INFINITY
+  #dueInMs = Number.POSITIVE_INFINITY
 
   /** @param refresh milliseconds between requests; Infinity: only when a node connects */
   constructor(clock: Clock, refresh: number, ask: AskErlang, learned: LearnedNames, marks: Marks) {
     this.#clock = clock
-    this.#refresh = refresh
+    this.#refreshMs = refresh
     this.#ask = ask
     this.#learned = learned
     this.#marks = marks
-    marks.onOurs = (name) => this.#ours(name)
+    marks.onOurs = (name) => this.#addMarked(name)
   }
 
   /**
    * Handles a new connection. Only peers that accept spawn requests are queried, because C and Java nodes do not reply.
    * `mayBeTsunagi` delays the query, so that a Tsunagi node can identify itself first.
    */
-  up(link: Link, doubtful: boolean): void {
-    const from = this.#clock.now() + (doubtful ? DOUBT : 0)
+  up(link: Link, mayBeTsunagi: boolean): void {
+    const from = this.#clock.now() + (mayBeTsunagi ? DOUBT : 0)
     if ((link.flags & DFLAG.SPAWN) !== 0n) {
-      this.#neighbours.set(link.peer, { from, asking: false, asked: false, nodes: new Map() })
+      this.#neighbors.set(link.peer, { from, asking: false, asked: false, nodes: new Map() })
     }
-    if (this.#neighbours.size > 0) this.#schedule(SETTLE)
+    if (this.#neighbors.size > 0) this.#schedule(SETTLE)
   }
 
   /** Whether we are waiting for a peer's first reply, or for an EPMD lookup of a node that it reported. */
   get isAsking(): boolean {
     if (this.#marks.isAsking) return true
-    for (const { asked } of this.#neighbours.values()) if (!asked) return true
+    for (const { asked } of this.#neighbors.values()) if (!asked) return true
     return false
   }
 
   /** Stops querying a peer that has disconnected or turned out to be a Tsunagi node, which sends its own reports. */
   drop(peer: Atom): void {
-    this.#neighbours.delete(peer)
+    this.#neighbors.delete(peer)
     this.#prune()
-    if (this.#neighbours.size === 0) this.#cancel()
+    if (this.#neighbors.size === 0) this.#cancel()
   }
 
   /** Queries a peer immediately, because it knows a node that has just come up. */
   askNow(peer: Atom): void {
-    const neighbour = this.#neighbours.get(peer)
-    if (neighbour === undefined) return
+    const neighbor = this.#neighbors.get(peer)
+    if (neighbor === undefined) return
     // The reply to the query in flight may be stale.
-    if (neighbour.asking) this.#schedule(SETTLE)
-    else void this.#query(peer, neighbour)
+    if (neighbor.asking) this.#schedule(SETTLE)
+    else void this.#query(peer, neighbor)
   }
 
   close(): void {
     this.#cancel()
-    this.#neighbours.clear()
+    this.#neighbors.clear()
     this.#marks.close()
   }
 
   #cancel(): void {
     this.#timer?.cancel()
     this.#timer = undefined
-    this.#dueIn = Number.POSITIVE_INFINITY
+    this.#dueInMs = Number.POSITIVE_INFINITY
   }
 
   #schedule(ms: number): void {
-    if (ms >= this.#dueIn || ms === Number.POSITIVE_INFINITY) return
+    if (ms >= this.#dueInMs || ms === Number.POSITIVE_INFINITY) return
     this.#timer?.cancel()
-    this.#dueIn = ms
+    this.#dueInMs = ms
     this.#timer = this.#clock.after(ms, () => {
       this.#cancel()
-      this.#schedule(this.#refresh)
+      this.#schedule(this.#refreshMs)
       const now = this.#clock.now()
-      for (const [peer, neighbour] of this.#neighbours) {
-        if (now >= neighbour.from) void this.#query(peer, neighbour)
-        else this.#schedule(neighbour.from - now)
+      for (const [peer, neighbor] of this.#neighbors) {
+        if (now >= neighbor.from) void this.#query(peer, neighbor)
+        else this.#schedule(neighbor.from - now)
       }
     })
   }
 
-  async #query(peer: Atom, neighbour: Neighbour): Promise<void> {
-    if (neighbour.asking) return
-    neighbour.asking = true
+  async #query(peer: Atom, neighbor: Neighbor): Promise<void> {
+    if (neighbor.asking) return
+    neighbor.asking = true
     try {
-      const seen = await this.#nodesOf(peer)
-      if (this.#neighbours.get(peer) === neighbour) this.#take(peer, neighbour, seen)
+      const seen = await this.#fetchNodes(peer)
+      if (this.#neighbors.get(peer) === neighbor) this.#applyResult(peer, neighbor, seen)
     } catch {
       // The peer is down, busy or rejects the query. Its previous result stays valid until it disconnects.
     } finally {
-      neighbour.asking = false
-      neighbour.asked = true
+      neighbor.asking = false
+      neighbor.asked = true
     }
   }
 
-  async #nodesOf(peer: Atom): Promise<Map<string, Seen>> {
+  async #fetchNodes(peer: Atom): Promise<Map<string, PeerView>> {
     try {
-      return readInfo(await this.#ask(peer, 'nodes', [[VISIBLE, HIDDEN], INFO], ANSWER))
+      return readInfo(await this.#ask(peer, 'nodes', [[VISIBLE, HIDDEN], INFO], QUERY_TIMEOUT_MS))
     } catch (error) {
       // erlang:nodes/2 was added in OTP 25.1.
       if (!hasCode(error, 'ERR_RPC_UNDEF')) throw error
-      const ask = async (kind: Atom): Promise<Term> => await this.#ask(peer, 'nodes', [kind], ANSWER)
+      const ask = async (kind: Atom): Promise<Term> => await this.#ask(peer, 'nodes', [kind], QUERY_TIMEOUT_MS)
       const [visible, hidden] = await Promise.all([ask(VISIBLE), ask(HIDDEN)])
       return new Map([...readNames(hidden, true), ...readNames(visible, false)])
     }
   }
 
-  #take({ name: reporter }: Atom, neighbour: Neighbour, seen: Map<string, Seen>): void {
-    const before = neighbour.nodes
-    neighbour.nodes = seen
+  #applyResult({ name: reporter }: Atom, neighbor: Neighbor, seen: Map<string, PeerView>): void {
+    const before = neighbor.nodes
+    neighbor.nodes = seen
 
     for (const [name, { connection }] of before) {
       const now = seen.get(name)
@@ -330,15 +330,15 @@ export class BeamNeighbours {
   }
 
   /** Adds a hidden node that turned out to be a Tsunagi node. */
-  #ours(name: string): void {
-    for (const [{ name: reporter }, { nodes }] of this.#neighbours) {
+  #addMarked(name: string): void {
+    for (const [{ name: reporter }, { nodes }] of this.#neighbors) {
       if (nodes.get(name)?.hidden === true) this.#learned.add(reporter, name, 'active')
     }
   }
 
   #prune(): void {
     this.#marks.keep((name) => {
-      for (const { nodes } of this.#neighbours.values()) {
+      for (const { nodes } of this.#neighbors.values()) {
         if (nodes.get(name)?.hidden === true) return true
       }
       return false
@@ -347,16 +347,16 @@ export class BeamNeighbours {
 }
 
 /** Parses the result of `erlang:nodes/2`: `[{Name, #{node_type => …, connection_id => …}}]`. */
-function readInfo(answer: Term): Map<string, Seen> {
-  const seen = new Map<string, Seen>()
+function readInfo(answer: Term): Map<string, PeerView> {
+  const seen = new Map<string, PeerView>()
   if (!Array.isArray(answer)) return seen
   for (const entry of answer.slice(0, MAX_NAMES) as Term[]) {
     if (!isTuple(entry)) continue
     const [name, info] = entry
     if (!isNodeName(name)) continue
-    const connection = infoOf(info, CONNECTION_ID)
+    const connection = readInfoField(info, CONNECTION_ID)
     seen.set(name.name, {
-      hidden: infoOf(info, NODE_TYPE) !== VISIBLE,
+      hidden: readInfoField(info, NODE_TYPE) !== VISIBLE,
       connection: typeof connection === 'number' ? connection : undefined,
     })
   }
@@ -364,7 +364,7 @@ function readInfo(answer: Term): Map<string, Seen> {
 }
 
 /** Parses the result of `erlang:nodes/1`. */
-function readNames(answer: Term, hidden: boolean): [string, Seen][] {
+function readNames(answer: Term, hidden: boolean): [string, PeerView][] {
   if (!Array.isArray(answer)) return []
   const names = (answer.slice(0, MAX_NAMES) as Term[]).filter(isNodeName)
   return names.map(({ name }) => [name, { hidden, connection: undefined }])
@@ -375,7 +375,7 @@ function isNodeName(name: Term): name is Atom {
 }
 
 /** Reads a value from an atom-keyed map, whichever form the node's options decoded the map to. */
-function infoOf(info: Term, key: Atom): Term {
+function readInfoField(info: Term, key: Atom): Term {
   if (info instanceof Map) return mapGet(info, key)
   if (typeof info !== 'object' || info === null || !Object.hasOwn(info, key.name)) return undefined
   return (info as Record<string, Term>)[key.name]
@@ -406,15 +406,15 @@ export class Marks {
   onOurs: (name: string) => void = () => {}
   readonly #clock: Clock
   readonly #ask: AskMark
-  readonly #firstPause: number
+  readonly #initialBackoffMs: number
   readonly #marks = new Map<string, Mark>()
   readonly #queue = new Set<string>()
   readonly #closing = new AbortController()
   #inFlight = 0
 
-  constructor(clock: Clock, firstPause: number, ask: AskMark) {
+  constructor(clock: Clock, initialBackoffMs: number, ask: AskMark) {
     this.#clock = clock
-    this.#firstPause = Math.min(firstPause, MAX_PAUSE)
+    this.#initialBackoffMs = Math.min(initialBackoffMs, MAX_PAUSE)
     this.#ask = ask
   }
 
@@ -424,7 +424,7 @@ export class Marks {
 
   /** Whether a name is known to belong to a Tsunagi node. If not, queries its EPMD, subject to the backoff. */
   isOurs(name: string): boolean {
-    const mark = getOrAdd(this.#marks, name, () => ({ state: 'unknown', next: 0, pause: this.#firstPause }))
+    const mark = getOrAdd(this.#marks, name, () => ({ state: 'unknown', next: 0, pause: this.#initialBackoffMs }))
     if (mark.state === 'unknown' && this.#clock.now() >= mark.next) {
       mark.state = 'asking'
       this.#queue.add(name)

@@ -18,7 +18,7 @@ export interface Membership {
 /** The memberships contributed by one node: either this node or a peer. */
 export class Holder {
   /** Indexed by group key. */
-  readonly parts = new Map<unknown, Part>()
+  readonly parts = new Map<unknown, NodeMembers>()
   /** Whether any membership was rejected because of the limit. */
   full = false
   readonly #limit: number
@@ -45,7 +45,7 @@ export class Holder {
 }
 
 /** One node's members of a group. Exists only while it is non-empty. */
-class Part {
+class NodeMembers {
   readonly group: Group
   bag = new Bag()
 
@@ -58,8 +58,8 @@ class Part {
 class Group {
   readonly key: unknown
   readonly name: Term
-  readonly parts: Part[] = []
-  local: Part | undefined
+  readonly parts: NodeMembers[] = []
+  local: NodeMembers | undefined
   #members: readonly Pid[] | undefined
   #localMembers: readonly Pid[] | undefined
 
@@ -151,7 +151,7 @@ export class Groups {
     for (const [key, membership] of wanted) {
       const part = holder.parts.get(key)
       if (part === undefined) addEvent(events, 'join', membership.name, this.add(holder, key, membership))
-      else this.#exchange(holder, part, membership.pids, events)
+      else this.#replaceMembers(holder, part, membership.pids, events)
     }
     return events
   }
@@ -161,7 +161,7 @@ export class Groups {
     return Array.from(holder.parts.values(), (part) => this.#empty(holder, part))
   }
 
-  #exchange(holder: Holder, part: Part, pids: readonly Pid[], events: PgEvent[]): void {
+  #replaceMembers(holder: Holder, part: NodeMembers, pids: readonly Pid[], events: PgEvent[]): void {
     const { group } = part
     const old = part.bag
     holder.count(-old.size)
@@ -180,7 +180,7 @@ export class Groups {
     group.changed()
   }
 
-  #empty(holder: Holder, part: Part): PgEvent {
+  #empty(holder: Holder, part: NodeMembers): PgEvent {
     const pids = [...part.bag]
     holder.count(-pids.length)
     this.#removePart(holder, part)
@@ -188,9 +188,9 @@ export class Groups {
     return { type: 'leave', group: part.group.name, pids }
   }
 
-  #addPart(holder: Holder, key: unknown, name: Term): Part {
+  #addPart(holder: Holder, key: unknown, name: Term): NodeMembers {
     const group = getOrAdd(this.#groups, key, () => new Group(key, name))
-    const part = new Part(group)
+    const part = new NodeMembers(group)
     group.parts.push(part)
     if (holder === this.local) group.local = part
     holder.parts.set(key, part)
@@ -198,7 +198,7 @@ export class Groups {
     return part
   }
 
-  #removePart(holder: Holder, part: Part): void {
+  #removePart(holder: Holder, part: NodeMembers): void {
     const { group } = part
     group.parts.splice(group.parts.indexOf(part), 1)
     if (group.local === part) group.local = undefined
@@ -221,13 +221,13 @@ function addEvent(events: PgEvent[], type: PgEvent['type'], group: Term, pids: r
 }
 
 /** Bags with fewer pids than this use a linear search instead of an index. */
-const MANY = 9
+const INDEX_THRESHOLD = 9
 /** With a serial below this, a pid's serial and ID fit into one safe integer. */
-const SERIALS = 2 ** 21
+const PACKED_SERIAL_LIMIT = 2 ** 21
 
 /** A key that is unique among the pids of one node incarnation. */
 export function pidKey(pid: Pid): number | string {
-  return pid.serial < SERIALS ? pid.serial * 2 ** 32 + pid.id : pid.key
+  return pid.serial < PACKED_SERIAL_LIMIT ? pid.serial * 2 ** 32 + pid.id : pid.key
 }
 
 /** An unordered multiset of pids from one node incarnation. Adding and removing take O(1). */
@@ -235,9 +235,9 @@ export class Bag {
   /** The distinct pids. */
   readonly #pids: Pid[] = []
   /** The index of each pid in the list, built once the list is long. */
-  #places: Map<number | string, number> | undefined
+  #indexes: Map<number | string, number> | undefined
   /** For pids that occur more than once: the number of extra occurrences. */
-  #more: Map<number | string, number> | undefined
+  #duplicates: Map<number | string, number> | undefined
   #size = 0
 
   /** The number of pids, including duplicates. */
@@ -247,53 +247,53 @@ export class Bag {
 
   add(pid: Pid): void {
     this.#size++
-    if (this.#placeOf(pid) !== undefined) {
+    if (this.#indexOf(pid) !== undefined) {
       const key = pidKey(pid)
-      this.#more ??= new Map()
-      this.#more.set(key, (this.#more.get(key) ?? 0) + 1)
+      this.#duplicates ??= new Map()
+      this.#duplicates.set(key, (this.#duplicates.get(key) ?? 0) + 1)
       return
     }
 
-    this.#places?.set(pidKey(pid), this.#pids.length)
+    this.#indexes?.set(pidKey(pid), this.#pids.length)
     this.#pids.push(pid)
-    if (this.#places === undefined && this.#pids.length >= MANY) {
-      this.#places = new Map(this.#pids.map((each, place) => [pidKey(each), place]))
+    if (this.#indexes === undefined && this.#pids.length >= INDEX_THRESHOLD) {
+      this.#indexes = new Map(this.#pids.map((each, index) => [pidKey(each), index]))
     }
   }
 
   /** Removes one occurrence of a pid. Returns false if there is none. */
   take(pid: Pid): boolean {
-    const place = this.#placeOf(pid)
-    if (place === undefined) return false
+    const index = this.#indexOf(pid)
+    if (index === undefined) return false
     this.#size--
     const key = pidKey(pid)
-    const more = this.#more?.get(key)
-    if (more === undefined) this.#removeAt(place, key)
-    else if (more === 1) this.#more?.delete(key)
-    else this.#more?.set(key, more - 1)
+    const more = this.#duplicates?.get(key)
+    if (more === undefined) this.#removeAt(index, key)
+    else if (more === 1) this.#duplicates?.delete(key)
+    else this.#duplicates?.set(key, more - 1)
     return true
   }
 
   *[Symbol.iterator](): Generator<Pid, void, undefined> {
     yield* this.#pids
-    if (this.#more === undefined || this.#more.size === 0) return
+    if (this.#duplicates === undefined || this.#duplicates.size === 0) return
     for (const pid of this.#pids) {
-      for (let more = this.#more.get(pidKey(pid)) ?? 0; more > 0; more--) yield pid
+      for (let more = this.#duplicates.get(pidKey(pid)) ?? 0; more > 0; more--) yield pid
     }
   }
 
-  #placeOf(pid: Pid): number | undefined {
-    if (this.#places !== undefined) return this.#places.get(pidKey(pid))
-    const place = this.#pids.findIndex((each) => each.id === pid.id && each.serial === pid.serial)
-    return place === -1 ? undefined : place
+  #indexOf(pid: Pid): number | undefined {
+    if (this.#indexes !== undefined) return this.#indexes.get(pidKey(pid))
+    const index = this.#pids.findIndex((each) => each.id === pid.id && each.serial === pid.serial)
+    return index === -1 ? undefined : index
   }
 
   /** Fills the gap with the last pid. */
-  #removeAt(place: number, key: number | string): void {
-    this.#places?.delete(key)
+  #removeAt(index: number, key: number | string): void {
+    this.#indexes?.delete(key)
     const last = this.#pids.pop() as Pid
-    if (place === this.#pids.length) return
-    this.#pids[place] = last
-    this.#places?.set(pidKey(last), place)
+    if (index === this.#pids.length) return
+    this.#pids[index] = last
+    this.#indexes?.set(pidKey(last), index)
   }
 }

@@ -47,12 +47,12 @@ export interface Left {
 }
 
 /** Delay before resending the full member list to a peer whose send queue was full. */
-const RESEND = 1000
+const RESYNC_DELAY_MS = 1000
 /**
  * Maximum number of full syncs per `RESYNC_DELAY_MS`, so that a peer that keeps restarting its scope cannot keep us
  * busy.
  */
-const MOST_SYNCS = 5
+const MAX_SYNCS_PER_WINDOW = 5
 
 /**
  * The protocol state machine for the scope on one connected peer.
@@ -73,13 +73,13 @@ const MOST_SYNCS = 5
  * sent.
  */
 export class PeerScope {
-  readonly #line: ScopeLine
+  readonly #channel: ScopeLine
   readonly #state: ScopeState
-  readonly #held: Holder
+  readonly #memberships: Holder
   readonly #backoff = new Backoff()
   /** The monitor by name, while the process with that name has not answered. */
   #probe: Reference | undefined
-  #met: { readonly scope: Pid; readonly ref: Reference } | undefined
+  #remote: { readonly scope: Pid; readonly ref: Reference } | undefined
   /** Whether we have requested a sync by pid. */
   #asked = false
   /** Whether the peer's sync has arrived. */
@@ -96,14 +96,14 @@ export class PeerScope {
   #timer: Timer | undefined
   #warned = false
 
-  constructor(line: ScopeLine, state: ScopeState) {
-    this.#line = line
+  constructor(channel: ScopeLine, state: ScopeState) {
+    this.#channel = channel
     this.#state = state
-    this.#held = new Holder(state.pgMembers)
+    this.#memberships = new Holder(state.pgMembers)
   }
 
   get name(): Atom {
-    return this.#line.peer
+    return this.#channel.peer
   }
 
   get version(): Term {
@@ -112,12 +112,12 @@ export class PeerScope {
 
   /** The peer's scope, once its members and its protocol version are known. */
   get scope(): Pid | undefined {
-    return this.#known && this.#version !== undefined ? this.#met?.scope : undefined
+    return this.#known && this.#version !== undefined ? this.#remote?.scope : undefined
   }
 
   /** Whether the peer was asked for its members, and has not answered yet. */
   get asked(): boolean {
-    return !this.#known && (this.#probe !== undefined || this.#met !== undefined)
+    return !this.#known && (this.#probe !== undefined || this.#remote !== undefined)
   }
 
   start(): void {
@@ -126,13 +126,13 @@ export class PeerScope {
 
   /** Probes immediately, skipping the backoff. Called when another peer reports that the scope now exists. */
   askNow(): void {
-    if (this.#met === undefined && this.#probe === undefined) this.#probeName()
+    if (this.#remote === undefined && this.#probe === undefined) this.#probeName()
   }
 
   /** Sends to the peer's scope. Returns false if that failed. */
   send(message: Term): boolean {
     const { scope } = this
-    return scope !== undefined && this.#trySend(() => this.#line.sendTo(scope, message)) === 'sent'
+    return scope !== undefined && this.#trySend(() => this.#channel.sendTo(scope, message)) === 'sent'
   }
 
   /** Called when the connection is lost or our scope closes. Monitors on the connection no longer exist. */
@@ -147,25 +147,25 @@ export class PeerScope {
     const { scope } = message
     switch (message.kind) {
       case 'discover':
-        if (!this.#meet(scope)) return
+        if (!this.#adoptScope(scope)) return
         this.#version = message.version
         this.#sync()
-        this.#ask()
+        this.#requestSync()
         return this.#state.scopeChanged?.()
       case 'sync': {
-        if (!this.#meet(scope)) return
+        if (!this.#adoptScope(scope)) return
         this.#endProbe()
         this.#known = true
         this.#backoff.reset()
-        const events = this.#state.groups.replace(this.#held, message.groups)
-        this.#checkRoom()
+        const events = this.#state.groups.replace(this.#memberships, message.groups)
+        this.#warnIfFull()
         this.#sync()
         this.#state.changed(events)
         return this.#state.scopeChanged?.()
       }
       case 'update':
         // Ignore updates from another scope process, and updates that precede the sync, which already includes them.
-        if (this.#known && scope.equals(this.#met?.scope)) this.#update(message.updates)
+        if (this.#known && scope.equals(this.#remote?.scope)) this.#update(message.updates)
     }
   }
 
@@ -173,11 +173,11 @@ export class PeerScope {
   down(ref: Reference): boolean {
     if (ref.equals(this.#probe)) {
       this.#probe = undefined
-      if (this.#met === undefined) this.#wait()
-      else this.#ask()
-    } else if (ref.equals(this.#met?.ref)) {
+      if (this.#remote === undefined) this.#scheduleProbe()
+      else this.#requestSync()
+    } else if (ref.equals(this.#remote?.ref)) {
       const events = this.#forget()
-      if (this.#probe === undefined) this.#wait()
+      if (this.#probe === undefined) this.#scheduleProbe()
       this.#state.changed(events)
     } else return false
     return true
@@ -185,10 +185,10 @@ export class PeerScope {
 
   /** Sends a local join to the peer. `all` is the group's new number of local members. */
   joined(key: unknown, membership: Membership, all: number): void {
-    const { self } = this.#line
+    const { self } = this.#channel
     const scope = this.#receiver
     if (scope === undefined || this.#withheld?.has(key)) return
-    if (this.#sent(() => this.#line.sendTo(scope, join(self, membership))) !== 'refused') return
+    if (this.#sendChange(() => this.#channel.sendTo(scope, join(self, membership))) !== 'refused') return
     this.#withhold(key)
     // The peer's view of this group would go stale, so resync without the group.
     if (all > membership.pids.length) this.#sendSync(scope)
@@ -196,38 +196,39 @@ export class PeerScope {
 
   /** Sends local leaves to the peer. A group is listed once for each time it was left. */
   left(pids: readonly Pid[], groups: readonly Left[]): void {
-    const { self } = this.#line
+    const { self } = this.#channel
     const scope = this.#receiver
     const known = this.#withheld === undefined ? groups : groups.filter(({ key }) => !this.#withheld?.has(key))
     for (const { key, empty } of groups) if (empty) this.#withheld?.delete(key)
     if (scope === undefined || known.length === 0) return
     const names = known.map(({ name }) => name)
     // If the change cannot be sent, send the full list of remaining members instead.
-    if (this.#sent(() => this.#line.sendTo(scope, leave(self, pids, names))) === 'refused') this.#sendSync(scope)
+    if (this.#sendChange(() => this.#channel.sendTo(scope, leave(self, pids, names))) === 'refused')
+      this.#sendSync(scope)
   }
 
   /** The scope to send changes to; undefined until it has our full member list, and while it needs a resync. */
   get #receiver(): Pid | undefined {
-    return this.#synced ? this.#met?.scope : undefined
+    return this.#synced ? this.#remote?.scope : undefined
   }
 
   #probeName(): void {
     this.#timer?.cancel()
     const asked = this.#trySend(() => {
-      this.#probe = this.#line.monitor()
-      this.#line.sendToName(discover(this.#line.self))
+      this.#probe = this.#channel.monitor()
+      this.#channel.sendToName(discover(this.#channel.self))
     })
     if (asked === 'sent') return
     this.#endProbe()
-    this.#wait()
+    this.#scheduleProbe()
   }
 
   #endProbe(): void {
-    if (this.#probe !== undefined) this.#line.demonitor(this.#probe)
+    if (this.#probe !== undefined) this.#channel.demonitor(this.#probe)
     this.#probe = undefined
   }
 
-  #wait(): void {
+  #scheduleProbe(): void {
     this.#after(this.#backoff.next(), () => this.#probeName())
   }
 
@@ -240,74 +241,74 @@ export class PeerScope {
    * Records a process as the peer's scope. Any earlier scope has exited, even if its DOWN has not arrived. Returns
    * false if the process cannot be monitored, because its exit would go unnoticed.
    */
-  #meet(scope: Pid): boolean {
-    if (scope.equals(this.#met?.scope)) return true
+  #adoptScope(scope: Pid): boolean {
+    if (scope.equals(this.#remote?.scope)) return true
     let ref: Reference | undefined
     this.#trySend(() => {
-      ref = this.#line.monitor(scope)
+      ref = this.#channel.monitor(scope)
     })
 
     if (ref === undefined) return false
-    const before = this.#met
+    const before = this.#remote
     const events = this.#forget()
-    if (before !== undefined) this.#line.demonitor(before.ref)
-    this.#met = { scope, ref }
+    if (before !== undefined) this.#channel.demonitor(before.ref)
+    this.#remote = { scope, ref }
     this.#state.changed(events)
     return true
   }
 
   #forget(): readonly PgEvent[] {
     this.#timer?.cancel()
-    this.#met = undefined
+    this.#remote = undefined
     this.#asked = false
     this.#known = false
     this.#version = undefined
     this.#synced = false
     this.#withheld = undefined
     this.#state.scopeChanged?.()
-    return this.#state.groups.clear(this.#held)
+    return this.#state.groups.clear(this.#memberships)
   }
 
   /** Requests a sync, unless one is already pending. */
-  #ask(): void {
-    const met = this.#met
+  #requestSync(): void {
+    const met = this.#remote
     if (met === undefined || this.#known || this.#asked || this.#probe !== undefined) return
-    const sent = this.#trySend(() => this.#line.sendTo(met.scope, discover(this.#line.self)))
+    const sent = this.#trySend(() => this.#channel.sendTo(met.scope, discover(this.#channel.self)))
     if (sent === 'sent') this.#asked = true
     else this.#tryLater()
   }
 
   /** Sends all our members, if the peer's scope does not know them. */
   #sync(): void {
-    if (this.#met === undefined || this.#synced) return
+    if (this.#remote === undefined || this.#synced) return
     const now = this.#state.clock.now()
     const since = now - this.#syncsSince
-    if (since >= RESEND) {
+    if (since >= RESYNC_DELAY_MS) {
       this.#syncsSince = now
       this.#syncs = 0
     }
 
-    if (++this.#syncs <= MOST_SYNCS) this.#sendSync(this.#met.scope)
-    else this.#tryLater(RESEND - since)
+    if (++this.#syncs <= MAX_SYNCS_PER_WINDOW) this.#sendSync(this.#remote.scope)
+    else this.#tryLater(RESYNC_DELAY_MS - since)
   }
 
   #sendSync(scope: Pid): void {
-    const { self } = this.#line
+    const { self } = this.#channel
     this.#synced = true
     const memberships = [...this.#state.groups.localMemberships()].filter(({ key }) => !this.#withheld?.has(key))
-    if (this.#sent(() => this.#line.sendTo(scope, sync(self, memberships))) !== 'refused') return
+    if (this.#sendChange(() => this.#channel.sendTo(scope, sync(self, memberships))) !== 'refused') return
 
     // Part of the list cannot be sent to this peer: send the groups one by one, without that part.
-    if (this.#sent(() => this.#line.sendTo(scope, sync(self, []))) !== 'sent') return
+    if (this.#sendChange(() => this.#channel.sendTo(scope, sync(self, []))) !== 'sent') return
     for (const { key, name, pids } of memberships) {
-      const sent = this.#sent(() => this.#line.sendTo(scope, join(self, { name, pids })))
+      const sent = this.#sendChange(() => this.#channel.sendTo(scope, join(self, { name, pids })))
       if (sent === 'full') return
       if (sent === 'refused') this.#withhold(key)
     }
   }
 
   /** Sends a change. If the link is full, the peer gets a sync later instead. */
-  #sent(send: () => void): 'sent' | 'full' | 'refused' {
+  #sendChange(send: () => void): 'sent' | 'full' | 'refused' {
     const sent = this.#trySend(send)
     if (sent === 'full') {
       this.#synced = false
@@ -316,10 +317,10 @@ export class PeerScope {
     return sent
   }
 
-  #tryLater(ms: number = RESEND): void {
+  #tryLater(ms: number = RESYNC_DELAY_MS): void {
     this.#after(ms, () => {
       this.#sync()
-      this.#ask()
+      this.#requestSync()
     })
   }
 
@@ -344,15 +345,16 @@ export class PeerScope {
     const { groups } = this.#state
     const events: PgEvent[] = []
     for (const { key, name, pids, type } of updates) {
-      const done = type === 'join' ? groups.add(this.#held, key, { name, pids }) : groups.take(this.#held, key, pids)
+      const done =
+        type === 'join' ? groups.add(this.#memberships, key, { name, pids }) : groups.take(this.#memberships, key, pids)
       if (done.length > 0) events.push({ type, group: name, pids: done })
     }
-    this.#checkRoom()
+    this.#warnIfFull()
     this.#state.changed(events)
   }
 
-  #checkRoom(): void {
-    if (!this.#held.full) return
+  #warnIfFull(): void {
+    if (!this.#memberships.full) return
     this.#warn(`has more members than the pgMembers limit (${this.#state.pgMembers}) allows; the rest are ignored`)
   }
 
@@ -360,7 +362,7 @@ export class PeerScope {
     if (this.#warned) return
     this.#warned = true
     const { name, logger } = this.#state
-    const peer = this.#line.peer.name
+    const peer = this.#channel.peer.name
     logger.warn({ node: peer, scope: name, ...data }, `pg scope ${name}: ${peer} ${what}`)
   }
 }
@@ -379,7 +381,7 @@ const UPDATE = atom('update')
  * Maximum number of memberships (pids × groups) that one leave may remove. Real scopes send either one pid with many
  * groups or many pids with one group; a message with many of both would only waste CPU time.
  */
-const MOST_LEAVES = 10_000_000
+const MAX_LEAVES = 10_000_000
 
 /** One group's part of an update. If members join and leave, leaves come first. */
 export interface Update extends Membership {
@@ -430,39 +432,39 @@ export function leave(scope: Pid, pids: readonly Pid[], names: readonly Term[]):
  *     {update, Scope, [{Group, Add, Remove}]}            version 1
  */
 export function readMessage(message: Term): ScopeMessage | undefined {
-  const said = contentOf(message)
-  if (!isTuple(said)) return undefined
-  const scope = said[1]
+  const content = contentOf(message)
+  if (!isTuple(content)) return undefined
+  const scope = content[1]
   if (!(scope instanceof Pid)) return undefined
-  switch (said[0]) {
+  switch (content[0]) {
     case DISCOVER:
-      if (said.length === 2) return { kind: 'discover', scope, version: 0 }
-      return said.length === 3 ? { kind: 'discover', scope, version: said[2] } : undefined
+      if (content.length === 2) return { kind: 'discover', scope, version: 0 }
+      return content.length === 3 ? { kind: 'discover', scope, version: content[2] } : undefined
     case SYNC: {
-      if (said.length !== 3 || !isList(said[2])) return undefined
-      const list: readonly Term[] = said[2]
+      if (content.length !== 3 || !isList(content[2])) return undefined
+      const list: readonly Term[] = content[2]
       const pairs = list.filter((pair) => isTuple(pair)).filter(({ length }) => length === 2)
       return { kind: 'sync', scope, groups: readGroups(scope, pairs) }
     }
     case LOCAL_DATA:
-      if (said.length !== 4 || !isMapLike(said[3])) return undefined
-      return { kind: 'sync', scope, groups: readGroups(scope, entries(said[3])) }
+      if (content.length !== 4 || !isMapLike(content[3])) return undefined
+      return { kind: 'sync', scope, groups: readGroups(scope, entries(content[3])) }
     case JOIN: {
       const updates: Update[] = []
-      if (said.length === 4) addUpdate(updates, 'join', said[2], readPids(scope, said[3]))
+      if (content.length === 4) addUpdate(updates, 'join', content[2], readPids(scope, content[3]))
       return { kind: 'update', scope, updates }
     }
     case LEAVE: {
       const updates: Update[] = []
-      const pids = readPids(scope, said[2])
-      const groups = said.length === 4 && isList(said[3]) ? said[3] : []
-      if (pids.length * groups.length > MOST_LEAVES) return undefined
+      const pids = readPids(scope, content[2])
+      const groups = content.length === 4 && isList(content[3]) ? content[3] : []
+      if (pids.length * groups.length > MAX_LEAVES) return undefined
       for (const group of groups) addUpdate(updates, 'leave', group, pids)
       return { kind: 'update', scope, updates }
     }
     case UPDATE:
-      return said.length === 3 && isList(said[2])
-        ? { kind: 'update', scope, updates: readUpdates(scope, said[2]) }
+      return content.length === 3 && isList(content[2])
+        ? { kind: 'update', scope, updates: readUpdates(scope, content[2]) }
         : undefined
     default:
       return undefined
@@ -472,7 +474,7 @@ export function readMessage(message: Term): ScopeMessage | undefined {
 function readGroups(scope: Pid, pairs: Iterable<Iterable<Term>>): Map<unknown, Membership> {
   const groups = new Map<unknown, Membership>()
   for (const [name, members] of pairs) {
-    const key = keyOf(name)
+    const key = tryTermKey(name)
     const pids = readPids(scope, members)
     if (key !== undefined && pids.length > 0) groups.set(key.key, { name, pids })
   }
@@ -491,7 +493,7 @@ function readUpdates(scope: Pid, list: readonly Term[]): Update[] {
 }
 
 function addUpdate(updates: Update[], type: Update['type'], name: Term, pids: readonly Pid[]): void {
-  const key = pids.length === 0 ? undefined : keyOf(name)
+  const key = pids.length === 0 ? undefined : tryTermKey(name)
   if (key !== undefined) updates.push({ type, key: key.key, name, pids })
 }
 
@@ -506,7 +508,7 @@ function isOnNodeOf(scope: Pid, pid: Term): boolean {
 }
 
 /** Undefined for a name that is nested too deeply to have a key. */
-function keyOf(name: Term): { readonly key: unknown } | undefined {
+function tryTermKey(name: Term): { readonly key: unknown } | undefined {
   try {
     return { key: termKey(name) }
   } catch (error) {

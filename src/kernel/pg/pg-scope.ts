@@ -104,7 +104,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
    */
   join(group: Term, members: PgMember | readonly PgMember[]): void {
     this.#assertOpen()
-    const pids = this.#pidsOf(members)
+    const pids = this.#toLocalPids(members)
     const key = termKey(group)
     checkZeros(group, key)
     const known = this.#server.groups.find(key)
@@ -119,7 +119,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
    */
   leave(group: Term, members: PgMember | readonly PgMember[]): boolean {
     this.#assertOpen()
-    return this.#server.leave(termKey(group), this.#pidsOf(members))
+    return this.#server.leave(termKey(group), this.#toLocalPids(members))
   }
 
   /**
@@ -287,7 +287,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     }
   }
 
-  #pidsOf(members: PgMember | readonly PgMember[]): readonly Pid[] {
+  #toLocalPids(members: PgMember | readonly PgMember[]): readonly Pid[] {
     const list: readonly PgMember[] = Array.isArray(members) && !isTuple(members) ? members : [members as PgMember]
     return list.map((member) => {
       const pid = member instanceof Pid ? member : member?.pid
@@ -322,10 +322,10 @@ export function checkZeros(group: Term, key: unknown): void {
 }
 
 function hasNegativeZero(term: Term): boolean {
-  return Object.is(floatOf(term), -0) || partsOf(term).some(hasNegativeZero)
+  return Object.is(floatOf(term), -0) || subterms(term).some(hasNegativeZero)
 }
 
-function partsOf(term: Term): readonly Term[] {
+function subterms(term: Term): readonly Term[] {
   if (typeof term !== 'object' || term === null || term instanceof Uint8Array) return []
   if (Array.isArray(term)) return term
   if (term instanceof ImproperList) return [...term.elements, term.tail]

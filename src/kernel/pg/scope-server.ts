@@ -85,9 +85,9 @@ export class ScopeServer {
 
   /** Resolves when all connected peers that have this scope have sent their members. @throws as `withTimeout` does */
   async ready(options: WaitOptions): Promise<void> {
-    const late = `not all nodes sent their member lists for the pg scope ${this.#name.name}`
+    const timeoutMessage = `not all nodes sent their member lists for the pg scope ${this.#name.name}`
     const isKnown = (): boolean => ![...this.#peers.values()].some((peer) => peer.asked)
-    await withTimeout({ clock: this.#core.options.clock, ...options }, late, (signal) =>
+    await withTimeout({ clock: this.#core.options.clock, ...options }, timeoutMessage, (signal) =>
       until(isKnown, (changed) => this.#answered.add(changed), signal),
     )
   }
@@ -95,7 +95,7 @@ export class ScopeServer {
   up(link: Link): void {
     if (this.#closed || (link.flags & HAS_SERVERS) !== HAS_SERVERS) return
     const { clock, limits, logger } = this.#core.options
-    const peer = new PeerScope(this.#lineOver(link), {
+    const peer = new PeerScope(this.#createChannel(link), {
       name: this.#name.name,
       groups: this.groups,
       clock,
@@ -118,13 +118,13 @@ export class ScopeServer {
   /** Adds local processes to a group, skipping any that have exited. Does nothing during a graceful shutdown. */
   join(key: unknown, { name, pids }: Membership): void {
     if (this.#core.peers.leaving) return
-    const living = pids.filter((pid) => this.#watch(pid, key))
-    if (living.length === 0) return
-    this.groups.add(this.groups.local, key, { name, pids: living })
+    const alive = pids.filter((pid) => this.#watch(pid, key))
+    if (alive.length === 0) return
+    this.groups.add(this.groups.local, key, { name, pids: alive })
     const all = this.groups.localSize(key)
-    for (const peer of this.#peers.values()) peer.joined(key, { name, pids: living }, all)
+    for (const peer of this.#peers.values()) peer.joined(key, { name, pids: alive }, all)
     this.#monitors?.joined(key, name)
-    this.events.changed([{ type: 'join', group: name, pids: living }])
+    this.events.changed([{ type: 'join', group: name, pids: alive }])
   }
 
   /** Removes local processes from a group, once per occurrence in `pids`. Returns false if none was a member. */
@@ -209,10 +209,14 @@ export class ScopeServer {
     if (member === undefined) {
       const process = this.#core.processes.find(pid)
       if (process === undefined) return false
-      const made: Member = { pid, groups: new Map(), onEnd: new EndListener(process, () => this.#ended(made)) }
-      process.watch(made.onEnd)
-      this.#members.set(id, made)
-      member = made
+      const created: Member = {
+        pid,
+        groups: new Map(),
+        onEnd: new EndListener(process, () => this.#onMemberExit(created)),
+      }
+      process.watch(created.onEnd)
+      this.#members.set(id, created)
+      member = created
     }
 
     member.groups.set(key, (member.groups.get(key) ?? 0) + 1)
@@ -235,7 +239,7 @@ export class ScopeServer {
     this.#core.processes.find(pid)?.unwatch(member.onEnd)
   }
 
-  #ended({ groups, pid }: Member): void {
+  #onMemberExit({ groups, pid }: Member): void {
     this.#members.delete(pidKey(pid))
     const left: { key: unknown; name: Term }[] = []
     const events: PgEvent[] = []
@@ -260,7 +264,7 @@ export class ScopeServer {
   /**
    * Always encodes plain-object keys as atoms, regardless of the node's options, to match how group keys are computed.
    */
-  #lineOver(link: Link): ScopeLine {
+  #createChannel(link: Link): ScopeLine {
     const { peer, send } = link
     const process = this.#process
     const { pid } = process
@@ -291,18 +295,18 @@ const GROUP = atom('group')
 const JOIN = atom('join')
 
 /** Maximum number of monitored groups. A new node that works with this node is likely to join at least one of them. */
-const MOST_GROUPS = 16
+const MAX_MONITORED_GROUPS = 16
 /** Maximum number of found nodes to remember. */
-const MOST_NODES = 10_000
+const MAX_FOUND_NODES = 10_000
 
 /** The calls behind `pg:monitor/2` and `pg:demonitor/2`. A scope crashes on an unknown call. */
-interface Calls {
+interface MonitorCalls {
   monitor(group: Term): Term
   demonitor(ref: Reference): Term
 }
 
 /** Indexed by the scope's protocol version. */
-const CALLS = new Map<Term, Calls>([
+const CALLS = new Map<Term, MonitorCalls>([
   // OTP 25.1 to 28.
   [0, { monitor: (group) => tuple(MONITOR, group), demonitor: (ref) => tuple(DEMONITOR, ref) }],
   // OTP 29.
@@ -321,7 +325,7 @@ export interface NodeFinder {
 interface Observer {
   readonly peer: PeerScope
   readonly scope: Pid
-  readonly calls: Calls
+  readonly calls: MonitorCalls
   /** Monitor references by group key; undefined until the scope has replied. */
   readonly monitors: Map<unknown, Reference | undefined>
 }
@@ -338,7 +342,7 @@ export class GroupMonitors {
   readonly #peers: ReadonlyMap<Atom, PeerScope>
   readonly #finder: NodeFinder
   /** Peers that cannot monitor groups, or whose protocol version is unknown here. */
-  readonly #unfit = new WeakSet<PeerScope>()
+  readonly #unsupported = new WeakSet<PeerScope>()
   /** The creations of the nodes that were found. */
   readonly #found = new Map<Atom, number>()
   #observer: Observer | undefined
@@ -360,9 +364,9 @@ export class GroupMonitors {
 
     this.#choosing = true
     for (let peer = this.#candidate(); peer !== undefined; peer = this.#candidate()) {
-      const calls = await this.#callsOf(peer)
+      const calls = await this.#findMonitorCalls(peer)
       const { scope } = peer
-      if (calls === undefined) this.#unfit.add(peer)
+      if (calls === undefined) this.#unsupported.add(peer)
       else if (scope !== undefined) {
         this.#observer = { peer, scope, calls, monitors: new Map() }
         break
@@ -377,7 +381,7 @@ export class GroupMonitors {
   /** Starts monitoring a group that local processes have joined. */
   joined(key: unknown, name: Term): void {
     const observer = this.#observer
-    if (observer === undefined || observer.monitors.size >= MOST_GROUPS || observer.monitors.has(key)) return
+    if (observer === undefined || observer.monitors.size >= MAX_MONITORED_GROUPS || observer.monitors.has(key)) return
     // The reply echoes the tag, which identifies the group.
     if (this.#call(observer, tuple(MONITOR, name), observer.calls.monitor(name))) observer.monitors.set(key, undefined)
   }
@@ -399,12 +403,12 @@ export class GroupMonitors {
   receive(node: Atom, message: Term): void {
     const observer = this.#observer
     if (observer?.scope.nodeAtom !== node || !isTuple(message)) return
-    const [tag, said, , pids] = message
-    if (message.length === 4 && tag instanceof Reference && said === JOIN) return this.#findNodes(node, pids)
-    if (message.length !== 2 || !isTuple(tag) || tag[0] !== MONITOR || !isTuple(said)) return
+    const [tag, content, , pids] = message
+    if (message.length === 4 && tag instanceof Reference && content === JOIN) return this.#findNodes(node, pids)
+    if (message.length !== 2 || !isTuple(tag) || tag[0] !== MONITOR || !isTuple(content)) return
 
     const key = termKey(tag[1])
-    const [ref, members] = said
+    const [ref, members] = content
     if (!(ref instanceof Reference)) return
 
     // Since the request, our processes may have left the group, or left and rejoined it.
@@ -420,11 +424,11 @@ export class GroupMonitors {
 
   #candidate(): PeerScope | undefined {
     if (this.#closed) return undefined
-    for (const peer of this.#peers.values()) if (peer.scope !== undefined && !this.#unfit.has(peer)) return peer
+    for (const peer of this.#peers.values()) if (peer.scope !== undefined && !this.#unsupported.has(peer)) return peer
     return undefined
   }
 
-  async #callsOf({ name, version }: PeerScope): Promise<Calls | undefined> {
+  async #findMonitorCalls({ name, version }: PeerScope): Promise<MonitorCalls | undefined> {
     const calls = CALLS.get(version)
     return calls !== undefined && (await this.#finder.canMonitor(name)) ? calls : undefined
   }
@@ -435,7 +439,7 @@ export class GroupMonitors {
       if (!(pid instanceof Pid)) continue
       const { nodeAtom: node, creation } = pid
       if (node === this.#self.nodeAtom || this.#found.get(node) === creation) continue
-      if (this.#found.size >= MOST_NODES) this.#found.clear()
+      if (this.#found.size >= MAX_FOUND_NODES) this.#found.clear()
       this.#found.set(node, creation)
 
       const known = this.#peers.get(node)

@@ -87,25 +87,25 @@ export class Exposed {
     }
 
     const { terms } = options
-    const made: [name: string, arity: number, entry: ExposedEntry][] = []
+    const added: [name: string, arity: number, entry: ExposedEntry][] = []
     for (const [name, given] of Object.entries(functions)) {
       checkAtom(name, 'functions')
-      const { call, arities } = spelt(given, `functions.${name}`)
-      for (const arity of arities) made.push([name, arity, { call, terms }])
+      const { call, arities } = normalizeFunction(given, `functions.${name}`)
+      for (const arity of arities) added.push([name, arity, { call, terms }])
     }
 
-    for (const [name, arity] of made) {
+    for (const [name, arity] of added) {
       if (this.#at(module, name)?.has(arity) === true) {
         throw new TsunagiError('ERR_NAME_TAKEN', `${module}:${name}/${arity} is already exposed`)
       }
     }
 
-    for (const [name, arity, entry] of made) this.#add(module, name, arity, entry)
+    for (const [name, arity, entry] of added) this.#add(module, name, arity, entry)
     let closed = false
     const close = async (): Promise<void> => {
       if (closed) return
       closed = true
-      for (const [name, arity] of made) this.#remove(module, name, arity)
+      for (const [name, arity] of added) this.#remove(module, name, arity)
     }
     return { module, close, [Symbol.asyncDispose]: close }
   }
@@ -137,9 +137,9 @@ export class Exposed {
 }
 
 /** Erlang's limit on the number of parameters. */
-const arityOf = integer(0, 255, 'a number of arguments')
+const checkArity = integer(0, 255, 'a number of arguments')
 
-function spelt(given: unknown, option: string): { call: ExposedFunction; arities: readonly number[] } {
+function normalizeFunction(given: unknown, option: string): { call: ExposedFunction; arities: readonly number[] } {
   if (typeof given === 'function') return { call: given as ExposedFunction, arities: [given.length] }
   const { arity, call } = (given ?? {}) as Partial<ExposedWithArity>
   if (typeof call !== 'function' || arity === undefined) {
@@ -151,7 +151,7 @@ function spelt(given: unknown, option: string): { call: ExposedFunction; arities
   if (!Array.isArray(arities) || arities.length === 0) {
     throw new OptionError(`${option}.arity`, arity, 'a number of arguments, or a list of them')
   }
-  return { call, arities: [...new Set(arities.map((each: unknown) => arityOf(each, `${option}.arity`)))] }
+  return { call, arities: [...new Set(arities.map((each: unknown) => checkArity(each, `${option}.arity`)))] }
 }
 
 /** Checks the name of a module or function. */
@@ -175,7 +175,7 @@ const KINDS: readonly Kind[] = ['visible', 'hidden', 'connected', 'known']
  */
 export function exposeBuiltins(exposed: Exposed, netTickTime: number, nodes: (kind: Kind) => readonly string[]): void {
   const call = (...args: readonly Term[]): Term => {
-    const kinds = args.length === 0 ? (['visible'] as const) : kindsOf(args[0])
+    const kinds = args.length === 0 ? (['visible'] as const) : parseKinds(args[0])
     if (kinds === undefined) throw new ErlangError(atom('badarg'))
     return [...new Set(kinds.flatMap(nodes))].map((node) => atom(node))
   }
@@ -186,7 +186,7 @@ export function exposeBuiltins(exposed: Exposed, netTickTime: number, nodes: (ki
 }
 
 /** Parses a node kind or a list of kinds. */
-function kindsOf(given: Term): readonly Kind[] | undefined {
+function parseKinds(given: Term): readonly Kind[] | undefined {
   const wanted: readonly Term[] = isList(given) ? given : [given]
   const kinds = wanted.map((kind) => KINDS.find((known) => isAtom(kind) && kind.name === known))
   return kinds.every((kind) => kind !== undefined) ? kinds : undefined

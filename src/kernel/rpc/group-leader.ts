@@ -52,9 +52,9 @@ export class GroupLeader {
   /** The last line that each peer logged, while it is being formatted. Keeps the lines in order. */
   readonly #logging = new Map<string, Promise<void>>()
   /** The number of requests and log events in flight. */
-  #open = 0
-  #openBytes = 0
-  #drops = false
+  #inFlight = 0
+  #inFlightBytes = 0
+  #isDropping = false
 
   constructor(core: NodeCore, call: Call) {
     this.#core = core
@@ -70,27 +70,27 @@ export class GroupLeader {
 
   #handle(message: readonly Term[], peer: string, bytes: number): void {
     const { limits, logger } = this.#core.options
-    const full = this.#open >= limits.spawnedPerPeer || this.#openBytes + bytes > limits.mailboxBytes
+    const full = this.#inFlight >= limits.spawnedPerPeer || this.#inFlightBytes + bytes > limits.mailboxBytes
     const [label, from, replyAs, request] = message
 
     if (label === LOG) {
-      if (!full) void this.#count(bytes, this.#log(message, peer))
-      else if (!this.#drops) logger.warn({ node: peer }, `dropping log events from ${peer}: the backlog is full`)
-      this.#drops = full
+      if (!full) void this.#track(bytes, this.#log(message, peer))
+      else if (!this.#isDropping) logger.warn({ node: peer }, `dropping log events from ${peer}: the backlog is full`)
+      this.#isDropping = full
     } else if (label === IO_REQUEST && message.length === 4 && from instanceof Pid && from.node === peer) {
-      const reply = full ? Promise.resolve(SYSTEM_LIMIT) : this.#count(bytes, this.#answer(request, peer))
+      const reply = full ? Promise.resolve(SYSTEM_LIMIT) : this.#track(bytes, this.#answer(request, peer))
       void reply.then((term) => this.#send(from, tuple(IO_REPLY, replyAs, term)))
     }
   }
 
-  async #count<Result>(bytes: number, work: Promise<Result>): Promise<Result> {
-    this.#open++
-    this.#openBytes += bytes
+  async #track<Result>(bytes: number, work: Promise<Result>): Promise<Result> {
+    this.#inFlight++
+    this.#inFlightBytes += bytes
     try {
       return await work
     } finally {
-      this.#open--
-      this.#openBytes -= bytes
+      this.#inFlight--
+      this.#inFlightBytes -= bytes
     }
   }
 
@@ -118,7 +118,7 @@ export class GroupLeader {
       case 'get_until':
         return EOF
       case 'setopts':
-        return isList(rest[0]) && rest[0].every(isOurOption) ? OK : ENOTSUP
+        return isList(rest[0]) && rest[0].every(isSupportedOption) ? OK : ENOTSUP
       case 'get_geometry':
         return process.stdout[rest[0] === atom('rows') ? 'rows' : 'columns'] ?? ENOTSUP
       case 'get_password':
@@ -146,7 +146,7 @@ export class GroupLeader {
     const [encoding, ...what] = given.length % 2 === 0 ? given : [LATIN1, ...given]
     try {
       const characters = what.length === 1 ? what[0] : await this.#apply(peer, what)
-      await write(harmless(textOf(characters, encoding === LATIN1 ? 'latin1' : 'utf8')))
+      await write(harmless(chardataToString(characters, encoding === LATIN1 ? 'latin1' : 'utf8')))
       return OK
     } catch {
       return tuple(ERROR, atom('put_chars'))
@@ -183,7 +183,7 @@ export class GroupLeader {
 
     try {
       const text = await this.#call(peer, 'logger_formatter', 'format', [{ level, msg, meta }, config])
-      return textOf(text, 'utf8').trim()
+      return chardataToString(text, 'utf8').trim()
     } catch {
       // The peer has disconnected, or its OTP is too old.
       return print(decode(encode(msg)))
@@ -191,18 +191,19 @@ export class GroupLeader {
   }
 }
 
-function isOurOption(option: Term): boolean {
+function isSupportedOption(option: Term): boolean {
   if (option === BINARY || option === LIST) return true
   if (!isTuple(option) || option.length !== 2) return false
   return option[0] === BINARY || (option[0] === ENCODING && (option[1] === UNICODE || option[1] === UTF8))
 }
 
 /** Converts Erlang chardata (a binary, or a nested list of characters and binaries) to a string. */
-function textOf(data: Term, encoding: 'latin1' | 'utf8'): string {
+function chardataToString(data: Term, encoding: 'latin1' | 'utf8'): string {
   if (typeof data === 'number') return String.fromCodePoint(data)
   if (data instanceof Uint8Array) return bufferOf(data).toString(encoding)
-  if (data instanceof ImproperList) return textOf(data.elements, encoding) + textOf(data.tail, encoding)
-  if (isList(data)) return data.map((part) => textOf(part, encoding)).join('')
+  if (data instanceof ImproperList)
+    return chardataToString(data.elements, encoding) + chardataToString(data.tail, encoding)
+  if (isList(data)) return data.map((part) => chardataToString(part, encoding)).join('')
   throw new TypeError('not character data')
 }
 

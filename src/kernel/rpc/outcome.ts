@@ -112,13 +112,14 @@ export function resultOf(target: RpcTarget, outcome: Outcome): Term {
     case 'refused':
       throw refused(target, outcome.reason)
     default:
-      if (outcome.reason === UNDEF && isAbout(outcome.stack[0], target)) throw undefinedFunction(target, outcome.stack)
+      if (outcome.reason === UNDEF && isFrameForTarget(outcome.stack[0], target))
+        throw undefinedFunction(target, outcome.stack)
       throw raised(target, outcome.kind, outcome.reason, outcome.stack)
   }
 }
 
 /** Whether a stack frame belongs to the called function. Frames contain its arity or its arguments. */
-function isAbout(frame: Term, { module, name, arity }: RpcTarget): boolean {
+function isFrameForTarget(frame: Term, { module, name, arity }: RpcTarget): boolean {
   if (!isTuple(frame)) return false
   const [itsModule, itsName, its] = frame
   return itsModule === module.value && itsName === name.value && (Array.isArray(its) ? its.length : its) === arity

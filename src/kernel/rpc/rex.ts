@@ -20,7 +20,7 @@ const FEATURES_REQUEST = atom('features_request')
 const BADRPC = atom('badrpc')
 const SYSTEM_LIMIT = atom('system_limit')
 
-const UNTIED = { link: false, monitor: undefined } as const
+const NO_LINK_OR_MONITOR = { link: false, monitor: undefined } as const
 
 /**
  * The `rex` server. OTP's `rpc` used it before there was `erpc`; C and Java nodes, `rpc:block_call` and `rpc:sbcast`
@@ -43,7 +43,7 @@ export class Rex {
     // Ignore a request that claims to come from a process on a different node.
     if (from.pid.nodeAtom !== peer) return noReply
 
-    const application = this.#application(request, [CALL, BLOCK_CALL], from.pid)
+    const application = this.#parseCall(request, [CALL, BLOCK_CALL], from.pid)
     if (application === undefined) return tuple(BADRPC, atom('badarg'))
     this.#call(application, (reply) => from.reply(reply))
     return noReply
@@ -63,13 +63,13 @@ export class Rex {
     if (!isTuple(request)) return
 
     // The form that C nodes use, including erl_call.
-    const application = this.#application(request, [CALL], from)
+    const application = this.#parseCall(request, [CALL], from)
     if (application !== undefined) return this.#call(application, (reply) => this.#send(from, tuple(REX, reply)))
-    if (request.length === 3 && isAtom(request[1])) this.#pass(from, request[0], request[1], request[2])
+    if (request.length === 3 && isAtom(request[1])) this.#forward(from, request[0], request[1], request[2])
   }
 
   /** `rpc:sbcast`: passes a message to a registered name on this node, and replies whether the name exists. */
-  #pass(from: Pid, how: Term, name: Atom, message: Term): void {
+  #forward(from: Pid, how: Term, name: Atom, message: Term): void {
     if (how !== SBCAST && how !== SEND) return
     const { options, processes, self } = this.#core
     const to = processes.signalsFrom(from.nodeAtom).receiverByName(name)
@@ -84,8 +84,9 @@ export class Rex {
 
   #cast(request: Term, peer: Atom): void {
     // A cast does not identify its sender.
-    const application = this.#application(request, [CAST], this.#process.pid, peer)
-    if (application !== undefined) this.#runner.start(application, UNTIED, runBody(this.#runner, application))
+    const application = this.#parseCall(request, [CAST], this.#process.pid, peer)
+    if (application !== undefined)
+      this.#runner.start(application, NO_LINK_OR_MONITOR, runBody(this.#runner, application))
   }
 
   #call(application: Application, reply: (reply: Term) => void): void {
@@ -97,17 +98,12 @@ export class Rex {
       }
     }
     const body: RunnerBody = (running) => this.#runner.conclude(application, running, answer)
-    const pid = this.#runner.start(application, UNTIED, body)
+    const pid = this.#runner.start(application, NO_LINK_OR_MONITOR, body)
     if (pid === undefined) answer({ kind: 'refused', reason: SYSTEM_LIMIT })
   }
 
   /** Reads `{call, Module, Function, Args, GroupLeader}` and similar requests. The group leader is ignored. */
-  #application(
-    request: Term,
-    labels: readonly Atom[],
-    from: Pid,
-    caller: Atom = from.nodeAtom,
-  ): Application | undefined {
+  #parseCall(request: Term, labels: readonly Atom[], from: Pid, caller: Atom = from.nodeAtom): Application | undefined {
     if (!isTuple(request) || request.length !== 5 || !labels.some((label) => label === request[0])) return undefined
     const [, module, name, given] = request
     if (!Array.isArray(given) || isTuple(given)) return undefined

@@ -37,7 +37,7 @@ export interface Application {
 }
 
 /** An exposed function and the arguments to call it with. */
-interface Found {
+interface ResolvedFunction {
   readonly entry: ExposedEntry
   readonly args: readonly Term[]
   /** Its frame in a stack trace: `{Module, Function, Arity, []}`. */
@@ -108,7 +108,7 @@ export class Runner implements NodeService {
     const abandoned = (): void => call.abandon()
     // A running function holds its slot even after its process exits. This releases the slot if the function never ran.
     const ended = (): void => {
-      if (call.self === undefined) this.#ended(caller)
+      if (call.self === undefined) this.#releaseSlot(caller)
     }
 
     try {
@@ -117,11 +117,11 @@ export class Runner implements NodeService {
         try {
           await body(call, end)
         } finally {
-          this.#ended(caller)
+          this.#releaseSlot(caller)
         }
       })
     } catch (error) {
-      this.#ended(caller)
+      this.#releaseSlot(caller)
       throw error
     }
   }
@@ -171,7 +171,7 @@ export class Runner implements NodeService {
     return this.#exposed.find(module, name, args.length)
   }
 
-  #invoke({ caller, carrier }: Application, { entry, args, frame }: Found, running: RunningCall): unknown {
+  #invoke({ caller, carrier }: Application, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
     const { processes, self } = this.#core
     const terms = entry.terms ?? this.#core.options.terms
     const invoke = (): unknown => entry.call.apply(running, [...(received(args, terms) as readonly Term[])])
@@ -182,7 +182,7 @@ export class Runner implements NodeService {
     return serveCall(processes.tracer, { kind: 'rpc', self: self.name, node: caller, target }, carrier, invoke)
   }
 
-  #ended(peer: string): void {
+  #releaseSlot(peer: string): void {
     const running = (this.#running.get(peer) ?? 1) - 1
     if (running === 0) this.#running.delete(peer)
     else this.#running.set(peer, running)
@@ -191,19 +191,19 @@ export class Runner implements NodeService {
   /**
    * Finds the exposed function, unwrapping `erlang:apply`. If there is none, returns the error that OTP would raise.
    */
-  #find(application: Application): Found | Raised {
+  #find(application: Application): ResolvedFunction | Raised {
     let { module, name, args } = application
     // If the function was called through `apply`, the stack trace includes that frame too.
-    let behind: readonly Term[] = []
+    let applyFrames: readonly Term[] = []
     for (;;) {
       const entry = this.entryOf({ module, name, args })
       if (entry !== undefined) return { entry, args, frame: tuple(module, name, args.length, []) }
 
-      const applied = module === ERLANG && name === APPLY ? appliedBy(args) : undefined
+      const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
-      if (applied === undefined) return undef([tuple(module, name, args, []), ...behind])
-      behind = [tuple(application.module, application.name, application.args.length, [])]
-      if (applied instanceof UnknownFun) return undef([tuple(applied.fun, applied.args, []), ...behind])
+      if (applied === undefined) return undef([tuple(module, name, args, []), ...applyFrames])
+      applyFrames = [tuple(application.module, application.name, application.args.length, [])]
+      if (applied instanceof UnknownFun) return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
       ;({ module, name, args } = applied)
     }
   }
@@ -221,7 +221,7 @@ class UnknownFun {
 }
 
 /** Reads the arguments of `erlang:apply/2,3`. */
-function appliedBy(
+function parseApply(
   given: readonly Term[],
 ): Pick<Application, 'module' | 'name' | 'args'> | UnknownFun | 'badarg' | undefined {
   const args = given.at(-1)
@@ -278,7 +278,7 @@ const EXECUTE_CAST = atom('execute_cast')
 const BADOPT = atom('badopt')
 const SYSTEM_LIMIT = atom('system_limit')
 
-interface Reading extends Pick<RunnerTies, 'unencodable'> {
+interface ParsedSpawn extends Pick<RunnerTies, 'unencodable'> {
   readonly application: Application
   readonly body: RunnerBody
 }
@@ -329,19 +329,19 @@ export class SpawnRequests implements NodeService {
   }
 
   /** Determines which function to call and how its process returns the result. */
-  #read(caller: string, request: SpawnRequest): Reading {
+  #read(caller: string, request: SpawnRequest): ParsedSpawn {
     const { from, module, function: name, args } = request
     const carrier = readTraceToken(request.token)
     const runner = this.#runner
     if (module === ERPC && name === EXECUTE_CALL && args.length === 4) {
-      const application = this.#applied(caller, request, 1)
+      const application = this.#parseNestedCall(caller, request, 1)
       const body: RunnerBody = async (running, end) => end(erpcReply(args[0], await runner.apply(application, running)))
       return { application, body, unencodable: (error) => erpcReply(args[0], unencodable(EncodeError.of(error, 2))) }
     }
 
     let application: Application
     if (module === ERPC && name === EXECUTE_CAST && args.length === 3) {
-      application = this.#applied(caller, request, 0)
+      application = this.#parseNestedCall(caller, request, 0)
     } else {
       const terms = runner.entryOf({ module, name, args })?.terms
       application = { caller, from, module, name, args: terms === undefined ? args : request.argsAs(terms), carrier }
@@ -352,7 +352,7 @@ export class SpawnRequests implements NodeService {
   /**
    * Parses a call whose module, function and arguments are nested in the request's arguments, starting at index `at`.
    */
-  #applied(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): Application {
+  #parseNestedCall(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): Application {
     const [module, name, args] = given.slice(at)
     const carrier = readTraceToken(token)
     if (!isList(args)) return { caller, from, module: ERLANG, name: APPLY, args: [module, name, args], carrier }

@@ -56,7 +56,7 @@ const USER = atom('user')
 const MONITORED: Term = [atom('monitor')]
 
 /** A call whose arguments have been validated. */
-interface Question extends RpcTarget {
+interface RpcRequest extends RpcTarget {
   readonly peer: Atom
   readonly args: readonly Term[]
 }
@@ -69,7 +69,7 @@ export class Rpc implements NodeService {
   readonly #core: NodeCore
   readonly #runner: Runner
   readonly #leader: GroupLeader
-  readonly #pending = new Set<Opened>()
+  readonly #pending = new Set<AnyPendingRequest>()
 
   constructor(core: NodeCore, runner: Runner) {
     this.#core = core
@@ -92,28 +92,28 @@ export class Rpc implements NodeService {
     knownOnly(options, [...WAIT_OPTIONS, 'terms'])
     warnOfUnknown(options.terms, TERM_OPTIONS, 'terms')
 
-    const question = check(node, module, name, args)
-    const pending = new PendingResult(question, options.terms)
-    this.#open(pending, options)
-    const followed = this.#follow(question)
+    const rpcRequest = checkRequest(node, module, name, args)
+    const pending = new PendingResult(rpcRequest, options.terms)
+    this.#track(pending, options)
+    const trace = this.#startTrace(rpcRequest)
 
-    if (question.peer === this.#core.self) {
+    if (rpcRequest.peer === this.#core.self) {
       pending.try(() => {
-        pending.abandon = this.#runner.call(this.#asOwn(question, followed), (outcome) => pending.settle(outcome))
+        pending.abandon = this.#runner.call(this.#toLocalCall(rpcRequest, trace), (outcome) => pending.settle(outcome))
       })
     } else {
-      this.#request(pending, question, [undefined, question.module, question.name, args], (link) => {
-        if (spawns(link)) this.#spawnCall(link, pending, question, followed?.token)
-        else this.#askRex(pending, question)
+      this.#request(pending, rpcRequest, [undefined, rpcRequest.module, rpcRequest.name, args], (link) => {
+        if (supportsSpawn(link)) this.#spawnCall(link, pending, rpcRequest, trace?.token)
+        else this.#callRex(pending, rpcRequest)
       })
     }
 
     try {
       const result = await pending.result
-      followed?.end()
+      trace?.end()
       return result
     } catch (error) {
-      followed?.end({ error })
+      trace?.end({ error })
       throw error
     }
   }
@@ -132,7 +132,7 @@ export class Rpc implements NodeService {
     options: RpcOptions = {},
   ): Promise<PromiseSettledResult<Term>[]> {
     if (!Array.isArray(nodes)) throw new OptionError('nodes', nodes, 'a list of node names')
-    for (const node of nodes) check(node, module, name, args)
+    for (const node of nodes) checkRequest(node, module, name, args)
     return await Promise.allSettled(nodes.map((node) => this.call(node, module, name, args, options)))
   }
 
@@ -142,18 +142,18 @@ export class Rpc implements NodeService {
    * @throws TsunagiError `ERR_ENCODE`, `ERR_LINK_FULL`, `ERR_CLOSED`; OptionError.
    */
   cast(node: string, module: string, name: string, args: readonly Term[] = []): boolean {
-    const question = check(node, module, name, args)
+    const rpcRequest = checkRequest(node, module, name, args)
     const { peers, self } = this.#core
-    const { peer } = question
+    const { peer } = rpcRequest
     if (peer === self) {
-      this.#runner.spawn(this.#asOwn(question))
+      this.#runner.spawn(this.#toLocalCall(rpcRequest))
       return true
     }
 
     const link = peers.linkTo(peer)
-    if (link !== undefined) return this.#cast(link, question)
-    peers.checkTerm([question.module, question.name, args])
-    peers.hold(peer, (opened) => this.#cast(opened, question))
+    if (link !== undefined) return this.#cast(link, rpcRequest)
+    peers.checkTerm([rpcRequest.module, rpcRequest.name, args])
+    peers.hold(peer, (opened) => this.#cast(opened, rpcRequest))
     return true
   }
 
@@ -170,16 +170,16 @@ export class Rpc implements NodeService {
     options: WaitOptions = {},
   ): Promise<Pid> {
     knownOnly(options, WAIT_OPTIONS)
-    const question = check(node, module, name, args)
-    if (question.peer === this.#core.self) return this.#runner.spawn(this.#asOwn(question))
+    const rpcRequest = checkRequest(node, module, name, args)
+    if (rpcRequest.peer === this.#core.self) return this.#runner.spawn(this.#toLocalCall(rpcRequest))
 
-    const pending = new PendingPid(question)
-    this.#open(pending, options)
-    this.#request(pending, question, args, (link) => {
-      if (!spawns(link)) return pending.refused(NOTSUP)
-      this.#admit(link)
-      const { ref } = this.#remote(pending, question)
-      this.#spawn(link, ref, [question.module, question.name], args, [])
+    const pending = new PendingPid(rpcRequest)
+    this.#track(pending, options)
+    this.#request(pending, rpcRequest, args, (link) => {
+      if (!supportsSpawn(link)) return pending.refused(NOTSUP)
+      this.#assertQueueSpace(link)
+      const { ref } = this.#remote(pending, rpcRequest)
+      this.#spawn(link, ref, [rpcRequest.module, rpcRequest.name], args, [])
     })
 
     return await pending.result
@@ -190,7 +190,7 @@ export class Rpc implements NodeService {
     for (const pending of [...this.#pending]) pending.giveUp(new TsunagiError('ERR_CLOSED', 'the node is closed'))
   }
 
-  #open(pending: Opened, { timeout = 5000, signal }: WaitOptions): void {
+  #track(pending: AnyPendingRequest, { timeout = 5000, signal }: WaitOptions): void {
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
     this.#pending.add(pending)
@@ -202,24 +202,24 @@ export class Rpc implements NodeService {
   /** Sends a request once there is a link. `payload`: the part of the request that the application supplied. */
   #request<Result>(
     pending: PendingRequest<Result>,
-    question: Question,
+    rpcRequest: RpcRequest,
     payload: Term,
     send: (link: Link) => void,
   ): void {
     const { peers } = this.#core
-    const { peer } = question
+    const { peer } = rpcRequest
     const link = peers.linkTo(peer)
     pending.dialError = () => peers.find(peer)?.lastError
     pending.try(() => {
       if (link !== undefined) return send(link)
       peers.checkTerm(payload)
       // Register the request first, so that a failed dial rejects it.
-      this.#remote(pending, question)
+      this.#remote(pending, rpcRequest)
       peers.hold(peer, (opened) => pending.try(() => send(opened)))
     })
   }
 
-  #remote<Result>(pending: PendingRequest<Result>, { peer }: Question): RemoteSpawn {
+  #remote<Result>(pending: PendingRequest<Result>, { peer }: RpcRequest): RemoteSpawn {
     if (pending.spawn === undefined) {
       const spawn = this.#core.processes.remoteSpawn(peer, pending)
       pending.spawn = spawn
@@ -228,10 +228,10 @@ export class Rpc implements NodeService {
     return pending.spawn
   }
 
-  #spawnCall(link: Link, pending: PendingResult, question: Question, token: Term): void {
-    this.#admit(link)
-    const { ref } = this.#remote(pending, question)
-    const { module, name, args } = question
+  #spawnCall(link: Link, pending: PendingResult, rpcRequest: RpcRequest, token: Term): void {
+    this.#assertQueueSpace(link)
+    const { ref } = this.#remote(pending, rpcRequest)
+    const { module, name, args } = rpcRequest
     this.#spawn(link, ref, EXECUTE_CALL, [ref, module, name, args], MONITORED, token)
   }
 
@@ -246,17 +246,18 @@ export class Rpc implements NodeService {
     return send.spawnRequest(id, this.#core.processes.pid, this.#leader.pid, fn, args, options, token)
   }
 
-  #cast(link: Link, { peer, module, name, args }: Question): boolean {
+  #cast(link: Link, { peer, module, name, args }: RpcRequest): boolean {
     const { processes } = this.#core
-    if (!spawns(link)) return processes.cast({ name: REX, node: peer }, tuple(atom('cast'), module, name, args, USER))
-    this.#admit(link)
+    if (!supportsSpawn(link))
+      return processes.cast({ name: REX, node: peer }, tuple(atom('cast'), module, name, args, USER))
+    this.#assertQueueSpace(link)
     const request = processes.remoteSpawn(peer, NO_LISTENER)
     // The reply is not needed.
     request.abandon()
     return this.#spawn(link, request.ref, EXECUTE_CAST, [module, name, args], [])
   }
 
-  #askRex(pending: PendingResult, { peer, module, name, args }: Question): void {
+  #callRex(pending: PendingResult, { peer, module, name, args }: RpcRequest): void {
     pending.abandon?.()
     const stop = new AbortController()
 
@@ -275,20 +276,20 @@ export class Rpc implements NodeService {
     )
   }
 
-  #follow({ node, module, name, arity }: Question): OutgoingCall | undefined {
+  #startTrace({ node, module, name, arity }: RpcRequest): OutgoingCall | undefined {
     const { processes, self } = this.#core
     const target = () => `${module.name}:${name.name}/${arity}`
     return OutgoingCall.begin(processes.tracer, () => ({ kind: 'rpc', self: self.name, node, target: target() }))
   }
 
   /** Describes a call that this node makes to itself. */
-  #asOwn({ module, name, args }: Question, followed?: OutgoingCall): Application {
+  #toLocalCall({ module, name, args }: RpcRequest, trace?: OutgoingCall): Application {
     const { processes, self } = this.#core
-    return { caller: self.name, from: processes.pid, module, name, args, carrier: followed?.carrier }
+    return { caller: self.name, from: processes.pid, module, name, args, carrier: trace?.carrier }
   }
 
   /** Applies the link's queue limit to requests, as for messages. */
-  #admit({ peer, send }: Link): void {
+  #assertQueueSpace({ peer, send }: Link): void {
     const { linkMax } = this.#core.options.limits
     if (send.queuedBytes <= linkMax) return
     throw new TsunagiError('ERR_LINK_FULL', `more than ${linkMax} bytes are queued for ${peer.name}`)
@@ -296,11 +297,11 @@ export class Rpc implements NodeService {
 }
 
 /** A pending request of any result type. */
-type Opened = Pick<PendingRequest<unknown>, 'expireAfter' | 'follow' | 'giveUp' | 'onSettled' | 'target'>
+type AnyPendingRequest = Pick<PendingRequest<unknown>, 'expireAfter' | 'follow' | 'giveUp' | 'onSettled' | 'target'>
 
 const NO_LISTENER = { terms: undefined, refused() {}, down() {} }
 
-function check(node: string, module: string, name: string, args: readonly Term[]): Question {
+function checkRequest(node: string, module: string, name: string, args: readonly Term[]): RpcRequest {
   const peer = atom(checkNodeName(node, 'node').full)
   const [moduleAtom, nameAtom] = [atom(checkAtom(module, 'module')), atom(checkAtom(name, 'function'))]
   if (!Array.isArray(args) || isTuple(args)) throw new OptionError('args', args, 'an array of arguments')
@@ -308,7 +309,7 @@ function check(node: string, module: string, name: string, args: readonly Term[]
 }
 
 /** Whether the peer accepts spawn requests. */
-function spawns(link: Link): boolean {
+function supportsSpawn(link: Link): boolean {
   return (link.flags & DFLAG.SPAWN) !== 0n
 }
 
@@ -433,7 +434,7 @@ export function makeProxy<Api extends object>(
   const { schemas, ...callOptions } = options
   const checked = checkSchemas(schemas)
   const functions = new Map<string, (...args: Term[]) => Promise<unknown>>()
-  const functionOf = (name: string): ((...args: Term[]) => Promise<unknown>) => {
+  const createStub = (name: string): ((...args: Term[]) => Promise<unknown>) => {
     const where = `rpc to ${node}: ${module}:${name}`
     const { args: argsSchema, result: resultSchema } = checked.get(name) ?? {}
     const call = async (given: readonly Term[]): Promise<unknown> => {
@@ -449,7 +450,7 @@ export function makeProxy<Api extends object>(
   const get = (_: object, name: string | symbol): unknown => {
     if (typeof name === 'symbol' || name in target) return Reflect.get(target, name)
     if (NOT_REMOTE.has(name)) return undefined
-    return getOrAdd(functions, name, () => functionOf(name))
+    return getOrAdd(functions, name, () => createStub(name))
   }
   return new Proxy(target, { get }) as unknown as RemoteModule<Api>
 }

@@ -43,7 +43,7 @@ export interface SchemaIssue {
 }
 
 /** Maximum number of issues listed in an error message. */
-const SHOWN = 3
+const MAX_ISSUES_SHOWN = 3
 
 /** A proxy's schema rejected the arguments (which were then not sent) or the result. `code` is `ERR_SCHEMA`. */
 export class SchemaError extends TsunagiError {
@@ -52,9 +52,11 @@ export class SchemaError extends TsunagiError {
   readonly of: 'args' | 'result'
 
   constructor(where: string, of: 'args' | 'result', issues: readonly StandardIssue[]) {
-    const plain = issues.map(({ message, path = [] }) => ({ message, path: path.map(keyOf) }))
-    const shown = plain.slice(0, SHOWN).map(({ message, path }) => `${of}${path.map(step).join('')}: ${message}`)
-    if (plain.length > SHOWN) shown.push(`and ${plain.length - SHOWN} more`)
+    const plain = issues.map(({ message, path = [] }) => ({ message, path: path.map(toPathKey) }))
+    const shown = plain
+      .slice(0, MAX_ISSUES_SHOWN)
+      .map(({ message, path }) => `${of}${path.map(step).join('')}: ${message}`)
+    if (plain.length > MAX_ISSUES_SHOWN) shown.push(`and ${plain.length - MAX_ISSUES_SHOWN} more`)
     super('ERR_SCHEMA', `${where}: ${shown.join('; ')}`)
     this.of = of
     this.issues = plain
@@ -65,7 +67,7 @@ export class SchemaError extends TsunagiError {
   }
 }
 
-function keyOf(step: PropertyKey | { readonly key: PropertyKey }): PropertyKey {
+function toPathKey(step: PropertyKey | { readonly key: PropertyKey }): PropertyKey {
   return typeof step === 'object' ? step.key : step
 }
 

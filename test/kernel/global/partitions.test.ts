@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { atom } from '../../../src/term/index.ts'
 import { GlobalNode, type ScriptedPeer, settle } from './scripted-peer.ts'
 
-const HOUR = 60 * 60 * 1000
+const HOUR_MS = 60 * 60 * 1000
 
 /** A node with peers in the same partition. */
 async function joined(...names: string[]): Promise<[GlobalNode, ...ScriptedPeer[]]> {
@@ -71,7 +71,7 @@ test('a report is forgotten after an hour', async () => {
   b.say(loss(b, c))
   await settle()
   ours.disconnect(c)
-  ours.node.clock.advance(HOUR - 1)
+  ours.node.clock.advance(HOUR_MS - 1)
   expect(ours.node.clock.pending).toBe(1)
   ours.node.clock.advance(1)
   expect(ours.node.clock.pending).toBe(0)

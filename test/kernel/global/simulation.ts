@@ -14,7 +14,7 @@ import { Random } from '../../support/random.ts'
 import { SimulatedLinks } from '../../support/simulated-links.ts'
 
 /** Dial timeout. */
-const PATIENCE = 5000
+const DIAL_TIMEOUT_MS = 5000
 
 /** The part of a visible node that `global` needs, with its real processes and name server. */
 export class SimulatedNode {
@@ -90,7 +90,7 @@ export class SimulatedNode {
     const first = [{ up, failed }]
     this.#waiting.set(to, first)
     this.#cluster.links.connect(this.name.name, to.name)
-    this.#cluster.clock.after(PATIENCE, () => {
+    this.#cluster.clock.after(DIAL_TIMEOUT_MS, () => {
       if (this.#waiting.get(to) !== first) return
       this.#take(to)
       this.system.linkDown(to)
@@ -114,7 +114,7 @@ export class SimulatedNode {
           links.send(to.name, this.name.name, () => resolve(answer as Term)),
         )
       })
-      clock.after(PATIENCE, () => reject(new Error('there is no connection')))
+      clock.after(DIAL_TIMEOUT_MS, () => reject(new Error('there is no connection')))
     })
   }
 }

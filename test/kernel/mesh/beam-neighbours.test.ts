@@ -8,7 +8,7 @@ import { type Atom, atom, type Term, tuple } from '../../../src/term/index.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { settle } from '../../link/joined-links.ts'
 
-const REFRESH = 5_000
+const REFRESH_MS = 5_000
 const ONE = 'one@host'
 
 let clock: FakeClock
@@ -38,8 +38,8 @@ beforeEach(() => {
     questions.push(`${peer.name} ${name}/${args.length}`)
     return answer(name, args)
   }
-  const marks = new Marks(clock, REFRESH, async (name) => marked.has(name))
-  neighbours = new BeamNeighbours(clock, REFRESH, ask, learned, marks)
+  const marks = new Marks(clock, REFRESH_MS, async (name) => marked.has(name))
+  neighbours = new BeamNeighbours(clock, REFRESH_MS, ask, learned, marks)
 })
 
 const link = (name: string, flags = ourFlags()): Link => ({ peer: atom(name), flags }) as unknown as Link
@@ -68,7 +68,7 @@ describe('a BEAM peer', () => {
     neighbours.up(link('three@host'), false)
     await pass(SETTLE)
     expect(questions.splice(0)).toEqual([`${ONE} nodes/2`, 'two@host nodes/2', 'three@host nodes/2'])
-    await pass(REFRESH - 1)
+    await pass(REFRESH_MS - 1)
     expect(questions).toEqual([])
     await pass(1)
     expect(questions).toHaveLength(3)
@@ -99,7 +99,7 @@ describe('a BEAM peer', () => {
     neighbours.drop(atom(ONE))
     await pass(DOUBT - SETTLE)
     expect(questions.splice(0)).toEqual(['two@host nodes/2', 'beam@host nodes/2'])
-    await pass(REFRESH)
+    await pass(REFRESH_MS)
     expect(questions).toHaveLength(2)
   })
 
@@ -108,9 +108,9 @@ describe('a BEAM peer', () => {
     answer = () => [entry('v@host', 'visible'), entry('ours@host', 'hidden'), entry('shell@host', 'hidden')]
     neighbours.up(link(ONE), false)
     expect(await pass(SETTLE)).toEqual(['+v@host passive', '+ours@host active'])
-    expect(await pass(REFRESH)).toEqual([])
+    expect(await pass(REFRESH_MS)).toEqual([])
     answer = () => [entry('ours@host', 'hidden')]
-    expect(await pass(REFRESH)).toEqual(['-v@host'])
+    expect(await pass(REFRESH_MS)).toEqual(['-v@host'])
   })
 
   it('reveals through a new connection ID that a node has reconnected', async () => {
@@ -118,7 +118,7 @@ describe('a BEAM peer', () => {
     neighbours.up(link(ONE), false)
     await pass(SETTLE)
     answer = () => [entry('v@host', 'visible', 8)]
-    expect(await pass(REFRESH)).toEqual(['-v@host', '+v@host passive'])
+    expect(await pass(REFRESH_MS)).toEqual(['-v@host', '+v@host passive'])
   })
 
   it('is understood by a node that decodes maps as Map', async () => {
@@ -149,7 +149,7 @@ describe('a BEAM peer', () => {
       throw new Error('timeout')
     }
     questions = []
-    expect(await pass(REFRESH)).toEqual([])
+    expect(await pass(REFRESH_MS)).toEqual([])
     // Once: without a link, another request would dial.
     expect(questions).toEqual([`${ONE} nodes/2`])
   })
@@ -167,7 +167,7 @@ describe('a BEAM peer', () => {
 
   it('is not asked when it cannot spawn, like C and Java nodes', async () => {
     neighbours.up(link('c@host', MANDATORY_26), false)
-    await pass(REFRESH)
+    await pass(REFRESH_MS)
     expect([questions, clock.pending]).toEqual([[], 0])
   })
 
@@ -181,7 +181,7 @@ describe('a BEAM peer', () => {
     await pass(SETTLE)
     neighbours.drop(atom(ONE) as Atom)
     say([entry('v@host', 'visible')])
-    expect(await pass(REFRESH)).toEqual([])
+    expect(await pass(REFRESH_MS)).toEqual([])
     expect([questions.length, clock.pending]).toEqual([1, 0])
   })
 })
