@@ -349,7 +349,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
 
   /**
    * The names of other nodes: all connected nodes (default), only the visible or hidden ones, or all `known` nodes,
-   * which adds those that the node is dialing or trying to stay connected to.
+   * which also includes nodes that this node is dialing or trying to stay connected to.
    */
   nodes(kind: 'connected' | 'visible' | 'hidden' | 'known' = 'connected'): string[] {
     oneOf('connected', 'visible', 'hidden', 'known')(kind, 'kind')

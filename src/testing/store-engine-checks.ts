@@ -204,7 +204,7 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'accepts exactly one of several concurrent writes with the same expected version, and reports the new version',
+    name: 'accepts only one of several concurrent writes with the same expected version, and reports the new version',
     async check(trial) {
       const stores = await trial.stores()
       const [a, b] = stores

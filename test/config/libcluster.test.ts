@@ -74,7 +74,7 @@ describe('a libcluster topology in a sys.config finds nodes', () => {
     await findEachOther(await optionsOf('Cluster.Strategy.Gossip', `${place}, ${group}${secret}`))
   })
 
-  describeTools('by the API of Kubernetes', ['openssl'], () => {
+  describeTools('through the Kubernetes API', ['openssl'], () => {
     it('with Cluster.Strategy.Kubernetes', async () => {
       await using api = await KubeApi.open([pod('app-0', '127.0.0.1')])
       const config = `{mode, ip}, {kubernetes_node_basename, "app"}, {kubernetes_selector, "app=nodes"},
@@ -102,7 +102,7 @@ const byPostgres = (): void => {
   })
 }
 
-const postgresTitle = 'a topology of libcluster in a sys.config finds nodes in PostgreSQL'
+const postgresTitle = 'a libcluster topology in a sys.config finds nodes in PostgreSQL'
 if (missingForPostgres.length === 0) describe(postgresTitle, byPostgres)
 else describeSkipped(postgresTitle, missingForPostgres, byPostgres)
 
@@ -158,7 +158,7 @@ const byDns = (): void => {
 }
 
 const missingForDns = [...(hasTool('dnsmasq') ? [] : ['dnsmasq']), ...missingForNetworks()]
-const dnsTitle = 'a topology of libcluster in a sys.config finds nodes in DNS'
+const dnsTitle = 'a libcluster topology in a sys.config finds nodes in DNS'
 if (missingForDns.length === 0) describe(dnsTitle, byDns)
 else describeSkipped(dnsTitle, missingForDns, byDns)
 

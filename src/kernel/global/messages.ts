@@ -98,7 +98,7 @@ function findProperty(list: Term, key: Atom): Term {
 }
 
 /** `[{vsn, Version}, {lock, {global, LockRequester}}]`. Later versions may add to it. */
-const extra: Form<{ readonly version: Term; readonly lock: Term }> = {
+const extraInfo: Form<{ readonly version: Term; readonly lock: Term }> = {
   write: ({ version, lock }) => [tuple(VSN, version), tuple(LOCK, lock)],
   read: (term) => ({ version: findProperty(term, VSN), lock: findProperty(term, LOCK) }),
 }
@@ -130,7 +130,7 @@ export const serverMessages = tagged({
     operations: listOf(operation),
     external: listOf(externalName),
     nodes: listOf(knownNode),
-    extra,
+    extra: extraInfo,
   },
   in_sync: { node, _known: ignored(true) },
   /** `operation` increases with each report that `from` sends. */

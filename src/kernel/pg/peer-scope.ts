@@ -383,7 +383,7 @@ const UPDATE = atom('update')
  */
 const MAX_LEAVES = 10_000_000
 
-/** One group's part of an update. If members join and leave, leaves come first. */
+/** One group's part of an update. Leaves are applied before joins. */
 export interface Update extends Membership {
   readonly key: unknown
   readonly type: 'join' | 'leave'

@@ -46,8 +46,8 @@ export interface PgScopeEvents {
 
 /**
  * Process groups: named groups of processes anywhere in the cluster. All nodes that run a scope of the same name share
- * its groups, whether they are Tsunagi nodes or BEAM nodes with OTP's `pg`. Each node knows its own members and the members
- * on every connected node. There is no lock and no leader, so different nodes may see different members until
+ * its groups, whether they are Tsunagi nodes or BEAM nodes with OTP's `pg`. Each node knows its own members and the
+ * members on every connected node. There is no lock and no leader, so different nodes may see different members until
  * changes have arrived.
  *
  * A group is named by any term, and exists while it has members. A process can be in a group several times. A process

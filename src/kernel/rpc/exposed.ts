@@ -95,7 +95,7 @@ export class Exposed {
     }
 
     for (const [name, arity] of added) {
-      if (this.#at(module, name)?.has(arity) === true) {
+      if (this.#findArities(module, name)?.has(arity) === true) {
         throw new TsunagiError('ERR_NAME_TAKEN', `${module}:${name}/${arity} is already exposed`)
       }
     }
@@ -114,10 +114,10 @@ export class Exposed {
   find(module: Term, name: Term, arity: number): ExposedEntry | undefined {
     const [moduleName, functionName] = [atomName(module), atomName(name)]
     if (moduleName === undefined || functionName === undefined) return undefined
-    return this.#at(moduleName, functionName)?.get(arity)
+    return this.#findArities(moduleName, functionName)?.get(arity)
   }
 
-  #at(module: string, name: string): Map<number, ExposedEntry> | undefined {
+  #findArities(module: string, name: string): Map<number, ExposedEntry> | undefined {
     return this.#entries.get(module)?.get(name)
   }
 

@@ -40,7 +40,7 @@ export interface Application {
 interface ResolvedFunction {
   readonly entry: ExposedEntry
   readonly args: readonly Term[]
-  /** Its frame in a stack trace: `{Module, Function, Arity, []}`. */
+  /** The function's stack frame: `{Module, Function, Arity, []}`. */
   readonly frame: Term
 }
 
@@ -385,7 +385,7 @@ const HEAP_FLAGS = ['kill', 'error_logger', 'include_shared_binaries']
  * Options that tune how the BEAM runs a process, each with a check for the values that OTP accepts. They have no effect
  * here.
  */
-const TUNING: ReadonlyMap<Atom, (value: Term) => boolean> = new Map<Atom, (value: Term) => boolean>([
+const TUNING_OPTIONS: ReadonlyMap<Atom, (value: Term) => boolean> = new Map<Atom, (value: Term) => boolean>([
   [atom('priority'), oneOf('low', 'normal', 'high', 'max')],
   [atom('fullsweep_after'), isSize],
   [atom('min_heap_size'), isSize],
@@ -407,7 +407,7 @@ export function readSpawnOptions(given: Term): SpawnRequestOptions | undefined {
     if (option === LINK) link = true
     else if (option === MONITOR) monitor = true
     else if (!isTuple(option) || option.length !== 2 || !isAtom(option[0])) return undefined
-    else if (TUNING.get(option[0])?.(option[1]) !== true) return undefined
+    else if (TUNING_OPTIONS.get(option[0])?.(option[1]) !== true) return undefined
   }
   return { link, monitor }
 }
