@@ -31,22 +31,22 @@ export function createCommands(): Command[] {
       )
       .addOption(epmdPortOption)
       .addOption(sslDistOptfileOption)
-      .addOption(new Option('--no-epmd', 'use no EPMD; other nodes then need the port, as in app@host:port'))
+      .addOption(new Option('--no-epmd', 'run without EPMD; other nodes then need the port, as in app@host:port'))
       .option(
         '--dashboard [port]',
-        'show the cluster in a browser (default: on a free port); other machines can open it with host:port and a token',
+        'serve the web dashboard (default: on a free port); use host:port and a token to allow access from other machines',
         dashboardArgument,
       )
       .option('--dashboard-token <token>', 'token for the dashboard (default: TSUNAGI_DASHBOARD_TOKEN)')
       .option(
         '--deadline <ms>',
-        'time limit for calls in progress when the node ends, in milliseconds',
+        'how long to wait for in-flight calls at shutdown, in milliseconds',
         integerArgument(0, 86_400_000),
         5000,
       )
       .option('--repl', 'evaluate JavaScript from the terminal or a pipe')
       .addOption(new Option('--log-level <level>', 'log to stderr (default: warnings only)').choices(LOG_LEVELS))
-      .addOption(jsonOption('print events as lines of JSON'))
+      .addOption(jsonOption('print events as JSON Lines'))
       .action(lazily(async () => (await import('./start.ts')).start))
       .addHelpText(
         'after',
@@ -57,17 +57,17 @@ export function createCommands(): Command[] {
       .option('--port <port>', 'port to listen on (default: ERL_EPMD_PORT, then 4369)', portArgument)
       .option(
         '--address <address...>',
-        'addresses to listen on in addition to loopback (default: ERL_EPMD_ADDRESS, then as the registered names need)',
+        'addresses to listen on in addition to loopback (default: ERL_EPMD_ADDRESS, then whichever the registered nodes need)',
         listArgument,
       )
       .option('--relaxed', 'allow others to remove names, and `epmd -kill` while names are registered')
-      .addOption(jsonOption('print events as lines of JSON'))
+      .addOption(jsonOption('print events as JSON Lines'))
       .action(lazily(async () => (await import('./epmd.ts')).serve))
       .addHelpText('after', example('tsunagi epmd --port 4369')),
     new Command('names')
       .description('List the nodes that are registered with an EPMD, and their ports.')
-      .argument('[host]', 'host of the EPMD', '127.0.0.1')
-      .option('--port <port>', 'port of the EPMD (default: ERL_EPMD_PORT, then 4369)', portArgument)
+      .argument('[host]', 'host that runs EPMD', '127.0.0.1')
+      .option('--port <port>', 'EPMD port (default: ERL_EPMD_PORT, then 4369)', portArgument)
       .addOption(timeoutOption(5000))
       .addOption(jsonOption())
       .action(lazily(async () => (await import('./epmd.ts')).names))
@@ -111,7 +111,7 @@ export function createCommands(): Command[] {
       .action(lazily(async () => (await import('./pubsub.ts')).sub))
       .addHelpText('after', example('tsunagi sub app@127.0.0.1 MyApp.PubSub sensors --cookie secret')),
     new Command('store')
-      .description('Read, write and watch the shared values of a Tsunagi node.')
+      .description("Read, write and watch keys in a Tsunagi node's key-value store.")
       .helpCommand(false)
       .addCommand(
         remoteCommand('list', 'List the stores of the node.')
@@ -132,7 +132,10 @@ export function createCommands(): Command[] {
             "time until the value is stale, in milliseconds (default: the store's)",
             integerArgument(0, Number.MAX_SAFE_INTEGER),
           )
-          .option('--expected <version>', "write only if the key has this version, or no value with 'absent'")
+          .option(
+            '--expected <version>',
+            "write only if the key has this version, or, with 'absent', if it does not exist",
+          )
           .action(lazily(async () => (await import('./store.ts')).put)),
       )
       .addCommand(
@@ -142,7 +145,7 @@ export function createCommands(): Command[] {
       )
       .addCommand(
         storeSubcommand('keys', 'List the keys.', 'user.')
-          .argument('[prefix]', 'list only keys that start with this text', '')
+          .argument('[prefix]', 'list only keys that start with this prefix', '')
           .action(lazily(async () => (await import('./store.ts')).keys)),
       )
       .addCommand(
@@ -153,33 +156,33 @@ export function createCommands(): Command[] {
           STREAMING_OPTIONS,
         )
           .argument('[key]', 'key to watch (default: all keys)')
-          .option('--prefix <prefix>', 'watch all keys that start with this text')
+          .option('--prefix <prefix>', 'watch all keys that start with this prefix')
           .option('--once', 'exit after the existing values')
           .action(lazily(async () => (await import('./store.ts')).watch)),
       )
       .addCommand(
-        storeSubcommand('call', 'Run a function of the store on the node, and print its result.', `sum '[1, 4]'`)
+        storeSubcommand('call', 'Run a stored function on the node, and print its result.', `sum '[1, 4]'`)
           .argument('<name>', 'name of the function')
           .argument('[args]', 'list of arguments in Erlang syntax', '[]')
           .action(lazily(async () => (await import('./store.ts')).call)),
       )
       .addHelpText('after', example(`tsunagi store put app@127.0.0.1 hello '<<"world">>' --cookie secret`)),
     remoteCommand('doctor', 'Find out why a node cannot be reached.', { timeout: 30_000 })
-      .option('--as <name>', 'connect under this name, which no running node may have (default: random)')
+      .option('--as <name>', 'connect under this name, which must not be in use (default: random)')
       .action(lazily(async () => (await import('./doctor.ts')).doctor))
       .addHelpText('after', example('tsunagi doctor app@127.0.0.1 --cookie secret')),
-    remoteCommand('status', 'Say what is wrong in the cluster, and exit with 1 if anything is.', {
+    remoteCommand('status', 'Report problems in the cluster, and exit with 1 if there are any.', {
       node: '[node]',
       timeout: 10_000,
     })
-      .option('--watch', 'stay, and show each change, until you press q')
-      .option('--dismiss <node>', 'forget the loss of this node, or of all: it is gone for good')
+      .option('--watch', 'keep running and show each change until you press q')
+      .option('--dismiss <node>', 'stop reporting a lost node that will not return ("all" for every lost node)')
       .action(lazily(async () => (await import('./status.ts')).status))
       .addHelpText('after', example('tsunagi status', 'tsunagi status app@127.0.0.1 --cookie secret')),
     remoteCommand('top', 'Show the links of a node, with traffic and errors, until you press q.', {
       json: 'print a line of JSON at each update',
     })
-      .option('--all', 'also show the links of the nodes that it knows')
+      .option('--all', "also show the links of the node's peers")
       .option('--interval <ms>', 'time between updates, in milliseconds', integerArgument(200, 3_600_000), 2000)
       .addOption(new Option('--sort <column>', 'sort by this column').choices(SORTS).default('node'))
       .option('--once', 'print one table and exit')
@@ -190,7 +193,7 @@ export function createCommands(): Command[] {
         'Serve the functions of JavaScript modules to the Elixir or Erlang program that starts this command.',
       )
       .argument('<folder>', 'folder of the modules')
-      .addOption(jsonOption('print errors as lines of JSON'))
+      .addOption(jsonOption('print errors as JSON Lines'))
       .action(lazily(async () => (await import('./serve.ts')).serve))
       .addHelpText('after', example('tsunagi serve priv/js')),
     new Command('demo')
@@ -198,7 +201,7 @@ export function createCommands(): Command[] {
       .addArgument(new Argument('[what]', 'which demo to run').choices(DEMOS).default('cluster'))
       .option('--once', 'exit after the last step')
       .option('--no-open', 'do not open the dashboard in a browser')
-      .addOption(jsonOption('print the steps as lines of JSON'))
+      .addOption(jsonOption('print the steps as JSON Lines'))
       .action(lazily(async () => (await import('./demo.ts')).demo))
       .addHelpText('after', example('tsunagi demo')),
     new Command('completion')
@@ -229,7 +232,7 @@ function storeSubcommand(
     .addHelpText('after', example(`tsunagi store ${name} app@127.0.0.1 ${args} --cookie secret`))
 }
 
-const TERMS_AS_TEXT = 'print lines of JSON, with terms as Erlang text'
+const TERMS_AS_TEXT = 'print JSON Lines, with terms in Erlang syntax'
 
 interface RemoteCommandOptions {
   readonly json?: string
@@ -267,7 +270,7 @@ const cookieOption = new Option(
 )
 const epmdPortOption = new Option(
   '--epmd-port <port>',
-  'port of EPMD on all hosts (default: ERL_EPMD_PORT, then 4369)',
+  'EPMD port on all hosts (default: ERL_EPMD_PORT, then 4369)',
 ).argParser(portArgument)
 const sslDistOptfileOption = new Option(
   '--ssl-dist-optfile <file>',
@@ -276,7 +279,7 @@ const sslDistOptfileOption = new Option(
 
 function timeoutOption(ms: number | 'never'): Option {
   const isEndless = ms === 'never'
-  const description = isEndless ? 'end after this many milliseconds (default: never)' : 'time limit in milliseconds'
+  const description = isEndless ? 'exit after this many milliseconds (default: never)' : 'time limit in milliseconds'
   const option = new Option('--timeout <ms>', description).argParser(integerArgument(1, 86_400_000))
   return isEndless ? option : option.default(ms)
 }

@@ -102,7 +102,7 @@ async function keepRunning(
   const showStatus = async (): Promise<never> => {
     for (;;) {
       const [first] = running.values()
-      if (first !== undefined) output.status(`${temperatures(first)}   (end with Ctrl-C)`)
+      if (first !== undefined) output.status(`${temperatures(first)}   (press Ctrl-C to stop)`)
       await pause(STATUS_INTERVAL_MS, signal)
     }
   }

@@ -6,7 +6,7 @@ process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
   // error.
   const isServing = process.argv[2] === 'start' || process.argv[2] === 'epmd'
   if (code === 'EPIPE' && !isServing) process.exit(process.exitCode)
-  const reason = code === 'EPIPE' ? 'its reader has closed the pipe' : message.replace(/, write$/, '')
+  const reason = code === 'EPIPE' ? 'the reader closed the pipe' : message.replace(/, write$/, '')
   process.stderr.write(`tsunagi: the output cannot be written: ${reason}\n`)
   process.exit(1)
 })

@@ -19,7 +19,7 @@ export function createProgram(): Command {
       `
 Write terms in Erlang syntax: '{temperature, 42}', '#{name => <<"Ada">>}'.
 The cookie comes from --cookie, TSUNAGI_COOKIE or ~/.erlang.cookie, in this order.
-Exit codes: 0 success, 1 failure, 2 wrong usage.
+Exit codes: 0 success, 1 failure, 2 invalid usage.
 
 Example:
   tsunagi demo`,

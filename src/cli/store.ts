@@ -100,7 +100,7 @@ export async function call(target: string, name: string, list: string, options: 
 /** Implements `tsunagi store watch`. */
 export async function watch(target: string, key: string | undefined, options: WatchOptions): Promise<void> {
   if (key !== undefined && options.prefix !== undefined) {
-    throw new UsageError('a key and --prefix: expected one of the two', 'See: tsunagi store watch --help')
+    throw new UsageError('a key and --prefix cannot be used together', 'See: tsunagi store watch --help')
   }
 
   const scope = key ?? (options.prefix === undefined ? undefined : tuple(atom('prefix'), options.prefix))
@@ -167,5 +167,5 @@ function unwrapOk(answer: Term): Term {
   if (tag === ERROR && isTuple(value) && isAtom(value[0])) {
     throw new TsunagiError(value[0].name as ErrorCode, String(value[1]))
   }
-  throw new TsunagiError('ERR_PROTOCOL', `expected the answer of a store, got ${print(answer)}`)
+  throw new TsunagiError('ERR_PROTOCOL', `expected a store reply, got ${print(answer)}`)
 }

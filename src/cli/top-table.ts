@@ -154,7 +154,7 @@ export function busiestLines({ mailboxes, queues, servers, topics }: Busiest, wi
   const lists: readonly (readonly [title: string, items: readonly string[]])[] = [
     ['UNREAD', mailboxes.map(({ messages, node, process }) => `${process} on ${node} ${messages}`)],
     ['SLOWEST, P99', servers.map(({ node, p99, server }) => `${server} on ${node} ${p99} ms`)],
-    ['LOUDEST', topics.map(({ node, rate, topic }) => `${topic} from ${node} ${rate}/s`)],
+    ['TOP TOPICS', topics.map(({ node, rate, topic }) => `${topic} from ${node} ${rate}/s`)],
     ['QUEUES', queues.map((queue) => `${queue.from} to ${queue.to} ${bytes(queue.bytes, '')}`)],
   ]
   const shown = lists.filter(([, items]) => items.length > 0)

@@ -72,7 +72,7 @@ async function print(
   for (;;) {
     const seen = sample()
     if (!cliNode.nodes().includes(node)) {
-      throw new TsunagiError('ERR_NOCONNECTION', `${node}: the connection to it was lost`)
+      throw new TsunagiError('ERR_NOCONNECTION', `${node}: the connection was lost`)
     }
     report(options, seen, asText(seen, options))
     if (options.once === true) return

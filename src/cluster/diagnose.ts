@@ -112,7 +112,7 @@ export async function checkExposure(
   if (isLocal ? !epmd.open : tls) return void checks.ok('exposure', message)
   const advice = isLocal
     ? 'If only nodes on this machine connect to each other, hide the EPMD from other machines: set ERL_EPMD_ADDRESS=127.0.0.1, or use a firewall.'
-    : 'Anyone in the network can read and change the messages. Use a trusted network, or TLS on all nodes.'
+    : 'Anyone on the network can read and modify the messages. Use a trusted network, or TLS on all nodes.'
   checks.add({ step: 'exposure', status: 'warning', message, advice })
 }
 
@@ -130,7 +130,7 @@ async function inspectLocalEpmd(
   if (names === undefined) return { open: false, message: 'this machine has no EPMD' }
 
   const open = await isOpenToOthers(epmd.port)
-  const audience = open === undefined ? 'everyone who can reach it' : open ? 'other machines too' : 'this machine only'
+  const audience = open === undefined ? 'anyone who can reach it' : open ? 'other machines too' : 'this machine only'
   const list = names.map(({ name }) => name).sort()
   const shown = list.length === 0 ? 'none' : list.slice(0, MAX_LISTED_NODES).join(', ')
   return {
@@ -166,7 +166,7 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
   if (less > more / TICKS_PER_TICK_TIME) return void checks.ok('ticks', both)
 
   const message = `${both}, so the link can close when it is idle (net_tick_timeout)`
-  const advice = 'Set netTickTime (ms) on this node, or net_ticktime (s) on the other, so that both are similar.'
+  const advice = 'Set netTickTime (ms) on this node, or net_ticktime (s) on the peer, so that the two values are close.'
   checks.add({ step: 'ticks', status: 'warning', message, advice })
 }
 

@@ -27,8 +27,8 @@ export function reportOtherCheckout(host: ServiceHost, cluster: NamedCluster): v
     const other = host.linkTo(peer)?.featureValue(prefix)?.slice(0, MAX_PATH_LENGTH)
     if (isReported || other === undefined || other === own) return
     isReported = true
-    const advice = `To separate them from those of ${own}, start the latter with ${suggestEpmdPort(host.epmd?.port)}`
-    host.logger.warn({ cluster: cluster.name }, `the cluster ${cluster.name} also has nodes of ${other}. ${advice}`)
+    const advice = `To separate the checkouts, start the nodes in ${own} with ${suggestEpmdPort(host.epmd?.port)}`
+    host.logger.warn({ cluster: cluster.name }, `the cluster ${cluster.name} also has nodes from ${other}. ${advice}`)
   }
   host.follow({ up: check, greeted: check })
 }
@@ -39,5 +39,5 @@ function suggestEpmdPort(port = 4369): string {
   // The `epmd.port` option takes precedence over the environment variable.
   return port === Number(process.env.ERL_EPMD_PORT || 4369)
     ? `ERL_EPMD_PORT=${next}`
-    : `the option epmd: { port: ${next} }`
+    : `epmd: { port: ${next} } in the options`
 }

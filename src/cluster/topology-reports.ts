@@ -60,7 +60,7 @@ export class TopologyReports {
     if (errors.length > 0) this.#warnOnce(`part of the answer is missing: ${errors.map(messageOf).join('; ')}`, errors)
     else if (this.#failing !== undefined) {
       this.#failing = undefined
-      this.#logger.info({}, 'discovery works again')
+      this.#logger.info({}, 'discovery has recovered')
     }
 
     for (const { value, reason } of rejected) {

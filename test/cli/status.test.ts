@@ -51,7 +51,7 @@ describe('tsunagi status', () => {
 
     expect(await run('--dismiss', 'nobody')).toMatchObject({
       code: 1,
-      text: expect.stringContaining(`nobody cannot be dismissed: possible are ${a.name}`),
+      text: expect.stringContaining(`nobody cannot be dismissed: choose from ${a.name}`),
     })
     expect(await run('--dismiss', 'a')).toMatchObject({ code: 0 })
     expect(await run()).toMatchObject({ code: 0 })
@@ -96,6 +96,6 @@ describe('tsunagi status', () => {
     await using empty = await Cluster.create()
     const { code, text } = await runCommand(['status'], empty)
     expect(code).toBe(1)
-    expect(text).toMatch(/EPMD|no node runs on this host/)
+    expect(text).toMatch(/EPMD|no node is running on this host/)
   })
 })

@@ -70,7 +70,7 @@ describe('tsunagi top', () => {
     await using top = launch(watching, cluster)
     await top.waitForOutput(/links are up$/)
     await mortal.close()
-    await top.waitForOutput(/mortal@127\.0\.0\.1: the connection to it was lost/)
+    await top.waitForOutput(/mortal@127\.0\.0\.1: the connection was lost/)
     expect((await top.exited).code).toBe(1)
   })
 

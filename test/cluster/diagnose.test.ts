@@ -120,8 +120,8 @@ describe('diagnose', () => {
       'ERR_CONNECT_FLAGS',
       'OTP 25',
     ],
-    ['goes first in vain', { decide: () => 'nok' }, 'protocol', 'ERR_CONNECT_SIMULTANEOUS', 'reach the port of this'],
-    ['has another name', { own: { name: 'even@127.0.0.1', creation: 7 } }, 'name', 'ERR_CONNECT_NAME', 'own name'],
+    ['goes first in vain', { decide: () => 'nok' }, 'protocol', 'ERR_CONNECT_SIMULTANEOUS', 'reach the port that this'],
+    ['has another name', { own: { name: 'even@127.0.0.1', creation: 7 } }, 'name', 'ERR_CONNECT_NAME', 'actual name'],
   ])('detects a peer that %s', async (_, more, step, code, advice) => {
     await using cluster = await Cluster.create()
     await using peer = await OddPeer.listen(more)
@@ -153,7 +153,7 @@ describe('diagnose', () => {
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const about = async (): Promise<Check | undefined> =>
       (await diagnose(a, b.name, ample)).checks.find(({ step }) => step === 'exposure')
-    const inside = process.platform === 'linux' ? 'this machine only' : 'everyone who can reach it'
+    const inside = process.platform === 'linux' ? 'this machine only' : 'anyone who can reach it'
     const names = `the EPMD on this machine (port ${cluster.epmdPort}) lists these names to ${inside}: a, b`
     const message = `the link does not leave this machine; ${names}`
     expect(await about()).toEqual({ step: 'exposure', status: 'ok', message })

@@ -32,8 +32,8 @@ it('two checkouts with the same cluster are together, and a line in the log tell
   await neighbour.waitForOutput(/^\+ /)
   await using other = await start('shop-fix')
   const line = await other.waitForOutput(/^tsunagi: /)
-  expect(line).toContain(`the cluster shop also has nodes of ${join(place, 'shop')}. `)
-  const [, name = '', value = ''] = /start the latter with (\w+)=(\d+)$/.exec(line) ?? []
+  expect(line).toContain(`the cluster shop also has nodes from ${join(place, 'shop')}. `)
+  const [, name = '', value = ''] = /start the nodes in .+ with (\w+)=(\d+)$/.exec(line) ?? []
   expect(await first.waitForOutput(/^tsunagi: /)).toContain(join(place, 'shop-fix'))
   await using apart = await start('shop-fix', { [name]: value })
   await using production = await start('shop-2', { NODE_ENV: 'production' })

@@ -473,7 +473,7 @@ describe('a failing strategy', () => {
     expect(stage.host.logger.messages('warn')).toEqual(['topology app: down'])
     script.answers = [A]
     await stage.pass(5000)
-    expect(stage.host.logger.messages('info')).toContain('topology app: discovery works again')
+    expect(stage.host.logger.messages('info')).toContain('topology app: discovery has recovered')
     script.answers = new Error('down')
     await stage.pass(5000)
     expect(stage.host.logger.messages('warn')).toHaveLength(2)

@@ -92,7 +92,7 @@ describe('a strategy that reports changes by itself', () => {
       prune: { after: 0 },
     })
     await settle()
-    expect(stage.last('discovery-failed').error.message).toContain(error?.message ?? 'ended its watch')
+    expect(stage.last('discovery-failed').error.message).toContain(error?.message ?? 'stopped watching')
     expect(stage.host.connected).toEqual([A])
     await stage.pass(4999)
     expect(begun).toBe(1)
@@ -118,7 +118,7 @@ describe('a strategy that reports changes by itself', () => {
     expect(stage.count('discovery-failed')).toBe(0)
     await stage.pass(250)
     expect(stage.topology.nodes()).toEqual([A, B])
-    expect(stage.last('discovery-failed').error.message).toContain('ended its watch')
+    expect(stage.last('discovery-failed').error.message).toContain('stopped watching')
     expect(stage.topology.lastError).toBe(stage.last('discovery-failed').error)
     await stage.topology.close()
   })

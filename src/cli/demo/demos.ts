@@ -28,7 +28,7 @@ export class ClusterDemo {
   async run(): Promise<readonly MemberProcess[]> {
     const runner = this.#runner
     await runner.step('start', 'Three processes start, each with its own node', [
-      'Each of them knows one other node. They find the rest by themselves.',
+      'Each node knows one peer, and discovers the rest automatically.',
     ])
     // Start haru first, so that it serves EPMD.
     const haru = await this.start(HARU)
@@ -38,7 +38,7 @@ export class ClusterDemo {
     const { dashboard } = await natsu.started()
     if (dashboard !== undefined) await this.#showDashboard(dashboard)
 
-    await runner.step('publish', 'Each node publishes a temperature, and receives those of all nodes', [
+    await runner.step('publish', 'Each node publishes a temperature, and receives the readings from all nodes', [
       "node.pubsub('Demo.PubSub').broadcast('temperatures', tuple(atom('temperature'), 21.5))",
     ])
     await Promise.all(members.map((it) => it.exchangeTemperatures(SEASONS)))
@@ -74,7 +74,7 @@ export class ClusterDemo {
       output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
     }
 
-    await this.#runner.step('function', 'They also share functions: each node gets the source and runs it itself', [
+    await this.#runner.step('function', 'They also share functions: each node gets the source and runs it locally', [
       "store.call('fahrenheit', [20], () => (celsius) => (celsius * 9) / 5 + 32)",
     ])
     for (const [member, celsius] of [
@@ -159,7 +159,7 @@ export class StoreDemo {
 
   async run(): Promise<void> {
     const runner = this.#runner
-    await runner.step('start', 'Three nodes share a store', ['app1 is the loader, which puts all writes in order.'])
+    await runner.step('start', 'Three nodes share a store', ['app1 is the loader: the primary that orders all writes.'])
     const app1 = await this.#start(APP1, APP2)
     const app2 = await this.#start(APP2, APP1)
     const app3 = await this.#start(APP3, APP1)
@@ -173,7 +173,7 @@ export class StoreDemo {
     await this.#get(app3, false)
 
     await runner.step('call', "store.call('sum', [1, 4], () => (a, b) => a + b)", [
-      'Each node gets the source of the function, and runs it itself.',
+      'Each node gets the source of the function and runs it locally.',
     ])
     await this.#sum(app3, '[1,4]', '5', true)
     await this.#sum(app1, '[31,82]', '113', false)

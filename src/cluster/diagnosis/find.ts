@@ -97,7 +97,7 @@ export interface Place {
 export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boolean {
   const { name: self } = node.serviceHost
   if (self.full === peer.full) {
-    const advice = 'Dial another node, or start this one with another name.'
+    const advice = 'Connect to a different node, or start this node with a different name.'
     return checks.fail('names', { message: `${peer.full} is this node itself`, advice, code: 'ERR_CONNECT_SELF' })
   }
   const [ours, theirs] = [nameKind(self.host), nameKind(peer.host)]
@@ -146,7 +146,7 @@ export async function findPort(
   const { clock, epmd } = node.serviceHost
   const { alive, host } = peer
   if (epmd === undefined) {
-    const advice = `Dial it with its port, ${peer.full}:PORT.`
+    const advice = `Specify the port, as in ${peer.full}:PORT.`
     const message = 'this node uses no EPMD'
     return void checks.fail('epmd', { message, advice, code: 'ERR_CONNECT_EPMD' })
   }
@@ -161,8 +161,8 @@ export async function findPort(
       ERR_EPMD_TIMEOUT: `A firewall blocks port ${epmd.port}, or the EPMD is stopped.`,
       ERR_EPMD_PROTOCOL: `Another program uses port ${epmd.port}: find out which one.`,
     }[error.code as string]
-    const none = `No node is running there (each node starts an EPMD), the EPMD uses another port than ${epmd.port} (ERL_EPMD_PORT), or the host is unreachable.`
-    const advice = `${knownCause ?? none} A node without EPMD must be dialled with its port, ${peer.full}:PORT.`
+    const none = `No node is running there (each node starts an EPMD), EPMD uses a port other than ${epmd.port} (ERL_EPMD_PORT), or the host is unreachable.`
+    const advice = `${knownCause ?? none} A node without EPMD needs an explicit port, as in ${peer.full}:PORT.`
     return void checks.fail('epmd', { message: error.message, advice, code: 'ERR_CONNECT_EPMD' })
   }
   checks.ok('epmd', `there is an EPMD at ${host}:${epmd.port}`)
@@ -175,7 +175,7 @@ export async function findPort(
 
   const others = names.map(({ name }) => name).sort()
   const message = `${alive} is not registered; registered nodes: ${others.length === 0 ? 'none' : others.slice(0, 20).join(', ')}`
-  const advice = `The node is down, has another name, or runs without EPMD (ERL_DIST_PORT). In that case, dial ${peer.full}:PORT.`
+  const advice = `The node is down, has a different name, or runs without EPMD (ERL_DIST_PORT). In that case, connect to ${peer.full}:PORT.`
   return void checks.fail('registered', { message, advice, code: 'ERR_CONNECT_NOT_REGISTERED' })
 }
 
@@ -195,7 +195,7 @@ const knownPortProblems = (where: string): Readonly<Record<string, Problem>> => 
   ECONNREFUSED: {
     message: `nothing listens on ${where}`,
     advice:
-      'The node has just stopped, listens at another address (inet_dist_use_interface), or a firewall refuses the connection.',
+      'The node has just stopped, listens on a different address (inet_dist_use_interface), or a firewall refuses the connection.',
     code: 'ERR_CONNECT_REFUSED',
   },
   ETIMEDOUT: {

@@ -254,7 +254,7 @@ const ERROR_DESCRIPTIONS: Readonly<Record<string, string>> = {
   EBADNAME: 'it is not a valid DNS name',
   EBADRESP: 'the reply is invalid',
   ECONNREFUSED: 'no DNS server is listening',
-  EFORMERR: 'the server does not understand the question (FORMERR)',
+  EFORMERR: 'the server does not understand the query (FORMERR)',
   ENODATA: 'there is no such record',
   ENOTFOUND: 'the name does not exist (NXDOMAIN)',
   ENOTIMP: 'the server does not support this (NOTIMP)',

@@ -371,7 +371,7 @@ async function* watch<T>(
         const { code, message } = fields(object)
         if (code === 410) return undefined
         const why = typeof message === 'string' ? message.slice(0, 1000) : 'no reason given'
-        throw new TsunagiError('ERR_DISCOVERY', `the API server ended the watch: ${why}`)
+        throw new TsunagiError('ERR_DISCOVERY', `the API server closed the watch: ${why}`)
       }
 
       const version = fields(fields(object).metadata).resourceVersion
@@ -433,7 +433,7 @@ export function serviceAccount(directory: string, server: URL | undefined): Acce
 function inClusterServer(): URL {
   const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port = '443' } = process.env
   if (host === undefined || host === '') {
-    const text = 'not running in a Kubernetes pod (KUBERNETES_SERVICE_HOST is not set): use the option kubeconfig'
+    const text = 'not running in a Kubernetes pod (KUBERNETES_SERVICE_HOST is not set): use the kubeconfig option'
     throw new TsunagiError('ERR_DISCOVERY', text)
   }
   return new URL(`https://${host.includes(':') ? `[${host}]` : host}:${port}`)
@@ -478,7 +478,7 @@ export function kubeconfig(file: string | undefined, context: string | undefined
   return async () => {
     const { KubeConfig } = await loadOptional(
       PACKAGE,
-      'the option kubeconfig',
+      'the kubeconfig option',
       () => import(PACKAGE) as Promise<{ KubeConfig: new () => KubeConfig }>,
     )
 

@@ -99,7 +99,7 @@ export async function readDatabase(connection: Connection, env = process.env): P
     typeof connection === 'object' ? connection : {}
 
   const refused = UNSUPPORTED_SETTINGS.find((name) => settings.has(name))
-  if (refused !== undefined) throw invalidConnection(`the package postgres does not support ${refused}`)
+  if (refused !== undefined) throw invalidConnection(`the postgres package does not support ${refused}`)
   const target = target_session_attrs ?? take(settings, 'target_session_attrs') ?? 'any'
   if (!TARGETS.includes(target as string)) {
     throw invalidConnection(
@@ -196,7 +196,7 @@ function list(value: unknown): readonly string[] {
 function parseHosts(names: readonly string[], addresses: readonly string[], ports: readonly string[]): DatabaseHost[] {
   const servers = names.length > 0 ? names : addresses.length > 0 ? addresses : ['localhost']
   if (addresses.length > 0 && addresses.length !== servers.length)
-    throw invalidConnection('the numbers of hosts and hostaddr differ')
+    throw invalidConnection('host and hostaddr have different numbers of entries')
 
   if (ports.length > 1 && ports.length !== servers.length)
     throw invalidConnection('the numbers of hosts and ports differ')
@@ -278,7 +278,7 @@ async function readPasswords(file: string): Promise<string[][] | undefined> {
 }
 
 function invalidConnection(what: string): TsunagiError {
-  return new TsunagiError('ERR_DISCOVERY', `the option connection: ${what}`)
+  return new TsunagiError('ERR_DISCOVERY', `the connection option: ${what}`)
 }
 
 /** Receives events from a {@link NotifyClient}. */
@@ -313,7 +313,7 @@ export async function openLine(
   listener: LineListener,
   { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
 ): Promise<NotifyLine> {
-  const { default: postgres } = await loadOptional('postgres', 'the strategy postgres', () => import('postgres'))
+  const { default: postgres } = await loadOptional('postgres', 'the postgres strategy', () => import('postgres'))
   const servers =
     options.socket === undefined ? await abortable(Promise.all(hosts.map(resolveAddresses)), signal) : [hosts]
 

@@ -77,7 +77,7 @@ describe('any reply of the API server', () => {
         const stop = setTimeout(() => abort.abort(new Error('over')), 20)
         const outcome = await follow().catch((error: Error) => error.message)
         clearTimeout(stop)
-        expect(outcome).toMatch(/^over$|did not return a list|ended the watch/)
+        expect(outcome).toMatch(/^over$|did not return a list|closed the watch/)
       }),
       { numRuns: 300 },
     )

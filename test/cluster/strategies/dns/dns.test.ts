@@ -74,7 +74,7 @@ describe('dns', () => {
 
   it.each<[string, Said, string]>([
     ['fails', 'SERVFAIL', 'AAAA of app.test: the server failed (SERVFAIL)'],
-    ['is not understood', 'FORMERR', 'AAAA of app.test: the server does not understand the question (FORMERR)'],
+    ['is not understood', 'FORMERR', 'AAAA of app.test: the server does not understand the query (FORMERR)'],
   ])('returns the A records if AAAA %s', async (_, said, error) => {
     const server = await open({ 'A app.test': ['10.0.0.1'], 'AAAA app.test': said })
     expect(await look(server, { query: 'app.test' })).toEqual({ names: ['app@10.0.0.1'], errors: [error] })
