@@ -27,7 +27,7 @@ const values = async (line: string): Promise<readonly string[]> => {
   return found.map(({ value }) => value)
 }
 
-describe('the candidates', () => {
+describe('completion candidates', () => {
   it.each([
     ['p', ['ping', 'pub']],
     ['store ', ['list', 'get', 'put', 'delete', 'keys', 'watch', 'call']],
@@ -48,7 +48,7 @@ describe('the candidates', () => {
     )
   })
 
-  it('are the nodes in EPMD', async () => {
+  it('include the nodes registered with EPMD', async () => {
     const line = `ping --epmd-port ${cluster.epmdPort} h`
     expect(await values(line)).toContain('haru@127.0.0.1')
     expect(await values(line)).not.toContain('natsu@127.0.0.1')
@@ -58,7 +58,7 @@ describe('the candidates', () => {
     )
   })
 
-  it('are what the node in the command line has', async () => {
+  it('include names from the target node', async () => {
     const on = (line: string): Promise<readonly string[]> => {
       const [command, rest = ''] = line.split(' NODE ')
       return values(`${command} natsu@127.0.0.1 --epmd-port ${cluster.epmdPort} --cookie c ${rest}`)
@@ -77,7 +77,7 @@ describe('the candidates', () => {
   })
 })
 
-describe('the script for bash', () => {
+describe('the bash script', () => {
   let folder: string
 
   beforeAll(async () => {

@@ -5,7 +5,7 @@ import { freePort } from '../support/otp.ts'
 import { launch, runCommand } from './support.ts'
 
 describe('tsunagi start --config', () => {
-  it('starts the node of the file; arguments override the environment, which overrides the file', async () => {
+  it('starts the configured node; arguments override the environment, which overrides the file', async () => {
     const epmdPort = await freePort()
     const options = { name: 'f@127.0.0.1', cookie: 'filed', visible: true, epmd: { serve: true } }
     using folder = new Folder({ 'tsunagi.config.json': JSON.stringify(options) })

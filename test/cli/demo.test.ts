@@ -26,7 +26,7 @@ async function occupy(port: number): Promise<AsyncDisposable & { readonly port: 
 }
 
 describe('tsunagi demo', () => {
-  it('prints each step to the end, and leaves no process behind', { timeout: 120_000 }, async () => {
+  it('prints every step, and leaves no process behind', { timeout: 120_000 }, async () => {
     const { code, text, output } = await runCommand(['demo', '--once', '--json'])
     expect(code, text).toBe(0)
     const lines = output.map((line) => JSON.parse(line))
@@ -42,7 +42,7 @@ describe('tsunagi demo', () => {
     expect(pidsIn(text).filter(isAlive)).toEqual([])
   })
 
-  it('kills and restarts a loader of the store demo, and leaves no process behind', {
+  it('kills and restarts the loader in the store demo, and leaves no process behind', {
     timeout: 120_000,
   }, async () => {
     const { code, text, output } = await runCommand(['demo', 'store', '--once', '--json'])
@@ -97,7 +97,7 @@ describe('tsunagi demo', () => {
   })
 
   it('terminates its nodes if it is killed', { timeout: 60_000 }, async () => {
-    // The nodes outlive the command a little.
+    // The nodes briefly outlive the command.
     using home = new Home()
     await using demo = launch(['demo'], { home })
     await demo.waitForOutput(/natsu +process/)

@@ -15,13 +15,14 @@ type Document = any
 function faults(value: unknown, type: string, path: string): string[] {
   const [, item] = /^Array<(.*)>$/.exec(type) ?? []
   if (item !== undefined) {
-    if (!Array.isArray(value)) return [`${path} is no list`]
+    if (!Array.isArray(value)) return [`${path} is not a list`]
     return value.flatMap((it, i) => faults(it, item, `${path}[${i}]`))
   }
   const [, entry] = /^\{ \[key: string\]: (.*); \}$/.exec(type) ?? []
   if (entry !== undefined)
     return Object.entries(value as object).flatMap(([key, it]) => faults(it, entry, `${path}.${key}`))
-  if (type === 'IntOrString') return ['number', 'string'].includes(typeof value) ? [] : [`${path} is no number or text`]
+  if (type === 'IntOrString')
+    return ['number', 'string'].includes(typeof value) ? [] : [`${path} is not a number or string`]
   const model = (client as Document)[type]
   if (model === undefined) return typeof value === type ? [] : [`${path} is no ${type}`]
   const known: Document[] = model.getAttributeTypeMap()
@@ -72,7 +73,7 @@ describe('examples/deploy', () => {
     const wrong = { spec: { replica: 3, replicas: '3', template: { spec: { containers: [{ port: 1 }] } } } }
     expect(faults(wrong, 'V1Deployment', '')).toEqual([
       '.spec has no replica',
-      '.spec.replicas is no number',
+      '.spec.replicas is not a number',
       '.spec.template.spec.containers[0] has no port',
     ])
   })
@@ -88,7 +89,7 @@ describe('examples/deploy', () => {
     expect(env).toContainEqual({ name: 'MEMBERS', value: replicas.join() })
   })
 
-  it('all of them set variables of docs/nodes.md, and allow enough time to leave', () => {
+  it('all examples use variables documented in docs/nodes.md, and allow enough time for a graceful shutdown', () => {
     const page = readFileSync(new URL('../../docs/nodes.md', import.meta.url), 'utf8')
     for (const variables of [pods, compose.environment, machines]) {
       expect(Object.keys(variables)).toContain('TSUNAGI_PEERS')
@@ -118,7 +119,7 @@ describe('examples/deploy', () => {
         ipv4,
       ],
       ['fly.toml: two machines', { ...machines, TSUNAGI_COOKIE: 'secret' }, ipv6],
-    ])('%s find each other by the name of their service, become ready, and leave', async (_, env, addresses) => {
+    ])('%s find each other by service name, become ready, and leave', async (_, env, addresses) => {
       const name = env.TSUNAGI_PEERS
       using networks = Networks.open(1)
       for (const [i, side] of (['left', 'right'] as const).entries()) {

@@ -9,7 +9,7 @@ import { runCommand } from './support.ts'
 const ample = ['--timeout', '60000']
 
 describeOtp('tsunagi doctor', (release) => {
-  it('exits with 0 if all is well, or with 1, the problem and its solution', async () => {
+  it('exits with 0 if the node is reachable, or prints the problem and its fix and exits with 1', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const { epmdPort } = scene
@@ -57,13 +57,13 @@ const staged: Readonly<Record<string, Readonly<Record<string, readonly string[]>
   'cluster/diagnose': {
     'detects an unknown host, and the node itself': ['names ERR_CONNECT_SELF', 'host ERR_CONNECT_HOST'],
     'detects a silent EPMD, and a port that is not an EPMD': ['epmd ERR_CONNECT_EPMD'],
-    'not a word before it closes': ['protocol ERR_CONNECT_CLOSED'],
-    'lacks what came with OTP 25': ['flags ERR_CONNECT_FLAGS'],
+    'nothing before it closes': ['protocol ERR_CONNECT_CLOSED'],
+    'lacks the OTP 25 capabilities': ['flags ERR_CONNECT_FLAGS'],
     'detects a peer that accepts the cookie but uses a different one itself, which no BEAM node does': [
       'cookie ERR_CONNECT_COOKIE',
     ],
     'detects a link that closes right after it came up': ['answers'],
-    'reports who can read the names of the local EPMD, with a warning if others can without need': ['exposure'],
+    'reports who can list the names in the local EPMD, and warns about unnecessary exposure': ['exposure'],
   },
   'fault/unreachable': {
     'whether a firewall drops what is sent there or there is no way to it': [

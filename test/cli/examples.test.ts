@@ -20,7 +20,7 @@ const start = (name: string, args: readonly string[], epmdPort: number, env: Rec
     env: { ERL_EPMD_PORT: String(epmdPort), TSUNAGI_COOKIE: 'hello', ...env },
   })
 
-/** An example with a package of its own, with the packages of this clone as if they were installed there. */
+/** An example that has its own package.json, set up to use this checkout's packages as if they were installed. */
 async function installed(name: string) {
   const path = await mkdtemp(join(tmpdir(), 'example-'))
   const top = fileURLToPath(new URL('../..', import.meta.url))
@@ -86,7 +86,7 @@ describe('the examples', () => {
   it('supervised-server: crashes, is restarted, and continues with its saved state', async () => {
     await using run = start('supervised-server.mjs', [], await freePort())
     expect(await run.exited).toEqual({ code: 0, signal: null })
-    // The error of the caller can appear at any time during the restart.
+    // The caller's error can appear at any time during the restart.
     expect(run.output).toContain('ERR_CALL_EXIT')
     expect(run.output.filter((line) => line !== 'ERR_CALL_EXIT')).toEqual([
       'counter: starts at 0',
@@ -138,7 +138,7 @@ describe('the examples', () => {
     await observer.waitForOutput(/^--- Node down: second@127\.0\.0\.1$/)
   })
 
-  it('scheduler: misses no run although its process is killed twice', async () => {
+  it('scheduler: misses no run even if its process is killed twice', async () => {
     await using run = start('scheduler/start.mjs', [], await freePort())
     await run.waitForOutput(/^3\d runs, 0 missed$/, { timeout: 60_000 })
     expect((await run.exited).code).toBe(0)
@@ -147,7 +147,7 @@ describe('the examples', () => {
     expect(nodes.size).toBeGreaterThan(1)
   })
 
-  it('work-queue: completes all jobs although a worker is killed', async () => {
+  it('work-queue: completes all jobs even if a worker is killed', async () => {
     await using run = start('work-queue/start.mjs', [], await freePort())
     await run.waitForOutput(/^queue: job \d+ is lost with two@127\.0\.0\.1 \(ERR_NOCONNECTION\)$/)
     await run.waitForOutput(/^queue: 100 jobs done, 1 of them given to somebody else after a loss$/)

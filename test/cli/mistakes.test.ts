@@ -25,7 +25,7 @@ const GOOD: Readonly<Record<string, string>> = {
 
 const good = (argument: Argument): string => GOOD[argument.name()] ?? 'x'
 
-/** Derives all invalid uses from the definition of a command. */
+/** Derives every invalid invocation from a command's definition. */
 function mistakesOf(path: string, command: Command): readonly Mistake[] {
   const words = path.split(' ')
   const args = command.registeredArguments
@@ -169,7 +169,7 @@ describe('a failed connection', () => {
     expect(nextStep(new TsunagiError('ERR_NOPROC', 'no such process'), ['store', 'get'])).toMatch(/no such store/)
   })
 
-  it('does not suggest the doctor in the doctor itself', () => {
+  it('does not suggest running doctor from doctor itself', () => {
     expect(nextStep(new ConnectError('ERR_CONNECT_HOST', 'b@x.y', 'why'), ['doctor', 'b@x.y'])).toBeUndefined()
   })
 })

@@ -5,7 +5,7 @@ import { columns, jsonLine, paintFor, wantsColours } from '../../src/cli/output.
 
 const plain = paintFor({ isTTY: false })
 
-describe('colours', () => {
+describe('colors', () => {
   it.each([
     ['a terminal', true, {}, true],
     ['no terminal', false, {}, false],
@@ -15,29 +15,29 @@ describe('colours', () => {
     ['a dumb terminal', true, { TERM: 'dumb' }, false],
     ['FORCE_COLOR without a terminal', false, { FORCE_COLOR: '1' }, true],
     ['FORCE_COLOR=0', true, { FORCE_COLOR: '0' }, false],
-    ['FORCE_COLOR beside NO_COLOR', false, { FORCE_COLOR: '1', NO_COLOR: '1' }, true],
+    ['FORCE_COLOR together with NO_COLOR', false, { FORCE_COLOR: '1', NO_COLOR: '1' }, true],
   ])('%s', (_title, isTTY, env, expected) => {
     expect(wantsColours({ isTTY }, env)).toBe(expected)
   })
 
-  it('do not change text if they are off', () => {
+  it('leave text unchanged when disabled', () => {
     expect(plain.red('text')).toBe('text')
   })
 })
 
 describe('text from other nodes', () => {
-  it('cannot control the terminal from a result, which may contain colours and line breaks', () => {
+  it('cannot control the terminal from a result, which may contain colors and line breaks', () => {
     const { bold } = paintFor({ isTTY: true })
     expect(harmless(`${bold('app')}\n\u001b[2Jx\u001b]0;owned\u0007\u001b[8m`)).toBe(
       `${bold('app')}\n·[2Jx·]0;owned··[8m`,
     )
   })
 
-  it('cannot do so from a table cell, which contains neither', () => {
+  it('cannot control the terminal from a table cell, which has no colors or line breaks', () => {
     expect(columns([['a\u001b[31m\nb', 'c']])).toBe('a·[31m·b  c')
   })
 
-  it('cannot do so from JSON, which escapes it', () => {
+  it('cannot control the terminal from JSON, which escapes it', () => {
     const data = { topic: '\u001b\u009b31m\u202e\u2028' }
     expect(jsonLine(data)).toBe(String.raw`{"topic":"\u001b\u009b31m\u202e\u2028"}`)
     expect(JSON.parse(jsonLine(data))).toEqual(data)
@@ -55,7 +55,7 @@ describe('columns', () => {
   })
 })
 
-describe('the log as text', () => {
+describe('the text log', () => {
   const line = (data: object): string => formatLine(JSON.stringify({ level: 40, time: 0, ...data }), plain).slice(13)
 
   it('has lines with the time, the level, the message and its fields', () => {
@@ -64,7 +64,7 @@ describe('the log as text', () => {
     )
   })
 
-  it('contains the reason of an error once', () => {
+  it('includes an error message only once', () => {
     expect(line({ msg: 'failed: why', err: { message: 'why' } })).toBe('warn  failed: why\n')
     expect(line({ msg: 'failed', err: { message: 'why' } })).toBe('warn  failed (why)\n')
   })

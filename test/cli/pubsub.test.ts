@@ -79,7 +79,7 @@ describeTools('tsunagi pub and sub, with Tsunagi nodes', ['epmd'], () => {
     expect((await outcome(sub)).output).toContain('{temperature,42}')
   })
 
-  it('sub: ends after --timeout, with 1 if messages are missing', async () => {
+  it('sub: exits after --timeout, with code 1 if messages are missing', async () => {
     const args = ['sub', node.name, NAME, 'silence', '--timeout', '3000']
     expect((await runCommand(args, scene)).code).toBe(0)
     const { code, text } = await runCommand([...args, '--count', '2'], scene)

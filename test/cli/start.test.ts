@@ -52,7 +52,7 @@ describe('tsunagi start', () => {
     expect(text).toMatch(/^tsunagi: listens on 0\.0\.0\.0 port \d+ with a cookie that can be guessed/m)
   })
 
-  it('joins the nodes of the same --cluster, without a name and a cookie', async () => {
+  it('joins nodes with the same --cluster, without needing a name or cookie', async () => {
     using home = new Home()
     const place = { epmdPort: await freePort(), home }
     await using first = launch(['start', '--cluster', 'shop'], place)
@@ -64,7 +64,7 @@ describe('tsunagi start', () => {
     expect(other.output.filter((line) => line.startsWith('+'))).toEqual([])
   })
 
-  it('stays connected to the nodes of --connect, and prints connections and disconnections as JSON', async () => {
+  it('stays connected to the --connect nodes, and prints connections and disconnections as JSON', async () => {
     const place = await newPlace()
     const peers = 'b@127.0.0.1,c@127.0.0.1'
     const args = ['start', '--name', 'a@127.0.0.1', '--visible', '--json', '--connect', peers, '--cookie', 'secret']
@@ -151,7 +151,7 @@ describe('tsunagi start --dashboard', () => {
 })
 
 describe('tsunagi start on SIGTERM', () => {
-  it('completes calls in progress', async () => {
+  it('completes in-flight calls', async () => {
     const place = await newPlace()
     const args = ['start', '--name', 'r@127.0.0.1', '--deadline', '60000', '--repl']
     await using start = launch(args, place)

@@ -19,13 +19,13 @@ describe('tsunagi status', () => {
 
   const run = (...args: string[]) => runCommand(['status', '--timeout', '30000', ...args], cluster)
 
-  it('finds a node on this host, and says that all is well', async () => {
+  it('finds a node on this host, and reports a healthy cluster', async () => {
     const { code, text } = await run()
     expect(text).toMatch(/^✔ 2 nodes, fully connected, since \d\d:\d\d:\d\d\s*$/)
     expect(code).toBe(0)
   })
 
-  it('says what is wrong, since when and what to do, and exits with 1 until it is dismissed', async () => {
+  it('reports a problem with its start time and advice, and exits with 1 until it is dismissed', async () => {
     const failing = { handleInfo: () => Promise.reject(new Error('no database')) }
     const children = [{ id: 'bank', server: () => failing, name: 'bank' }]
     const { pid } = await a.supervise({ name: 'payments', maxRestarts: 0, children })
@@ -57,7 +57,7 @@ describe('tsunagi status', () => {
     expect(await run()).toMatchObject({ code: 0 })
   })
 
-  it('says where services run', async () => {
+  it('lists where services run', async () => {
     const store = a.store()
     const service = store.service('stock', () => ({ handleCall: () => 1 }))
     await a.service('stock').call({})
@@ -80,19 +80,16 @@ describe('tsunagi status', () => {
 
   const addresses = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
   const address = addresses.find(({ family, internal }) => !internal && family === 'IPv4')?.address
-  it.skipIf(address === undefined)(
-    'names the cookie if that is what differs, whatever the host of the node',
-    async () => {
-      await using other = await Cluster.create()
-      const listen = { host: address as string }
-      await using _node = await startNode({ name: `a@${address}`, cookie: 'c', epmd: { port: other.epmdPort }, listen })
-      const { code, text } = await runCommand(['status', '--cookie', 'another'], other)
-      expect(text).toContain('the cookies differ')
-      expect(code).toBe(1)
-    },
-  )
+  it.skipIf(address === undefined)('reports a cookie mismatch, whichever host name the node uses', async () => {
+    await using other = await Cluster.create()
+    const listen = { host: address as string }
+    await using _node = await startNode({ name: `a@${address}`, cookie: 'c', epmd: { port: other.epmdPort }, listen })
+    const { code, text } = await runCommand(['status', '--cookie', 'another'], other)
+    expect(text).toContain('the cookies differ')
+    expect(code).toBe(1)
+  })
 
-  it('says how to name a node if there is none on this host', async () => {
+  it('explains how to specify a node if there is none on this host', async () => {
     await using empty = await Cluster.create()
     const { code, text } = await runCommand(['status'], empty)
     expect(code).toBe(1)

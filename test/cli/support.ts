@@ -27,20 +27,20 @@ export class Home implements Disposable {
   }
 }
 
-/** Where a command runs. A `Scene` and a `Cluster` are such places, too: with their EPMD and their cookie. */
+/** Where a command runs. A `Scene` or a `Cluster` also fits, and supplies its EPMD and cookie. */
 export interface Place {
   /** Default: an unused port. */
   readonly epmdPort?: number
   /** The value of `TSUNAGI_COOKIE`. */
   readonly cookie?: string
-  /** Default: a home directory that is deleted when the command ends. */
+  /** Default: a home directory that is deleted when the command exits. */
   readonly home?: Home
   readonly env?: Readonly<Record<string, string>>
   /** A prefix for the command, such as `ip netns exec NAME`. */
   readonly within?: readonly string[]
 }
 
-/** A place with an EPMD port that nobody uses, and a cookie. */
+/** An environment with an unused EPMD port and a cookie. */
 export async function newPlace(cookie = 'secret') {
   return { epmdPort: await freePort(), cookie }
 }

@@ -160,7 +160,7 @@ describe('the table', () => {
     ])
   })
 
-  it('is followed by what is busiest', () => {
+  it('is followed by the busiest mailboxes, servers, topics and queues', () => {
     const mailboxes = [{ node: 'b@h', process: 'orders\u001b[2J', messages: 60_000 }]
     const servers = [{ node: 'b@h', server: 'bank', p99: 28 }]
     expect(busiestLines({ mailboxes, servers, topics: [], queues: [] }, 38)).toEqual([
@@ -180,7 +180,7 @@ describe('the table', () => {
     expect(nodes('in', true)).toEqual(['d@h', 'b@h', 'c@h'])
   })
 
-  it('is truncated to the width of the terminal, but keeps the whole reason of a failed link', () => {
+  it('is truncated to the width of the terminal, but keeps the full error of a failed link', () => {
     const reason = 'no node named "d" runs on 127.0.0.1 (EPMD port 4369), or so it seems here'
     const failed = { ...down, error: { code: 'ERR_CONNECT_NOT_REGISTERED', reason, at: 0 } }
     const lines = table([failed, link], { ...options, sort: 'node', width: 60 })

@@ -16,7 +16,7 @@ const doers = program.commands.flatMap((command) =>
 )
 
 describe('every command', () => {
-  it('is in the list of the design', () => {
+  it('is in the expected command list', () => {
     expect(commands).toEqual([
       'start',
       'epmd',
@@ -74,13 +74,13 @@ describe('tsunagi', () => {
     expect(code).toBe(2)
   })
 
-  it('help COMMAND SUBCOMMAND is about the subcommand', async () => {
+  it('help COMMAND SUBCOMMAND shows help for the subcommand', async () => {
     expect((await runHere(['help', 'store', 'get'])).text).toMatch(/^Usage: tsunagi store get /)
     expect((await runHere(['help', 'store'])).text).toMatch(/^Usage: tsunagi store /)
     expect((await runHere(['help', 'names'])).text).toMatch(/^Usage: tsunagi names /)
   })
 
-  it.runIf(process.platform === 'linux')('says in one line that the output cannot be written', async () => {
+  it.runIf(process.platform === 'linux')('reports in one line that the output cannot be written', async () => {
     const { code, text } = await runCommand([], { within: ['sh', '-c', 'exec "$0" "$@" --version > /dev/full'] })
     expect([code, text]).toEqual([1, 'tsunagi: the output cannot be written: ENOSPC: no space left on device'])
   })
@@ -110,7 +110,7 @@ describe('tsunagi', () => {
 })
 
 describe('the cookie file', () => {
-  it('is created if it does not exist, readable only for its user, and never replaced', async () => {
+  it('is created if it does not exist, readable only by its owner, and never replaced', async () => {
     using home = new Home()
     const path = join(home.path, '.erlang.cookie')
     const run = () => runCommand(['ping', 'a@127.0.0.1'], { home })

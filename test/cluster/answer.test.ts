@@ -32,7 +32,7 @@ function take(answers: DiscoveredNodes, value: unknown, by = options): SelectedN
     return answers.take(value, by)
   } catch (error) {
     // The error must be an Error that callers can use.
-    if (!(error instanceof Error)) throw new TypeError('it threw what is no error')
+    if (!(error instanceof Error)) throw new TypeError('it threw something other than an Error')
     return undefined
   }
 }

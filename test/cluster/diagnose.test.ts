@@ -112,16 +112,28 @@ describe('diagnose', () => {
   })
 
   it.each<[string, Partial<AcceptConfig>, string, string, string]>([
-    ['allows nobody', { decide: () => 'not_allowed' }, 'allowed', 'ERR_CONNECT_NOT_ALLOWED', 'upgrade Tsunagi'],
+    ['allows no other node', { decide: () => 'not_allowed' }, 'allowed', 'ERR_CONNECT_NOT_ALLOWED', 'upgrade Tsunagi'],
     [
-      'lacks what came with OTP 25',
+      'lacks the OTP 25 capabilities',
       { flags: ourFlags({ without: MANDATORY_25 | DFLAG.MANDATORY_25_DIGEST }), required: 0n },
       'flags',
       'ERR_CONNECT_FLAGS',
       'OTP 25',
     ],
-    ['goes first in vain', { decide: () => 'nok' }, 'protocol', 'ERR_CONNECT_SIMULTANEOUS', 'reach the port that this'],
-    ['has another name', { own: { name: 'even@127.0.0.1', creation: 7 } }, 'name', 'ERR_CONNECT_NAME', 'actual name'],
+    [
+      'wins a simultaneous connect but never connects',
+      { decide: () => 'nok' },
+      'protocol',
+      'ERR_CONNECT_SIMULTANEOUS',
+      'reach the port that this',
+    ],
+    [
+      'has a different name',
+      { own: { name: 'even@127.0.0.1', creation: 7 } },
+      'name',
+      'ERR_CONNECT_NAME',
+      'actual name',
+    ],
   ])('detects a peer that %s', async (_, more, step, code, advice) => {
     await using cluster = await Cluster.create()
     await using peer = await OddPeer.listen(more)
@@ -148,7 +160,7 @@ describe('diagnose', () => {
     expect(check?.advice).toContain('in order to prevent overlapping partitions')
   })
 
-  it('reports who can read the names of the local EPMD, with a warning if others can without need', async () => {
+  it('reports who can list the names in the local EPMD, and warns about unnecessary exposure', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const about = async (): Promise<Check | undefined> =>
@@ -174,7 +186,7 @@ describe('diagnose', () => {
     ['HTTP', (socket) => void socket.end('HTTP/1.1 400 Bad Request\r\n\r\n'), 'ERR_CONNECT_PROTOCOL', 'HTTP'],
     ['SSH', (socket) => void socket.write('SSH-2.0-OpenSSH_9.9\r\n'), 'ERR_CONNECT_PROTOCOL', 'SSH'],
     ['nothing', () => {}, 'ERR_CONNECT_TIMEOUT', 'did not send its status within 500 ms'],
-    ['not a word before it closes', (socket) => void socket.end(), 'ERR_CONNECT_CLOSED', 'closed the connection'],
+    ['nothing before it closes', (socket) => void socket.end(), 'ERR_CONNECT_CLOSED', 'closed the connection'],
   ])('detects a port that sends %s', async (_, serve, code, message) => {
     await using cluster = await Cluster.create()
     const server = await program(serve)

@@ -22,7 +22,7 @@ function start(networks: Networks, side: Side, env: Readonly<Record<string, stri
 }
 
 const body = (): void => {
-  it('the nodes of two machines need only the ports that docs/nodes.md names', async () => {
+  it('nodes on two machines need only the ports listed in docs/nodes.md', async () => {
     using networks = Networks.open(1)
     for (const side of ['left', 'right'] as const) networks.firewall(side, `4369, ${ports}`)
     const env = { TSUNAGI_PORTS: ports }
@@ -44,7 +44,7 @@ const body = (): void => {
     )
   })
 
-  it('without TSUNAGI_PORTS they do not reach each other, and say why', async () => {
+  it('without TSUNAGI_PORTS, nodes cannot reach each other and report why', async () => {
     using networks = Networks.open(1)
     for (const side of ['left', 'right'] as const) networks.firewall(side, `4369, ${ports}`)
     await using first = start(networks, 'left')

@@ -11,7 +11,7 @@ setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as () => void
 
 const REFRESHES = 5_000
-/** Bytes per refresh: less than a leaked signal, timer or promise would need. */
+/** Allowed growth per refresh: less than a leaked signal, timer or promise would take. */
 const TOLERANCE = 150
 
 const names = Array.from({ length: 20 }, (_, i) => `n${i}@127.0.0.1`)
@@ -33,7 +33,7 @@ class Treadmill {
       },
     }
     this.#stage = new Stage({ ...options, strategy: push ? pushed : pulled, interval: 1 }, host as never)
-    // Data that the stage itself collects must not be counted.
+    // Exclude the data that the test harness itself collects.
     Object.assign(this.#stage.events, { push: () => 0 })
   }
 

@@ -39,7 +39,7 @@ async function start(options: StartOptions): Promise<TsunagiNode> {
   return node
 }
 
-it('nodes with the same cluster are connected when startNode resolves, and nobody else is', async () => {
+it('nodes with the same cluster are connected when startNode resolves, and no other nodes are', async () => {
   const shop = await start({ cluster: 'shop' })
   const bank = await start({ cluster: 'bank' })
   const alone = await start({ name: 'alone@127.0.0.1' })
@@ -50,7 +50,7 @@ it('nodes with the same cluster are connected when startNode resolves, and nobod
   expect([bank.nodes(), alone.nodes()]).toEqual([[], []])
 })
 
-it('they get names that say what they are, unless they have one', async () => {
+it('nodes without a name get one based on the program', async () => {
   const first = await start({ cluster: 'shop' })
   const second = await start({ cluster: 'shop' })
   const api = await start({ cluster: 'shop', name: 'api' })
@@ -61,7 +61,7 @@ it('they get names that say what they are, unless they have one', async () => {
   await expect(start({ cluster: 'shop', name: 'api' })).rejects.toMatchObject({ code: 'ERR_NAME_TAKEN' })
 })
 
-it('they share a cookie file that only their user can read', async () => {
+it('nodes share a cookie file that only its owner can read', async () => {
   const [a, b] = await Promise.all([start({ cluster: 'shop' }), start({ cluster: 'shop' })])
   const file = join(home, '.erlang.cookie')
   expect(readFileSync(file, 'latin1')).toBe(a.cookie)
@@ -69,23 +69,23 @@ it('they share a cookie file that only their user can read', async () => {
   expect([b.cookie, a.cookieSource, b.cookieSource]).toEqual([a.cookie, 'file', 'file'])
 })
 
-it('a node that can write no cookie file says so, with the cure', async () => {
+it('a node that cannot write a cookie file reports the problem and the fix', async () => {
   for (const name of ['HOME', 'XDG_CONFIG_HOME', 'TMPDIR']) vi.stubEnv(name, '/dev/null')
   const log = new LogBook()
   await start({ cluster: 'shop', logger: log })
   expect(log.lines.map(({ message }) => message)).toContainEqual(expect.stringContaining('set TSUNAGI_COOKIE'))
 })
 
-it('events of the start reach listeners that are set right after it', async () => {
+it('startup events reach listeners that are added right after startup', async () => {
   const first = await start({ cluster: 'shop' })
   const second = await start({ cluster: 'shop' })
   const up = new Promise((resolve) => second.on('nodeup', resolve))
   expect(await up).toBe(first.name)
 })
 
-it('one that was killed is gone after one line in the log, and is not missed when another process has replaced it', async () => {
+it('a killed node is logged once, and is not reported missing after another process replaces it', async () => {
   const logger = new LogBook()
-  // The others are started as by a user, outside of this test run.
+  // Start the other nodes as a user would, outside this test run.
   const node = await start({ cluster: { name: 'shop', apart: false }, logger })
   const script = `
     import { startNode } from ${JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)}
@@ -109,7 +109,7 @@ it('one that was killed is gone after one line in the log, and is not missed whe
   expect(logger.messages('warn')).toEqual([`${name} is gone: it was killed or crashed`])
 })
 
-it('nodes are looked for where peers says', async () => {
+it('nodes are discovered on the hosts listed in peers', async () => {
   const first = await start({ cluster: { name: 'shop', peers: 'localhost' } })
   vi.stubEnv('TSUNAGI_PEERS', '"127.0.0.1, no-such-host.invalid"')
   const second = await start({ cluster: 'shop' })
@@ -120,14 +120,14 @@ it.each<[ClusterOptions, RegExp]>([
   [{ name: 'shop', apart: false }, /cluster shop has no other node.*TSUNAGI_PEERS.*TSUNAGI_COOKIE/],
   [{ name: 'shop', apart: false, peers: '127.0.0.1' }, /At 127\.0\.0\.1, .*TSUNAGI_COOKIE.* those of TSUNAGI_PORTS/],
   [{ name: 'shop' }, /belongs to a test run.*TSUNAGI_APART=false/],
-])('one that stays alone with %o says once what may be missing', async (cluster, hint) => {
+])('a node with %o that finds no peers logs one hint about the likely cause', async (cluster, hint) => {
   const clock: Clock = { ...systemClock, after: (ms, run, how) => systemClock.after(ms === 15_000 ? 0 : ms, run, how) }
   const logger = new LogBook()
   await start({ cluster, logger, clock })
   await vi.waitFor(() => expect(logger.messages('warn').join()).toMatch(hint))
 })
 
-it('one that stays alone names the other clusters there: the name can be misspelt', async () => {
+it('a node that finds no peers lists nearby clusters, in case its cluster name is misspelled', async () => {
   await start({ cluster: 'shop' })
   const clock: Clock = { ...systemClock, after: (ms, run, how) => systemClock.after(ms === 15_000 ? 0 : ms, run, how) }
   const logger = new LogBook()
@@ -141,10 +141,10 @@ it.each<[unknown, RegExp]>([
   [5, /^cluster: expected a name such as "shop"/],
   [{ name: 'shop', peers: ['a@b'] }, /^cluster\.peers: expected host names/],
   [{ name: 'shop', host: 'x' }, /^cluster\.host/],
-])('refuses %j', async (cluster, message) => {
+])('rejects %j', async (cluster, message) => {
   await expect(start({ cluster } as StartOptions)).rejects.toThrow(message)
 })
 
-it('refuses to do without an EPMD', async () => {
+it('requires an EPMD', async () => {
   await expect(start({ cluster: 'shop', epmd: false })).rejects.toThrow(/^epmd: expected an EPMD/)
 })

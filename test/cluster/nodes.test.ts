@@ -30,7 +30,7 @@ describe('topologies of real nodes', () => {
     }
   })
 
-  it('have been asked when `discovered` resolves, even if one of them fails', async () => {
+  it('have finished their first lookup when `discovered` resolves, even if one of them fails', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     await a.discovered()
@@ -166,7 +166,7 @@ describe('topologies of real nodes', () => {
     expect((await app.refresh()).connected).toEqual([B])
   })
 
-  it('dial a node at once on a refresh, even during its backoff', async () => {
+  it('dial a node immediately on a refresh, even during its backoff', async () => {
     await using cluster = await Cluster.create()
     // Only the refresh can cause a dial.
     const a = await cluster.start('a', { mesh: false, clock: new FakeClock() })

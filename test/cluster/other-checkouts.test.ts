@@ -12,7 +12,7 @@ const program = `
   node.on('nodeup', (name) => console.log('+', name))
   console.log('node', node.name)`
 
-it('two checkouts with the same cluster are together, and a line in the log tells how to separate them', async () => {
+it('two checkouts with the same cluster join each other, and a log line explains how to separate them', async () => {
   using folder = new Folder()
   const place = realpathSync(folder.path)
   const port = await freePort()

@@ -143,7 +143,7 @@ describe('custom functions for connect, disconnect and list', () => {
     expect(calls).toBe(2)
   })
 
-  it('disconnect no further nodes if the topology is closed meanwhile', async () => {
+  it('stop disconnecting nodes once the topology is closed', async () => {
     const other = new Other()
     const script = new Script(A, B)
     const disconnected: string[] = []

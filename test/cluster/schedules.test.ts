@@ -114,7 +114,7 @@ describe('after any sequence of calls and events', () => {
             await null
           }
           host.easy = true
-          // On a real node, every dial ends.
+          // On a real node, every dial eventually succeeds or fails.
           for (const [name, { state }] of host.peers) if (state === 'connecting') host.fail(name)
           world.set(['b@h', 'c@h'], 'well')
           topology.update({ ...changes(world)[told ? 1 : 0]?.(), filter: undefined, interval: 1000 })

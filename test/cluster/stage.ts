@@ -27,7 +27,7 @@ export class FakeHost {
   readonly visible = false
   readonly limits = { topologyNames: 10_000 }
   readonly surroundings = { add() {}, setDiscovery() {} }
-  /** Whether every dial succeeds at once. */
+  /** Whether every dial succeeds immediately. */
   easy = true
   readonly peers = new Map<string, Peer>()
   readonly judges = new Map<string, (name: string) => boolean>()
@@ -72,7 +72,7 @@ export class FakeHost {
     return () => void this.#observers.delete(observer)
   }
 
-  /** The same object with the type that topologies expect. */
+  /** This object, cast to the type that topologies expect. */
   get host(): ServiceHost {
     return this as unknown as ServiceHost
   }
@@ -176,7 +176,7 @@ export class Stage {
   }
 }
 
-/** Runs everything that only waits for the next turn. */
+/** Runs all work that is waiting for the next event loop turn. */
 export async function settle(): Promise<void> {
   for (let i = 0; i < 10; i++) await nextTurn()
 }

@@ -11,13 +11,13 @@ import { freePort } from '../support/otp.ts'
 const top = fileURLToPath(new URL('../../', import.meta.url))
 const entry = JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)
 
-/** A node that prints which others it is connected to. */
+/** A node that prints its connected peers. */
 const server = `
   import { startNode } from ${entry}
   const node = await startNode({ cluster: 'shop' })
   node.on('nodeup', (name) => console.log('+', name))
   console.log('node', node.name)
-  // A test that fails does not end it.
+  // A failing test would leave this process running.
   process.once('disconnect', () => process.exit())
   process.send?.(node.name)`
 
@@ -34,7 +34,7 @@ const testFile = (runner: string, own: string, other: string): string => `
   import { startNode } from ${entry}
 
   const path = (name) => fileURLToPath(new URL(name, import.meta.url))
-  /** Both files reach each step before one goes on. */
+  /** A barrier: both files must reach each step before either continues. */
   const together = async (step) => {
     writeFileSync(path('${own}.' + step), '')
     while (!existsSync(path('${other}.' + step))) await setTimeout(20)
@@ -66,7 +66,7 @@ describe('a test run', () => {
       args: [join(top, 'node_modules/vitest/vitest.mjs'), 'run', '--maxWorkers=2', '--testTimeout=50000'],
     },
     { title: 'with node --test', runner: 'node:test', args: ['--test'] },
-  ])('$title has a cluster of its own beside that of a development server', async ({ runner, args }) => {
+  ])('$title gets its own cluster, separate from a development server', async ({ runner, args }) => {
     using folder = new Folder({ 'server.mjs': server, 'package.json': '{ "type": "module" }' })
     mkdirSync(join(folder.path, '.git'))
     symlinkSync(join(top, 'node_modules'), join(folder.path, 'node_modules'), 'junction')
@@ -101,11 +101,11 @@ describe('a process', () => {
     [{ NODE_ENV: 'test' }, true],
     [{ VITEST: 'true', NODE_ENV: 'production' }, true],
     [{ NODE_TEST_CONTEXT: 'child-v8' }, true],
-    // The workers of Next.js, also in production.
+    // Next.js sets this for its workers, even in production.
     [{ JEST_WORKER_ID: '1' }, false],
     [{ NEXT_PHASE: 'phase-production-build', JEST_WORKER_ID: '1', TSUNAGI_PEERS: 'app.internal' }, true],
     [{ NEXT_PHASE: 'phase-production-server' }, false],
-    // An installation for tests, on several machines.
+    // A multi-host test environment.
     [{ NODE_ENV: 'test', TSUNAGI_PEERS: 'app.internal' }, false],
     [{ NODE_ENV: 'test', TSUNAGI_PEERS: 'app.internal', JEST_WORKER_ID: '1' }, true],
     [{ NODE_ENV: 'test', TSUNAGI_APART: 'false' }, false],
@@ -114,13 +114,13 @@ describe('a process', () => {
     for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value)
     const { mark, ...cluster } = resolveCluster('shop')
     expect(cluster.apart).toBe(apart)
-    // The release before finds nodes by this text.
+    // The previous release discovers nodes by this string.
     if (!apart) expect(mark).toBe('shop')
     else expect(belongTogether(mark, 'shop')).toBe(false)
     expect(resolveCluster({ name: 'shop', apart: !apart }).apart).toBe(!apart)
   })
 
-  it('names a variable that is neither true nor false', () => {
+  it('reports a variable that is neither true nor false', () => {
     vi.stubEnv('TSUNAGI_APART', 'maybe')
     expect(() => resolveCluster('shop')).toThrow('TSUNAGI_APART: expected true or false, got "maybe"')
   })

@@ -27,7 +27,7 @@ describe('the topologies of a node', () => {
     expect(() => topologies.get('', { strategy })).toThrow(OptionError)
   })
 
-  it('compare options with the changed ones', async () => {
+  it('compare options against the updated values', async () => {
     const topologies = new Topologies(new FakeHost().host)
     const { strategy } = new Script(A)
     const topology = topologies.get('app', { strategy })
@@ -51,7 +51,7 @@ describe('the topologies of a node', () => {
     expect(() => topologies.get('app', { strategy })).toThrow('closed')
   })
 
-  it('want their nodes independently, and a node that one still wants is not pruned by another', async () => {
+  it('track their nodes independently, and never prune a node that another topology still needs', async () => {
     const host = new FakeHost()
     const topologies = new Topologies(host.host)
     const one = new Script(A)
@@ -67,7 +67,7 @@ describe('the topologies of a node', () => {
   })
 })
 
-describe('a running topology that is changed', () => {
+describe('updating a running topology', () => {
   it('keeps the nodes of the old strategy until the new one has returned an answer', async () => {
     const stage = new Stage({ strategy: new Script(A).strategy })
     await settle()

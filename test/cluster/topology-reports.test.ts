@@ -45,7 +45,7 @@ describe('the events of a topology', () => {
     }
   })
 
-  it('are held for a slow reader, up to 1,000 of them', async () => {
+  it('are buffered for a slow reader, up to 1,000', async () => {
     const stage = new Stage({ strategy: new Script().strategy })
     const events = stage.topology.events()
     for (let i = 0; i < 1100; i++) await stage.topology.refresh()
@@ -55,7 +55,7 @@ describe('the events of a topology', () => {
     expect(read).toBe(1000)
   })
 
-  it('end for a reader when its signal aborts', async () => {
+  it('stop for a reader when its signal aborts', async () => {
     const stage = new Stage({ strategy: new Script(A).strategy })
     const abort = new AbortController()
     const events = stage.topology.events({ signal: abort.signal })
@@ -90,7 +90,7 @@ describe('the events of a topology', () => {
   })
 })
 
-describe('the channels of node:diagnostics_channel', () => {
+describe('the diagnostics channels', () => {
   it('report each connection and disconnection with its duration', async () => {
     const heard: [string, ClusterMessage][] = []
     const names = ['connect_node:ok', 'connect_node:error', 'disconnect_node:ok', 'disconnect_node:error']

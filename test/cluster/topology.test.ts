@@ -7,7 +7,7 @@ const B = 'b@127.0.0.1'
 const C = 'c@127.0.0.1'
 
 describe('a topology', () => {
-  it('looks for nodes at once, connects them, and emits events', async () => {
+  it('runs a lookup immediately, connects them, and emits events', async () => {
     const stage = new Stage({ strategy: new Script(A, B).strategy })
     await settle()
     expect(stage.host.wanted).toEqual([A, B])
@@ -24,7 +24,7 @@ describe('a topology', () => {
     expect(stage.topology.lastResult?.found).toEqual([A, B])
   })
 
-  it('looks again every interval after the end of a lookup', async () => {
+  it('polls again one interval after each lookup finishes', async () => {
     const script = new Script(A)
     const stage = new Stage({ strategy: script.strategy, interval: 1000 })
     await settle()
@@ -48,7 +48,7 @@ describe('a topology', () => {
     expect(script.asked).toBe(4)
   })
 
-  it('looks once with an interval of Infinity, and again on request', async () => {
+  it('runs one lookup with an interval of Infinity, and again on request', async () => {
     const script = new Script(A)
     const stage = new Stage({ strategy: script.strategy, interval: Number.POSITIVE_INFINITY })
     await settle()
@@ -114,7 +114,7 @@ describe('a topology', () => {
     expect(script.asked).toBe(2)
   })
 
-  it('leaves further dials to the node, but dials at once if a node is found again', async () => {
+  it('leaves retries to the node, but dials immediately if a node is found again', async () => {
     const script = new Script(A)
     const stage = new Stage({ strategy: script.strategy })
     stage.host.easy = false
@@ -129,7 +129,7 @@ describe('a topology', () => {
     expect(stage.host.dialsOf(A)).toBe(2)
   })
 
-  it('passes on ports, and dials at once if one has changed or is no longer known', async () => {
+  it('passes on ports, and dials immediately if one has changed or is no longer known', async () => {
     const script = new Script()
     script.answers = [{ name: A, port: 9001 }]
     const stage = new Stage({ strategy: script.strategy })
@@ -159,7 +159,7 @@ describe('a topology', () => {
     expect(stage.last('lost')).toEqual({ type: 'lost', node: A })
   })
 
-  it('combines refreshes that are requested at the same time, and looks after the last request', async () => {
+  it('coalesces concurrent refreshes, and runs the lookup after the last request', async () => {
     const script = new Script(A)
     const stage = new Stage({ strategy: script.strategy })
     await settle()
@@ -178,7 +178,7 @@ describe('a topology', () => {
     expect(script.asked).toBe(3)
   })
 
-  it('dials missing nodes at once on a refresh', async () => {
+  it('dials missing nodes immediately on a refresh', async () => {
     const stage = new Stage({ strategy: new Script(A).strategy })
     stage.host.easy = false
     await settle()
@@ -302,7 +302,7 @@ describe('the selected nodes', () => {
 })
 
 describe('pruning', () => {
-  it('disconnects nodes that have been missing from complete answers for long enough', async () => {
+  it('disconnects nodes that have been missing from complete answers for the configured time', async () => {
     const script = new Script(A, B)
     const stage = new Stage({ strategy: script.strategy, prune: { after: 8000 } })
     await settle()
@@ -315,7 +315,7 @@ describe('pruning', () => {
     expect(stage.last('refreshed').result.pruned).toEqual([A])
   })
 
-  it('disconnects at once with after: 0', async () => {
+  it('disconnects immediately with after: 0', async () => {
     const script = new Script(A, B)
     const stage = new Stage({ strategy: script.strategy, prune: { after: 0 } })
     await settle()
@@ -377,7 +377,7 @@ describe('pruning', () => {
     expect(stage.host.connected).toEqual([])
   })
 
-  it('spares nodes that something else needs, until nothing does', async () => {
+  it('keeps nodes for as long as something else needs them', async () => {
     const script = new Script(A)
     const stage = new Stage({ strategy: script.strategy, prune: { after: 0 } })
     await settle()
@@ -390,7 +390,7 @@ describe('pruning', () => {
     expect(stage.host.connected).toEqual([])
   })
 
-  it('spares nodes that this topology never found', async () => {
+  it('keeps nodes that this topology never found', async () => {
     const stage = new Stage({ strategy: new Script().strategy, prune: { after: 0 } })
     stage.host.up(A)
     await stage.pass(5000)
@@ -398,7 +398,7 @@ describe('pruning', () => {
     expect(stage.host.connected).toEqual([A])
   })
 
-  it('starts again for a node that was found again', async () => {
+  it('restarts its timer for a node that was rediscovered', async () => {
     const script = new Script(A)
     const stage = new Stage({ strategy: script.strategy, prune: { after: 8000 } })
     await settle()
@@ -415,7 +415,7 @@ describe('pruning', () => {
 describe('a failing strategy', () => {
   const faults: [string, unknown, string][] = [
     ['answers nothing', undefined, 'expected a list of node names, got undefined'],
-    ['answers a text', A, 'expected a list of node names, got "a@127.0.0.1"'],
+    ['returns a string', A, 'expected a list of node names, got "a@127.0.0.1"'],
     ['answers a number', 7, 'expected a list of node names, got 7'],
     ['answers an object', {}, 'expected a list of node names, got an instance of Object'],
     ['is not yet made', new Script(A).strategy, 'got a strategy: did you mean localEpmd() instead of localEpmd?'],
@@ -443,7 +443,7 @@ describe('a failing strategy', () => {
     expect(stage.topology.lastError).toBeUndefined()
   })
 
-  it('that throws or rejects is asked again on time, and its error is the cause', async () => {
+  it('that throws or rejects is retried on schedule, and its error is the cause', async () => {
     const cause = new Error('no route')
     let asked = 0
     const stage = new Stage({
@@ -479,7 +479,7 @@ describe('a failing strategy', () => {
     expect(stage.host.logger.messages('warn')).toHaveLength(2)
   })
 
-  it('that hangs times out, gets an aborted signal, and is asked again after the interval', async () => {
+  it('that hangs times out, gets an aborted signal, and is retried after the interval', async () => {
     const script = new Script(A)
     script.gate = new Promise(() => {})
     const stage = new Stage({ strategy: script.strategy, timeout: 2000, interval: 3000 })
@@ -581,18 +581,21 @@ describe('a failing strategy', () => {
     expect(stage.host.dialsOf(A)).toBe(10)
   })
 
-  it.each(['filter', 'mapName'] as const)('is not required: a %s that throws only costs the node', async (option) => {
-    const fussy = (name: string): never => {
-      if (name === A) throw new Error('not this one')
-      return (option === 'filter' ? true : name) as never
-    }
-    const stage = new Stage({ strategy: new Script(A, B).strategy, [option]: fussy })
-    await settle()
-    expect(stage.last('refreshed').result.found).toEqual([B])
-    expect(stage.last('refreshed').result.rejected).toEqual([{ value: `"${A}"`, reason: 'not this one' }])
-  })
+  it.each(['filter', 'mapName'] as const)(
+    'is not implied by a %s that throws, which excludes only that node',
+    async (option) => {
+      const fussy = (name: string): never => {
+        if (name === A) throw new Error('not this one')
+        return (option === 'filter' ? true : name) as never
+      }
+      const stage = new Stage({ strategy: new Script(A, B).strategy, [option]: fussy })
+      await settle()
+      expect(stage.last('refreshed').result.found).toEqual([B])
+      expect(stage.last('refreshed').result.rejected).toEqual([{ value: `"${A}"`, reason: 'not this one' }])
+    },
+  )
 
-  it('is not required: a filter that returns a promise excludes the node, and this is reported', async () => {
+  it('is not implied by a filter that returns a promise, which excludes the node and is reported', async () => {
     const stage = new Stage({ strategy: new Script(A).strategy, filter: (async () => true) as never })
     await settle()
     expect(stage.last('discovery-failed').error.message).toContain('filter returned an instance of Promise')

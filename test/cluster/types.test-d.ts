@@ -17,7 +17,7 @@ it('a strategy is an object or a function', () => {
   expectTypeOf(custom(() => [])).toEqualTypeOf<Strategy>()
   expectTypeOf(async () => ['a@host', { name: 'b@host', port: 9100 }]).toExtend<TopologyOptions['strategy']>()
   expectTypeOf(() => ({ nodes: ['a@host'], errors: [] })).toExtend<TopologyOptions['strategy']>()
-  // @ts-expect-error numbers are no nodes
+  // @ts-expect-error numbers are not node names
   expectTypeOf(() => [1]).toExtend<TopologyOptions['strategy']>()
 })
 

@@ -28,7 +28,7 @@ class Pushed {
   }
 }
 
-describe('a strategy that reports changes by itself', () => {
+describe('a push strategy', () => {
   it('is read when it changes, without another request', async () => {
     const pushed = new Pushed()
     const stage = new Stage({ strategy: pushed.strategy })
@@ -58,7 +58,7 @@ describe('a strategy that reports changes by itself', () => {
     expect(stage.topology.nodes()).toEqual([A, B])
   })
 
-  it('that yields without end does not block the event loop', async () => {
+  it('that yields endlessly does not block the event loop', async () => {
     const stage = new Stage({
       strategy: {
         name: 'torrent',
@@ -102,7 +102,7 @@ describe('a strategy that reports changes by itself', () => {
     await stage.topology.close()
   })
 
-  it('is read up to its last answer if it ends right after that', async () => {
+  it('has its last answer read even if it finishes right afterward', async () => {
     const stage = new Stage({
       strategy: {
         name: 'brief',
@@ -123,7 +123,7 @@ describe('a strategy that reports changes by itself', () => {
     await stage.topology.close()
   })
 
-  it('gets an aborted signal after it has ended for any reason', async () => {
+  it('gets an aborted signal after it finishes for any reason', async () => {
     const signals: AbortSignal[] = []
     const stage = new Stage({
       strategy: {
@@ -263,7 +263,7 @@ describe('a strategy that reports changes by itself', () => {
     expect(stage.host.clock.pending).toBe(0)
   })
 
-  it('prunes a node that something else needed at first, when nothing does any longer', async () => {
+  it('prunes a node once nothing else needs it', async () => {
     const pushed = new Pushed()
     const stage = new Stage({ strategy: pushed.strategy, prune: { after: 8000 } })
     await settle()

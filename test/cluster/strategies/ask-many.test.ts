@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { combinedError, staggeredRace } from '../../../src/cluster/strategies/ask-many.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
-it('starts the next task when one fails or is silent, returns the first result, and aborts the others', async () => {
+it('starts the next task when one fails or is slow, returns the first result, and aborts the others', async () => {
   const clock = new FakeClock()
   const { signal } = new AbortController()
   const signals: AbortSignal[] = []

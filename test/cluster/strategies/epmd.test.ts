@@ -158,7 +158,7 @@ describe('epmd', () => {
     expect(lookups).toBe(2)
   })
 
-  it('continues where a lookup timed out', async () => {
+  it('resumes from where a lookup timed out', async () => {
     await using names = await EpmdWorld.open({ a: {}, b: { port: 40002 } })
     const context = strategyContext({ epmd: { port: names.port } })
     const epmdOf = context.epmd as NonNullable<typeof context.epmd>
@@ -218,7 +218,7 @@ describe('erlangHosts', () => {
   }
   conform(make, PARTS)
 
-  it('searches the same places as OTP in order: working directory, home directory, root of OTP', async () => {
+  it('searches the same places as OTP in order: working directory, home directory, OTP root', async () => {
     await using names = await EpmdWorld.open({ a: {} })
     const context = strategyContext({ self: 'self@localhost', epmd: { port: names.port } })
     const places = ['here', 'home', 'root'].map((place) => mkdtempSync(join(tmpdir(), `tsunagi-${place}-`)))

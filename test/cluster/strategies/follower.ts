@@ -17,7 +17,7 @@ export class Follower implements AsyncDisposable {
   whole = false
   readonly #abort = new AbortController()
 
-  /** `clock` replaces its own clock, which does not advance. */
+  /** `clock` replaces the default clock, which does not advance. */
   constructor(strategy: PushStrategy, more: { self?: string; cookie?: string; clock?: Clock } = {}) {
     const context = strategyContext({ clock: this.clock, ...more, logger: this.log, signal: this.#abort.signal })
     const follow = async (): Promise<void> => {

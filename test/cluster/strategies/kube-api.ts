@@ -39,8 +39,8 @@ export function slice(name: string, endpoints: readonly Json[], addressType = 'I
 let certificates: Certificates | undefined
 
 /**
- * An API server: HTTPS, bearer tokens, lists with pages, watches with bookmarks, all of one kind of objects. It keeps
- * the changes since `forget`, and answers 410 Gone to who asks for older ones.
+ * A mock API server for one resource type, with HTTPS, bearer tokens, pagination and watch bookmarks. It keeps
+ * the changes since `forget`, and returns 410 Gone for older resource versions.
  */
 export class KubeApi implements AsyncDisposable {
   /** The files of a service account in a pod. */
@@ -119,7 +119,7 @@ export class KubeApi implements AsyncDisposable {
     await once(this.#server, 'close')
   }
 
-  /** Closes all connections at once, including active ones. */
+  /** Closes all connections immediately, including active ones. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy()
     this.#watches.clear()
@@ -130,7 +130,7 @@ export class KubeApi implements AsyncDisposable {
     this.#watches.clear()
   }
 
-  /** Ends all watches normally, as the server does after their time. */
+  /** Closes all watches normally, as the server does when they time out. */
   endWatches(): void {
     for (const watch of this.#watches) watch.end()
     this.#watches.clear()
@@ -216,7 +216,7 @@ export class KubeApi implements AsyncDisposable {
   }
 }
 
-/** A refusal in the format of Kubernetes. */
+/** An error response in Kubernetes's `Status` format. */
 export function refuse(response: ServerResponse, code: number, message: string): void {
   response.writeHead(code, { 'content-type': 'application/json' })
   response.end(JSON.stringify({ kind: 'Status', status: 'Failure', message, code }))

@@ -138,7 +138,7 @@ describeTools('kubernetes', ['openssl'], () => {
   it.each([
     ['in the stream', undefined],
     ['as the answer', 410],
-  ])('lists again, bypassing the cache, if the position is gone (410, %s)', async (_, status) => {
+  ])('lists again, bypassing the cache, if the resource version has expired (410, %s)', async (_, status) => {
     await using api = await KubeApi.open(two)
     api.page = 2
     await using node = new Follower(pods(api), { self, clock })
@@ -165,7 +165,7 @@ describeTools('kubernetes', ['openssl'], () => {
     await node.sees(B, C, 'app@10.0.0.4', 'app@10.0.0.5')
   })
 
-  it.each([429, 503])('asks again after the time that the server names with %i, and not earlier', async (status) => {
+  it.each([429, 503])('retries after the Retry-After delay of a %i response, and not earlier', async (status) => {
     await using api = await KubeApi.open(two)
     let wait = '2'
     api.instead = (response) => {
@@ -179,7 +179,7 @@ describeTools('kubernetes', ['openssl'], () => {
     expect(api.asked).toHaveLength(1)
     wait = '60'
     node.clock.advance(1)
-    // That is too long for one lookup. The next ones do not send a request.
+    // This delay is too long for one lookup, so the following lookups fail without sending a request.
     expect(await node.over).toMatchObject({ message: expect.stringContaining('too many requests') })
     const { clock } = node
     await using early = new Follower(strategy, { self, clock })
@@ -206,7 +206,7 @@ describeTools('kubernetes', ['openssl'], () => {
     expect(api.asked.filter(({ query }) => query.watch !== 'true')).toHaveLength(1)
   })
 
-  it('lists without pages if the next page of a list is gone', async () => {
+  it('lists without pagination if the continue token has expired', async () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self, clock })
     await vi.waitFor(() => expect(api.watches).toBe(1), patience)
@@ -256,7 +256,7 @@ describeTools('kubernetes', ['openssl'], () => {
     expect(node.names).toEqual([A, B])
   })
 
-  it('asks again if the token was replaced during the request, but not after another refusal', async () => {
+  it('retries if the token was rotated during the request, but not after other rejections', async () => {
     await using api = await KubeApi.open(two)
     api.token = 'token-2'
     api.instead = (response) => {
@@ -365,7 +365,7 @@ describeTools('kubernetes', ['openssl'], () => {
     expect(await watch.over).toMatchObject({ code: 'ERR_TIMEOUT' })
   })
 
-  it('refuses a server whose certificate has another authority', async () => {
+  it('rejects a server whose certificate is from a different CA', async () => {
     await using api = await KubeApi.open(two)
     api.write({ 'ca.crt': makeCertificates().ca })
     await using node = new Follower(pods(api), { self })
@@ -373,7 +373,7 @@ describeTools('kubernetes', ['openssl'], () => {
     expect(api.asked).toEqual([])
   })
 
-  it('refuses a server whose certificate has another name', async () => {
+  it('rejects a server whose certificate is for a different name', async () => {
     await using api = await KubeApi.open(two, '127.0.0.2')
     await using node = new Follower(pods(api), { self })
     expect(await node.over).toMatchObject({ code: 'ERR_DISCOVERY', message: expect.stringContaining('altnames') })
@@ -414,7 +414,7 @@ describeTools('kubernetes', ['openssl'], () => {
     })
   })
 
-  describe('outside of the cluster', () => {
+  describe('outside the cluster', () => {
     /** A kubeconfig with two contexts, the second of which leads to the server. */
     const write = (api: KubeApi, user: object, more: object = {}): string => {
       const cluster = { server: api.url, 'certificate-authority-data': Buffer.from(api.ca).toString('base64'), ...more }
@@ -529,7 +529,7 @@ describeTools('kubernetes', ['openssl'], () => {
       await node.sees(...names)
     })
 
-    it('asks for nothing but what the role in docs/discovery.md allows', async () => {
+    it('makes only requests that the role in docs/discovery.md allows', async () => {
       const page = readFileSync(new URL('../../../docs/discovery.md', import.meta.url), 'utf8')
       const list = (name: string): string[] =>
         JSON.parse((new RegExp(`${name}: (\\[.*\\])`).exec(page)?.[1] ?? '').replaceAll("'", '"'))
@@ -598,7 +598,7 @@ describeTools('kubernetes', ['openssl'], () => {
   })
 })
 
-describe('the options of kubernetes', () => {
+describe('the kubernetes options', () => {
   const ok = { selector: 'a=b' }
   it.each([
     [null],

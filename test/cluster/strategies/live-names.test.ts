@@ -44,7 +44,7 @@ describe('names received in heartbeats', () => {
     expect(await next()).toMatchObject({ nodes: ['a', 'c'] })
   })
 
-  it('are complete after a time without an interruption and without problems', async () => {
+  it('are complete after a period with no interruptions or errors', async () => {
     const { clock, names, next } = open()
     expect(await next()).toMatchObject({ whole: false })
     clock.advance(999)
@@ -57,7 +57,7 @@ describe('names received in heartbeats', () => {
     expect(await next()).toMatchObject({ whole: true })
   })
 
-  it('end with the first failure, or with the signal', async () => {
+  it('stop at the first failure, or when the signal aborts', async () => {
     const failed = open()
     await failed.next()
     const failure = failed.next()

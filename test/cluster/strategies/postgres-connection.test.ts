@@ -13,7 +13,7 @@ function file(name: string, text: string, mode = 0o600): string {
   return path
 }
 
-describe('the option connection of postgres', () => {
+describe('the postgres connection option', () => {
   const hosts = async (url: string): Promise<unknown> => (await readDatabase(url, {})).hosts
 
   it.each([

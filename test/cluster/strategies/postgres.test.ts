@@ -27,7 +27,7 @@ const C = 'c@127.0.0.1'
 let server: PostgresServer
 let channels = 0
 
-/** A channel with capitals, like the cookies that Erlang generates. */
+/** A channel with uppercase letters, like the cookies that Erlang generates. */
 const newChannel = (): string => `CHANNEL_${++channels}`
 
 /** Other nodes, which use the same statements as libcluster_postgres. */
@@ -346,7 +346,7 @@ const checks = (): void => {
     await using node = new Follower(postgres({ connection, channel: newChannel() }))
     expect(await node.over).toMatchObject({ code: 'ERR_DISCOVERY' })
     half.close()
-    // The codes of a request for TLS, and of version 3.0 of the protocol.
+    // The SSLRequest code, and the code for protocol version 3.0.
     expect(requests.slice(0, 2)).toEqual([80877103, 196608])
   })
 
@@ -445,7 +445,7 @@ describeOtp('postgres', (release) => {
   else describeSkipped('with PostgreSQL', missingForPostgres, body)
 })
 
-describe('the options of postgres', () => {
+describe('the postgres options', () => {
   it.each([
     [null],
     [[]],

@@ -21,7 +21,7 @@ describe('staticNodes', () => {
     ])
   })
 
-  it.each([['a'], [['a']], [[A, 5]]])('refuses %j', (nodes) => {
+  it.each([['a'], [['a']], [[A, 5]]])('rejects %j', (nodes) => {
     expect(() => staticNodes(nodes as string[])).toThrow(expect.objectContaining({ code: 'ERR_INVALID_OPTION' }))
   })
 })

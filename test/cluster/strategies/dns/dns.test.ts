@@ -59,14 +59,14 @@ async function world(): Promise<StrategyUnderTest> {
 describe('dns', () => {
   conform(world, ['change', 'fail', 'recover', 'hang'])
 
-  it('asks for A and AAAA records at the same time', async () => {
+  it('queries A and AAAA records concurrently', async () => {
     const server = await open({ 'A app.test': ['10.0.0.1'], 'AAAA app.test': ['fdaa:0:2e26:a7b:0:0:0:2', 'fd00::'] })
     const found = await look(server, { query: 'app.test' })
     expect(found).toEqual({ names: ['app@10.0.0.1', 'app@fd00::', 'app@fdaa:0:2e26:a7b::2'], errors: [] })
     expect([...server.asked].sort()).toEqual(['A app.test', 'AAAA app.test'])
   })
 
-  it('asks only for the configured types', async () => {
+  it('queries only the configured types', async () => {
     const server = await open({ 'A app.test': ['10.0.0.1'], 'AAAA app.test': ['fd00::1'] })
     expect((await look(server, { query: 'app.test', types: ['AAAA'] })).names).toEqual(['app@fd00::1'])
     expect(server.asked).toEqual(['AAAA app.test'])
@@ -107,7 +107,7 @@ describe('dns', () => {
     const clock = new FakeClock()
     const looking = look(server, { query: 'app.test', timeout: 4000 }, { clock })
     while (!server.asked.includes('AAAA app.test')) await new Promise((resolve) => setTimeout(resolve, 5))
-    // The reply to the other question is already on its way, or arrives first.
+    // The reply to the other query is already in flight, or arrives first.
     const other = look(server, { query: 'app.test', types: ['A'] })
     await other
     clock.advance(4000)
@@ -152,7 +152,7 @@ describe('dns', () => {
     await expect(look(server, { query: 'app.test', types: ['A'] })).rejects.toMatchObject({ code: 'ERR_DISCOVERY' })
   })
 
-  it('asks the next server if one is dead', async () => {
+  it('queries the next server if one is down', async () => {
     const dead = await NameServer.open({})
     await dead[Symbol.asyncDispose]()
     const server = await open({ 'A app.test': ['10.0.0.1'] })

@@ -87,7 +87,7 @@ describeTools('a real DNS server', ['dnsmasq'], () => {
     expect(await found(dns(options))).toEqual(addresses.map((address) => `app@${address}`).sort())
   })
 
-  it('distinguishes a missing name, a name without addresses, and a refused question', async () => {
+  it('distinguishes a missing name, a name without addresses, and a refused query', async () => {
     await using server = await Dnsmasq.open({
       hosts: { 'app.test': ['10.0.0.1'] },
       services: [[SERVICE, 'app.test', 9100]],

@@ -39,12 +39,12 @@ export class Dnsmasq implements AsyncDisposable {
     return server
   }
 
-  /** Its address in the format of the option `servers`. */
+  /** The server's address, in the format that the `servers` option expects. */
   get address(): string {
     return `127.0.0.1:${this.port}`
   }
 
-  /** Starts it again after it was killed. */
+  /** Restarts the server after it was killed. */
   async start(): Promise<void> {
     this.#write()
     const services = (this.zone.services ?? []).map((service) => `--srv-host=${service.join(',')}`)

@@ -40,7 +40,7 @@ it.each([
         return spoilt
       }
       const clock = new FakeClock()
-      // A reply that matches no question is ignored until the timeout.
+      // A reply that matches no query is ignored until the timeout.
       const over = setTimeout(() => clock.advance(10_000), 20)
       try {
         const answer = await strategy.discover(strategyContext({ self: 'app@10.0.0.9', clock }))

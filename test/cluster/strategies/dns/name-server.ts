@@ -7,7 +7,7 @@ const TYPES: Readonly<Record<number, string>> = { 1: 'A', 12: 'PTR', 28: 'AAAA',
 const RCODES = { NOERROR: 0, FORMERR: 1, SERVFAIL: 2, NXDOMAIN: 3, NOTIMP: 4, REFUSED: 5 } as const
 
 /**
- * The reply to a question: records as text, a failure, silence, invalid bytes, or a truncated reply that continues over
+ * The reply to a query: records as text, a failure, silence, invalid bytes, or a truncated reply that continues over
  * TCP, where nothing listens.
  */
 export type Said = readonly string[] | keyof typeof RCODES | 'silence' | 'garbage' | 'truncated'
@@ -15,11 +15,11 @@ export type Said = readonly string[] | keyof typeof RCODES | 'silence' | 'garbag
 /** A UDP DNS server that gives any reply that a test needs, even invalid ones. */
 export class NameServer implements AsyncDisposable {
   readonly port: number
-  /** All questions so far, such as `A app.test`. */
+  /** All queries so far, such as `A app.test`. */
   readonly asked: string[] = []
-  /** Replies by question. Names without an entry do not exist. */
+  /** Replies by query. Names without an entry do not exist. */
   zone: Readonly<Record<string, Said>>
-  /** A reply to all questions that overrides the others. */
+  /** If set, overrides the reply to every query. */
   always: Said | undefined
   /** Modifies each reply after its first two bytes. */
   spoil: (rest: Buffer) => Buffer = (rest) => rest
@@ -44,7 +44,7 @@ export class NameServer implements AsyncDisposable {
     return new NameServer(socket, zone)
   }
 
-  /** Its address in the format of the option `servers`. */
+  /** The server's address, in the format that the `servers` option expects. */
   get address(): string {
     return `127.0.0.1:${this.port}`
   }

@@ -7,7 +7,7 @@ options ndots:5
 `
 
 describe('the search domains of resolv.conf', () => {
-  it('are read as in a pod in Kubernetes', () => {
+  it('are read from a typical Kubernetes pod configuration', () => {
     expect(parseResolvConf(KUBERNETES, 'pod.example.com')).toMatchObject({
       search: ['shop.svc.cluster.local', 'svc.cluster.local', 'cluster.local'],
       ndots: 5,
@@ -92,7 +92,7 @@ describe('the candidates of a name', () => {
     expect([candidates('app', rules), candidates('app.b', rules)]).toEqual([['app.a'], ['app.b', 'app.b.a']])
   })
 
-  it('a name that ends with a dot is complete', () => {
+  it('a name with a trailing dot is fully qualified', () => {
     expect(candidates('app.shop.', rules)).toEqual(['app.shop'])
   })
 })

@@ -41,7 +41,7 @@ async function place(): Promise<Required<Pick<GossipOptions, 'port' | 'address' 
 
 type Place = Awaited<ReturnType<typeof place>>
 
-/** A socket that sends arbitrary packets there. */
+/** A socket that sends arbitrary packets to that group. */
 async function sender({ port, address }: Pick<Place, 'port' | 'address'>): Promise<(packet: Buffer) => void> {
   const socket = await bound(0)
   socket.setMulticastInterface('127.0.0.1')
@@ -59,7 +59,7 @@ async function bound(port: number, options: { reuseAddr?: boolean } = {}): Promi
   return socket
 }
 
-/** A strategy at work. */
+/** A running strategy. */
 class Trial {
   readonly clock = new FakeClock()
   readonly abort = new AbortController()
@@ -154,7 +154,7 @@ describe('signed gossip', () => {
 })
 
 describe('gossip', () => {
-  it('sends a heartbeat at once, and the next one at a random time within the interval', async () => {
+  it('sends a heartbeat immediately, and the next one at a random time within the interval', async () => {
     const where = await place()
     const listener = await bound(where.port, { reuseAddr: true })
     listener.addMembership(where.address, '127.0.0.1')
@@ -180,7 +180,7 @@ describe('gossip', () => {
     await both[1].sees([A], beat)
   })
 
-  it('loses a node after some silent intervals, and no other one', async () => {
+  it('loses only the silent node after the configured number of intervals', async () => {
     const where = await place()
     const send = await sender(where)
     const trial = new Trial({ ...where, interval: 1000, silentIntervals: 4 })
@@ -231,7 +231,7 @@ describe('gossip', () => {
     expect(trial.answers.flatMap(({ nodes }) => [...nodes])).not.toContain('x@y')
   })
 
-  it('limits the number of names, warns once, and has room again after some are lost', async () => {
+  it('limits the number of names, warns once, and accepts new names after some expire', async () => {
     const where = await place()
     const send = await sender(where)
     const trial = new Trial({ ...where, maxNames: 10, interval: 1000, silentIntervals: 2 })
@@ -318,7 +318,7 @@ describe('gossip', () => {
     )
   })
 
-  it('loses no node before that when it replaces another strategy, or after a pause', async () => {
+  it('loses no node while it is warming up after a strategy change or a pause', async () => {
     const where = await place()
     const send = await sender(where)
     const stage = new Stage({ strategy: staticNodes([A, B]), prune: { after: 0 } })

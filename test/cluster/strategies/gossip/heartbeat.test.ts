@@ -6,7 +6,7 @@ import { encryptedFormat, MAX_PACKET, plainFormat } from '../../../../src/cluste
 import { atom, encode, type Term, tuple } from '../../../../src/term/index.ts'
 
 const NAME = 'a@127.0.0.1'
-/** `term_to_binary(#{node => 'a@127.0.0.1'})` of OTP 25, and of OTP 26 and later. */
+/** `term_to_binary(#{node => 'a@127.0.0.1'})` as encoded by OTP 25, and by OTP 26 and later. */
 const OTP_25 = Buffer.from('heartbeat::\x83t\0\0\0\x01d\0\x04noded\0\x0ba@127.0.0.1', 'latin1')
 const OTP_26 = Buffer.from('heartbeat::\x83t\0\0\0\x01w\x04nodew\x0ba@127.0.0.1', 'latin1')
 
@@ -22,7 +22,7 @@ const WRONG: [string, Buffer][] = [
   ['a map without a node', heartbeat({ name: atom(NAME) })],
   ['a node that is text', heartbeat({ node: NAME })],
   ['a key that is text', heartbeat(new Map([['node', atom(NAME)]]))],
-  ['a node that is no name', heartbeat({ node: atom('nonode') })],
+  ['a node that is not a valid name', heartbeat({ node: atom('nonode') })],
   ['a node with a line break', heartbeat({ node: atom('a@b\nc') })],
   ['an atom of another kind', heartbeat({ node: true })],
   ['bytes behind the term', Buffer.concat([OTP_26, Buffer.from([0])])],
@@ -45,7 +45,7 @@ describe('a plain heartbeat', () => {
     expect(plainFormat.read(packet)).toBe(NAME)
   })
 
-  it('is written like in OTP 26', () => {
+  it('is encoded as in OTP 26', () => {
     expect(plainFormat.write(NAME)).toEqual(OTP_26)
   })
 
@@ -73,7 +73,7 @@ describe('a plain heartbeat', () => {
 
 describe('an encrypted heartbeat', () => {
   /**
-   * Created with OTP's `crypto` from the packet of OTP 25, the secret "secret" and the initialisation vector 00 to 0f.
+   * Created with OTP's `crypto` from the OTP 25 packet, the secret "secret" and the initialization vector 00 to 0f.
    */
   const VECTOR = Buffer.from(
     '000102030405060708090A0B0C0D0E0F581A4AA68738963A6FC1062F6A3BF115DCFC9E39B1388BC49F709F33D99E1BD4DAAF67AFE6D40538B9C2648FFCC99CD4',
@@ -81,18 +81,18 @@ describe('an encrypted heartbeat', () => {
   )
   const format = encryptedFormat('secret')
 
-  it('can be read in the format of OTP', () => {
+  it('can be read when OTP encrypted it', () => {
     expect(format.read(VECTOR)).toBe(NAME)
   })
 
-  it('can be read again, and is different each time', () => {
+  it('round-trips, and is different each time', () => {
     const packet = format.write(NAME)
     expect(format.read(packet)).toBe(NAME)
     expect(format.write(NAME)).not.toEqual(packet)
     expect(packet.includes(NAME)).toBe(false)
   })
 
-  it('starts with the initialisation vector, and always has padding', () => {
+  it('starts with the initialization vector, and always has padding', () => {
     const iv = VECTOR.subarray(0, 16)
     const packet = encryptedFormat('secret', () => iv).write(NAME)
     expect(packet.subarray(0, 16)).toEqual(iv)
@@ -100,7 +100,7 @@ describe('an encrypted heartbeat', () => {
     expect(format.read(packet)).toBe(NAME)
   })
 
-  it('is not accepted with another secret or without one, nor a plain one with a secret', () => {
+  it('is rejected with a different secret or none, and a plain heartbeat is rejected with a secret', () => {
     expect(encryptedFormat('another').read(VECTOR)).toBeUndefined()
     expect(format.read(OTP_26)).toBeUndefined()
     expect(plainFormat.read(VECTOR)).toBeUndefined()
