@@ -16,7 +16,7 @@ const isAlive = (pid: number): boolean => {
 const pidsIn = (text: string): number[] => Array.from(text.matchAll(/process (\d+),/g), ([, pid]) => Number(pid))
 
 const full = (alive: string): string => `${alive}@127.0.0.1`
-const patient = { timeout: 60_000 }
+const longWait = { timeout: 60_000 }
 
 /** Listens on a port, unless it is already in use. */
 async function occupy(port: number): Promise<AsyncDisposable & { readonly port: number }> {
@@ -69,7 +69,7 @@ describe('tsunagi demo', () => {
     await using taken = await occupy(4040)
     await using demo = launch(['demo', '--no-open'])
     const [, url = ''] =
-      /(http:\S+)/.exec(await demo.waitForOutput(/^Watch the cluster in the dashboard: /, patient)) ?? []
+      /(http:\S+)/.exec(await demo.waitForOutput(/^Watch the cluster in the dashboard: /, longWait)) ?? []
     expect(new URL(url).port).not.toBe(String(taken.port))
     await demo.waitForOutput(/^The cluster runs until Ctrl-C\. Kill a node yourself: kill -9 \d+$/, {
       timeout: 150_000,
@@ -78,8 +78,8 @@ describe('tsunagi demo', () => {
     expect(nodes.map(({ name }) => name)).toEqual(expect.arrayContaining(['aki', 'haru', 'natsu'].map(full)))
     const from = demo.output.length
     process.kill(pidsIn(demo.output.join('\n'))[2] as number, 'SIGKILL')
-    await demo.waitForOutput(/ has terminated \(signal SIGKILL\), and restarts in 3 s$/, { from, ...patient })
-    await demo.waitForOutput(/connected to .*@127\.0\.0\.1/, { from, ...patient })
+    await demo.waitForOutput(/ has terminated \(signal SIGKILL\), and restarts in 3 s$/, { from, ...longWait })
+    await demo.waitForOutput(/connected to .*@127\.0\.0\.1/, { from, ...longWait })
     demo.kill('SIGINT')
     expect((await demo.exited).code).toBe(0)
     expect(pidsIn(demo.output.join('\n')).filter(isAlive)).toEqual([])

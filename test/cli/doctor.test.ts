@@ -34,7 +34,7 @@ describeOtp('tsunagi doctor', (release) => {
 })
 
 /** The tests that cover the diagnosis: by file and title, the steps and error codes they check. */
-const staged: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
+const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   'interop/diagnose': {
     'tells long and short names apart': ['names ERR_CONNECT_SPLIT_NAMES'],
     'tells that there is no EPMD, or that it does not know the name': [
@@ -91,7 +91,7 @@ const staged: Readonly<Record<string, Readonly<Record<string, readonly string[]>
 
 describe('the diagnosis', () => {
   const read = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
-  const tested = Object.values(staged).flatMap((titles) => Object.values(titles).flat())
+  const tested = Object.values(coverage).flatMap((titles) => Object.values(titles).flat())
 
   it('has a test for every step and error code', () => {
     const sources = ['find.ts', 'connect.ts'].map((file) => read(`src/cluster/diagnosis/${file}`)).join()
@@ -103,7 +103,7 @@ describe('the diagnosis', () => {
   })
 
   it('is covered by tests that still exist', () => {
-    for (const [file, titles] of Object.entries(staged)) {
+    for (const [file, titles] of Object.entries(coverage)) {
       const source = read(`test/${file}.test.ts`)
       expect(
         Object.keys(titles).filter((title) => !source.includes(title)),

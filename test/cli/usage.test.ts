@@ -9,7 +9,7 @@ import { Home, runCommand, runHere } from './support.ts'
 const program = createProgram()
 const commands = program.commands.map((command) => command.name())
 /** The commands without subcommands, by their full names. */
-const doers = program.commands.flatMap((command) =>
+const leafCommands = program.commands.flatMap((command) =>
   command.commands.length === 0
     ? [command.name()]
     : command.commands.map((inner) => `${command.name()} ${inner.name()}`),
@@ -38,7 +38,7 @@ describe('every command', () => {
     ])
   })
 
-  it.each(doers)('%s has help with an example, and supports --json', async (name) => {
+  it.each(leafCommands)('%s has help with an example, and supports --json', async (name) => {
     const { code, text } = await runHere([...name.split(' '), '--help'])
     expect(code).toBe(0)
     expect(text).toMatch(new RegExp(`^Usage: tsunagi ${name} `))

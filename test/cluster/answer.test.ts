@@ -6,7 +6,7 @@ import { atom } from '../../src/term/index.ts'
 import '../support/seed.ts'
 
 const SELF = 'self@127.0.0.1'
-const MAX = 20
+const MAX_NAMES = 20
 const options: SelectionOptions = { self: SELF, hidden: false, filter: undefined, mapName: undefined }
 
 const name = fc.oneof(
@@ -19,7 +19,7 @@ const node = fc.record({
   port: fc.oneof(fc.integer(), fc.constant(undefined)),
   hidden: fc.boolean(),
 }) as fc.Arbitrary<unknown>
-const entries = fc.array(fc.oneof(name, node, fc.anything()), { maxLength: 2 * MAX })
+const entries = fc.array(fc.oneof(name, node, fc.anything()), { maxLength: 2 * MAX_NAMES })
 const answer = fc.oneof(
   fc.anything(),
   entries,
@@ -42,9 +42,9 @@ describe('any answer of a strategy', () => {
     let usable = 0
     fc.assert(
       fc.property(answer, (value) => {
-        const selected = take(new DiscoveredNodes(MAX), value)
+        const selected = take(new DiscoveredNodes(MAX_NAMES), value)
         if (selected === undefined) return
-        expect(selected.nodes.size).toBeLessThanOrEqual(MAX)
+        expect(selected.nodes.size).toBeLessThanOrEqual(MAX_NAMES)
         for (const [key, { name, port = 1 }] of selected.nodes) {
           usable++
           expect([key, key === SELF, splitNodeName(key)?.full, atom(key).name]).toEqual([name, false, name, name])
@@ -61,7 +61,7 @@ describe('any answer of a strategy', () => {
   it('loses no node unless it is complete', () => {
     fc.assert(
       fc.property(fc.array(answer, { maxLength: 5 }), (values) => {
-        const answers = new DiscoveredNodes(MAX)
+        const answers = new DiscoveredNodes(MAX_NAMES)
         // With `hidden`, so that it does not matter if a node turns out to be hidden.
         const open = { ...options, hidden: true }
         let before = answers.take(['a@h', 'b@h'], open).nodes

@@ -12,13 +12,13 @@ const collect = runInNewContext('gc') as () => void
 
 const REFRESHES = 5_000
 /** Allowed growth per refresh: less than a leaked signal, timer or promise would take. */
-const TOLERANCE = 150
+const MAX_BYTES_PER_REFRESH = 150
 
 const names = Array.from({ length: 20 }, (_, i) => `n${i}@127.0.0.1`)
 const some = (n: number): string[] => (n % 2 === 0 ? names : names.slice(3))
 
 /** A topology that is refreshed repeatedly. Its strategy gets the number of the refresh. */
-class Treadmill {
+class RefreshLoop {
   readonly #stage: Stage
   #count = 0
 
@@ -57,14 +57,14 @@ describe('a topology that is refreshed repeatedly does not leak memory', () => {
     disconnect: (name: string) => members.delete(name),
     list: () => members,
   }
-  it.each<[string, () => Treadmill]>([
-    ['nodes come and go', () => new Treadmill(some, { prune: { after: 5 } })],
-    ['all nodes are new', () => new Treadmill((n) => [`x${n}@127.0.0.1`], { prune: { after: 0 } })],
-    ['lookups fail', () => new Treadmill((n) => Promise.reject(new Error(`fault ${n}`)))],
-    ['answers are incomplete', () => new Treadmill((n) => ({ nodes: some(n), errors: [new Error(`fault ${n}`)] }))],
-    ['answers have invalid entries', () => new Treadmill((n) => [...names, `nonsense ${n}`])],
-    ['a watch ends', () => new Treadmill(some, {}, true)],
-    ['custom functions connect', () => new Treadmill(some, { ...own, prune: { after: 0 } })],
+  it.each<[string, () => RefreshLoop]>([
+    ['nodes come and go', () => new RefreshLoop(some, { prune: { after: 5 } })],
+    ['all nodes are new', () => new RefreshLoop((n) => [`x${n}@127.0.0.1`], { prune: { after: 0 } })],
+    ['lookups fail', () => new RefreshLoop((n) => Promise.reject(new Error(`fault ${n}`)))],
+    ['answers are incomplete', () => new RefreshLoop((n) => ({ nodes: some(n), errors: [new Error(`fault ${n}`)] }))],
+    ['answers have invalid entries', () => new RefreshLoop((n) => [...names, `nonsense ${n}`])],
+    ['a watch ends', () => new RefreshLoop(some, {}, true)],
+    ['custom functions connect', () => new RefreshLoop(some, { ...own, prune: { after: 0 } })],
   ])('when %s', async (_, make) => {
     const treadmill = make()
     const used = async (): Promise<number> => {
@@ -79,6 +79,6 @@ describe('a topology that is refreshed repeatedly does not leak memory', () => {
     await treadmill.run(REFRESHES)
     const grown = (await used()) - before
     await treadmill.close()
-    expect(grown / REFRESHES).toBeLessThan(TOLERANCE)
+    expect(grown / REFRESHES).toBeLessThan(MAX_BYTES_PER_REFRESH)
   })
 })

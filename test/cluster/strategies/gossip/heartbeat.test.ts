@@ -13,7 +13,7 @@ const OTP_26 = Buffer.from('heartbeat::\x83t\0\0\0\x01w\x04nodew\x0ba@127.0.0.1'
 const heartbeat = (term: Term): Buffer => Buffer.concat([Buffer.from('heartbeat::'), encode(term)])
 
 /** Packets that are not heartbeats. */
-const WRONG: [string, Buffer][] = [
+const INVALID_PACKETS: [string, Buffer][] = [
   ['nothing', Buffer.alloc(0)],
   ['the prelude alone', Buffer.from('heartbeat::')],
   ['another prelude', Buffer.from(OTP_26.toString('latin1').replace('heart', 'Heart'), 'latin1')],
@@ -60,7 +60,7 @@ describe('a plain heartbeat', () => {
     expect(plainFormat.read(packet)).toBe(longest)
   })
 
-  it.each(WRONG)('is never read from %s', (_, packet) => {
+  it.each(INVALID_PACKETS)('is never read from %s', (_, packet) => {
     expect(plainFormat.read(packet)).toBeUndefined()
   })
 
