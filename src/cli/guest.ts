@@ -12,7 +12,7 @@ import { print, type Term } from '../term/index.ts'
 import { startNode, type TsunagiNode } from '../tsunagi.ts'
 import type { OutputOptions } from './output.ts'
 
-/** Options of the commands that connect to a node. */
+/** Options for the commands that connect to a node. */
 export interface GuestOptions extends OutputOptions {
   readonly cookie?: string
   readonly epmdPort?: number
@@ -20,7 +20,7 @@ export interface GuestOptions extends OutputOptions {
   readonly timeout: number
 }
 
-/** Options of a command that runs until it is interrupted, or until `timeout`. */
+/** Options for a command that runs until it is interrupted, or until `timeout`. */
 export interface EndlessOptions extends Omit<GuestOptions, 'timeout'> {
   readonly timeout?: number
 }

@@ -1,7 +1,7 @@
 import { styleText } from 'node:util'
 import { harmless, printable } from '../base/terminal-text.ts'
 
-/** Options of all commands. */
+/** Options for all commands. */
 export interface OutputOptions {
   readonly json?: boolean
 }

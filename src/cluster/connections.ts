@@ -18,7 +18,7 @@ export interface Change {
   /** Nodes that should no longer be kept connected. */
   readonly gone: Iterable<string>
   /** True for a user-requested refresh, which dials all nodes immediately instead of waiting out their backoff. */
-  readonly hurry: boolean
+  readonly immediate: boolean
 }
 
 /** The state of each node of a topology. */
@@ -73,7 +73,7 @@ export class NodeConnections implements Connections, LinkObserver {
     host.filterLearned(this.#owner, accepts)
   }
 
-  async apply({ nodes, changed, gone, hurry }: Change): Promise<void> {
+  async apply({ nodes, changed, gone, immediate }: Change): Promise<void> {
     for (const name of gone) {
       this.#wanted.delete(name)
       this.#finished(name)
@@ -83,7 +83,7 @@ export class NodeConnections implements Connections, LinkObserver {
     for (const { name, port } of inDialOrder(this.#host.name.full, nodes.values())) {
       if (!this.#wanted.has(name)) this.#wanted.set(name, this.#host.clock.now())
       this.#host.want(name, this.#owner, port, this.#kind())
-      if (!hurry && !changed.has(name)) continue
+      if (!immediate && !changed.has(name)) continue
       this.#host.retryNow(name)
       if (this.#host.linkState(name).state === 'connecting') this.#awaited.add(name)
     }

@@ -56,7 +56,7 @@ export class Membership {
    * Applies an answer: connects to its nodes, stops reconnecting to lost nodes, and prunes. Errors from `#connections`
    * are propagated.
    */
-  async apply(selected: SelectedNodes, hurry: boolean, signal: AbortSignal): Promise<Pruned> {
+  async apply(selected: SelectedNodes, immediate: boolean, signal: AbortSignal): Promise<Pruned> {
     const before = this.#found
     const now = this.#host.clock.now()
     this.#found = selected.nodes
@@ -74,7 +74,7 @@ export class Membership {
     for (const name of gone) this.#lost.add(name, now)
 
     // Started before the events are emitted, because a listener may pause or close the topology.
-    const applied = this.#connections.apply({ nodes: this.#found, changed, gone, hurry }, signal)
+    const applied = this.#connections.apply({ nodes: this.#found, changed, gone, immediate }, signal)
     for (const [name, node] of this.#found) if (!before.has(name)) this.#reports.found(node)
     for (const name of gone) this.#reports.lost(name)
 

@@ -21,7 +21,7 @@ export interface OwnFunctionContext {
   readonly signal: AbortSignal
 }
 
-/** Options of a topology. Times are in milliseconds. */
+/** Options for a topology. Times are in milliseconds. */
 export interface TopologyOptions {
   /** Discovers nodes: a strategy from `tsunagi/cluster`, a custom strategy, or a function that returns names. */
   readonly strategy: Strategy | ((context: StrategyContext) => Promise<Answer> | Answer)

@@ -89,7 +89,7 @@ export class TopologyReports {
     this.#hub.emit({ type: 'resumed' })
   }
 
-  /** Emits the last event. Loops over `events()` end after they have read it. */
+  /** Emits the last event. `events()` iterators finish after yielding it. */
   stopped(): void {
     this.#hub.emit({ type: 'stopped' })
     this.#hub.close()

@@ -17,7 +17,7 @@ const server = `
   const node = await startNode({ cluster: 'shop' })
   node.on('nodeup', (name) => console.log('+', name))
   console.log('node', node.name)
-  // A failing test would leave this process running.
+  // Exit with the parent, because a failing test does not stop this process.
   process.once('disconnect', () => process.exit())
   process.send?.(node.name)`
 

@@ -179,7 +179,7 @@ export async function findPort(
   return void checks.fail('registered', { message, advice, code: 'ERR_CONNECT_NOT_REGISTERED' })
 }
 
-/** Checks that a program listens on the port. */
+/** Checks that something is listening on the port. */
 export async function checkPort(endpoint: Place, checks: Checks, clock: Clock, signal: AbortSignal): Promise<boolean> {
   const { host, port } = endpoint
   const reached = await reach(host, port, { clock, signal, timeout: checks.patience(STEP_TIMEOUT_MS) })
@@ -222,7 +222,7 @@ const STEP_TIMEOUT_MS = 5_000
 /** The result of opening a connection. */
 export type Reached = { readonly address: string } | { readonly failure: NodeJS.ErrnoException }
 
-/** Options of a probe. */
+/** Options for a probe. */
 export interface ProbeOptions {
   readonly clock: Clock
   readonly signal: AbortSignal

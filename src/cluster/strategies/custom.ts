@@ -2,7 +2,7 @@ import { OptionError } from '../../base/errors.ts'
 import { fn, knownOnly, plainObject, string } from '../../base/options.ts'
 import type { Answer, Strategy, StrategyContext } from '../strategy.ts'
 
-/** Options of {@link custom}. Exactly one of `discover` and `watch` is required. */
+/** Options for {@link custom}. Exactly one of `discover` and `watch` is required. */
 export interface CustomOptions {
   /** A name for logs and events. Default `custom`. */
   readonly name?: string

@@ -199,7 +199,7 @@ export class DnsLookup {
     const failures = new Map<Resolver, unknown>()
     const turns = Array.from({ length: this.#rules.attempts }, () => this.#servers).flat()
     const answer = await withTimeout({ timeout, clock, signal }, late, async (limit) => {
-      const options = { headStart: this.#rules.patience, clock, signal: limit }
+      const options = { headStart: this.#rules.serverWaitMs, clock, signal: limit }
       return await staggeredRace(turns, options, async (server): Promise<() => T> => {
         // Retry only servers that have not responded.
         if (failures.has(server)) throw failures.get(server)
@@ -270,14 +270,14 @@ export interface ResolverRules {
   /** A name with at least this many dots is first tried unchanged. */
   readonly ndots: number
   /** How long to wait for a server before also querying the next one, in ms. */
-  readonly patience: number
+  readonly serverWaitMs: number
   /** Number of attempts per server. */
   readonly attempts: number
   /** Whether each lookup starts with a random server, to spread the load. */
   readonly rotate: boolean
   /** Whether a name without dots is also tried unchanged. */
   readonly topLevel: boolean
-  /** Whether to ask for IPv6 addresses. */
+  /** Whether to query AAAA records. */
   readonly aaaa: boolean
 }
 
@@ -318,7 +318,7 @@ export function parseResolvConf(text: string, host = ''): ResolverRules {
       .filter((domain) => domain !== '')
       .slice(0, MAX_SEARCH_DOMAINS),
     ndots: Math.min(options.get('ndots') ?? 1, MAX_NDOTS),
-    patience: Math.min((options.get('timeout') || 5) * 1000, MAX_SERVER_WAIT_MS),
+    serverWaitMs: Math.min((options.get('timeout') || 5) * 1000, MAX_SERVER_WAIT_MS),
     attempts: Math.min(options.get('attempts') || 2, MAX_ATTEMPTS),
     rotate: options.has('rotate'),
     topLevel: !options.has('no-tld-query'),

@@ -7,7 +7,7 @@ import { combinedError } from './ask-many.ts'
 import { A, AAAA, DnsLookup, type DnsSettings, type Question, type Records } from './dns-lookup.ts'
 import { hostInNames } from './epmd.ts'
 
-/** Options of {@link dns}. */
+/** Options for {@link dns}. */
 export interface DnsOptions extends CommonDnsOptions {
   /**
    * The host part of node names: the IP address (`'ip'`, default) or the result of a reverse lookup (`'hostname'`). If
@@ -70,7 +70,7 @@ async function reverse(
   return { records: host === undefined ? [] : [{ name: `${basename}@${hostInNames(host, self.host)}` }], errors: [] }
 }
 
-/** Options of {@link dnsSrv}. */
+/** Options for {@link dnsSrv}. */
 export interface DnsSrvOptions extends CommonDnsOptions {
   /**
    * The host part of the nodes' names: the targets of the records (`'hostname'`, default), or their IP addresses
@@ -169,7 +169,7 @@ export interface DnsQuery {
   readonly basename?: string
 }
 
-/** Options of both `dns` and `dnsSrv`. */
+/** Options for both `dns` and `dnsSrv`. */
 export interface CommonDnsOptions {
   /** One or several names to look up. The system's search domains apply, unless a name ends with a dot. */
   readonly query: string | DnsQuery | readonly (string | DnsQuery)[]

@@ -64,7 +64,7 @@ export function localEpmd(): PullStrategy {
   }
 }
 
-/** Options of {@link erlangHosts}. */
+/** Options for {@link erlangHosts}. */
 export interface ErlangHostsOptions {
   /**
    * Path of the file. Default: `.hosts.erlang` in the working directory, the home directory, or OTP's root (`ROOTDIR`).

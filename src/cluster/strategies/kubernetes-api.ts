@@ -265,7 +265,7 @@ const MIN_WATCH_SECONDS = 30
 /** Extra time allowed for the server to close a watch before the client does. */
 const WATCH_GRACE_MS = 5000
 const PAGE_SIZE = 500
-/** Guards against endless pagination. No real cluster needs this number of pages. */
+/** Guards against endless pagination. The limit is far above any real cluster's needs. */
 const MAX_PAGES = 1000
 
 /**

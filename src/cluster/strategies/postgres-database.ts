@@ -19,7 +19,7 @@ export interface DatabaseHost {
   /** A name or an IP address. `localhost` for a Unix socket. */
   readonly host: string
   readonly port: number
-  /** The IP address of `host`, if the connection contains both. */
+  /** The IP address of `host`, from `hostaddr` or a DNS lookup. */
   readonly address?: string
   /** The path of a Unix socket. */
   readonly path?: string
@@ -29,7 +29,7 @@ export interface DatabaseHost {
 
 /** The settings of a connection. */
 export interface Database {
-  /** In the order in which they are tried. */
+  /** The servers, in the order in which they are tried. */
   readonly hosts: readonly DatabaseHost[]
   /** Options for the `postgres` package, excluding the host. */
   readonly options: Readonly<Record<string, unknown>>

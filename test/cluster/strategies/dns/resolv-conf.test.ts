@@ -37,7 +37,7 @@ describe('the search domains of resolv.conf', () => {
 
   it('are returned with the options for servers', () => {
     expect(parseResolvConf('')).toMatchObject({
-      patience: 1000,
+      serverWaitMs: 1000,
       attempts: 2,
       rotate: false,
       topLevel: true,
@@ -45,7 +45,7 @@ describe('the search domains of resolv.conf', () => {
     })
     const text = 'options timeout:30 rotate attempts:9\noptions no-tld-query no-aaaa'
     expect(parseResolvConf(text)).toMatchObject({
-      patience: 1000,
+      serverWaitMs: 1000,
       attempts: 5,
       rotate: true,
       topLevel: false,
