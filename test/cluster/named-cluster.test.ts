@@ -118,7 +118,7 @@ it('nodes are discovered on the hosts listed in peers', async () => {
 
 it.each<[ClusterOptions, RegExp]>([
   [{ name: 'shop', apart: false }, /cluster shop has no other node.*TSUNAGI_PEERS.*TSUNAGI_COOKIE/],
-  [{ name: 'shop', apart: false, peers: '127.0.0.1' }, /At 127\.0\.0\.1, .*TSUNAGI_COOKIE.* those of TSUNAGI_PORTS/],
+  [{ name: 'shop', apart: false, peers: '127.0.0.1' }, /At 127\.0\.0\.1, .*TSUNAGI_COOKIE.* ports in TSUNAGI_PORTS/],
   [{ name: 'shop' }, /belongs to a test run.*TSUNAGI_APART=false/],
 ])('a node with %o that finds no peers logs one hint about the likely cause', async (cluster, hint) => {
   const clock: Clock = { ...systemClock, after: (ms, run, how) => systemClock.after(ms === 15_000 ? 0 : ms, run, how) }

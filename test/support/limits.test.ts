@@ -32,7 +32,7 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   ],
   spawnedPerPeer: [
     'kernel/rpc/hostile',
-    'beyond the limit is refused with system_limit, also when processes are killed and functions run on',
+    'beyond the limit is rejected with system_limit, even if processes are killed while their functions keep running',
   ],
   dialQueue: ['kernel/local-node', 'is limited by limits.dialQueue'],
   topologyNames: ['cluster/topology', 'that returns an endless answer is stopped at the limit, and no node is lost'],

@@ -84,7 +84,7 @@ defmodule Tsunagi.JSTest do
 
       case JS.call({"typed.mts", :title}, [%{title: "Tea"}], name: context.name) do
         {:ok, title} -> assert runs? and title == "Tea"
-        {:error, error} -> assert not runs? and error.message =~ "runs no TypeScript"
+        {:error, error} -> assert not runs? and error.message =~ "cannot run TypeScript"
       end
     end
 
