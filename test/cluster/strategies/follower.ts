@@ -37,8 +37,8 @@ export class Follower implements AsyncDisposable {
   }
 
   async sees(...names: string[]): Promise<void> {
-    const patience = { timeout: 20_000 }
-    await vi.waitFor(() => expect([this.answers > 0, this.names]).toEqual([true, names]), patience)
+    const longWait = { timeout: 20_000 }
+    await vi.waitFor(() => expect([this.answers > 0, this.names]).toEqual([true, names]), longWait)
   }
 
   #take(answer: Answer): void {

@@ -17,7 +17,7 @@ const A = 'app@10.0.0.1'
 const B = 'app@10.0.0.2'
 const C = 'app@10.0.0.3'
 const self = 'app@10.0.0.9'
-const patience = { timeout: 20_000 }
+const longWait = { timeout: 20_000 }
 // The pauses between watches are short, and use real time here.
 const clock = systemClock
 
@@ -59,7 +59,7 @@ describeTools('kubernetes', ['openssl'], () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self })
     await node.sees(A, B)
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     expect(api.asked).toEqual([
       {
         path: '/api/v1/namespaces/apps/pods',
@@ -95,13 +95,13 @@ describeTools('kubernetes', ['openssl'], () => {
   it('continues from the last bookmark after a watch has ended, without another list', async () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self, clock })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     api.bookmark()
     // Older versions are no longer available.
     api.forget()
     api.endWatches()
-    await vi.waitFor(() => expect(api.asked).toHaveLength(3), patience)
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.asked).toHaveLength(3), longWait)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     expect(api.asked[2]?.query).toMatchObject({ watch: 'true', resourceVersion: '112' })
     api.put(pod('c', '10.0.0.3'))
     await node.sees(A, B, C)
@@ -128,7 +128,7 @@ describeTools('kubernetes', ['openssl'], () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self, clock })
     await node.sees(A, B)
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     await cut(api)
     api.put(pod('c', '10.0.0.3'))
     await node.sees(A, B, C)
@@ -142,7 +142,7 @@ describeTools('kubernetes', ['openssl'], () => {
     await using api = await KubeApi.open(two)
     api.page = 2
     await using node = new Follower(pods(api), { self, clock })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     if (status !== undefined) {
       api.instead = (response) => {
         api.instead = undefined
@@ -174,7 +174,7 @@ describeTools('kubernetes', ['openssl'], () => {
     }
     const strategy = pods(api)
     const node = new Follower(strategy, { self })
-    await vi.waitFor(() => expect(node.clock.pending).toBe(2), patience)
+    await vi.waitFor(() => expect(node.clock.pending).toBe(2), longWait)
     node.clock.advance(1999)
     expect(api.asked).toHaveLength(1)
     wait = '60'
@@ -194,7 +194,7 @@ describeTools('kubernetes', ['openssl'], () => {
   it('resumes a watch after an overloaded server has refused it', async () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self, clock })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     api.instead = (response) => {
       api.instead = undefined
       response.setHeader('retry-after', new Date().toUTCString())
@@ -209,7 +209,7 @@ describeTools('kubernetes', ['openssl'], () => {
   it('lists without pagination if the continue token has expired', async () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self, clock })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     api.page = 1
     api.put(pod('c', '10.0.0.3'))
     api.forget()
@@ -231,7 +231,7 @@ describeTools('kubernetes', ['openssl'], () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self })
     await node.sees(A, B)
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     // No data arrives, not even the end of the watch.
     api.deafen()
     api.put(pod('c', '10.0.0.3'))
@@ -239,7 +239,7 @@ describeTools('kubernetes', ['openssl'], () => {
     await vi.waitFor(() => {
       node.clock.advance(100)
       expect(api.asked).toHaveLength(3)
-    }, patience)
+    }, longWait)
     expect(api.asked[2]?.query).toMatchObject({ watch: 'true', resourceVersion: '102' })
     await node.sees(A, B, C)
   })
@@ -247,11 +247,11 @@ describeTools('kubernetes', ['openssl'], () => {
   it('reads the token for each request', async () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self, clock })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     api.token = 'token-2'
     api.write({ token: 'token-2\n' })
     api.endWatches()
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     expect(api.asked.at(-1)).toMatchObject({ token: 'token-2', query: { watch: 'true' } })
     expect(node.names).toEqual([A, B])
   })
@@ -317,7 +317,7 @@ describeTools('kubernetes', ['openssl'], () => {
   ])('fails if a watch sends %s', async (_, line, complaint) => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     api.say(line)
     expect(await node.over).toMatchObject({ code: 'ERR_DISCOVERY', message: expect.stringContaining(complaint) })
     expect(node.names).toEqual([A, B])
@@ -326,7 +326,7 @@ describeTools('kubernetes', ['openssl'], () => {
   it('ignores invalid events', async () => {
     await using api = await KubeApi.open(two)
     await using node = new Follower(pods(api), { self })
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     for (const object of [null, 5, [], {}, { metadata: 5 }, { metadata: { name: 5 } }]) {
       for (const type of ['ADDED', 'MODIFIED', 'DELETED', 'BOOKMARK', 'NEWS', null]) {
         api.say(`${JSON.stringify({ type, object })}\n`)
@@ -348,19 +348,19 @@ describeTools('kubernetes', ['openssl'], () => {
     await using api = await KubeApi.open(two)
     api.instead = (response) => void response.writeHead(200).flushHeaders()
     await using list = new Follower(pods(api), { self })
-    await vi.waitFor(() => expect(api.asked).toHaveLength(1), patience)
+    await vi.waitFor(() => expect(api.asked).toHaveLength(1), longWait)
     list.clock.advance(30_000)
     expect(await list.over).toMatchObject({ code: 'ERR_TIMEOUT' })
     api.instead = undefined
     await using watch = new Follower(pods(api), { self })
     await watch.sees(A, B)
-    await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+    await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     api.instead = () => {}
     api.endWatches()
     await vi.waitFor(() => {
       watch.clock.advance(100)
       expect(api.asked).toHaveLength(4)
-    }, patience)
+    }, longWait)
     watch.clock.advance(30_000)
     expect(await watch.over).toMatchObject({ code: 'ERR_TIMEOUT' })
   })
@@ -385,9 +385,9 @@ describeTools('kubernetes', ['openssl'], () => {
     {
       await using node = new Follower(pods(api), { self })
       await node.sees(A, B)
-      await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+      await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     }
-    await vi.waitFor(() => expect(api.connections).toBe(0), patience)
+    await vi.waitFor(() => expect(api.connections).toBe(0), longWait)
   })
 
   describe('in a pod', () => {
@@ -445,7 +445,7 @@ describeTools('kubernetes', ['openssl'], () => {
       await using api = await KubeApi.open(two)
       await using node = new Follower(outside(write(api, { token: 'token-1' })), { self })
       await node.sees(A, B)
-      await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+      await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
       expect(api.asked[0]).toMatchObject({ path: '/api/v1/namespaces/team/pods', token: 'token-1' })
       api.put(pod('c', '10.0.0.3'))
       await node.sees(A, B, C)
@@ -536,7 +536,7 @@ describeTools('kubernetes', ['openssl'], () => {
       await using api = await KubeApi.open([slice('nodes-1', [endpoint('10.0.0.1')])])
       await using node = new Follower(endpoints(api), { self })
       await node.sees(A)
-      await vi.waitFor(() => expect(api.watches).toBe(1), patience)
+      await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
       const [group] = list('apiGroups')
       const [resource] = list('resources')
       expect(new Set(api.asked.map(({ path }) => path))).toEqual(
