@@ -165,7 +165,7 @@ describe('a publisher', () => {
   it('starts a new packet at the limit of the server or a good size', () => {
     const { made, sent } = publisher(1000)
     for (let i = 0; i < 20; i++) made.publish('a', 'x'.repeat(300), false)
-    expect(() => made.publish('a', 'x'.repeat(1000), false)).toThrow(/takes 10\d\d bytes.*allows 1000/)
+    expect(() => made.publish('a', 'x'.repeat(1000), false)).toThrow(/is 10\d\d bytes.*allows 1000/)
     made.flush()
     expect(sent.flatMap(({ terms }) => terms)).toHaveLength(20)
     expect(sent.map(({ sequence }) => sequence)).toEqual(Array.from({ length: 7 }, (_, i) => i * 3))
