@@ -3,38 +3,38 @@ import { fenceOf } from './replication/ephemeral.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from './replication/role-rules.ts'
 import type { Version } from './version.ts'
 
-/** What only one node does at a time. */
+/** The kinds of role. A role is held by at most one node at a time. */
 export type RoleKind = 'lock' | 'leader' | 'singleton'
 
-/** The longest name in a key. Of a longer one, the key has only the SHA-256. */
+/** Role names longer than this are replaced by their SHA-256 hash in keys. */
 const LONGEST_NAME = 3000
 
 /** Why a node no longer holds a role. */
 export type Loss =
-  /** The loader has given the role to another node, because it lost the connection to this one. */
+  /** The loader lost its connection to this node and granted the role to another node. */
   | 'taken'
-  /** This node was frozen for so long that another one can hold the role. */
+  /** This node was unresponsive for long enough that another node may now hold the role. */
   | 'frozen'
-  /** This node has lost its loader, and has found no other one. */
+  /** This node lost its loader and has not found a new one. */
   | 'no-loader'
-  /** With members: no renewal was committed in time. */
+  /** Only with `members`: no lease renewal was committed in time. */
   | 'unconfirmed'
 
-/** What the owner of {@link Candidates} has to do. */
+/** A side effect that the owner of {@link Candidates} must perform. */
 export type CandidateAction =
   /** Write this key again, as after {@link Candidates.join}. */
   | { readonly kind: 'put'; readonly key: string }
   | { readonly kind: 'delete'; readonly key: string }
-  /** Commit a write that changes nothing, and then call {@link Candidates.renewed}. */
+  /** Commit a no-op write, then call {@link Candidates.renewed}. */
   | { readonly kind: 'renew' }
   /** The candidate holds the role. */
   | { readonly kind: 'granted'; readonly key: string; readonly fence: number }
-  /** The candidate holds the role no longer. It must stop what it does, and then leave. */
+  /** The candidate has lost the role. It must stop its work and then leave the queue. */
   | { readonly kind: 'lost'; readonly key: string; readonly loss: Loss }
-  /** The holder of the role with this queue has changed. */
+  /** The role that this queue belongs to has a new holder. */
   | { readonly kind: 'changed'; readonly queue: string }
 
-/** The first of a queue. */
+/** The candidate at the head of a role's queue. */
 export interface Holder {
   readonly node: string
   readonly fence: number
@@ -44,7 +44,7 @@ export interface Holder {
 export interface Role extends Holder {
   readonly kind: RoleKind
   readonly name: string
-  /** How many candidates wait behind it. */
+  /** The number of candidates queued behind the holder. */
   readonly waiting: number
 }
 
@@ -53,12 +53,12 @@ interface Queued {
   readonly version: Version
 }
 
-/** A candidate of this node. */
+/** A candidate on this node. */
 interface Own {
   readonly queue: string
   state: 'joining' | 'waiting' | 'holding' | 'lost'
   version: Version | undefined
-  /** When this node sent the last write that was committed while the candidate was in the queue. */
+  /** The send time of this node's last write that committed while the candidate was queued. */
   confirmedAt: number
   /** The loader has been told that the holder may block its event loop. */
   isStarting: boolean
@@ -66,40 +66,39 @@ interface Own {
 
 /** Options of {@link Candidates}. Times are in milliseconds. */
 export interface CandidateOptions {
-  /** Names this incarnation of the store on this node: the node's name, `#`, and an id that is never used twice. */
+  /** Identifies this incarnation of the store on this node: the node name, `#`, and a unique ID. */
   readonly client: string
   readonly heartbeat: number
   readonly lease: number
   /** Reads the node's monotonic clock. */
   readonly now: () => number
-  /** The current version of a key in the table. */
+  /** Returns the current version of a key in the local table. */
   readonly read: (key: string) => Version | undefined
   /**
-   * Whether a write is in the table only when a majority has it, so that a candidate need not wait until its write is
-   * acknowledged.
+   * Whether the store has `members`. If so, a write appears in the table only after a majority has it, so a candidate
+   * does not need to wait for the acknowledgment.
    */
   readonly hasMembers: boolean
-  /** Whether all changes of the table have been passed on. Those of a snapshot come in several steps. */
+  /** Whether every change to the table has been delivered. A snapshot's changes are delivered in several steps. */
   readonly isCurrent: () => boolean
 }
 
 /**
- * The queues of candidates for locks, leaders and singletons. Each candidate is an ephemeral key of the store, and the
- * order of the log is the order of the queue. The first candidate holds the role. Every node sees this in its own
- * table, so that only the next candidate acts when a key is deleted.
+ * Tracks the candidate queues for locks, leaders and singletons. Each candidate is an ephemeral key in the store, and
+ * candidates are queued in log order. The head of the queue holds the role. Every node derives the queue from its local
+ * table, so only the next candidate reacts when a key is deleted.
  *
- * With members, a role is a lease that its holder renews with a write in each heartbeat. Without a committed renewal,
- * the holder gives up before any leader may revoke the role: see `role-rules.ts`. Receiving heartbeats would not be
- * enough, because it does not show that the leader hears the holder, or that it still is the leader.
+ * With `members`, a role is a lease that the holder renews with one write per heartbeat. If no renewal commits, the
+ * holder steps down before any leader is allowed to revoke the role (see `role-rules.ts`). Receiving heartbeats is not
+ * enough, because it proves neither that the leader can hear the holder nor that it is still the leader.
  *
- * This is a state machine without timers or a network. Its owner passes it each change of the table, and carries out
- * `actions`.
+ * This state machine has no timers and does no I/O. Its owner feeds it every table change and executes `actions`.
  */
 export class Candidates {
-  /** What there is to do, in this order. The caller removes what it takes. */
+  /** Pending actions, in order. The caller removes them as it executes them. */
   actions: CandidateAction[] = []
   readonly #options: CandidateOptions
-  /** The candidates of each role, the first one first. */
+  /** Each role's candidates, in queue order. */
   readonly #queues = new Map<string, Queued[]>()
   readonly #own = new Map<string, Own>()
   /** The keys of this node's candidates that hold their roles. */
@@ -107,9 +106,9 @@ export class Candidates {
   /** All keys in the queues. */
   readonly #keys = new Set<string>()
   #lastId = 0
-  /** A candidate could not get its role because changes were missing. */
+  /** A grant was postponed, because changes were still undelivered or the lease had to be renewed first. */
   #isGrantDue = false
-  /** Since when there is no loader. Undefined if there is one. */
+  /** When the loader was lost, or undefined while there is a loader. */
   #noLoaderSince: number | undefined = Number.NEGATIVE_INFINITY
   #tickedAt = Number.POSITIVE_INFINITY
   /** When the renewal that is in flight was requested. */
@@ -125,18 +124,15 @@ export class Candidates {
   }
 
   /**
-   * The condition for writing a candidate's key. A write that was reported as failed can still be committed. Repeating
-   * it must not move a holder to the end of the queue, because its successor would start before it knows. If the
-   * condition fails, the key counts as written.
+   * The precondition for writing a candidate's key. A write that was reported as failed may still commit. Retrying it
+   * must not move a holder to the back of the queue, because the successor would start before the holder found out. If
+   * the precondition fails, the key is treated as written.
    */
   get expected(): 'absent' | undefined {
     return this.#options.hasMembers ? 'absent' : undefined
   }
 
-  /**
-   * Adds a candidate of this node to a queue. Returns the key to write, as an ephemeral value. Then `written` must be
-   * called.
-   */
+  /** Queues a local candidate. The caller must write the returned key as an ephemeral value and then call `written`. */
   join(kind: RoleKind, name: string): string {
     const queue = queueOf(kind, name)
     const key = `${ROLE_PREFIX}${queue}\0${++this.#lastId}\0${this.#options.client}`
@@ -145,13 +141,13 @@ export class Candidates {
     return key
   }
 
-  /** Removes a candidate of this node. If it holds the role, the next one gets it. */
+  /** Removes a local candidate. If it holds the role, the role passes to the next candidate. */
   leave(key: string): void {
     this.#held.delete(key)
     if (this.#own.delete(key)) this.#do({ kind: 'delete', key })
   }
 
-  /** The key of a candidate was written. */
+  /** Records that a candidate's key has been written. */
   written(key: string): void {
     const own = this.#own.get(key)
     if (own?.state !== 'joining') return
@@ -161,14 +157,15 @@ export class Candidates {
   }
 
   /**
-   * A key of the table has changed, or is there: that can be said more than once. Returns false if it does not belong
-   * to a candidate.
+   * Records a changed or existing key. The same state may be reported more than once. Returns false if the key does not
+   * belong to a candidate.
    *
-   * @param version undefined: the key was deleted
+   * @param version undefined if the key was deleted
    */
   changed(key: string, version: Version | undefined): boolean {
     const queue = queueIn(key)
     if (queue === undefined) return false
+
     const queued = this.#queues.get(queue) ?? []
     const first = queued[0]
     if (this.#keys.delete(key)) {
@@ -177,20 +174,23 @@ export class Candidates {
         1,
       )
     }
+
     if (version !== undefined) {
       this.#keys.add(key)
       let place = queued.length
       while (place > 0 && (queued[place - 1] as Queued).version.compare(version) > 0) place--
       queued.splice(place, 0, { key, version })
     }
+
     if (queued.length === 0) this.#queues.delete(queue)
     else this.#queues.set(queue, queued)
+
     this.#ownChanged(key, version)
     if (queued[0] !== first && !this.#grant(queue)) this.#do({ kind: 'changed', queue })
     return true
   }
 
-  /** The loader has changed; undefined: none is known. */
+  /** Records a loader change. `name` is undefined if no loader is known. */
   loaderChanged(name: string | undefined): void {
     if (name === undefined) {
       this.#noLoaderSince ??= this.#options.now()
@@ -200,11 +200,11 @@ export class Candidates {
     this.#grantAll()
   }
 
-  /** To be called four times per heartbeat. */
+  /** Checks the leases of held roles. Must be called four times per heartbeat. */
   tick(): void {
     const { hasMembers, heartbeat, lease } = this.#options
     const now = this.#options.now()
-    // The loader may have heard from this node a heartbeat and a tick before it was frozen.
+    // The loader may have last heard from this node one heartbeat plus one tick before the freeze began.
     const wasFrozen = now - this.#tickedAt >= lease - 1.25 * heartbeat
     this.#tickedAt = now
     if (this.#isGrantDue) this.#grantAll()
@@ -212,7 +212,8 @@ export class Candidates {
     const hasNoLoader = this.#noLoaderSince !== undefined && now - this.#noLoaderSince >= 3 * heartbeat
     for (const key of this.#held) {
       const own = this.#own.get(key) as Own
-      // The loader has waited. If not, the holder finds out before it serves: its next write needs the fence.
+      // The loader allows for a slow startup. If it revoked the role anyway, the holder's next fenced write fails
+      // before it starts serving.
       if (wasFrozen && own.isStarting) own.confirmedAt = now
 
       const hasExpired = hasMembers ? this.#age(own) >= tenureMs(this.#options) : wasFrozen && !own.isStarting
@@ -222,39 +223,39 @@ export class Candidates {
     }
   }
 
-  /** The write of a `renew` action is committed and applied here, or has failed. */
+  /** Records that the write for a `renew` action has been committed and applied locally, or has failed. */
   renewed(isCommitted: boolean): void {
     const sentAt = this.#renewingSince
     this.#renewingSince = undefined
     if (!isCommitted || sentAt === undefined) return
 
     for (const [key, own] of this.#own) {
-      // The table can be ahead of the changes that were passed on.
+      // The table can be ahead of the changes delivered so far.
       if (own.version?.equals(this.#options.read(key))) own.confirmedAt = Math.max(own.confirmedAt, sentAt)
     }
     if (this.#isGrantDue) this.#grantAll()
   }
 
-  /** While a holder is starting, it keeps its role if this node freezes. */
+  /** Marks a holder as starting. A starting holder keeps its role even if this node freezes. */
   setStarting(key: string, isStarting: boolean): void {
-    // A freeze that has just ended is judged by the previous setting.
+    // Evaluate any freeze that has just ended under the previous setting.
     this.tick()
     const own = this.#own.get(key)
     if (own !== undefined) own.isStarting = isStarting
   }
 
-  /** Who holds a role. Undefined if nobody does, or if this node has lost it and not left yet. */
+  /** Returns a role's holder, or undefined if there is none or this node has lost the role but is still queued. */
   holder(kind: RoleKind, name: string): Holder | undefined {
     return this.#holderOf(queueOf(kind, name))
   }
 
-  /** Whether a node is a candidate for a role and does not hold it. */
+  /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
     const [, ...waiting] = this.#queues.get(queueOf(kind, name)) ?? []
     return waiting.some(({ key }) => candidateNode(key) === node)
   }
 
-  /** All roles that a node holds. */
+  /** Yields every role that currently has a holder. */
   *roles(): Generator<Role, void, undefined> {
     for (const [queue, { length }] of this.#queues) {
       const holder = this.#holderOf(queue)
@@ -275,14 +276,16 @@ export class Candidates {
   #ownChanged(key: string, version: Version | undefined): void {
     const own = this.#own.get(key)
     if (own === undefined) {
-      // It left while its key was being written.
+      // The candidate left while its key was being written.
       if (version !== undefined && key.endsWith(`\0${this.#options.client}`)) this.#do({ kind: 'delete', key })
       return
     }
+
     const known = own.version
     own.version = version
     if (own.state === 'joining' && version !== undefined && this.#options.hasMembers) own.state = 'waiting'
-    // After a partition, a key can have a later version, and with it a later place in the queue.
+
+    // After a partition, a key can get a newer version, which moves it back in the queue.
     if (known !== undefined && !known.equals(version)) this.#lose(key, own, 'taken')
     if (version === undefined && own.state === 'waiting') this.#joinAgain(key, own)
   }
@@ -297,22 +300,25 @@ export class Candidates {
     for (const { queue } of this.#own.values()) this.#grant(queue)
   }
 
-  /** Gives a role to the first candidate, if that is one of this node. Returns whether it got it. */
+  /** Grants a role to the head of its queue if that candidate is local. Returns whether the role was granted. */
   #grant(queue: string): boolean {
     const first = this.#queues.get(queue)?.[0]
     const own = first && this.#own.get(first.key)
     if (first === undefined || own?.state !== 'waiting' || this.#noLoaderSince !== undefined) return false
+
     if (!this.#options.isCurrent()) {
       this.#isGrantDue = true
       return false
     }
     if (!first.version.equals(this.#options.read(first.key))) return false
-    // Candidates do not renew while they wait, so the loader may be about to remove this one.
+
+    // Waiting candidates do not renew their lease, so the loader may be about to remove this candidate.
     if (this.#options.hasMembers && this.#age(own) >= tenureMs(this.#options) / 2) {
       this.#isGrantDue = true
       this.#renew()
       return false
     }
+
     own.state = 'holding'
     this.#held.add(first.key)
     this.#do({ kind: 'granted', key: first.key, fence: fenceOf(first.version) })
@@ -343,7 +349,7 @@ export class Candidates {
   }
 }
 
-/** Identifies the queue of a role. */
+/** Returns the ID of a role's queue. */
 export function queueOf(kind: RoleKind, name: string): string {
   return `${kind}\0${name.length > LONGEST_NAME ? createHash('sha256').update(name).digest('hex') : name}`
 }

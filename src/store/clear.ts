@@ -3,18 +3,19 @@ import { keyWithin } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 import { isConflict } from './store-error.ts'
 
-/** Values that are deleted in one step. The loader and the other nodes can do other work between two steps. */
+/** Keys deleted per batch. The loader and the other nodes can do other work between batches. */
 const STEP = 1000
 
 /**
- * Deletes the values that this node has of a namespace when it is called. A value that is written in the meantime has
- * another version, and stays. Returns how many values were deleted.
+ * Deletes the values that this node holds in a namespace at the time of the call. A value that is written concurrently
+ * has a different version and is kept. Returns the number of deleted values.
  */
 export async function clear(core: StoreCore, prefix: string, options: SubmitOptions): Promise<number> {
   const deletes: Delete[] = []
   for (const [key, { version }] of core.engine.entries()) {
     if (keyWithin(prefix, key) !== undefined) deletes.push({ kind: 'delete', key, expected: version })
   }
+
   let deleted = 0
   for (let at = 0; at < deletes.length; at += STEP) {
     deleted += await deleteStep(core, deletes.slice(at, at + STEP), options)
@@ -27,10 +28,11 @@ async function deleteStep(core: StoreCore, deletes: readonly Delete[], options: 
     try {
       return countChanged(await core.engine.submit({ kind: 'batch', writes: deletes }, options))
     } catch (error) {
-      // At least one of the values was written in the meantime, so the others are deleted one by one.
+      // At least one key was written concurrently, so fall back to deleting the keys individually.
       if (!isConflict(error)) throw error
     }
   }
+
   const each = deletes.map((write) =>
     core.engine.submit(write, options).then(countChanged, (error: unknown) => {
       if (isConflict(error)) return 0
@@ -40,7 +42,7 @@ async function deleteStep(core: StoreCore, deletes: readonly Delete[], options: 
   return (await Promise.all(each)).reduce((sum, count) => sum + count, 0)
 }
 
-/** How many writes of a command have changed something. */
+/** Counts the writes in a command that changed something. */
 export function countChanged({ changed }: { readonly changed: readonly boolean[] }): number {
   return changed.filter(Boolean).length
 }

@@ -7,35 +7,41 @@ import type { Version } from './version.ts'
 
 /** The argument of a compute function. */
 export interface ComputeContext {
-  /** The key as it was given to `get`, without its namespace. */
+  /** The key that was passed to `get`, without its namespace. */
   readonly key: string
-  /** Aborts when the value is no longer needed: its time is over, all callers have given up, or the store closes. */
+  /**
+   * Aborts when the value is no longer needed: `computeTimeout` has elapsed, every caller has given up, or the store is
+   * closing.
+   */
   readonly signal: AbortSignal
 }
 
-/** Computes a value. If it throws, all callers that wait for the value get an error. */
+/** Computes a missing or stale value. If it throws, every caller waiting for the value gets an error. */
 export type Compute<T extends Sendable = Term> = (context: ComputeContext) => T | Promise<T>
 
-/** How a value is computed and stored. */
+/** Options that control how a value is computed and stored. */
 export interface ComputeOptions extends Lifetime, SubmitOptions {
-  /** Milliseconds that the computation can take. After that, another caller computes. Default: the store's. */
+  /**
+   * Time limit for the computation in milliseconds, after which another caller takes over. Defaults to the store's
+   * `computeTimeout`.
+   */
   readonly computeTimeout?: number | undefined
 }
 
-/** The wait for one key's value, shared by all callers on this node. */
+/** A pending computation of one key, shared by all callers on this node. */
 class Computation {
   readonly key: string
-  /** The key as the user gave it. */
+  /** The key as the caller passed it, without its namespace. */
   readonly name: string
-  /** Of the first caller, as are the options. */
+  /** The first caller's function and options are used for all callers. */
   readonly compute: Compute
   readonly options: ComputeOptions
-  /** The version of the stale or expired value. Only a newer one ends the wait. */
+  /** The version of the stale or expired value. Only a newer version completes the computation. */
   readonly newerThan: Version | undefined
   readonly abort = new AbortController()
   readonly entry: Promise<Entry>
   callers = 1
-  /** The computed value is being written, or the lease was lost. From now on, only that result counts. */
+  /** Set once the computed value is being written or the lease is lost. Other writes to the key are then ignored. */
   isDecided = false
   #resolve = (_entry: Entry | Promise<Entry>): void => {}
 
@@ -51,30 +57,30 @@ class Computation {
   }
 
   settleWith(entry: Promise<Entry>): void {
-    // A promise that was resolved with this promise could no longer be resolved with a value that is written first.
+    // Resolving with `entry` directly would lock in its outcome, and a value written earlier could no longer win.
     entry.then(this.#resolve, () => this.#resolve(entry))
   }
 
-  /** The key was written, by this node or another one. */
+  /** Handles a write to the key from any node. */
   written(entry: Entry): void {
     if (this.isDecided || (this.newerThan !== undefined && entry.version.compare(this.newerThan) <= 0)) return
     this.#resolve(entry)
   }
 }
 
-/** The default `timeout` of a caller, in milliseconds. It leaves time for several computations, one after the other. */
+/** A caller's default `timeout`. Long enough for several consecutive attempts to compute the value. */
 const TIMEOUT = 60_000
 
 /**
- * Computes missing and stale values. On one node, all callers for a key share one computation. Of all nodes, one gets
- * the lease to compute the value, and the others wait for its result.
+ * Computes missing and stale values, with cache stampede protection. All callers for a key on one node share one
+ * computation. Across the cluster, one node gets the lease to compute the value and the rest wait for its result.
  */
 export class Computations {
   readonly #core: StoreCore
   readonly #refreshFailed: (key: string, error: unknown) => void
   readonly #running = new Map<string, Computation>()
 
-  /** @param refreshFailed called when a stale value could not be computed again */
+  /** @param refreshFailed called when a background refresh of a stale value fails */
   constructor(core: StoreCore, refreshFailed: (key: string, error: unknown) => void) {
     this.#core = core
     this.#refreshFailed = refreshFailed
@@ -87,10 +93,10 @@ export class Computations {
   }
 
   /**
-   * Returns the value of a key that has none, computed here or on another node.
+   * Returns the value for a missing key, computed on this node or another node.
    *
-   * @param name the key as the user gave it
-   * @throws what `compute` throws, if it ran here; StoreError; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
+   * @param name the key as the caller passed it
+   * @throws any error from `compute`, if it ran on this node; StoreError; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
    */
   async value(key: string, name: string, compute: Compute, options: ComputeOptions): Promise<Entry> {
     const computation = this.#join(key, name, compute, options)
@@ -103,7 +109,7 @@ export class Computations {
     }
   }
 
-  /** Computes a stale value again in the background, unless that is being done already. */
+  /** Recomputes a stale value in the background, unless a computation is already running. */
   refresh(key: string, name: string, compute: Compute, stale: Entry, options: ComputeOptions): void {
     if (this.#running.has(key)) return
     const computation = this.#join(key, name, compute, options, stale)
@@ -120,11 +126,13 @@ export class Computations {
       running.callers++
       return running
     }
-    // The engine can still have an expired value, until the loader removes it.
+
+    // The engine may still hold an expired value that the loader has not removed yet.
     const previous = stale ?? this.#core.engine.read(key)
     const computation = new Computation(key, name, compute, options, previous?.version)
     this.#running.set(key, computation)
     computation.settleWith(this.#obtain(computation, stale))
+
     // Later callers start a new computation.
     computation.entry.catch(() => {}).finally(() => this.#remove(computation))
     return computation
@@ -134,7 +142,7 @@ export class Computations {
     computation.callers--
     if (computation.callers > 0) return
     this.#remove(computation)
-    computation.abort.abort(new TsunagiError('ERR_TIMEOUT', 'no caller waits for the value any longer'))
+    computation.abort.abort(new TsunagiError('ERR_TIMEOUT', 'no caller is waiting for the value anymore'))
   }
 
   #remove(computation: Computation): void {
@@ -153,6 +161,7 @@ export class Computations {
       wait: stale === undefined,
       newerThan,
     })
+
     if (outcome.kind === 'entry') return outcome.entry
     if (outcome.kind === 'held') return stale as Entry
     return await this.#compute(outcome.lease, computation)
@@ -161,6 +170,7 @@ export class Computations {
   async #compute(lease: Lease, computation: Computation): Promise<Entry> {
     const { counts, options: defaults } = this.#core
     const { compute, name: key, options } = computation
+
     const callers = computation.abort.signal
     const ended = new AbortController()
     const end = (): void => {
@@ -169,6 +179,7 @@ export class Computations {
     }
     for (const signal of [lease.signal, callers]) listenToAbort(signal, end)
     if (lease.signal.aborted || callers.aborted) end()
+
     counts.computed++
     try {
       const value = await abortable(async (signal) => compute({ key, signal }), ended.signal)
@@ -176,7 +187,7 @@ export class Computations {
       const { durability, ttl = defaults.ttl, stale = defaults.stale } = options
       return await lease.complete(value, { ttl, stale, durability, signal: callers, timeout: Number.POSITIVE_INFINITY })
     } catch (error) {
-      // If the callers have given up, the computation has not failed. Callers on other nodes may still want the value.
+      // Cancellation by the local callers is not a failure: callers on other nodes may still want the value.
       if (callers.aborted) lease.release()
       else {
         counts.failed++

@@ -13,10 +13,10 @@ import type { Version } from './version.ts'
 const CATCH_UP_TIMEOUT_MS = 5000
 
 /**
- * Submits writes of which some keep their key's expiry. Those are conditional on the version whose expiry was read,
- * and the batch is retried if another write gets in between.
+ * Submits a batch in which some writes keep their key's expiry. Each such write is conditional on the version whose
+ * expiry was read, and the batch is retried if a concurrent write intervenes.
  *
- * @throws as `StoreEngine.submit`, but `ERR_VERSION` only for a write that the caller made conditional
+ * @throws the same errors as `StoreEngine.submit`, but `ERR_VERSION` only if the caller made a write conditional
  */
 export async function submitKeepingExpiry(
   core: StoreCore,

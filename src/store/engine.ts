@@ -6,56 +6,62 @@ import type { Term, TermOptions } from '../term/index.ts'
 import type { StoreError } from './store-error.ts'
 import type { Version } from './version.ts'
 
-/** Which nodes must have a write before it is acknowledged: the loader, a majority, or all. See `docs/store.md`. */
+/**
+ * Which nodes must have a write before it is acknowledged: the loader, a majority, or all nodes. See
+ * `docs/replication.md`.
+ */
 export type Durability = 'local' | 'majority' | 'all'
 
-/** What an engine supports. `node.store` throws `ERR_UNSUPPORTED` for an option that its engine does not support. */
+/** The features that an engine supports. `node.store` throws `ERR_UNSUPPORTED` for an unsupported option. */
 export interface StoreCapabilities {
   /** The supported values of `durability`. */
   readonly durability: readonly Durability[]
-  /** The option `loader`. */
+  /** Whether the `loader` option is supported. */
   readonly loader: boolean
-  /** The option `members`. */
+  /** Whether the `members` option is supported. */
   readonly members: boolean
-  /** Batches are atomic: either all of their writes take effect, or none. */
+  /** Whether batches are atomic, so that either all of their writes take effect or none do. */
   readonly atomicBatch: boolean
-  /** The option `directory`. */
+  /** Whether the `directory` option is supported. */
   readonly disk: boolean
-  /** A `conflict` event for each value that is discarded after a partition. */
+  /** Whether a `conflict` event is emitted for each value that is discarded after a partition. */
   readonly conflicts: boolean
-  /** Distributed functions. */
+  /** Whether distributed functions are supported. */
   readonly functions: boolean
 }
 
-/** A value on this node. Immutable. */
+/** An immutable entry in this node's copy of the store. */
 export interface Entry {
   /**
-   * The value, deeply frozen. Byte arrays and `Map`s cannot be frozen. A value that contains one is decoded again for
-   * each reader, so that no reader can change it for the others.
+   * The value, deeply frozen. Byte arrays and `Map`s cannot be frozen, so a value that contains one is decoded
+   * separately for each reader, and readers cannot affect each other.
    */
   readonly value: Term
   readonly version: Version
-  /** When the value becomes stale, in milliseconds since 1970 by the loader's clock; undefined: never. */
+  /** When the value becomes stale, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. */
   readonly staleAt: number | undefined
   /**
-   * When the value expires, in milliseconds since 1970 by the loader's clock; undefined: never. The loader removes it
-   * soon after.
+   * When the value expires, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. The
+   * loader removes the value shortly after it expires.
    */
   readonly expiresAt: number | undefined
-  /** The value in the External Term Format. Do not change it. */
+  /** The value in the External Term Format. Must not be modified. */
   readonly bytes: Uint8Array
   /**
-   * With `keep: 'used'`: the size of the value, if this node does not have it at the moment. Then `value` is undefined,
-   * and `bytes` is empty.
+   * With `keep: 'used'`, the value's size in bytes if this node does not currently hold it. In that case `value` is
+   * undefined and `bytes` is empty.
    */
   readonly missingBytes?: number | undefined
 }
 
 /** How long a value lives. */
 export interface Lifetime {
-  /** Milliseconds until the value is stale, from when the loader orders the write. Default: it never is. */
+  /**
+   * Time to live in milliseconds, measured from when the loader orders the write. After that, the value is stale. By
+   * default, it never becomes stale.
+   */
   readonly ttl?: number | undefined
-  /** Milliseconds for which a stale value is still served while it is computed again. Default 0. */
+  /** How long a stale value is still served while it is recomputed, in milliseconds. Default 0. */
   readonly stale?: number | undefined
 }
 
@@ -65,10 +71,13 @@ export interface Put extends Lifetime {
   readonly key: string
   readonly value: Term
   /**
-   * Write only if the key has this version or, with `'absent'`, no value. Otherwise the write fails with `ERR_VERSION`.
+   * Compare-and-set: write only if the key has this version or, with `'absent'`, has no value. Otherwise the write
+   * fails with `ERR_VERSION`.
    */
   readonly expected?: Version | 'absent' | undefined
-  /** The value ends with this node's connection to the loader. It has no `stale` time. */
+  /**
+   * The value is deleted when this node loses its connection to the loader. Ephemeral values have no `stale` period.
+   */
   readonly ephemeral?: boolean | undefined
   /**
    * The part of the `expected` entry that carries over exactly; an ephemeral entry also keeps its owner. `value`, `ttl`
@@ -86,17 +95,15 @@ export interface Delete {
 }
 
 /**
- * Several writes in one step. Readers see all of them or none. If one key does not have its expected version, all
- * writes fail.
+ * An atomic group of writes: readers see all of them or none. If any key does not have its expected version, the whole
+ * batch fails.
  */
 export interface Batch {
   readonly kind: 'batch'
   readonly writes: readonly (Put | Delete)[]
 }
 
-/**
- * A change that an engine can make. Keys are non-empty strings of well-formed Unicode, at most 4,096 bytes in UTF-8.
- */
+/** A command that an engine can execute. Keys are non-empty, well-formed strings of at most 4,096 bytes in UTF-8. */
 export type Command = Put | Delete | Batch
 
 /** The result of a command. */
@@ -107,42 +114,48 @@ export interface Applied {
   readonly changed: readonly boolean[]
 }
 
-/** How long to wait for a command, and for which durability. */
+/** The timeout, durability and fencing token for a write. */
 export interface SubmitOptions extends WaitOptions {
-  /** Milliseconds until it rejects with `ERR_TIMEOUT`. Default: the store's `lease` and 5000 more, which is 10,000. */
+  /**
+   * Timeout in milliseconds, after which the call rejects with `ERR_TIMEOUT`. Defaults to the store's `lease` plus
+   * 5,000 (10,000 with the default `lease`).
+   */
   readonly timeout?: number
-  /** Default: the store's. */
+  /** Defaults to the store's `durability`. */
   readonly durability?: Durability | undefined
-  /** Write only while the lock with this fence is held, by any node. Otherwise it rejects with `ERR_LOCK_LOST`. */
+  /**
+   * A fencing token. The write succeeds only while the lock that issued it is still held, on any node. Otherwise it
+   * rejects with `ERR_LOCK_LOST`.
+   */
   readonly fence?: number | undefined
 }
 
-/** A value on this node has changed. */
+/** A change to a value on this node. */
 export interface Change {
   readonly key: string
   /** The new entry; undefined if the key no longer has a value. */
   readonly entry: Entry | undefined
   /** The entry before the change. */
   readonly previous: Entry | undefined
-  /** The version of the change. A deletion has one, too. */
+  /** The version of the change. Deletions also have a version. */
   readonly version: Version
   /**
-   * `merge`: a partition healed. `resync`: this node received the state of another one, for example after a long
-   * absence.
+   * What caused the change. `merge` means that a partition healed. `resync` means that this node received another
+   * node's state, for example after a long disconnection.
    */
   readonly cause: 'put' | 'delete' | 'expire' | 'merge' | 'resync'
-  /** With `expire`: the value had not expired, but had to make room for others. See the option `maxEntries`. */
+  /** With cause `expire`, true if the value was evicted to make room before it expired. See the `maxEntries` option. */
   readonly evicted?: boolean | undefined
   /** The node that the change came from: the loader, or this node itself. */
   readonly source: string
 }
 
 /**
- * Both sides of a partition have written a key, and one value was discarded when the partition healed. Only without
- * `members`.
+ * A value that was discarded when a partition healed, because both sides had written the key. Conflicts occur only in
+ * stores without `members`.
  */
 export interface Conflict {
-  /** Set if the key belongs to the state of this service, whose instance has not merged the change. */
+  /** The service's name, if the key is part of a service's state and the instance did not merge the change. */
   readonly service?: string | undefined
   readonly key: string
   /** The discarded entry; undefined if a deletion was discarded. */
@@ -151,29 +164,29 @@ export interface Conflict {
   readonly kept: Entry | undefined
 }
 
-/** Receives the events of an engine. Its methods must not throw, and must not submit a command before they return. */
+/** Receives an engine's events. Its methods must not throw or submit commands synchronously. */
 export interface EngineObserver {
-  /** Called for each change, in order, when the engine already returns the new entry. */
+  /** Called for each change, in order, after the new entry has become readable. */
   change?(change: Change): void
-  /** A value was discarded. Called on the node that merged, on its followers, and on the node that had the value. */
+  /** A value was discarded. Called on the merging node, its followers, and the node that held the value. */
   conflict?(conflict: Conflict): void
-  /** Another node is the loader; undefined: none is known. */
+  /** The loader has changed. `name` is undefined if no loader is known. */
   loader?(name: string | undefined): void
-  /** The engine cannot acknowledge writes; undefined: it can again. */
+  /** The engine cannot acknowledge writes. Called with undefined when it recovers. */
   failed?(error: StoreError | undefined): void
-  /** Another program has written something under this key that is not a value. */
+  /** Another application wrote data under this key that is not a valid store value. */
   dropped?(key: string): void
 }
 
 /** Options of {@link StoreEngine.lease}. */
 export interface LeaseOptions extends WaitOptions {
-  /** Milliseconds for which the lease can be held. After that, the next caller gets it. Default 30,000. */
+  /** How long the lease may be held before it passes to the next caller, in milliseconds. Default 30,000. */
   readonly hold?: number | undefined
-  /** Accept only a value that is newer than this version: to replace a stale value. Default: accept any value. */
+  /** Accept only a value newer than this version. Used to replace a stale value. By default, any value is accepted. */
   readonly newerThan?: Version | undefined
-  /** False: if another caller holds the lease, return `held` instead of waiting. Default true. */
+  /** Whether to wait if another caller holds the lease. If false, the outcome is `held`. Default true. */
   readonly wait?: boolean | undefined
-  /** Default: the store's. */
+  /** Defaults to the store's `durability`. */
   readonly durability?: Durability | undefined
 }
 
@@ -183,19 +196,19 @@ export type LeaseOutcome =
   | { readonly kind: 'entry'; readonly entry: Entry }
   /** The caller must compute the value. */
   | { readonly kind: 'lease'; readonly lease: Lease }
-  /** Another caller computes the value. Only with `wait: false`. */
+  /** Another caller is computing the value. Returned only with `wait: false`. */
   | { readonly kind: 'held' }
 
-/** The right and the duty to compute the value of a key. There is at most one lease per key and epoch. */
+/** Makes its holder responsible for computing a key's value. There is at most one lease per key and epoch. */
 export interface Lease {
   readonly key: string
   /** Aborts with a StoreError when the lease is lost: it was held for too long, or the engine was closed. */
   readonly signal: AbortSignal
   /**
-   * Writes the value, which all waiting callers get. If the lease was lost, and another value was written in the
-   * meantime, resolves with that one. Resolves with the value even if it has expired by then.
+   * Writes the value and delivers it to all waiting callers. If the lease was lost and a different value has been
+   * written since, resolves with that value instead. Resolves with the value even if it has already expired.
    *
-   * @throws EncodeError; the lease is still held then
+   * @throws EncodeError, in which case the lease is still held
    * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_COMPUTE_TIMEOUT`
    */
   complete(value: Term, options?: Lifetime & SubmitOptions): Promise<Entry>
@@ -213,27 +226,27 @@ export interface EngineStatus {
   readonly epoch: number
   /** The sequence number of the last write that was applied here. */
   readonly sequence: number
-  /** The nodes that take part in the store, including this one. */
+  /** The nodes that participate in the store, including this node. */
   readonly nodes: readonly string[]
-  /** The number of keys that have a value, with those of namespaces. */
+  /** The number of keys that have a value, including keys in namespaces. */
   readonly size: number
-  /** The bytes of all keys and values; undefined if the engine does not count them. */
+  /** The total size of all keys and values in bytes, or undefined if the engine does not track it. */
   readonly bytes?: number | undefined
-  /** Why the store accepts no writes; undefined if it does, or only needs more time. */
+  /** Why the store is not accepting writes. Undefined if it is accepting them, or just needs more time. */
   readonly missing?: string | undefined
   /** Why writes that add data are rejected with `ERR_LIMIT`: a node is short of memory. Undefined if there is room. */
   readonly full?: string | undefined
-  /** Connected nodes that have a store of this name open and cannot share it, and why. */
+  /** Connected nodes that have opened a store with this name but cannot share it, each with the reason. */
   readonly excluded?: readonly { readonly node: string; readonly reason: string }[] | undefined
 }
 
-/** What a store gives to its engine. */
+/** The dependencies and settings that a store passes to its engine. */
 export interface EngineContext {
   /** The name of the store. Nodes share the stores that have the same name. */
   readonly name: string
   readonly host: LocalNode
   readonly clock: Clock
-  /** Returns milliseconds since 1970, for lifetimes. */
+  /** Returns the Unix time in milliseconds. Used for expiry. */
   readonly wallClock: () => number
   readonly logger: Logger
   /** How values are decoded. */
@@ -241,37 +254,40 @@ export interface EngineContext {
   readonly options: EngineOptions
   readonly observer: EngineObserver
   /**
-   * Called on the loader before it orders a write of a key that begins with {@link EngineContext.guarded}. To refuse
-   * the write, it throws or rejects. `peer`: the node that sent the write over its link, or this node.
+   * Called on the loader before it orders a write to a key that starts with {@link EngineContext.guarded}. Throw or
+   * reject to refuse the write. `peer` is the node that sent the write over its connection, or this node.
    */
   readonly admit?: ((write: Put | Delete, peer: string) => Promise<void> | void) | undefined
-  /** Whether to merge what a node has of guarded keys after a partition. Other keys are always merged. Default: yes. */
+  /**
+   * Whether to merge a peer's guarded keys after a partition. Other keys are always merged. By default, every peer is
+   * trusted.
+   */
   readonly trusts?: ((peer: string) => boolean) | undefined
   /** The prefix of the keys for which `admit` and `trusts` are called. */
   readonly guarded?: string | undefined
 }
 
-/** The options of a store that concern its engine, checked and with defaults. */
+/** The store options that apply to the engine, validated and with defaults applied. */
 export interface EngineOptions {
-  /** The nodes that can order writes, the preferred one first; undefined: any. */
+  /** The nodes that may order writes, in order of preference. Undefined allows any node. */
   readonly loader: readonly string[] | undefined
-  /** The nodes that vote; undefined: there is no fixed list. */
+  /** The voting nodes, or undefined if there is no fixed membership. */
   readonly members: readonly string[] | undefined
   readonly durability: Durability
-  /** Where to keep the data; undefined: only in memory. */
+  /** The data directory. If undefined, data is kept only in memory. */
   readonly directory: string | undefined
   /**
    * Whether to call `fdatasync` before a write is acknowledged. Otherwise the operating system writes it to the disk
    * later.
    */
   readonly sync: boolean
-  /** Milliseconds by which other nodes may get writes later: see `StoreOptions.lag`. An engine can ignore it. */
+  /** The allowed replication delay in milliseconds (see `StoreOptions.lag`). An engine may ignore it. */
   readonly lag?: number
-  /** Milliseconds between two heartbeats of the loader. */
+  /** The loader's heartbeat interval in milliseconds. */
   readonly heartbeat: number
-  /** Milliseconds without a heartbeat after which the loader loses its role. */
+  /** How long the loader keeps its role without a heartbeat, in milliseconds. */
   readonly lease: number
-  /** How many values the store can have, and how many bytes their keys and values; undefined: any number. */
+  /** Limits on the number of values and on the total size of keys and values. Undefined means unlimited. */
   readonly maxEntries?: number | undefined
   readonly maxBytes?: number | undefined
   /** Which values this node keeps in memory. Default `'all'`. */
@@ -280,31 +296,35 @@ export interface EngineOptions {
 
 /** Options of {@link StoreEngine.ready}. */
 export interface ReadyOptions extends WaitOptions {
-  /** Milliseconds until it rejects with `ERR_TIMEOUT`. Default: the store's `lease` and 5000 more, which is 10,000. */
+  /**
+   * Timeout in milliseconds, after which the call rejects with `ERR_TIMEOUT`. Defaults to the store's `lease` plus
+   * 5,000 (10,000 with the default `lease`).
+   */
   readonly timeout?: number
-  /** How many other nodes must take part in the store. Default 0. */
+  /** The minimum number of other nodes that must have joined the store. Default 0. */
   readonly nodes?: number | undefined
 }
 
-/** Keeps the values of a store on this node, and synchronizes them with other nodes. */
+/** Holds a store's values on this node and synchronizes them with other nodes. */
 export interface StoreEngine {
   /** Resolves when the values are up to date and can be written. Rejects with `ERR_TIMEOUT`, `ERR_CLOSED`. */
   ready(options?: ReadyOptions): Promise<void>
   /**
-   * Set while the engine waits for its data, so that it seems to be empty. Resolves when it has read them, with what is
-   * left of the timeout in these options. `submit`, `increment` and `lease` wait by themselves.
+   * Defined while the engine is waiting for its data and therefore appears empty. Resolves once the data is loaded,
+   * with a copy of the options whose `timeout` is the time remaining. `submit`, `increment` and `lease` wait
+   * automatically.
    *
    * @throws StoreError `ERR_STORE_LOCKED`; the signal's reason
    */
   readonly opening?: (<T extends WaitOptions>(options: T) => Promise<T>) | undefined
-  /** Reads the rest of a directory now, for a caller that cannot wait. Returns false if none was being read. */
+  /** Synchronously finishes loading the data directory. Returns false if no load was in progress. */
   finishLoading?(): boolean
-  /** Returns the entry of a key on this node, by one lookup. It may have expired, if it has not been removed yet. */
+  /** Returns a key's local entry in a single lookup. The entry may be expired but not yet removed. */
   read(key: string): Entry | undefined
   /** All keys with their entries, in no particular order. It may include changes that are made during the iteration. */
   entries(): Iterable<readonly [string, Entry]>
   /**
-   * With `keep: 'used'`: resolves when `read` returns the entry of a key with its value, or none.
+   * With `keep: 'used'`, fetches a key's value. Resolves when `read` returns either the complete entry or no entry.
    *
    * @throws StoreError `ERR_NO_QUORUM`; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason
    */
@@ -314,24 +334,25 @@ export interface StoreEngine {
    * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads.
    */
   catchUp?(signal: AbortSignal): Promise<void>
-  /** The number of keys that have a value, with those of namespaces. */
+  /** The number of keys that have a value, including keys in namespaces. */
   readonly size: number
   /**
    * Executes a command. Resolves when it has the requested durability, and has been applied on this node.
    *
-   * @throws EncodeError with the path in the value; nothing is sent then
+   * @throws EncodeError with the path to the invalid field, in which case nothing is sent
    * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_VERSION`, `ERR_LOCK_LOST`, `ERR_STORE_DISK`,
    *   `ERR_STORE_REFUSED`
-   * @throws TsunagiError `ERR_TIMEOUT`, when the command can still take effect; `ERR_CLOSED`, `ERR_LIMIT`
+   * @throws TsunagiError `ERR_TIMEOUT` (the command may still take effect), `ERR_CLOSED`, `ERR_LIMIT`
    */
   submit(command: Command, options?: SubmitOptions): Promise<Applied>
   /**
-   * Adds to the number of a key, which counts as 0 if it has no value. Returns the sum. `ttl` and `stale` apply only if
-   * the key has no time of expiry yet. Returns undefined if the engine cannot do this now, or if the value or the sum
-   * is not a safe integer. The number is unchanged then, and the store uses `submit`. So does it with an engine that
-   * does not have this method.
+   * Adds `by` to a key's value and returns the sum. A missing key is treated as 0. `ttl` and `stale` apply only if the
+   * key has no expiry yet.
    *
-   * @throws as `submit`
+   * Returns undefined and leaves the value unchanged if the engine cannot increment right now, or if the value or the
+   * sum is not a safe integer. The store then falls back to `submit`, as it does for engines without this method.
+   *
+   * @throws the same errors as `submit`
    */
   increment?(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined>
   /**
@@ -352,14 +373,17 @@ export interface EngineFactory {
   /** For logs and `inspect`, such as `mesh`. */
   readonly name: string
   readonly capabilities: StoreCapabilities
-  /** It has ephemeral values, and writes with a fence: what locks, leaders and singletons need. Default false. */
+  /**
+   * Whether the engine supports ephemeral values and fenced writes, which locks, leaders and singletons require.
+   * Default false.
+   */
   readonly ephemeral?: boolean
-  /** It has the options `maxEntries` and `maxBytes`. Default false. */
+  /** Whether the `maxEntries` and `maxBytes` options are supported. Default false. */
   readonly limits?: boolean
-  /** It has the option `keep`, and engines with the method `fetch`. Default false. */
+  /** Whether the `keep` option is supported, which requires {@link StoreEngine.fetch}. Default false. */
   readonly keep?: boolean
   /** @throws OptionError, TsunagiError `ERR_UNSUPPORTED`, `ERR_NAME_TAKEN` */
   open(context: EngineContext): StoreEngine
-  /** Whether another factory creates the same engine. Default: whether it is the same object. */
+  /** Whether another factory creates an equivalent engine. By default, factories are compared by identity. */
   same?(other: EngineFactory): boolean
 }

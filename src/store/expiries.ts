@@ -7,7 +7,7 @@ export interface Expiry {
   readonly version: Version
 }
 
-/** Times at which values expire, in a binary heap. A value that is replaced stays in it until it would have expired. */
+/** A binary min-heap of expiry times. An overwritten value stays in the heap until it is due or pruned. */
 export class Expiries {
   #heap: Expiry[] = []
   /** Where {@link Expiries.prune} continues. */
@@ -17,7 +17,7 @@ export class Expiries {
     return this.#heap.length
   }
 
-  /** The earliest time, in milliseconds since 1970; undefined if there is none. */
+  /** The earliest expiry as a Unix timestamp in milliseconds, or undefined if the heap is empty. */
   get next(): number | undefined {
     return this.#heap[0]?.at
   }

@@ -1,18 +1,20 @@
 /**
- * Returns the home of a key, by rendezvous hashing: the node with the highest hash of node and key
- * (Thaler and Ravishankar, 1998). When a node comes or goes, only its own keys move. Undefined if there is no node.
+ * Picks the node that owns a key by rendezvous hashing (Thaler and Ravishankar, 1998): the node with the highest hash
+ * of node and key wins. When a node joins or leaves, only its keys move. Returns undefined if there are no nodes.
  */
 export function homeAmong(nodes: Iterable<string>, key: string): string | undefined {
   const ofKey = hash(key)
   let home: string | undefined
   let highest = -1
+
   for (const node of nodes) {
     const weight = mix(hash(node) ^ ofKey)
-    // Two nodes with the same weight must not depend on their order.
+    // Break ties by name, so that the result does not depend on iteration order.
     if (weight < highest || (weight === highest && node > (home as string))) continue
     highest = weight
     home = node
   }
+
   return home
 }
 
@@ -23,7 +25,7 @@ function hash(text: string): number {
   return mix(hash)
 }
 
-/** The finalizer of MurmurHash3: each bit of the input changes half of the bits. */
+/** MurmurHash3's finalizer: each input bit flips about half of the output bits. */
 function mix(value: number): number {
   let mixed = Math.imul(value ^ (value >>> 16), 0x85ebca6b)
   mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35)

@@ -3,16 +3,15 @@ import type { Entry, Lifetime } from './engine.ts'
 import type { Increment, Write } from './replication/log.ts'
 import { encodeValue } from './stored-entry.ts'
 
-/**
- * The number after an increment. Undefined if the value is not an integer, or if one of the numbers is beyond 2^53,
- * where not all integers are exact.
- */
+/** Returns the incremented value, or undefined if the value, the increment or the sum is not a safe integer. */
 export function sumOf(value: Term | undefined, by: number): number | undefined {
   const sum = Number.isSafeInteger(value) ? (value as number) + by : Number.NaN
   return Number.isSafeInteger(by) && Number.isSafeInteger(sum) ? sum : undefined
 }
 
-/** An increment does not change when its value expires. Only a value that never expires gets the given lifetime. */
+/**
+ * Returns the lifetime after an increment. An existing expiry is preserved, so `given` applies only if there is none.
+ */
 export function lifetimeAfter(entry: Pick<Entry, 'staleAt' | 'expiresAt'> | undefined, given: Lifetime, now: number) {
   if (entry?.staleAt === undefined || entry.expiresAt === undefined) return given
   const ttl = Math.max(0, entry.staleAt - now)
@@ -20,10 +19,11 @@ export function lifetimeAfter(entry: Pick<Entry, 'staleAt' | 'expiresAt'> | unde
 }
 
 /**
- * The write that an increment results in, if the key still has this entry then. Undefined if it cannot be incremented.
+ * Converts an increment to a write that is conditional on `current`. Returns undefined if the value cannot be
+ * incremented.
  *
- * @param current the entry of the key, unless it has expired
- * @param at when the write is ordered, in milliseconds since 1970
+ * @param current the key's entry, or undefined if it is missing or expired
+ * @param at when the write is ordered, as a Unix timestamp in milliseconds
  */
 export function writeOf({ key, by, ttl, stale }: Increment, current: Entry | undefined, at: number): Write | undefined {
   const sum = sumOf(current === undefined ? 0 : decode(current.bytes), by)

@@ -14,14 +14,14 @@ import type { Version } from './version.ts'
  */
 export type Key = string | Atom | readonly (string | Atom)[]
 
-/** The longest key, including the name of its namespace, in bytes of UTF-8. */
+/** The maximum key length in UTF-8 bytes, including the namespace prefix. */
 export const MAX_KEY_BYTES = 4096
 
-/** Separates the names of namespaces and the key. None of them can contain it. */
+/** Separates namespace names from each other and from the key, so neither may contain it. */
 const SEPARATOR = '\0'
 
 /**
- * Converts a key to the text that engines use.
+ * Converts a key to the string that engines use.
  *
  * @param prefix the result of {@link namespacePrefix}, or an empty string outside of namespaces
  * @throws OptionError for an invalid key
@@ -107,30 +107,30 @@ function invalidKey(key: unknown): OptionError {
   return new OptionError('key', key, 'a non-empty string without U+0000, an atom, or a list of these')
 }
 
-/** Describes a value without containing it. */
+/** A key's metadata, without its value. */
 export interface KeyInfo {
   readonly key: string
   /** The size of the value in the External Term Format. */
   readonly bytes: number
   readonly version: Version
-  /** In milliseconds since 1970, by the loader's clock. */
+  /** A Unix timestamp in milliseconds, on the loader's clock. */
   readonly staleAt: number | undefined
   readonly expiresAt: number | undefined
 }
 
 /** Options of `store.keyPage`. */
 export interface KeyPageOptions {
-  /** Return only keys that contain this text. Case does not matter. */
+  /** Return only keys that contain this string, ignoring case. */
   readonly filter?: string | undefined
   /** Return only keys after this one. */
   readonly after?: string | undefined
-  /** Default 100. */
+  /** The maximum number of keys to return. Default 100. */
   readonly limit?: number | undefined
-  /** How many keys to search. Default 100,000. */
+  /** The maximum number of keys to scan. Default 100,000. */
   readonly scan?: number | undefined
 }
 
-/** Some of the keys of a store, in order. */
+/** One page of a store's keys, in sorted order. */
 export interface KeyPage {
   readonly keys: readonly KeyInfo[]
   /** The number of matching keys after the page. */
@@ -139,12 +139,12 @@ export interface KeyPage {
   readonly whole: boolean
 }
 
-/** How many keys are searched before the event loop gets a turn. */
+/** The number of keys to scan before yielding to the event loop. */
 const SLICE = 5000
 
 /**
- * The first matching keys of a store, sorted by their characters, without those of namespaces. A key that equals the
- * filter comes first. Other work of the node goes on between the slices of a long search.
+ * Returns the first matching keys in lexicographic order, excluding keys in namespaces. An exact match for the filter
+ * comes first. A long search yields to the event loop between slices.
  */
 export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
   const search = new KeySearch(core, options)
@@ -152,7 +152,7 @@ export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): P
   return search.page
 }
 
-/** The same without pauses. */
+/** The synchronous version of {@link findKeys}. */
 export function keyPage(core: StoreCore, options: KeyPageOptions = {}): KeyPage {
   const search = new KeySearch(core, options)
   search.step(Number.POSITIVE_INFINITY)
@@ -163,13 +163,13 @@ class KeySearch {
   readonly #core: StoreCore
   readonly #after: string | undefined
   readonly #filter: string | undefined
-  /** The key that equals the filter comes first, so only the first page has it. */
+  /** The exact match for the filter. It sorts first, so it appears only on the first page. */
   readonly #exact: string | undefined
   readonly #isFirst: boolean
   readonly #limit: number
   readonly #entries: Iterator<readonly [string, unknown]>
   #left: number
-  /** The first keys so far, in no order, and at most twice as many as wanted. */
+  /** The smallest matching keys so far, unsorted. Trimmed whenever it grows well beyond the limit. */
   #found: string[] = []
   #matches = 0
   #whole = true
@@ -186,7 +186,7 @@ class KeySearch {
     this.#entries = core.table.entries()[Symbol.iterator]()
   }
 
-  /** Searches so many keys. Returns whether the search is over. */
+  /** Scans up to `keys` keys. Returns whether the search is complete. */
   step(keys: number): boolean {
     for (; keys > 0; keys--) {
       const next = this.#entries.next()
@@ -218,6 +218,7 @@ class KeySearch {
     if (this.#filter !== undefined && !key.toLowerCase().includes(this.#filter)) return
     if (this.#core.live(text) === undefined) return
     if (key === this.#exact && !this.#isFirst) return
+
     this.#matches++
     if (key !== this.#exact) this.#found.push(key)
     if (this.#found.length >= 2 * this.#limit + 1000) this.#found = this.#found.sort(byText).slice(0, this.#limit + 1)

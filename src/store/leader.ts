@@ -6,17 +6,17 @@ import type { StoreCore } from './store-core.ts'
 
 /** Options of `store.leader`. */
 export interface LeaderOptions {
-  /** Whether this node can become the leader. Default true. False only watches who leads. */
+  /** Whether this node can become the leader. If false, it only observes the election. Default true. */
   readonly candidate?: boolean
 }
 
-/** Events of a {@link Leader} with their arguments. */
+/** The events that a {@link Leader} emits, with their arguments. */
 export interface LeaderEvents {
-  /** Another node leads; undefined: none does at the moment. */
+  /** The leader has changed. `node` is undefined if there is currently no leader. */
   change: [node: string | undefined]
 }
 
-/** Which node leads, as this node sees it. `store.leader` returns one. */
+/** This node's view of a leader election. Returned by `store.leader`. */
 export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposable {
   readonly name: string
   readonly #self: string
@@ -33,30 +33,33 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
     this.#roles = roles
     this.#last = this.#holder
     this.#stopListening = roles.onChange('leader', name, () => this.#changed())
+
     if (!isCandidate) return
     const lead = ({ signal }: { readonly signal: AbortSignal }): Promise<void> => aborted(signal)
     this.#candidacy = new Candidacy(roles, core.clock, ['leader', name], lead, () => {})
   }
 
-  /** The name of the node that leads; undefined if none does. */
+  /** The leader's node name, or undefined if there is no leader. */
   get node(): string | undefined {
     return this.#holder?.node
   }
 
-  /** Whether this node leads. */
+  /** Whether this node is the leader. */
   get isSelf(): boolean {
     return this.node === this.#self
   }
 
   /**
-   * A number that is higher for each leader; undefined if there is none. Pass it to writes, so that they fail if the
-   * leader has changed.
+   * A fencing token that increases with each new leader, or undefined if there is no leader. Pass it to writes so that
+   * they fail if the leader has changed.
    */
   get fence(): number | undefined {
     return this.#holder?.fence
   }
 
-  /** This node no longer leads, nor watches who does. Another candidate becomes the leader. Idempotent. */
+  /**
+   * Leaves the election and stops observing it. If this node is the leader, another candidate takes over. Idempotent.
+   */
   async close(): Promise<void> {
     await this.#candidacy?.close()
     this.#stopListening()

@@ -36,21 +36,21 @@ const GRACE_MS = 1000
 /** A queued {@link UpdateRequest} with its promise and its timeout. */
 export class Update extends Pending<StoreEntry> {
   readonly change: UpdateRequest['change']
-  /** What an increment adds. */
+  /** For an increment: the amount to add. */
   readonly by: number | undefined
-  /** The loader can add it. Otherwise this node calls `change`. */
+  /** Whether the loader can apply this increment directly. Otherwise this node calls `change`. */
   isForLoader: boolean
   readonly lifetime: Lifetime
   readonly keepsExpiry: boolean
   readonly options: SubmitOptions
-  /** The other updates have not waited for its `change`. */
+  /** Its `change` callback took so long that the other updates went ahead without it. */
   wasSlow = false
   isBeingWritten = false
   readonly #core: StoreCore
   readonly #name: string
   readonly #onSettled: () => void
   #hasGrace = false
-  /** Milliseconds that are left of its timeout, counted from `#since`. */
+  /** The remaining timeout in milliseconds, measured from `#since`. */
   #left: number
   #since = 0
 
@@ -99,7 +99,7 @@ export class Update extends Pending<StoreEntry> {
   hasSameOptions({ by = 0, isForLoader, keepsExpiry, lifetime, options }: Update): boolean {
     return (
       isForLoader === this.isForLoader &&
-      // With the same sign, all sums in between are safe integers if the last one is.
+      // If all increments have the same sign and the final sum is a safe integer, so is every intermediate sum.
       by < 0 === (this.by ?? 0) < 0 &&
       keepsExpiry === this.keepsExpiry &&
       lifetime.ttl === this.lifetime.ttl &&

@@ -19,18 +19,17 @@ import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from './replication/role-ru
 import type { StoreCore } from './store-core.ts'
 import { StoreError } from './store-error.ts'
 
-/** Milliseconds for which a closing store waits for what still runs under its roles. */
+/** How long a closing store waits for its lock holders, leaders and singletons to stop. */
 const CLOSE_TIME = 5000
-/** Milliseconds until a write of a candidate's key is tried again. */
+/** The delay before a failed write of a candidate's key is retried. */
 const RETRY = 1000
 
-/** What the holder of a lock or a singleton gets. */
+/** The handle passed to the holder of a lock or a singleton. */
 export interface LockHandle {
-  /** A number that is higher for each holder. Pass it to writes, so that they fail if this node is not the holder. */
+  /** A fencing token that increases with each holder. Pass it to writes so that they fail once the lock is lost. */
   readonly fence: number
   /**
-   * Aborts when this node is no longer the holder, with a StoreError `ERR_LOCK_LOST`, and when its store closes, with
-   * `ERR_CLOSED`.
+   * Aborts with StoreError `ERR_LOCK_LOST` when this node loses the lock, or with `ERR_CLOSED` when the store closes.
    */
   readonly signal: AbortSignal
 }
@@ -38,7 +37,7 @@ export interface LockHandle {
 /** @deprecated Use {@link LockHandle}. */
 export type Tenure = LockHandle
 
-/** How to wait for a role. */
+/** Options for acquiring a lock. */
 export interface HoldOptions extends WaitOptions {
   readonly durability?: Durability | undefined
 }
@@ -46,13 +45,13 @@ export interface HoldOptions extends WaitOptions {
 type HoldLimits = HoldOptions & { readonly timeout: number }
 
 const LOSSES: Readonly<Record<Loss, string>> = {
-  taken: 'its loader had lost the connection to this node',
-  frozen: 'this process was frozen, or busy, for too long',
+  taken: 'the loader lost its connection to this node',
+  frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
   unconfirmed: 'this node could not reach a majority of the members in time',
 }
 
-/** A candidate of this node, from when it joins the queue until it leaves. */
+/** A local request for a role. It lasts from joining the role's queue until leaving it. */
 export class Applicant implements LockHandle {
   readonly kind: RoleKind
   readonly name: string
@@ -60,7 +59,7 @@ export class Applicant implements LockHandle {
   fence = 0
   isAborted = false
   #reason: unknown
-  /** Created when it is needed, because most locks are short. */
+  /** Created lazily, because most locks are held only briefly. */
   #controller: AbortController | undefined
 
   constructor(kind: RoleKind, name: string) {
@@ -68,12 +67,12 @@ export class Applicant implements LockHandle {
     this.name = name
   }
 
-  /** Resolves when the candidate holds the role. Rejects if it is aborted before. */
+  /** Resolves when the role is granted. Rejects if the request is aborted first. */
   get granted(): Promise<void> {
     return this.#granted.promise
   }
 
-  /** For messages. */
+  /** Describes the role in error messages. */
   get what(): string {
     return `the ${this.kind} ${JSON.stringify(this.name)}`
   }
@@ -106,7 +105,7 @@ export class Roles {
   readonly #candidates: Candidates
   readonly #applicants = new Map<string, Applicant>()
   readonly #listeners = new Callbacks<[queue: string]>()
-  /** Keys that are being deleted. */
+  /** The number of candidate keys whose deletion is in flight. */
   #leaving = 0
   /** Called when a role may have been handed over. */
   #onLeft: (() => void) | undefined
@@ -131,24 +130,24 @@ export class Roles {
     return this.#candidates.size
   }
 
-  /** All roles that a node holds. */
+  /** Every role that currently has a holder. */
   get list(): Role[] {
     return [...this.#candidates.roles()]
   }
 
-  /** Whether something must end before the store can close. */
+  /** Whether any role must be released before the store can close. */
   get isBusy(): boolean {
     if (this.#applicants.size > 0) return true
     return this.#leaving > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
   }
 
-  /** To be called when the engine is attached to the store. */
+  /** Must be called once the engine is attached to the store. */
   start(): void {
     for (const [key, { version }] of this.#core.table.entries()) this.#candidates.changed(key, version)
     this.loaderChanged(this.#core.engine.status().loader)
   }
 
-  /** Returns whether the change belongs to a role. */
+  /** Handles a table change. Returns whether the key belongs to a role. */
   changed({ key, entry }: Change): boolean {
     if (!this.#candidates.changed(key, entry?.version)) return false
     this.#actSoon()
@@ -164,14 +163,14 @@ export class Roles {
     return this.#candidates.holder(kind, name)
   }
 
-  /** Whether this node still holds a role with this fence, as far as it can know now. */
+  /** Whether this node still holds a role with this fencing token, based on the latest local state. */
   check(kind: RoleKind, name: string, fence: number): boolean {
     this.#candidates.tick()
     this.#act()
     return this.holder(kind, name)?.fence === fence
   }
 
-  /** Whether a node is a candidate for a role and does not hold it. */
+  /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
     return this.#candidates.waits(kind, name, node)
   }
@@ -184,15 +183,15 @@ export class Roles {
     })
   }
 
-  /** Resolves when the store can be written, however long that takes. The store itself says why it has to wait. */
+  /** Waits without a timeout until the store is writable. The store itself reports the reason for any delay. */
   ready(signal: AbortSignal): Promise<void> {
     return this.#core.engine.ready({ timeout: Number.POSITIVE_INFINITY, signal })
   }
 
   /**
-   * Waits until this node holds a role, and calls `use`. When its result has settled, the next candidate gets the role.
+   * Acquires a role and calls `use`. The role passes to the next candidate once the result of `use` has settled.
    *
-   * @throws what `use` throws; what `store.put` throws; TsunagiError `ERR_TIMEOUT`
+   * @throws any error from `use` or `store.put`; TsunagiError `ERR_TIMEOUT`
    */
   async hold<T>(
     kind: RoleKind,
@@ -204,11 +203,13 @@ export class Roles {
     signal?.throwIfAborted()
     if (this.#isClosing) throw this.#core.closedError()
     if (this.#timer === undefined) this.#tick()
+
     const applicant = new Applicant(kind, name)
     const key = this.#candidates.join(kind, name)
     this.#applicants.set(key, applicant)
     const onAbort = (): void => applicant.abort(signal?.reason)
     listenToAbort(signal, onAbort)
+
     try {
       await this.#wait(key, applicant, options)
       ignoreAbort(signal, onAbort)
@@ -219,15 +220,16 @@ export class Roles {
       this.#candidates.leave(key)
       this.#act()
     }
-    // It was lost before the call could begin, for example because this process was frozen.
+
+    // The role was lost before `use` could start, for example because this process was frozen. Queue again.
     return this.hold(kind, name, use, options)
   }
 
   /**
-   * Runs the startup of a holder. Meanwhile, the holder keeps its role even if it blocks the event loop, for up to
-   * {@link STARTUP_GRACE_MS}. Otherwise, a slow start would cost each candidate in turn its role, forever.
+   * Runs a holder's startup code. During startup, the holder keeps its role even if it blocks the event loop, for up to
+   * {@link STARTUP_GRACE_MS}. Otherwise a slow startup would make every candidate in turn lose the role, forever.
    *
-   * @throws what `start` throws; what `store.put` throws
+   * @throws any error from `start` or `store.put`
    */
   async whileStarting({ fence, signal }: LockHandle, start: () => Promise<void>): Promise<void> {
     const { engine } = this.#core
@@ -239,7 +241,7 @@ export class Roles {
       await engine.submit({ kind: 'put', key, value: null, ephemeral: true, ttl: STARTUP_GRACE_MS }, options)
       this.#candidates.setStarting(holder, true)
       await start()
-      // The fence shows whether the role has survived.
+      // This fenced write fails if the role was lost during startup.
       await engine.submit({ kind: 'delete', key }, options)
     } finally {
       this.#candidates.setStarting(holder, false)
@@ -247,27 +249,28 @@ export class Roles {
     }
   }
 
-  /** Aborts everything that runs under a role of this node, and hands the roles over when it has ended. */
+  /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
   async close(): Promise<void> {
     this.#isClosing = true
     for (const applicant of this.#applicants.values()) applicant.abort(this.#core.closedError())
+
     const follow = (changed: () => void): (() => void) => {
       this.#onLeft = changed
       return () => {}
     }
     const idle = (signal: AbortSignal): Promise<void> => until(() => !this.isBusy, follow, signal)
     const { clock } = this.#core
-    // Afterwards, the loader loses the connection to this node, and the next candidates get the roles.
-    await withTimeout({ clock, timeout: CLOSE_TIME }, 'its roles did not end', idle).catch(() => {})
+    // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
+    await withTimeout({ clock, timeout: CLOSE_TIME }, 'its roles were not released', idle).catch(() => {})
   }
 
-  /** To be called when the store is closed. */
+  /** Must be called when the store has closed. */
   stop(): void {
     this.#isClosing = true
     this.#timer?.cancel()
   }
 
-  /** Resolves when the applicant holds the role. @param timeout 0: asks only once */
+  /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
   async #wait(key: string, applicant: Applicant, { timeout, durability }: HoldLimits): Promise<void> {
     const { clock } = this.#core
     const since = clock.now()
@@ -275,9 +278,13 @@ export class Roles {
     await Promise.race([applicant.granted, written])
     if (durability === 'all') await written
     if (applicant.fence > 0) return
+
     const late = (): Error => {
       const { node = 'no node' } = this.holder(applicant.kind, applicant.name) ?? {}
-      return new TsunagiError('ERR_TIMEOUT', `${applicant.what} was not free within ${timeout} ms: ${node} holds it`)
+      return new TsunagiError(
+        'ERR_TIMEOUT',
+        `${applicant.what} was not acquired within ${timeout} ms: ${node} holds it`,
+      )
     }
     if (timeout === 0) throw late()
     await withTimeout({ clock, timeout: Math.max(0, timeout - (clock.now() - since)) }, late, applicant.granted)
@@ -296,7 +303,7 @@ export class Roles {
 
   async #renew(): Promise<void> {
     try {
-      // No candidate has this key, so nothing changes.
+      // No candidate has this key, so the write is a no-op.
       const write = { kind: 'delete', key: ROLE_PREFIX } as const
       await this.#core.engine.submit(write, { durability: 'majority', timeout: Number.POSITIVE_INFINITY })
       this.#candidates.renewed(true)
@@ -345,14 +352,14 @@ export class Roles {
         return this.#applicants.get(action.key)?.grant(action.fence)
       case 'lost': {
         const applicant = this.#applicants.get(action.key)
-        return applicant?.abort(new StoreError('ERR_LOCK_LOST', `${applicant.what} is lost: ${LOSSES[action.loss]}`))
+        return applicant?.abort(new StoreError('ERR_LOCK_LOST', `${applicant.what} was lost: ${LOSSES[action.loss]}`))
       }
       case 'changed':
         return this.#listeners.call(action.queue)
     }
   }
 
-  /** Calls a function until it succeeds or the store is closed. */
+  /** Retries a write until it succeeds or the store is closed. */
   #repeat(write: () => Promise<void>): void {
     if (this.#core.closed) return
     write().catch(() => this.#core.clock.after(RETRY, () => this.#repeat(write)))
@@ -366,18 +373,18 @@ export class Roles {
   }
 }
 
-/** Milliseconds after which a role was held for long enough that the next failure counts as the first. */
+/** An attempt that lasts this long resets the retry backoff. */
 const STABLE = 30_000
 
-/** Takes a role again each time that this node has lost it, until it is closed. */
+/** Keeps competing for a role until closed, and queues again whenever this node loses the role. */
 export class Candidacy {
   readonly #closing = new AbortController()
   readonly #ended: Promise<void>
   #applicant: Applicant | undefined
 
   /**
-   * @param use called each time that this node gets the role. The role is handed over when its result has settled
-   * @param failed called when `use` has failed, or the role could not be requested
+   * @param use called whenever this node acquires the role. The role is released once its result has settled
+   * @param failed called when `use` fails or the role cannot be requested
    */
   constructor(
     roles: Roles,
@@ -389,7 +396,7 @@ export class Candidacy {
     this.#ended = this.#run(roles, clock, role, use, failed)
   }
 
-  /** Resolves when the result of `use` has settled. */
+  /** Withdraws the candidacy. Resolves once the result of `use` has settled. */
   close(): Promise<void> {
     this.#closing.abort()
     this.#applicant?.abort(new TsunagiError('ERR_CLOSED', `${this.#applicant.what} was closed`))
@@ -409,6 +416,7 @@ export class Candidacy {
       this.#applicant = applicant
       return use(applicant)
     }
+
     while (!signal.aborted) {
       const since = clock.now()
       try {
@@ -418,6 +426,7 @@ export class Candidacy {
         if (signal.aborted || hasCode(error, 'ERR_CLOSED')) return
         if (!hasCode(error, 'ERR_NO_QUORUM') && !hasCode(error, 'ERR_NO_LOADER')) failed(error)
       }
+
       if (clock.now() - since >= STABLE) backoff.reset()
       await pause(backoff.next(), clock, signal).catch(() => {})
     }

@@ -1,17 +1,18 @@
 import { aborted, Candidacy, type LockHandle, type Roles } from './roles.ts'
 import type { StoreCore } from './store-core.ts'
 
-/** Ends an instance of a singleton. */
+/** Stops a singleton instance. */
 export type Stop = (() => unknown) | Disposable | AsyncDisposable
 
 /**
- * Starts an instance of a singleton, which runs until `signal` aborts. Then what the function has returned ends it. The
- * instance has ended when the function's promise has settled, too.
+ * Starts a singleton instance, which runs until `signal` aborts. If the function returns a callback or a disposable,
+ * that is then used to stop the instance. The instance is not considered stopped until the function's promise has
+ * settled.
  */
 // biome-ignore lint/suspicious/noConfusingVoidType: a function without a result
 export type StartSingleton = (tenure: LockHandle) => Promise<unknown> | Stop | void
 
-/** An instance that runs on one node of the cluster at a time. `store.singleton` returns one. */
+/** A task that runs on one node in the cluster at a time. Returned by `store.singleton`. */
 export class Singleton implements AsyncDisposable {
   readonly name: string
   readonly #start: StartSingleton
@@ -32,8 +33,8 @@ export class Singleton implements AsyncDisposable {
   }
 
   /**
-   * Ends the instance if it runs here, and hands it over to another node. This node does not run it again. Resolves
-   * when the instance has ended. Idempotent.
+   * Stops the instance if it is running on this node, and hands it over to another node. This node will not run it
+   * again. Resolves when the instance has stopped. Idempotent.
    */
   close(): Promise<void> {
     return this.#candidacy.close()
@@ -46,14 +47,15 @@ export class Singleton implements AsyncDisposable {
   async #run({ fence, signal }: LockHandle): Promise<void> {
     this.#isRunning = true
     const failure = new AbortController()
+
     try {
       const stop = stopOf(await this.#start({ fence, signal: AbortSignal.any([signal, failure.signal]) }))
       await aborted(signal)
       await stop?.()
     } catch (error) {
-      // When the signal has aborted, many functions end by its reason.
+      // Many functions stop by throwing the signal's abort reason, which is not a failure.
       if (signal.aborted) return
-      // Ends what it has started before.
+      // Cancel any work that the instance started before it failed.
       failure.abort(error)
       throw error
     } finally {
@@ -62,7 +64,7 @@ export class Singleton implements AsyncDisposable {
   }
 }
 
-/** The function that ends an instance, if `start` has returned one. */
+/** Returns the function that stops an instance, if `start` returned one. */
 function stopOf(started: unknown): (() => unknown) | undefined {
   if (typeof started === 'function') return started as () => unknown
   if (typeof started !== 'object' || started === null) return undefined

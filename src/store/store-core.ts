@@ -12,38 +12,38 @@ import type { Version } from './version.ts'
 export interface StoreEntry<T extends Sendable = Term> {
   readonly value: T
   readonly version: Version
-  /** When the value becomes stale, in milliseconds since 1970 by the loader's clock; undefined: never. */
+  /** When the value becomes stale, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. */
   readonly staleAt: number | undefined
-  /** When the value expires, in milliseconds since 1970 by the loader's clock; undefined: never. */
+  /** When the value expires, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. */
   readonly expiresAt: number | undefined
 }
 
-/** Converts an entry of an engine for users. */
+/** Converts an engine's entry to its public form. */
 export function toStoreEntry<T extends Sendable>(entry: Entry): StoreEntry<T> {
   const { version, staleAt, expiresAt } = entry
   return { value: entry.value as T, version, staleAt, expiresAt }
 }
 
-/** Events of a store with their arguments. */
+/** The events that a store emits, with their arguments. */
 export interface StoreEvents {
-  /** A value on this node has changed. In a namespace, the key begins with the namespace's name and U+0000. */
+  /** A value on this node has changed. Keys in a namespace are prefixed with the namespace's name and U+0000. */
   change: [change: Change]
-  /** A value was discarded, because the other side of a partition had written the key, too. */
+  /** A value was discarded because the other side of a partition had also written the key. */
   conflict: [conflict: Conflict]
-  /** Another node is the loader; undefined: there is none. */
+  /** The loader has changed. `name` is undefined if there is no loader. */
   loader: [name: string | undefined]
   /** The store cannot acknowledge writes, because its disk or its NATS server failed. Values can still be read. */
   failed: [error: StoreError]
   /** The store can acknowledge writes again. */
   recovered: []
-  /** Another program has written something under this key of the NATS bucket that is not a value. */
+  /** Another application wrote data under this key in the NATS bucket that is not a valid store value. */
   dropped: [key: string]
-  /** A stale value could not be computed again. It is served until it expires. */
+  /** A stale value could not be recomputed. It is served until it expires. */
   'refresh-failed': [key: string, error: unknown]
   close: []
 }
 
-/** One event of `store.events()`. */
+/** An event yielded by `store.events()`. */
 export type StoreEvent =
   | { readonly type: 'conflict'; readonly conflict: Conflict }
   | { readonly type: 'loader'; readonly name: string | undefined }
@@ -53,13 +53,13 @@ export type StoreEvent =
   | { readonly type: 'refresh-failed'; readonly key: string; readonly error: unknown }
   | { readonly type: 'close' }
 
-/** Counters of a store on this node, since it was opened. */
+/** A store's counters on this node since it was opened. */
 export interface StoreStats {
-  /** Calls of `get` that found a value, fresh or stale. */
+  /** `get` calls that found a value, fresh or stale. */
   readonly hits: number
-  /** Calls of `get` that found none. */
+  /** `get` calls that found no value. */
   readonly misses: number
-  /** Hits with a stale value. */
+  /** Hits that returned a stale value. */
   readonly stale: number
   /** Computations that ran on this node. */
   readonly computed: number
@@ -67,9 +67,9 @@ export interface StoreStats {
   readonly failed: number
   /** Values that were discarded after partitions. */
   readonly conflicts: number
-  /** Entries of other programs that are not values. */
+  /** Entries written by other applications that were ignored because they are not valid store values. */
   readonly dropped: number
-  /** Values that had to make room for others: see the option `maxEntries`. */
+  /** Values that were evicted to make room. See the `maxEntries` option. */
   readonly evicted: number
   /** Consistent reads that used this node's copy unconfirmed, because the loader did not reply within `readTimeout`. */
   readonly fallbackReads: number
@@ -79,7 +79,7 @@ export interface StoreStats {
 export class StoreCore {
   readonly options: ResolvedStoreOptions
   readonly clock: Clock
-  /** Returns milliseconds since 1970. */
+  /** Returns the Unix time in milliseconds. */
   readonly wallClock: () => number
   readonly counts: { -readonly [K in keyof StoreStats]: number } = {
     hits: 0,
@@ -116,7 +116,7 @@ export class StoreCore {
     return this.#engine
   }
 
-  /** The engine for reading. It can also be used while the node closes. @throws TsunagiError `ERR_CLOSED` */
+  /** Read-only access to the engine, which still works while the node is closing. @throws TsunagiError `ERR_CLOSED` */
   get table(): Pick<StoreEngine, 'read' | 'entries'> {
     if (this.#engine === undefined) throw this.closedError()
     return this.#engine
@@ -127,10 +127,7 @@ export class StoreCore {
     return this.#engine?.opening
   }
 
-  /**
-   * Resolves when this node has received the values of the others, and at the latest when `ready` gives up. Undefined
-   * from then on.
-   */
+  /** Resolves when the initial sync with the other nodes has completed or timed out. Undefined after that. */
   get synced(): Promise<void> | undefined {
     if (this.#isSynced || this.#closed) return undefined
     const end = (): void => {
@@ -199,12 +196,12 @@ export class StoreCore {
     return () => this.#closers.delete(closer)
   }
 
-  /** Removes the values: from now on, nothing can be read. */
+  /** Releases the values. Nothing can be read afterward. */
   forget(): void {
     this.#engine = undefined
   }
 
-  /** Ends all that uses the store. Its values can still be read. */
+  /** Stops everything that uses the store. Its values remain readable. */
   close(): void {
     this.#closed = true
     for (const closer of [...this.#closers]) closer()

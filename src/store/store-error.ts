@@ -6,15 +6,15 @@ import type { Version } from './version.ts'
  *
  * | code | meaning |
  * |---|---|
- * | `ERR_NO_LOADER` | no node is connected that can order writes |
- * | `ERR_NO_QUORUM` | too few members are connected; a write that was sent can still take effect |
+ * | `ERR_NO_LOADER` | no node that can order writes is connected |
+ * | `ERR_NO_QUORUM` | too few members are connected; a write that was already sent may still take effect |
  * | `ERR_VERSION` | the key does not have the expected version |
- * | `ERR_LOCK_LOST` | the lock is not held any more: its node lost the connection, or was frozen |
- * | `ERR_COMPUTE` | the computation of the value failed on another node: see the message and `node` |
- * | `ERR_COMPUTE_TIMEOUT` | the computation of a value took too long |
- * | `ERR_STORE_DISK` | the disk failed: the node acknowledges no more writes |
- * | `ERR_STORE_LOCKED` | another store, in this process or another, uses the `directory` |
- * | `ERR_STORE_REFUSED` | the loader refused the write, for example of a function from a node that is not listed; or the NATS server forbids it |
+ * | `ERR_LOCK_LOST` | the lock is no longer held, because its holder was disconnected or frozen |
+ * | `ERR_COMPUTE` | computing the value failed on another node; see the message and `node` |
+ * | `ERR_COMPUTE_TIMEOUT` | computing the value took longer than `computeTimeout` |
+ * | `ERR_STORE_DISK` | the disk failed, so the node has stopped acknowledging writes |
+ * | `ERR_STORE_LOCKED` | another store, in this process or another, is using the `directory` |
+ * | `ERR_STORE_REFUSED` | the loader rejected the write (for example, a function from an untrusted node), or the NATS server denied it |
  */
 export type StoreErrorCode = Extract<
   ErrorCode,
@@ -36,12 +36,12 @@ export interface StoreErrorInit extends ErrorInit {
   readonly node?: string | undefined
 }
 
-/** A failed write, read or computation of a store. */
+/** A store write, read or computation failed. */
 export class StoreError extends TsunagiError {
   declare readonly code: StoreErrorCode
-  /** The key. In a namespace, it begins with the namespace's name and U+0000. */
+  /** The affected key. Keys in a namespace are prefixed with the namespace's name and U+0000. */
   readonly key: string | undefined
-  /** With `ERR_VERSION`: the version that the key has; undefined if it has no value. */
+  /** With `ERR_VERSION`, the key's current version, or undefined if it has no value. */
   readonly current: Version | undefined
   /** The node that caused the error, if it is known. */
   readonly node: string | undefined

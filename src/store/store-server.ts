@@ -17,7 +17,7 @@ import type { Values } from './values.ts'
 import { Version } from './version.ts'
 import type { IncrementOptions, PutOptions } from './write-options.ts'
 
-/** Watches of other processes that can be open at the same time. */
+/** The maximum number of concurrent watches by other processes. */
 const MAX_WATCHES = 10_000
 
 const OK = atom('ok')
@@ -26,20 +26,20 @@ const WATCH = atom('watch')
 const UNWATCH = atom('unwatch')
 const BAD_REQUEST = tuple(ERROR, tuple(atom('ERR_INVALID_OPTION'), 'unknown request: see docs/store.md'))
 
-/** Requests that change something, or run code. */
+/** Requests that modify the store or run code. */
 const WRITES = new Set(['put', 'increment', 'expire', 'delete', 'call'])
 
 type Answer = Promise<Term> | Term
 
-/** A request by the number of its arguments, as `node.expose` takes it. */
+/** A request handler and its accepted arities, in the form that `node.expose` takes. */
 interface Request<Arguments extends readonly unknown[]> {
   readonly arity: readonly number[]
   readonly call: (...args: Arguments) => Answer
 }
 
 /**
- * Makes a store usable from Elixir and Erlang: by a GenServer with the store's name, and by a module of the same name
- * for `:erpc`.
+ * Exposes a store to Elixir and Erlang, through a GenServer registered under the store's name and through a module of
+ * the same name for `:erpc`.
  *
  * | request | reply |
  * |---|---|
@@ -48,7 +48,7 @@ interface Request<Arguments extends readonly unknown[]> {
  * | `{has, Key}` | a boolean |
  * | `keys`, `{keys, Prefix}` | `{ok, [Key]}` |
  * | `{put, Key, Value}`, `{put, Key, Value, Options}` | `{ok, Version}`; options are `ttl` (milliseconds or `keep`), `stale`, `expected`, `durability` and `timeout`, as a map or a list of pairs |
- * | `{increment, Key}`, `{increment, Key, By}`, `{increment, Key, By, Options}` | `{ok, Sum}`; options are those of `put` without `expected` |
+ * | `{increment, Key}`, `{increment, Key, By}`, `{increment, Key, By, Options}` | `{ok, Sum}`; same options as `put`, except `expected` |
  * | `{expire, Key, Ttl}` | `{ok, Boolean}`: whether there was a value; `Ttl` is milliseconds or `infinity` |
  * | `{delete, Key}` | `{ok, Boolean}`: whether there was a value |
  * | `{call, Name, Args}` | `{ok, Result}` of a distributed function |
@@ -58,18 +58,19 @@ interface Request<Arguments extends readonly unknown[]> {
  * A failed request gets `{error, {Code, Message}}`. The code is an atom such as `'ERR_NO_LOADER'`, or
  * `'ERR_RPC_EXCEPTION'` if a distributed function threw.
  *
- * Only the GenServer has watches. A watch terminates with its caller, or when the store closes. Callers can monitor it.
+ * Watches are available only through the GenServer. A watch exits when its caller exits or the store closes, and
+ * callers can monitor it.
  */
 export class StoreServer {
   readonly #values: Values
   readonly #host: LocalNode
   readonly #core: StoreCore
-  /** What programs on other nodes read and write is passed on as it is. */
+  /** Term options that pass remote clients' values through without conversion. */
   readonly #terms: TermOptions
   readonly #requests: ReadonlyMap<string, Request<Term[]>>
   readonly #service: ServiceProcess
   readonly #exposure: AsyncDisposable
-  /** The open watches, by the keys of their pids. */
+  /** The open watches, by pid key. */
   readonly #watches = new Set<string>()
   readonly #closing = new AbortController()
 
@@ -86,11 +87,13 @@ export class StoreServer {
         { arity, call: (...args) => this.#run(request, () => call(...(args as never[]))) },
       ]),
     )
+
     // Each watch adds a listener.
     setMaxListeners(0, this.#closing.signal)
     this.#service = host.serviceHost.serve(name, this.#terms, () => {})
     this.#service.about = 'a store'
     this.#service.callHandler = (request, from) => this.#answer(request, from)
+
     try {
       this.#exposure = host.expose(name, Object.fromEntries(this.#requests), { terms: this.#terms })
     } catch (error) {
@@ -109,15 +112,17 @@ export class StoreServer {
     const [name, ...args] = isTuple(request) ? request : [request]
     if (name === WATCH && args.length <= 1) return this.#watch(args[0], from)
     if (name === UNWATCH && args.length === 1) return this.#unwatch(args[0])
+
     const known = isAtom(name) ? this.#requests.get(name.name) : undefined
     if (!known?.arity.includes(args.length)) return BAD_REQUEST
+
     const answer = known.call(...args)
     if (!(answer instanceof Promise)) return answer
     void answer.then((answer) => this.#reply(from, answer))
     return noReply
   }
 
-  /** The store checks the arguments. */
+  /** Builds the request handlers. Argument validation is left to the store. */
   #requestsTo(values: Values, functions: Functions): Record<string, Request<never[]>> {
     return {
       get: { arity: [1], call: (key: Key) => this.#entry(key, (value) => tuple(OK, value)) },
@@ -173,6 +178,7 @@ export class StoreServer {
         return failed(error)
       }
     }
+
     const { opening } = this.#core
     return opening === undefined ? answer() : opening({}).then(answer, failed)
   }
@@ -184,13 +190,13 @@ export class StoreServer {
     return this.#values.has(key) ? this.#values.get(key).then(() => this.#entry(key, reply)) : ERROR
   }
 
-  /** The value of a key as it was written. `value` is what programs of this node get of it. */
+  /** Returns a key's value as it was written. `value` is the converted form that local readers see. */
   #asWritten(key: Key, value: Term): Term {
     const entry = this.#core.options.terms.atoms === 'strings' ? this.#core.live(keyText('', key)) : undefined
     return entry === undefined || entry.missingBytes !== undefined ? value : decode(entry.bytes, this.#terms)
   }
 
-  /** Some values cannot be encoded for the caller's node. Then the caller gets an error. */
+  /** Sends a reply, or an error if the value cannot be encoded for the caller's node. */
   #reply(from: From, answer: Term): void {
     try {
       from.reply(answer)
@@ -199,13 +205,13 @@ export class StoreServer {
     }
   }
 
-  /** @param what a key, or `{prefix, Prefix}`; undefined: all keys */
+  /** @param what a key, `{prefix, Prefix}`, or undefined to watch all keys */
   #watch(what: Term, from: From): Term {
     const { signal } = this.#closing
     let events: StoreWatch
     try {
       if (this.#watches.size >= MAX_WATCHES) {
-        throw new TsunagiError('ERR_LIMIT', `there are ${MAX_WATCHES} watches already`)
+        throw new TsunagiError('ERR_LIMIT', `the limit of ${MAX_WATCHES} watches has been reached`)
       }
       const isPrefix = isTuple(what) && what.length === 2 && what[0] === atom('prefix')
       const prefix = isPrefix ? (what[1] as string) : ''
@@ -214,9 +220,10 @@ export class StoreServer {
     } catch (error) {
       return failed(error)
     }
+
     const watcher = this.#host.spawn(async (self) => {
       self.monitor(from.pid)
-      // The only message that it gets is the monitor's, when the caller has terminated.
+      // The watcher's only message is the monitor's DOWN, which arrives when the caller exits.
       const end = (): void => void events.return()
       void self.receive().then(end, end)
       try {
@@ -226,6 +233,7 @@ export class StoreServer {
         this.#watches.delete(self.pid.key)
       }
     })
+
     this.#watches.add(watcher.key)
     return tuple(OK, watcher)
   }
@@ -248,7 +256,7 @@ export class StoreServer {
   }
 }
 
-/** The reply to a failed request. Errors that are not Tsunagi's come from a distributed function. */
+/** Builds the reply to a failed request. Any error other than a TsunagiError comes from a distributed function. */
 function failed(error: unknown): Term {
   const code: ErrorCode = error instanceof TsunagiError ? error.code : 'ERR_RPC_EXCEPTION'
   const message = error instanceof TsunagiError ? error.message : namedMessageOf(error)
@@ -259,7 +267,7 @@ function invalid(message: string): TsunagiError {
   return new TsunagiError('ERR_INVALID_OPTION', message)
 }
 
-/** Reads `#{ttl => 1000}` or `[{ttl, 1000}]`. Unknown options are refused by `put`. */
+/** Parses `#{ttl => 1000}` or `[{ttl, 1000}]`. `put` rejects unknown options. */
 function putOptions(given: Term): PutOptions {
   const { durability, expected, ...rest } = Object.fromEntries(pairsOf(given))
   return {

@@ -10,7 +10,7 @@ import type { Version } from './version.ts'
 export type WatchEvent<T extends Sendable = Term> =
   | {
       readonly type: 'put'
-      /** Without the name of the namespace. */
+      /** The key, without its namespace. */
       readonly key: string
       readonly value: T
       readonly version: Version
@@ -27,13 +27,13 @@ export interface WatchOptions {
   readonly prefix?: string
   /** Whether to start with the existing values. Default true. */
   readonly snapshot?: boolean
-  /** Ends the iteration. */
+  /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
-  /** How many changed keys can wait to be read. Above that, the iterator throws `ERR_LIMIT`. Default 100,000. */
+  /** The maximum number of keys with unread changes. Above it, the iterator throws `ERR_LIMIT`. Default 100,000. */
   readonly capacity?: number
 }
 
-/** The options of a watch, checked and with defaults. */
+/** A watch's options after validation, with defaults applied. */
 export interface WatchScope {
   /** The prefix of the namespace. */
   readonly prefix: string
@@ -45,9 +45,9 @@ export interface WatchScope {
 }
 
 /**
- * An async iterator over the existing values and then over all changes. A slow reader gets only the latest change of
- * each key. So it always gets the current values in the end, and at most one change per key waits for it. Leaving the
- * loop closes the watch.
+ * An async iterator that yields the existing values and then every change. Changes are coalesced per key: a slow reader
+ * gets only the latest change to each key, so it always converges on the current values and at most one change per key
+ * is buffered. Exiting the loop closes the watch.
  */
 export class StoreWatch<T extends Sendable = Term>
   implements AsyncIterableIterator<WatchEvent<T>, undefined>, AsyncDisposable
@@ -61,7 +61,7 @@ export class StoreWatch<T extends Sendable = Term>
   readonly #waiting: Deferred<IteratorResult<WatchEvent<T>, undefined>>['resolve'][] = []
   /** With `keep: 'used'`: the next value is not on this node, and is being fetched. */
   #fetching: AbortController | undefined
-  /** An event whose value was fetched. It comes before all others. */
+  /** An event whose value has just been fetched. It is delivered before any other event. */
   #fetched: WatchEvent<T> | undefined
   #inSnapshot: boolean
   #closed = false
@@ -74,6 +74,7 @@ export class StoreWatch<T extends Sendable = Term>
     this.#inSnapshot = scope.snapshot
     if (scope.snapshot) core.finishLoading()
     this.#snapshot = scope.snapshot ? core.engine.entries()[Symbol.iterator]() : undefined
+
     const removeListener = core.onChange((change) => this.#changed(change))
     const removeCloser = core.onClose(() => this.close())
     const onAbort = (): void => void this.return()
@@ -83,6 +84,7 @@ export class StoreWatch<T extends Sendable = Term>
       removeCloser()
       ignoreAbort(scope.signal, onAbort)
     }
+
     if (scope.signal?.aborted === true) onAbort()
   }
 
@@ -110,7 +112,7 @@ export class StoreWatch<T extends Sendable = Term>
     return Promise.resolve({ value: undefined, done: true })
   }
 
-  /** Ends the watch. Waiting changes can still be read. Idempotent. */
+  /** Closes the watch. Buffered changes can still be read. Idempotent. */
   close(): void {
     if (this.#closed) return
     this.#closed = true
@@ -135,6 +137,7 @@ export class StoreWatch<T extends Sendable = Term>
       this.#fetched = undefined
       return event
     }
+
     while (this.#inSnapshot) {
       const next = this.#snapshot?.next()
       if (next === undefined || next.done === true) {
@@ -143,10 +146,11 @@ export class StoreWatch<T extends Sendable = Term>
       }
       const [key, entry] = next.value
       const name = this.#nameOf(key)
-      // If the key has changed since the watch started, the change comes later.
+      // If the key has changed since the watch started, it is delivered later as a change.
       if (name === undefined || this.#changes.has(key) || this.#core.isExpired(entry)) continue
       return this.#put(key, name, entry, 'snapshot')
     }
+
     for (const [key, change] of this.#changes) {
       this.#changes.delete(key)
       return this.#eventOf(change)
@@ -158,6 +162,7 @@ export class StoreWatch<T extends Sendable = Term>
     if (this.#nameOf(change.key) === undefined) return
     this.#changes.set(change.key, change)
     this.#serve()
+
     if (this.#changes.size <= this.#scope.capacity) return
     const message = `more than ${this.#scope.capacity} keys have changed since the watch was last read`
     this.#error = new TsunagiError('ERR_LIMIT', message)
@@ -166,7 +171,7 @@ export class StoreWatch<T extends Sendable = Term>
     this.close()
   }
 
-  /** Gives the next events to the readers that wait. */
+  /** Delivers the next events to pending `next()` calls. */
   #serve(): void {
     while (this.#waiting.length > 0) {
       const event = this.#take()
@@ -186,7 +191,9 @@ export class StoreWatch<T extends Sendable = Term>
     return { type: 'put', key: name, value: entry.value as T, version: entry.version, cause }
   }
 
-  /** If the key has changed in the meantime, there is no event: the change has its own. */
+  /**
+   * Fetches a value for an event. If the key changes during the fetch, the event is dropped in favor of that change.
+   */
   async #fetch(key: string, name: string, version: Version, cause: 'snapshot' | Change['cause']): Promise<void> {
     const fetching = new AbortController()
     this.#fetching = fetching

@@ -21,12 +21,12 @@ const INITIAL_SIZE = 4096
 let spareWriter: Writer | undefined
 
 /**
- * Encodes a value in the External Term Format, as stores keep it. A `Uint8Array` is decoded as a `Uint8Array` again,
- * even if its bytes are valid text.
+ * Encodes a value for storage in the External Term Format. A `Uint8Array` round-trips as a `Uint8Array`, even if its
+ * bytes are valid UTF-8.
  *
- * @param isOwned whether the buffer has its own memory, so that it can be transferred to another thread. Otherwise,
- *   short ones share it
- * @throws EncodeError with the path to the part that is not a term
+ * @param isOwned whether to allocate dedicated memory, so that the buffer can be transferred to another thread.
+ *   Otherwise small buffers come from Node's shared pool
+ * @throws EncodeError with the path to the field that cannot be encoded
  */
 export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Buffer<ArrayBuffer> {
   const value = sent(given, terms)
@@ -36,11 +36,13 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
   encoder.markBytes = true
   encoder.stringKeys = terms.keys === 'strings'
   writer.u8(VERSION)
+
   try {
     encoder.write(value)
   } catch (error) {
     throw located(value, error, encoder)
   }
+
   const bytes = isOwned ? Buffer.allocUnsafeSlow(writer.position) : Buffer.allocUnsafe(writer.position)
   writer.bytes.copy(bytes, 0, 0, writer.position)
   writer.reset()
@@ -52,27 +54,28 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
 export interface ValueReader {
   /** `shared`: the value is deeply frozen, so all readers can get the same copy. */
   read(bytes: Uint8Array): { readonly value: Term; readonly shared: boolean }
-  /** An entry keeps its decoded value, until {@link StoredEntry.forgetValue} is called. */
+  /** Called when an entry caches its decoded value, which it keeps until {@link StoredEntry.forgetValue} drops it. */
   kept?(entry: StoredEntry): void
-  /** An entry has got the bytes of its value, and they are not short. */
+  /** Called when an entry receives the bytes of a value larger than {@link SHORT}. */
   loaded?(entry: StoredEntry): void
-  /** Whether an entry from a snapshot begins without its bytes, of which there are so many. */
+  /** Whether a snapshot entry with a value of `length` bytes should be created without loading those bytes. */
   skips?(key: string, length: number): boolean
 }
 
-/** Each entry is visited after 40 intervals of 250 ms, which is 10 s. */
+/** The timing wheel has 40 slots of 250 ms, so each entry is checked every 10 s. */
 const INTERVALS = 40
 const INTERVAL = 250
 /**
- * A value that has just arrived is visited sooner, so that many writes do not fill the memory of a node that reads few.
+ * A new value is checked after only this many intervals, so that heavy writes do not fill the memory of a node that
+ * reads little.
  */
 const FIRST_VISIT = 2
-/** Entries that are visited at once. This takes about a millisecond, and the others wait for the next interval. */
+/** The maximum number of entries checked per interval, which takes about 1 ms. The rest wait for the next interval. */
 const MOST_VISITS = 10_000
 
-/** Decides which entries drop the bytes of values that are not in use: see the option `keep`. */
+/** Decides which entries may drop the bytes of unused values. See the `keep` option. */
 export interface DropRules {
-  /** Whether the value of a key always stays. */
+  /** Whether a key's value must always stay in memory. */
   isExempt(key: string): boolean
   /** Whether values can be dropped at the moment. */
   canDrop(): boolean
@@ -87,20 +90,20 @@ export class FrozenValues implements ValueReader {
   readonly #clock: Clock | undefined
   readonly #rules: DropRules | undefined
   /**
-   * The entries that have something to drop: a decoded value that is not short or, with rules, its bytes, too. Each
-   * list is for one of the next intervals.
+   * A timing wheel with one list per upcoming interval. It holds the entries that can free memory: a large decoded
+   * value or, with drop rules, the encoded bytes as well.
    */
   readonly #visits: StoredEntry[][] = Array.from({ length: INTERVALS }, () => [])
-  /** Counts the intervals in which there was something to visit. */
+  /** The wheel's position. It advances only while the wheel has entries. */
   #interval = 0
   #size = 0
   #timer: Timer | undefined
 
   /**
    * @param terms how values are decoded
-   * @param clock with a clock, entries drop decoded values that were not read for 10 to 20 s. So only values in use
-   *   take memory twice
-   * @param rules with rules, entries also drop the bytes of these values
+   * @param clock if given, entries drop decoded values that have not been read for 10 to 20 s, so that only values in
+   *   use are held in both encoded and decoded form
+   * @param rules if given, entries also drop the encoded bytes of those values
    */
   constructor(terms: TermOptions, clock?: Clock, rules?: DropRules) {
     this.#terms = terms
@@ -122,7 +125,7 @@ export class FrozenValues implements ValueReader {
     if (this.#rules?.isExempt(entry.key) === false) this.#add(entry, FIRST_VISIT)
   }
 
-  /** If all values of a snapshot were dropped later, the process would not return their memory. */
+  /** Skips values up front, because the process would not release the memory if it loaded a whole snapshot first. */
   skips(key: string, length: number): boolean {
     return length > SHORT && this.#rules?.isExempt(key) === false && this.#rules.canDrop()
   }
@@ -139,7 +142,7 @@ export class FrozenValues implements ValueReader {
     return this.#visits[(this.#interval + intervals) % INTERVALS] as StoredEntry[]
   }
 
-  /** Visits the entries whose time has come. Those that are not in use drop what they can. */
+  /** Checks the entries that are due, and frees the memory of unused values. */
   #visit(clock: Clock): void {
     const rules = this.#rules
     const canDrop = rules?.canDrop() !== false
@@ -147,6 +150,7 @@ export class FrozenValues implements ValueReader {
     const visits = this.#visitsAfter(0)
     const due = visits.splice(0, MOST_VISITS)
     const late = visits.splice(0)
+
     for (const entry of due) {
       if (!entry.forgetValue(this.#interval) || !canDrop) visits.push(entry)
       else {
@@ -154,6 +158,7 @@ export class FrozenValues implements ValueReader {
         if (rules !== undefined) entry.dropBytes()
       }
     }
+
     const next = this.#visitsAfter(1)
     for (const entry of late) next.push(entry)
     this.#timer = this.#size === 0 ? undefined : clock.after(INTERVAL, () => this.#visit(clock))
@@ -181,36 +186,37 @@ function freeze(value: Term): boolean {
     }
     Object.freeze(next)
   }
+
   return isFrozen
 }
 
-/** Milliseconds until an ephemeral value without `ttl` is stale: longer than any cluster runs. */
+/** The `ttl` that stands in for "no expiry" on an ephemeral value. Longer than any cluster will run. */
 export const NEVER = 2 ** 43
 
 const FIRST_OWNER = 2 ** 50
 
 /**
- * The owner of the ephemeral values of one incarnation of a store on a node. It is a number, because it takes the place
- * of `stale` in logs, snapshots, messages and files.
+ * Returns the owner ID for the ephemeral values of one store incarnation on a node. The ID is a number because it is
+ * stored in the `stale` field of logs, snapshots, messages and files.
  *
- * @param client the incarnation, as in the log entries of its requests
+ * @param client the incarnation's ID, as it appears in the log entries of its requests
  */
 export function ownerOf(client: string): number {
   return FIRST_OWNER + createHash('sha256').update(client).digest().readUIntBE(0, 6)
 }
 
-/** Whether a write has an owner instead of `stale`. */
+/** Whether a write's `stale` field holds an owner ID. */
 export function isOwner(stale: number): boolean {
   return stale >= FIRST_OWNER
 }
 
-/** The owner in a lifetime; undefined if the value is not ephemeral. */
+/** Extracts the owner ID from a stored lifetime. Returns undefined if the value is not ephemeral. */
 export function ownerIn(staleAt: number | undefined, expiresAt: number | undefined): number | undefined {
   if (staleAt === undefined || expiresAt === undefined) return undefined
   return isOwner(expiresAt - staleAt) ? expiresAt - staleAt : undefined
 }
 
-/** Values of up to so many bytes are always in memory, and keep their decoded form. */
+/** Values up to this size always stay in memory and keep their decoded form. */
 const SHORT = 128
 /**
  * Values up to this size are stored as Latin-1 strings, because a separate buffer costs about 400 bytes more. Strings
@@ -238,7 +244,7 @@ function storesAsString(length: number): boolean {
   return heapHasRoom
 }
 
-/** The bytes, or a copy if they would keep much more than themselves in memory, such as a whole message. */
+/** Copies the bytes if they would otherwise pin a much larger buffer, such as a whole message. */
 function alone(bytes: Uint8Array): Uint8Array {
   if (bytes.buffer.byteLength < 2 * bytes.length) return bytes
   const copy = Buffer.allocUnsafeSlow(bytes.length)
@@ -246,14 +252,14 @@ function alone(bytes: Uint8Array): Uint8Array {
   return copy
 }
 
-/** A dropped value. */
+/** The bytes returned for a dropped value. */
 const NOTHING = new Uint8Array()
 /** The value has not been decoded. */
 const UNREAD = Symbol('unread')
-/** The value was read since its last visit. */
+/** A `#lastUse` marker: the value has been read since it was last checked. */
 const NOW = 2 ** 30
 
-/** What few entries have. */
+/** Rarely used fields, kept in a separate object to save memory. */
 interface Rare {
   readonly origin: Version
   readonly owner: number | undefined
@@ -261,8 +267,8 @@ interface Rare {
 }
 
 /**
- * A key's value, decoded when it is first read. Immutable: a write of the key creates another entry. A store has many
- * of them, so each field counts.
+ * A key's value, decoded lazily on the first read. Entries are immutable: each write creates a new entry. A store holds
+ * many entries, so every added field costs memory.
  */
 export class StoredEntry implements Entry {
   readonly key: string
@@ -270,18 +276,18 @@ export class StoredEntry implements Entry {
   readonly staleAt: number | undefined
   readonly expiresAt: number | undefined
   readonly #reader: ValueReader
-  /** A number: the bytes were dropped, and there were so many. */
+  /** The encoded value or, if it has been dropped, its length. */
   #bytes: Uint8Array | string | number
   /** Undefined if the bytes were dropped. */
   #value: Term | typeof UNREAD = UNREAD
-  /** The last interval in which a visit found it in use, or `NOW`. */
+  /** The last interval in which the value was found to be in use, or {@link NOW}. */
   #lastUse = -INTERVALS
   #rare: Rare | undefined
 
   /**
-   * `staleAt` and `expiresAt` contain the owner of an ephemeral value.
+   * For an ephemeral value, `staleAt` and `expiresAt` also encode the owner ID.
    *
-   * @param bytes a number: the entry begins without its bytes, of which there are so many
+   * @param bytes the encoded value, or only its length to create the entry without its bytes
    */
   constructor(
     reader: ValueReader,
@@ -297,19 +303,21 @@ export class StoredEntry implements Entry {
     this.version = version
     if (typeof bytes === 'number') this.#bytes = bytes
     else this.#bytes = storesAsString(bytes.length) ? bufferOf(bytes).toString('latin1') : alone(bytes)
+
     const owner = ownerIn(staleAt, expiresAt)
     if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NEVER ? staleAt : undefined
     this.staleAt = owner === undefined ? staleAt : expiresAt
     this.expiresAt = expiresAt
-    // Identity: an equal copy of the version only takes more space.
+
+    // Comparing by identity is enough: an equal copy of the version only costs a little memory.
     if (owner !== undefined || origin !== version) this.#rare = { origin, owner, reportedIn: 0 }
     if (typeof this.#bytes === 'number') this.#value = undefined
     else if (this.#bytes.length > SHORT) reader.loaded?.(this)
   }
 
   /**
-   * The version of the write that the value comes from. A merge after a partition gives the value a new `version`; its
-   * origin stays, and tells nodes that they have seen the value already.
+   * The version of the write that produced the value. A merge after a partition assigns a new `version` but keeps the
+   * origin, so nodes can tell that they have already seen the value.
    */
   get origin(): Version {
     return this.#rare?.origin ?? this.version
@@ -320,7 +328,7 @@ export class StoredEntry implements Entry {
     return this.#rare?.owner
   }
 
-  /** In a store with limits: the last report to the loader that says that the value was read. */
+  /** In a store with size limits, the number of the last usage report to the loader that included this value. */
   get reportedIn(): number {
     return this.#rare?.reportedIn ?? 0
   }
@@ -339,12 +347,12 @@ export class StoredEntry implements Entry {
     return typeof this.#bytes === 'number' ? this.#bytes : undefined
   }
 
-  /** The bytes of the value, and the characters of the key. */
+  /** The value's size in bytes plus the key's length in characters. */
   get size(): number {
     return this.key.length + (typeof this.#bytes === 'number' ? this.#bytes : this.#bytes.length)
   }
 
-  /** The lifetime as it is replicated and saved, with the owner. */
+  /** The lifetime in its replicated and persisted form, which encodes the owner ID. */
   get lifetime(): Pick<StoredEntry, 'staleAt' | 'expiresAt'> {
     const { owner, staleAt, expiresAt } = this
     if (owner === undefined) return { staleAt, expiresAt }
@@ -376,12 +384,12 @@ export class StoredEntry implements Entry {
     return isIdentical ? other : this
   }
 
-  /** This value replaces another one of its key. If that was in use, so is this one. */
+  /** Inherits the usage time of the entry that this one replaces, so that a key in use stays cached. */
   replace(previous: StoredEntry): void {
     this.#lastUse = previous.#lastUse
   }
 
-  /** Drops the decoded value, unless it was in use lately. Returns whether it was dropped. */
+  /** Drops the decoded value unless it was used recently. Returns whether it was dropped. */
   forgetValue(interval: number): boolean {
     if (this.#lastUse === NOW) this.#lastUse = interval
     if (interval - this.#lastUse < INTERVALS) return false
@@ -389,14 +397,14 @@ export class StoredEntry implements Entry {
     return true
   }
 
-  /** Drops the bytes of a value that is not short. */
+  /** Drops the encoded bytes, unless the value is small. */
   dropBytes(): void {
     if (typeof this.#bytes === 'number' || this.#bytes.length <= SHORT) return
     this.#bytes = this.#bytes.length
     this.#value = undefined
   }
 
-  /** Gives a dropped value its bytes back. Returns false if they cannot be the same. */
+  /** Restores the bytes of a dropped value. Returns false if the value was not dropped or the length differs. */
   restore(bytes: Uint8Array): boolean {
     if (bytes.length !== this.#bytes) return false
     this.#bytes = alone(bytes)

@@ -12,20 +12,20 @@ import { isConflict, type StoreError } from './store-error.ts'
 import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 import { Version } from './version.ts'
 
-/** Updates of one key that are written together. */
+/** The maximum number of updates to one key that are combined into one write. */
 const MAX_TOGETHER = 1000
-/** Updates of this node that wait to be written. */
+/** The maximum number of pending updates on this node. */
 const MAX_WAITING = 1_000_000
-/** Milliseconds for which the other updates of a key wait for an asynchronous `change`. */
+/** How long other updates to a key wait for an asynchronous `change` callback. */
 const PATIENCE = 50
-/** The same for a `change` that is called again, because the others have not waited for it. */
+/** How long they wait for a `change` callback that is being retried because it was too slow the first time. */
 const MORE_PATIENCE = 1000
-/** Milliseconds for which this node updates a key before other nodes get their turn. */
+/** How long this node keeps updating a key before it lets other nodes take a turn. */
 const TURN = 20
-/** How long another node can keep its turn. */
+/** The maximum time that a node can hold its turn. */
 const LONGEST_TURN = 2 * MORE_PATIENCE
 
-/** Keys of users cannot begin like this. A node has its turn to update a key while it holds the lease of this key. */
+/** The prefix of the lease key that a node holds during its turn to update a key. User keys cannot have this prefix. */
 const TURN_PREFIX = '\0update\0'
 
 /** The state of a key after an update, before it is written. */
@@ -40,24 +40,23 @@ interface Result {
 }
 
 /**
- * Updates values. Each result of `change` is written only if the key still has the version that `change` was called
- * with.
+ * Runs read-modify-write updates with optimistic locking: the result of `change` is written only if the key still has
+ * the version that `change` saw.
  *
- * A node writes one update of a key after the other. Updates that come during a write are written together next: each
- * `change` gets the result of the one before, and only the last result is written. So updates of one node never
- * conflict. If several nodes update a key all the time, they take turns, by a lease of the loader, so that each of them
- * succeeds.
+ * Each node serializes its updates per key, so they never conflict with each other. Updates that arrive during a write
+ * are batched into the next write: each `change` receives the previous result, and only the last result is written.
+ * When several nodes contend for a key, they take turns through a lease from the loader, so no node starves.
  */
 export class Updates {
   readonly #core: StoreCore
   readonly #normalizer: ValueNormalizer
   /** The waiting updates of each key that is being updated. */
   readonly #queues = new Map<string, Update[]>()
-  /** The key of the `change` that is being called. */
+  /** The key whose `change` callback is currently running. */
   #callingKey: string | undefined
   /**
-   * The same for the asynchronous part of `change`. It makes promises slow, so it is only used for calls that were slow
-   * before.
+   * Tracks that key across `await`s in `change`. AsyncLocalStorage slows down promises, so it is used only for
+   * callbacks that have already been slow.
    */
   readonly #asyncCallingKey = new AsyncLocalStorage<string>()
   #waiting = 0
@@ -68,8 +67,8 @@ export class Updates {
   }
 
   /**
-   * @throws what `change` throws; TsunagiError `ERR_TIMEOUT`, `ERR_LIMIT`, `ERR_CLOSED`, `ERR_UNSUPPORTED` inside the
-   *   `change` of the same key; engine errors; the signal's reason
+   * @throws any error from `change`; TsunagiError `ERR_TIMEOUT`, `ERR_LIMIT`, `ERR_CLOSED`, or `ERR_UNSUPPORTED` if
+   *   called from a `change` callback for the same key; engine errors; the signal's reason
    */
   add(key: string, request: UpdateRequest, options: SubmitOptions): Promise<StoreEntry> {
     const { timeout = 0, signal } = options
@@ -78,9 +77,13 @@ export class Updates {
       signal?.throwIfAborted()
       if (!(timeout >= 0)) throw new OptionError('timeout', timeout, 'milliseconds')
       if (this.#callingKey === key || this.#asyncCallingKey.getStore() === key) {
-        throw new TsunagiError('ERR_UNSUPPORTED', `${request.name} cannot be updated inside of its own update`)
+        throw new TsunagiError(
+          'ERR_UNSUPPORTED',
+          `${request.name} cannot be updated from within its own update callback`,
+        )
       }
-      if (this.#waiting >= MAX_WAITING) throw new TsunagiError('ERR_LIMIT', 'too many updates are under way')
+      if (this.#waiting >= MAX_WAITING) throw new TsunagiError('ERR_LIMIT', 'too many updates are pending')
+
       this.#waiting++
       const settled = (): void => {
         this.#waiting--
@@ -89,7 +92,7 @@ export class Updates {
     })
   }
 
-  /** `first`: before the updates that are waiting. */
+  /** Queues an update. With `first`, it goes to the front of the queue. */
   #enqueue(key: string, update: Update, first = false): void {
     const queue = this.#queues.get(key)
     if (queue === undefined) {
@@ -104,8 +107,9 @@ export class Updates {
     const { clock } = this.#core
     let [since, hadConflict] = [clock.now(), false]
     let turn: Lease | undefined
+
     while (queue.length > 0) {
-      // The loader needs no turns to add.
+      // Increments applied by the loader cannot conflict, so they need no turn.
       const needsTurn = queue[0]?.isForLoader !== true
       if (needsTurn && (hadConflict ? turn === undefined : clock.now() - since >= TURN)) {
         turn?.release()
@@ -114,13 +118,14 @@ export class Updates {
       }
       hadConflict = !(await this.#write(key, queue))
     }
+
     turn?.release()
     this.#queues.delete(key)
   }
 
   /**
-   * Returns undefined if there is no answer. The update is still correct then, because the expected version protects
-   * the write.
+   * Acquires this node's turn to update a key. Returns undefined if that fails, which is safe because the write is
+   * still conditional on the expected version.
    */
   async #takeTurn(key: string): Promise<Lease | undefined> {
     const { closed, options } = this.#core
@@ -135,14 +140,15 @@ export class Updates {
   }
 
   /**
-   * Writes the next updates. Returns false if another node has written the key first. Then they are the next ones
-   * again.
+   * Writes the next batch of updates. If another node wrote the key first, puts them back at the front of the queue and
+   * returns false.
    */
   async #write(key: string, queue: Update[]): Promise<boolean> {
     const [first] = queue as [Update]
     let count = 1
     while (count < Math.min(queue.length, MAX_TOGETHER) && first.hasSameOptions(queue[count] as Update)) count++
     const updates = queue.splice(0, count)
+
     let current: Entry | undefined
     try {
       if (first.isForLoader && (await this.#increment(key, updates))) return true
@@ -158,24 +164,28 @@ export class Updates {
         for (const update of this.#core.closed ? [...updates, ...queue.splice(0)] : unwritten) update.reject(error)
         return true
       }
+
       queue.unshift(...unwritten)
       await awaitConflictingWrite(this.#core, error as StoreError, current?.version)
       return false
     }
   }
 
-  /** Lets the loader add the increments, as one. Returns false if it cannot: then this node does. */
+  /** Sends the increments to the loader as one sum. Returns false if this node has to apply them itself. */
   async #increment(key: string, updates: readonly Update[]): Promise<boolean> {
     const waiting = updates.filter(({ isSettled }) => !isSettled)
     const [first] = waiting
     if (first === undefined) return true
+
     let by = 0
     for (const update of waiting) {
       update.isBeingWritten = true
       by += update.by as number
     }
+
     const options = { ...first.lifetime, ...first.options, timeout: first.timeLeft, signal: undefined }
     const sum = Number.isSafeInteger(by) ? await this.#core.engine.increment?.(key, by, options) : undefined
+
     let value = (sum ?? 0) - by
     for (const update of waiting) {
       value += update.by as number
@@ -188,10 +198,10 @@ export class Updates {
     return sum !== undefined
   }
 
-  /** Gets a value that this node has dropped. */
+  /** Fetches a value that this node has dropped from memory. */
   async #fetch(key: string, updates: readonly Update[]): Promise<Entry | undefined> {
     const waiting = updates.filter(({ isSettled }) => !isSettled)
-    // So that they reject with the error of the engine.
+    // Mark the updates as in flight, so that they reject with the engine's error if the fetch fails.
     for (const update of waiting) update.isBeingWritten = true
     const timeout = Math.max(0, ...waiting.map(({ timeLeft }) => timeLeft))
     await this.#core.engine.fetch?.(key, { timeout })
@@ -199,7 +209,7 @@ export class Updates {
     return this.#core.engine.read(key)
   }
 
-  /** Calls one `change` after the other. Those behind a slow one are put back, for the next write. */
+  /** Calls the `change` callbacks in order. Updates behind a slow callback are requeued for the next write. */
   async #callAll(
     key: string,
     current: Entry | undefined,
@@ -220,6 +230,7 @@ export class Updates {
           queue.unshift(...updates.slice(i + 1))
           break
         }
+
         const next = this.#result(update, isPromiseLike(result) ? await result : result, entry, results.at(-1))
         results.push(next)
         const { staleAt, expiresAt } = this.#timesOf(next.lifetime)
@@ -229,7 +240,8 @@ export class Updates {
         update.reject(error)
       }
     }
-    // The last results can be dropped if their callers have given up, because no other result depends on them.
+
+    // Trailing results whose callers have given up can be dropped, because no other result depends on them.
     while (results.at(-1)?.update.isSettled) results.pop()
     return results
   }
@@ -270,7 +282,7 @@ export class Updates {
     }
   }
 
-  /** Whether a `change` settles within the time for which the other updates wait. */
+  /** Whether a `change` callback settles before the other updates stop waiting for it. */
   async #isSoon(update: Update, result: Promise<Term>): Promise<boolean> {
     const { clock } = this.#core
     if (!update.wasSlow) update.pauseTimeout()
@@ -278,6 +290,7 @@ export class Updates {
     const late = new Promise<false>((resolve) => {
       timer = clock.after(update.wasSlow ? MORE_PATIENCE : PATIENCE, () => resolve(false), { keepAlive: true })
     })
+
     const settled = result.then(
       () => true,
       () => true,
@@ -289,11 +302,10 @@ export class Updates {
   }
 
   /**
-   * Waits for a slow `change` while the other updates continue. Its result is written if the key has not changed in the
-   * meantime. Otherwise `change` is called again, and the others wait longer for it.
+   * Waits for a slow `change` callback while the other updates continue. Its result is written if the key is still
+   * unchanged. Otherwise `change` is retried, and the other updates wait longer for it.
    *
-   * @param base the entry that `change` was called with. Undefined if it was called with a result that was not written
-   *   yet
+   * @param base the entry that `change` was called with, or undefined if it was called with an unwritten result
    */
   async #finishSlow(
     key: string,
@@ -310,11 +322,12 @@ export class Updates {
     } catch (error) {
       if (!isConflict(error)) return update.reject(error)
     }
+
     update.isBeingWritten = false
     if (!update.isSettled) this.#enqueue(key, update, true)
   }
 
-  /** Writes the last result. Each update resolves with its own. */
+  /** Writes the last result, and resolves each update with its own result. */
   async #submit(key: string, current: Entry | undefined, results: readonly Result[]): Promise<void> {
     const { engine } = this.#core
     const { update, given, normalized, lifetime, keep } = results.at(-1) as Result
@@ -326,7 +339,7 @@ export class Updates {
 
     const written = engine.read(key)
     const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#timesOf(lifetime)
-    // The other results were replaced before they were written, so their version must not equal that of the key.
+    // The earlier results were superseded before being written, so their version must differ from the key's.
     const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
     for (const [i, { update, normalized }] of results.entries()) {
       const value = normalized?.value
@@ -357,5 +370,5 @@ export class Updates {
 
 const NEVER_EXPIRES = { staleAt: undefined, expiresAt: undefined }
 
-/** The version that `change` gets for the result of another update, if the key had no value before. */
+/** A placeholder version for results that were never stored. No key ever has it. */
 const noVersion = new Version(0, '', 0)

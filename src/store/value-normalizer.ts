@@ -35,7 +35,7 @@ export class ValueNormalizer {
 
   /** @param previous the value that `given` was derived from @throws EncodeError */
   normalize(given: Term, previous?: NormalizedValue): NormalizedValue {
-    // Most updates count something, and integers are read as they are written.
+    // Fast path: most updates are counters, and integers survive the round trip unchanged.
     if (Number.isSafeInteger(given) && !Object.is(given, -0)) return { value: given, shared: true }
 
     const patched = previous?.shared ? this.#patch(given, previous.value, 0) : NOT_PATCHABLE

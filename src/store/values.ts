@@ -53,10 +53,10 @@ export class Values {
   }
 
   /**
-   * Returns the value on this node, synchronously; undefined if there is none. The value is frozen, and can be stale.
-   * To tell a stored `undefined` from a missing value, use {@link Values.has}.
+   * Synchronously returns the local value, or undefined if there is none. The value is frozen and may be stale. To
+   * distinguish a stored `undefined` from a missing value, use {@link Values.has}.
    *
-   * With `keep: 'used'`, it finds only values that this node has in memory. {@link Values.get} finds all.
+   * With `keep: 'used'`, this finds only values that are in this node's memory. {@link Values.get} fetches the rest.
    *
    * @throws OptionError for an invalid key
    */
@@ -70,8 +70,8 @@ export class Values {
   }
 
   /**
-   * Returns the value on this node with its version and lifetime; undefined if there is none. With `keep: 'used'`, it
-   * finds what {@link Values.peek} finds.
+   * Returns the local value with its version and lifetime, or undefined if there is none. With `keep: 'used'`, it has
+   * the same limitation as {@link Values.peek}.
    *
    * @throws OptionError for an invalid key
    */
@@ -112,17 +112,17 @@ export class Values {
   }
 
   /**
-   * Returns the value of a key. If this node has it, that needs no network. If there is none, `compute` creates it,
-   * once in the whole cluster: all other callers wait for the result. If the node that computes dies or takes too long,
-   * another caller computes. Without `compute`, a missing value is undefined. A new node first waits for the values of
-   * the others.
+   * Returns a key's value, without a network round trip if this node has it. A node that has just joined first waits
+   * for its initial sync. Without `compute`, a missing value resolves to undefined.
    *
-   * A stale value is returned immediately, and `compute` replaces it in the background.
+   * With `compute`, this is a read-through cache with stampede protection: a missing value is computed once in the
+   * whole cluster while all other callers wait for the result. If the computing node crashes or takes too long, another
+   * caller takes over. A stale value is returned immediately and recomputed in the background.
    *
-   * @throws what `compute` throws, if it ran on this node; otherwise StoreError `ERR_COMPUTE` with its message. Nothing
-   *   is stored then
-   * @throws StoreError `ERR_COMPUTE_TIMEOUT`, `ERR_NO_LOADER`, `ERR_NO_QUORUM`; EncodeError if the value is not a term;
-   *   TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 60,000), `ERR_CLOSED`; the signal's reason
+   * @throws any error from `compute` if it ran on this node, or otherwise StoreError `ERR_COMPUTE` with that error's
+   *   message. Nothing is stored in either case
+   * @throws StoreError `ERR_COMPUTE_TIMEOUT`, `ERR_NO_LOADER`, `ERR_NO_QUORUM`; EncodeError if the value cannot be
+   *   encoded; TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 60,000), `ERR_CLOSED`; the signal's reason
    * @example
    * const rates = await store.get('rates', () => fetchRates(), { ttl: 60_000 })
    * const session = await store.get(id, { consistent: true })
@@ -140,11 +140,13 @@ export class Values {
         return this.get(key, undefined as never, compute)
       }
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
+
       const text = this.#text(key)
       const entry = this.#core.live(text)
       if (entry === undefined) return this.#miss(text, key, compute, options)
       const value = entry.value as T
       if (value === undefined && entry.missingBytes !== undefined) return this.#fetch(text, key, compute, options)
+
       const { counts } = this.#core
       counts.hits++
       if (entry.staleAt !== undefined && this.#core.isStale(entry)) {
@@ -176,15 +178,16 @@ export class Values {
    * Writes a value. Resolves with its version when the write has the requested durability, and can be read on this
    * node.
    *
-   * @throws EncodeError with the path to the part that is not a term; nothing is written then
+   * @throws EncodeError with the path to the field that cannot be encoded, in which case nothing is written
    * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_VERSION`, `ERR_STORE_DISK`; OptionError
-   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 10,000), when the write can still take effect;
+   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 10,000; the write may still take effect),
    *   `ERR_CLOSED`
    */
   async put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
     knownOnly(options, PUT_OPTIONS)
     const { expected, ephemeral } = options
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
+
     const submitOptions = resolveSubmitOptions(this.#core, options)
     const lifetime = boolean(ephemeral ?? false, 'ephemeral')
       ? resolveEphemeral(this.#core, options)
@@ -197,19 +200,19 @@ export class Values {
   }
 
   /**
-   * Writes several values in one step: readers see all of them or none. Throws like {@link Values.put}.
+   * Writes several values atomically: readers see all of them or none. Throws the same errors as {@link Values.put}.
    *
-   * @param entries keys and values. A third element, `{ ttl, stale }`, replaces these options for its entry
+   * @param entries key-value pairs. An optional third element, `{ ttl, stale }`, overrides those options for one entry
    */
   putMany(entries: NonNullable<Changes['put']>, options?: UpdateOptions): Promise<Version | undefined> {
     return this.write({ put: entries }, options)
   }
 
   /**
-   * Writes and deletes several values in one step. An engine without the capability `atomicBatch` does so one after the
-   * other. Throws like {@link Values.put}.
+   * Writes and deletes several values atomically. An engine without the `atomicBatch` capability applies the changes
+   * one at a time. Throws the same errors as {@link Values.put}.
    *
-   * @param changes `put`: like the entries of {@link Values.putMany}; `delete`: keys
+   * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys
    * @example
    * await store.write({ put: [['done.17', result]], delete: ['waiting.17'] })
    */
@@ -217,6 +220,7 @@ export class Values {
     knownOnly(changes, ['put', 'delete'])
     knownOnly(options, UPDATE_OPTIONS)
     resolveLifetime(this.#core, options)
+
     const puts = Array.from(changes.put ?? [], ([key, value, own]): Put => {
       if (own === undefined) return this.#put(key, value, options)
       knownOnly(
@@ -240,7 +244,7 @@ export class Values {
    *
    * @param ttl milliseconds from now
    * @returns whether the key had a value
-   * @throws like {@link Values.update}
+   * @throws the same errors as {@link Values.update}
    * @example
    * await store.expire(`cart:${user}`, 3_600_000)
    */
@@ -261,7 +265,7 @@ export class Values {
    * Atomically deletes a key and returns its value, like Redis's `GETDEL`. If several nodes take the same key, one gets
    * the value and the others get undefined. Finds a value that was just written on another node, unlike `peek`.
    *
-   * @throws like {@link Values.update}. After `ERR_TIMEOUT`, the value may have been deleted
+   * @throws the same errors as {@link Values.update}. After `ERR_TIMEOUT`, the value may have been deleted
    * @example
    * const user = await store.take(`reset-token:${token}`)
    */
@@ -277,7 +281,7 @@ export class Values {
     return taken as T | undefined
   }
 
-  /** Deletes a value. Returns whether there was one. Throws like {@link Values.put}. */
+  /** Deletes a value and returns whether it existed. Throws the same errors as {@link Values.put}. */
   async delete(key: Key, options: DeleteOptions = {}): Promise<boolean> {
     knownOnly(options, ['expected', ...WRITE_OPTIONS])
     const { expected } = options
@@ -287,8 +291,8 @@ export class Values {
   }
 
   /**
-   * Deletes several values in one step, as {@link Values.putMany} writes them. Returns how many there were. Throws like
-   * {@link Values.put}.
+   * Deletes several values atomically, with the same guarantees as {@link Values.putMany}. Returns how many of them
+   * existed. Throws the same errors as {@link Values.put}.
    */
   async deleteMany(keys: Iterable<Key>, options: SubmitOptions = {}): Promise<number> {
     knownOnly(options, WRITE_OPTIONS)
@@ -300,8 +304,9 @@ export class Values {
   }
 
   /**
-   * Deletes all values that this node has, without those of namespaces. A value that is written in the meantime stays.
-   * This takes several steps, and `timeout` applies to each of them. Throws like {@link Values.put}.
+   * Deletes every value that this node has, except for values in nested namespaces. Values that are written
+   * concurrently are kept. Keys are deleted in batches, and `timeout` applies to each batch. Throws the same errors as
+   * {@link Values.put}.
    *
    * @returns how many values were deleted
    */
@@ -313,16 +318,16 @@ export class Values {
   }
 
   /**
-   * Replaces a value by the result of `change`. No update is lost, even if many nodes update the key at the same time.
-   * `change` gets the current value, or undefined if there is none. It is called again if another node has written the
-   * key first.
+   * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
+   * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
+   * node writes the key first.
    *
-   * Simultaneous updates of a key on one node are written together, as one change of the value. `timeout` limits the
-   * wait, but not the time that `change` takes.
+   * Concurrent updates to a key on one node are combined into a single write. `timeout` does not include the time spent
+   * in `change`.
    *
    * @returns the result of `change`, with its version
-   * @throws what `change` throws; otherwise like {@link Values.put}, but never `ERR_VERSION`; `ERR_UNSUPPORTED` inside
-   *   of `change` of the same key
+   * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; `ERR_UNSUPPORTED` if
+   *   called from a `change` callback for the same key
    * @example
    * await store.update('visits', (count = 0) => count + 1)
    */
@@ -339,14 +344,15 @@ export class Values {
   }
 
   /**
-   * Adds to the number that a key has, and returns the sum. A key without a value counts as 0. No increment is lost,
-   * even if many nodes make them at the same time, which is faster than with {@link Values.update}: the loader adds.
+   * Atomically adds `by` to a key's value and returns the sum. A missing key is treated as 0. No increment is lost,
+   * even if many nodes increment concurrently. This is faster than {@link Values.update}, because the loader does the
+   * addition.
    *
-   * `ttl` counts from the first increment: later ones do not change when the value expires.
+   * `ttl` is measured from the first increment. Later increments do not extend it.
    *
-   * @param by an integer, also a negative one
-   * @throws TsunagiError `ERR_NOT_INTEGER`: the value is not an integer, or the sum is beyond 2^53; otherwise like
-   *   {@link Values.put}, but never `ERR_VERSION`
+   * @param by an integer, which may be negative
+   * @throws TsunagiError `ERR_NOT_INTEGER` if the value is not an integer or the sum is beyond 2^53; the same errors as
+   *   {@link Values.put}, except `ERR_VERSION`
    * @example
    * const requests = await store.increment(`requests.${user}`, 1, { ttl: 60_000 })
    */
@@ -354,6 +360,7 @@ export class Values {
     if (!Number.isSafeInteger(by)) throw new OptionError('by', by, 'an integer')
     knownOnly(options, ['ttl', 'stale', ...SUBMIT_OPTIONS])
     if (options.ttl !== undefined) duration(options.ttl, 'ttl')
+
     const name = keyText('', key)
     const add = (value: Term = 0): number => {
       const sum = sumOf(value, by)
@@ -364,8 +371,8 @@ export class Values {
   }
 
   /**
-   * Returns an async iterator over the existing values and then over all changes: of one key, of the keys with a
-   * prefix, or of all keys. A slow reader gets only the latest change of each key.
+   * Watches one key, the keys with a prefix, or all keys. Returns an async iterator that yields the existing values and
+   * then every change. A slow reader gets only the latest change to each key.
    *
    * @throws OptionError; TsunagiError `ERR_CLOSED`. The iterator throws `ERR_LIMIT` if too many changes were not read
    */
@@ -379,6 +386,7 @@ export class Values {
     )
     const { prefix = '', snapshot = true, capacity = 100_000, signal } = options
     if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')
+
     const only = key === undefined ? undefined : keyText('', key)
     return new StoreWatch<T>(this.#core, {
       prefix: this.#prefix,
@@ -390,8 +398,8 @@ export class Values {
   }
 
   /**
-   * Returns a part of the store with its own keys: `store.namespace('users').put('1', …)` and `store.put('1', …)` write
-   * two different values.
+   * Returns a view of the store with a separate key space: `store.namespace('users').put('1', …)` and `store.put('1',
+   * …)` write two different values.
    */
   namespace(name: string): Values {
     return new Values(this.#core, this.#computations, this.#updates, namespacePrefix(this.#prefix, name))
@@ -415,7 +423,7 @@ export class Values {
     return this.get(key, compute as Compute<T>, options)
   }
 
-  /** Queues a read-modify-write operation behind the others of its key. */
+  /** Queues a read-modify-write operation behind earlier operations on the same key. */
   #modify(key: Key, change: UpdateRequest['change'], options: UpdateOptions, by?: number): Promise<StoreEntry> {
     const { opening } = this.#core
     if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, by))
@@ -436,7 +444,7 @@ export class Values {
   }
 
   async #miss<T extends Sendable>(text: string, key: Key, compute: Compute<T> | undefined, options: ComputeOptions) {
-    // Throws if the store is closed, so that this is not taken for a missing value.
+    // Throws if the store is closed, so that a closed store is not mistaken for a cache miss.
     void this.#core.table
     const { opening } = this.#core
     if (opening !== undefined) return this.get(key, compute as Compute<T>, await opening(options))
@@ -445,6 +453,7 @@ export class Values {
       await synced
       return this.get<T>(key)
     }
+
     this.#core.counts.misses++
     if (compute === undefined) return undefined
     fn(compute, 'compute')
@@ -453,7 +462,9 @@ export class Values {
     return entry.missingBytes === undefined ? (entry.value as T) : this.#fetch(text, key, compute, options)
   }
 
-  /** Gets a value that this node has dropped. In the meantime, it can be replaced or deleted. */
+  /**
+   * Fetches a value that this node has dropped, then reads the key again because it may have changed during the fetch.
+   */
   async #fetch<T extends Sendable>(
     text: string,
     key: Key,

@@ -1,16 +1,16 @@
 /**
- * Identifies a write, and orders it among all writes of a store: by the epoch of the loader that ordered it, by the
- * loader's name if two epochs have the same number, and by the sequence number. Of two versions of a key, the higher
- * one is the later write. Compare versions, or pass them as `expected`, but do not rely on their parts.
+ * Identifies a write and orders it among all writes to a store. Versions are ordered by the loader's epoch, then by the
+ * loader's name, and then by sequence number. For a given key, the higher version is the later write. Compare versions
+ * or pass them as `expected`, but do not rely on their individual fields.
  */
 export class Version {
-  /** Rises with each change of the loader. 0 on engines without one. */
+  /** Increases with each loader change. Always 0 on engines without a loader. */
   readonly epoch: number
   /**
    * The loader that ordered the write: a node, or one incarnation of a node's store. Empty on engines without a loader.
    */
   readonly loader: string
-  /** Rises with each write. */
+  /** Increases with each write. */
   readonly sequence: number
 
   constructor(epoch: number, loader: string, sequence: number) {
@@ -19,7 +19,7 @@ export class Version {
     this.sequence = sequence
   }
 
-  /** Negative if this version is earlier, 0 if both are the same, positive if it is later. */
+  /** Returns a negative number if this version is earlier than `other`, 0 if equal, and a positive number if later. */
   compare(other: Version): number {
     if (this.epoch !== other.epoch) return this.epoch - other.epoch
     if (this.loader !== other.loader) return this.loader < other.loader ? -1 : 1
@@ -31,12 +31,12 @@ export class Version {
     return other !== undefined && this.compare(other) === 0
   }
 
-  /** For example `3.42@app1@host`. {@link Version.parse} reads it. */
+  /** Formats the version, for example as `3.42@app1@host`. {@link Version.parse} is the inverse. */
   toString(): string {
     return `${this.epoch}.${this.sequence}@${this.loader}`
   }
 
-  /** Reads the result of `toString`. Returns undefined for any other text. */
+  /** Parses the result of `toString`. Returns undefined for any other string. */
   static parse(text: string): Version | undefined {
     const parts = /^(\d{1,16})\.(\d{1,16})@(.*)$/su.exec(text)
     if (parts === null) return undefined

@@ -28,7 +28,10 @@ export interface Changes {
 
 /** Options of `store.put`. */
 export interface PutOptions extends WriteLifetime, SubmitOptions {
-  /** Write only if the key has this version or, with `'absent'`, no value. Otherwise it rejects with `ERR_VERSION`. */
+  /**
+   * Compare-and-set: write only if the key has this version or, with `'absent'`, has no value. Otherwise the call
+   * rejects with `ERR_VERSION`.
+   */
   readonly expected?: Version | 'absent' | undefined
   /**
    * Ties the value to this node: the loader deletes it when this node disconnects or stops responding for `lease`

@@ -17,5 +17,5 @@ it('other processes can have 10,000 watches of a store, and the next one gets an
   const watch = () => guest.call({ name: 'kv', node: node.name }, atom('watch'), { timeout: 60_000 })
   const answers = await Promise.all(Array.from({ length: MOST }, watch))
   expect(answers.filter((it) => isTuple(it) && it[0] === atom('ok'))).toHaveLength(MOST)
-  expect(await watch()).toEqual(tuple(atom('error'), tuple(atom('ERR_LIMIT'), `there are ${MOST} watches already`)))
+  expect(await watch()).toEqual(tuple(atom('error'), tuple(atom('ERR_LIMIT'), `the limit of ${MOST} watches has been reached`)))
 })

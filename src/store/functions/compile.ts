@@ -3,8 +3,8 @@ import { atom, tuple } from '../../term/index.ts'
 import { FunctionError, quoted, sourceError } from './definition.ts'
 
 /**
- * The code before and after a function's text when it is compiled. The check parses the same code, so that a source
- * cannot end the parentheses and add more code. The function begins on the second line.
+ * The code that wraps a function's source for compilation. The checker parses the same wrapped code, so a source cannot
+ * close the parentheses and inject more code. The function starts on the second line.
  */
 export const BEFORE = '"use strict";return (\n'
 export const AFTER = '\n)'
@@ -13,15 +13,15 @@ export const AFTER = '\n)'
 export interface CheckedSource {
   /** Only the function expression. All nodes compile this text. */
   readonly source: string
-  /** The result of `hashOf`. */
+  /** The source's hash, from `hashSource`. */
   readonly hash: string
-  /** The positions at which an `import()` begins. */
+  /** The offset of each `import()` in the source. */
   readonly imports: readonly number[]
 }
 
 export type CompiledFunction = (...args: unknown[]) => unknown
 
-/** What a thread needs to compile a function. Plain data, because it is sent to the thread. */
+/** Everything needed to compile a function. Plain data, so that it can be sent to a worker thread. */
 export interface Compilable extends CheckedSource {
   readonly name: string
   /** The modules that the function can import, and their locations. */
@@ -29,8 +29,8 @@ export interface Compilable extends CheckedSource {
 }
 
 /**
- * Compiles a function in strict mode. It runs in the realm of the caller, so `instanceof` works for its arrays and
- * errors. In stack traces, its file is {@link fileOf}, with the line numbers of its own text.
+ * Compiles a function in strict mode. It runs in the caller's realm, so `instanceof` works for its arrays and errors.
+ * Stack traces show the file name from {@link fileOf}, with line numbers relative to the function's source.
  *
  * @throws FunctionError `ERR_FUNCTION_SOURCE` if this version of Node.js does not support the syntax
  */
@@ -50,14 +50,14 @@ export function compile(what: Compilable): CompiledFunction {
   }
 }
 
-/** The name of a function's file in stack traces. */
+/** Returns the file name that stack traces show for a function. */
 export function fileOf({ name, hash }: { readonly name: string; readonly hash: string }): string {
   return `tsunagi:function/${encodeURIComponent(name)}@${hash.slice(0, 8)}.js`
 }
 
 /**
- * Replaces each `import` by the name of a loader function, because code that is compiled at run time belongs to no
- * module, and cannot import. The name has the same length, so that columns stay the same.
+ * Replaces each `import` keyword with the name of a loader function, because code compiled at runtime belongs to no
+ * module and cannot import. The name has the same length as the keyword, which preserves column numbers.
  */
 function withImports({ source, imports }: CheckedSource, importer: string): string {
   let text = ''
@@ -69,7 +69,7 @@ function withImports({ source, imports }: CheckedSource, importer: string): stri
   return text + source.slice(end)
 }
 
-/** A name with the length of `import` that does not occur in the source. */
+/** Returns a name that is as long as `import` and does not occur in the source. */
 function unusedName(source: string): string {
   for (let i = 0; ; i++) {
     const name = `$${i.toString(36).padStart(5, '_')}`
@@ -86,10 +86,7 @@ function loader({ name, modules }: Compilable): (specifier: string) => Promise<u
   }
 }
 
-/**
- * The helper `__name`, which esbuild calls for functions and classes with its option `keepNames`. `tsx` sets that
- * option.
- */
+/** Implements the `__name` helper that esbuild emits calls to when `keepNames` is set, as it is under `tsx`. */
 function setName<T extends object>(target: T, value: string): T {
   return Object.defineProperty(target, 'name', { value, configurable: true })
 }

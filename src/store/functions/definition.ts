@@ -17,7 +17,7 @@ export interface FunctionDefinition {
 
 const MAX_NAME_LENGTH = 1024
 
-/** The hash of a checked source. Its prefix must change if the same text ever gets another meaning. */
+/** Hashes a checked source. The prefix must change if the meaning of an existing source ever changes. */
 export function hashOf(source: string): string {
   return createHash('sha256').update('tsunagi function 1\0').update(source).digest('hex')
 }
@@ -44,7 +44,7 @@ export function readDefinition(term: unknown): FunctionDefinition | undefined {
   return { name, hash, source, version, submitter }
 }
 
-/** With the option `binaries: 'bytes'`, text is read as bytes. */
+/** Converts bytes to a string, because strings are decoded as bytes under `binaries: 'bytes'`. */
 function text(value: unknown): unknown {
   return value instanceof Uint8Array ? Buffer.from(value).toString() : value
 }
@@ -55,8 +55,8 @@ export function isVersion(version: unknown): version is number {
 }
 
 /**
- * Returns an error if a definition must not replace the current one: if its version is lower, or if it has the same
- * version and another source. Only the loader checks this, so that all nodes agree.
+ * Returns an error if a definition must not replace the current one, because it has a lower version, or the same
+ * version with a different source. Only the loader checks this, so that all nodes agree.
  */
 export function staleness(
   current: FunctionDefinition | undefined,
@@ -67,7 +67,7 @@ export function staleness(
   const why =
     next.version < current.version
       ? `version ${next.version} is older than the current version ${current.version}`
-      : `version ${next.version} exists already with another source`
+      : `version ${next.version} already exists with a different source`
   return new FunctionError('ERR_FUNCTION_REFUSED', `${quoted(next.name)}: ${why}`, { function: next.name })
 }
 
@@ -75,9 +75,9 @@ export function staleness(
 export interface SourceProblem {
   /** The reason, without the position. */
   readonly message: string
-  /** The line in the function's own text, counted from 1. */
+  /** The 1-based line number within the function's source. */
   readonly line: number
-  /** The column, counted from 1. */
+  /** The 1-based column number. */
   readonly column: number
   /** The variable that causes the problem, if there is one. */
   readonly variable?: string
@@ -101,7 +101,7 @@ export class FunctionError extends TsunagiError {
   declare readonly code: FunctionErrorCode
   /** The name of the function, if it has one. */
   readonly function: string | undefined
-  /** With `ERR_FUNCTION_SOURCE`: all problems of the source. */
+  /** With `ERR_FUNCTION_SOURCE`, every problem found in the source. */
   readonly problems: readonly SourceProblem[]
 
   constructor(code: FunctionErrorCode, message: string, init: FunctionErrorInit = {}) {
@@ -117,7 +117,7 @@ export class FunctionError extends TsunagiError {
 
 const SHOWN = 5
 
-/** The error for a source with problems; its message has the first few. */
+/** Creates the error for an invalid source. Its message lists the first few problems. */
 export function sourceError(
   name: string | undefined,
   problems: readonly SourceProblem[],
@@ -131,7 +131,7 @@ export function sourceError(
   return new FunctionError('ERR_FUNCTION_SOURCE', message, { function: name, problems, cause })
 }
 
-/** How messages name a function. */
+/** Formats a function's name for error messages. */
 export function quoted(name: string | undefined): string {
   return name === undefined ? 'the function' : `the function ${JSON.stringify(name)}`
 }

@@ -35,13 +35,13 @@ export interface FunctionContext {
   readonly limits: Pick<Limits, 'functionBytes'>
 }
 
-/** Options of a call. */
+/** Options for calling a distributed function. */
 export interface RunOptions {
-  /** Milliseconds. Default: `functions.timeout` of the store. */
+  /** Timeout in milliseconds. Defaults to the store's `functions.timeout`. */
   readonly timeout?: number
-  /** When it aborts, the call rejects with its reason, and a worker is ended. */
+  /** Cancels the call, which rejects with the signal's reason. A worker thread running the call is terminated. */
   readonly signal?: AbortSignal | undefined
-  /** Runs the function in a worker thread, whatever `functions.isolate` says. */
+  /** Runs the function in a worker thread, regardless of `functions.isolate`. */
   readonly isolate?: 'worker'
 }
 
@@ -53,22 +53,22 @@ export interface FunctionInfo {
   readonly submitter: string
   /** The length of its source in characters. */
   readonly size: number
-  /** The name of its file in stack traces. */
+  /** The file name that stack traces show for the function. */
   readonly file: string
-  /** `'refused'`: this node does not run the function. `error` is the reason. */
+  /** `'refused'` means that this node will not run the function, and `error` gives the reason. */
   readonly state: 'loading' | 'ready' | 'refused'
   readonly error: FunctionError | undefined
-  /** The number of calls on this node, in all its versions. */
+  /** The number of calls on this node, across all versions of the function. */
   readonly calls: number
 }
 
-/** The function of one name. */
+/** The state kept for one function name. */
 interface Slot {
   /** The latest definition. */
   definition: FunctionDefinition
   state: FunctionInfo['state']
   error: FunctionError | undefined
-  /** The version that calls run. While a new version loads, this is the one before. */
+  /** The version that calls use. While a new version is loading, this is still the previous version. */
   current: { readonly fn: CompiledFunction; readonly checked: CheckedSource } | undefined
   /** Resolves when the latest definition is loaded or refused. */
   loaded: Promise<void>
@@ -94,7 +94,7 @@ export class FunctionLibrary {
     this.#threads = new FunctionThreads(options)
   }
 
-  /** The checker with the rules of this node. Loaded by the first call. */
+  /** Returns the source checker for this node's rules, loading it on first use. */
   async checker(): Promise<SourceChecker> {
     const { globals, imports } = this.#options
     const { functionBytes } = this.#context.limits
@@ -109,8 +109,8 @@ export class FunctionLibrary {
   }
 
   /**
-   * Installs a definition in place of the one before. Its source is checked again, because it can come from another
-   * node. Never throws: if the function cannot run here, this is logged, and `run` rejects.
+   * Installs a definition, replacing the previous one. The source is checked again, because it may come from another
+   * node. Never throws: if the function cannot run on this node, the reason is logged and `run` rejects.
    *
    * @param refusal the reason why this node does not accept the function
    */
@@ -125,6 +125,7 @@ export class FunctionLibrary {
       loaded: Promise.resolve(),
       calls: before?.calls ?? 0,
     }
+
     this.#slots.set(definition.name, slot)
     if (refusal !== undefined) this.#refuse(slot, refusal, level)
     else if (this.#checker !== undefined) this.#load(slot, this.#checker)
@@ -148,12 +149,14 @@ export class FunctionLibrary {
     if (slot?.current === undefined) return this.#runWhenLoaded(name, args, options)
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', 'the store is closed')
     if (options?.signal?.aborted) throw options.signal.reason
+
     slot.calls++
     const { fn, checked } = slot.current
     if (this.#options.isolate === 'worker' || options?.isolate === 'worker') {
       const what = { ...checked, name, modules: this.#options.imports }
       return this.#within(name, options, (signal) => this.#threads.run(what, args, signal))
     }
+
     const result = fn(...args)
     if (!isPromiseLike(result)) return result
     return this.#settle(name, result, options)
@@ -172,7 +175,7 @@ export class FunctionLibrary {
     })
   }
 
-  /** Ends all threads. Calls in them reject with `ERR_CLOSED`. Idempotent. */
+  /** Terminates all worker threads. Calls running in them reject with `ERR_CLOSED`. Idempotent. */
   async close(): Promise<void> {
     this.#closed = true
     await this.#threads.close()
@@ -181,8 +184,9 @@ export class FunctionLibrary {
   #load(slot: Slot, checker: SourceChecker): void {
     const { definition } = slot
     const { name, source, hash, submitter } = definition
-    // A newer definition was installed in the meantime, or the function was removed.
+    // The function was replaced or removed while the checker was loading.
     if (this.#slots.get(name) !== slot) return
+
     try {
       const checked = checker.check(source, name)
       if (checked.source !== source || checked.hash !== hash) {
@@ -202,7 +206,7 @@ export class FunctionLibrary {
     const { name, submitter } = slot.definition
     slot.state = 'refused'
     slot.error = error
-    // The other nodes no longer run the version before.
+    // Do not fall back to the previous version, because the other nodes no longer run it.
     slot.current = undefined
     this.#context.logger[level]({ err: error, function: name, node: submitter }, error.message)
   }
@@ -216,8 +220,8 @@ export class FunctionLibrary {
   }
 
   /**
-   * Like {@link withTimeout}, but without an AbortSignal, because nothing could use it. Many functions are `async`, so
-   * it must be fast.
+   * Like {@link withTimeout}, but does not create an AbortSignal, which nothing could use. This is a hot path, because
+   * many functions are `async`.
    */
   #settle(name: string, result: PromiseLike<unknown>, options: RunOptions | undefined): Promise<unknown> {
     const timeout = options?.timeout ?? this.#options.timeout
@@ -247,33 +251,34 @@ function timedOut(name: string, timeout: number): TsunagiError {
   return new TsunagiError('ERR_TIMEOUT', `${quoted(name)} did not return within ${timeout} ms`)
 }
 
-/** Options of `functions` of a store. */
+/** The `functions` option of a store. */
 export interface FunctionOptions {
   /**
-   * Full names of the nodes from which this node accepts functions: those that define functions, and those that can be
-   * loader and pass them on. It always accepts its own. A listed node can run any code here.
+   * The full names of the nodes from which this node accepts functions. List the nodes that define functions, and the
+   * nodes that can become the loader and relay them. A node always accepts its own functions. A listed node can run
+   * arbitrary code on this node.
    */
   readonly from: readonly string[]
   /**
-   * Modules that functions may `import()`, and where each is: `{ 'node:crypto': 'node:crypto', 'date-fns':
-   * import.meta.resolve('date-fns') }`. Default none.
+   * The modules that functions may `import()`, mapped to their locations, for example `{ 'date-fns':
+   * import.meta.resolve('date-fns'), 'node:crypto': 'node:crypto' }`. Default: none.
    */
   readonly imports?: Readonly<Record<string, string>>
-  /** More globals that functions can use, such as `['process']`. They must exist on every node. */
+  /** Additional globals that functions may use, such as `['process']`. They must exist on every node. */
   readonly globals?: readonly string[]
   /**
-   * `'worker'` runs functions in worker threads, with `timeout` and `memory`. Default `'none'`: in the thread of the
-   * node.
+   * `'worker'` runs functions in worker threads, limited by `timeout` and `memory`. The default, `'none'`, runs them on
+   * the node's own thread.
    */
   readonly isolate?: 'none' | 'worker'
   /**
-   * Milliseconds that a call can take. After that, it rejects. A worker is ended, but other functions continue. Default
-   * 5000.
+   * The call timeout in milliseconds. A call that exceeds it rejects. In a worker thread, the function is terminated;
+   * otherwise it keeps running. Default 5000.
    */
   readonly timeout?: number
   /** The number of worker threads. Each runs one call at a time. Default 2. */
   readonly workers?: number
-  /** The JavaScript heap of a worker thread, in bytes. Default 64 MiB. */
+  /** The JavaScript heap limit of each worker thread, in bytes. Default 64 MiB. */
   readonly memory?: number
 }
 
@@ -305,10 +310,10 @@ const RULES = {
   memory: [integer(8 * MiB, 2 ** 40, 'bytes'), 64 * MiB],
 } as const
 
-/** {@link FunctionOptions}, checked and with defaults. */
+/** {@link FunctionOptions} after validation, with defaults applied. */
 export type ResolvedFunctionOptions = Resolved<typeof RULES>
 
-/** Checks the option `functions` of a store. @throws OptionError */
+/** Validates a store's `functions` option. @throws OptionError */
 export function resolveFunctionOptions(options: FunctionOptions): ResolvedFunctionOptions {
   const expected = 'an object such as { from: [names] }'
   return resolveOptions(withoutNulls(options), expected, RULES, 'functions.')
@@ -323,7 +328,7 @@ function modules(value: unknown, option: string): ReadonlyMap<string, string> {
   )
 }
 
-/** Packages must be resolved by the program. From here, only the dependencies of Tsunagi could be found. */
+/** The application must resolve package names, because only Tsunagi's own dependencies are resolvable from here. */
 function location(value: unknown, option: string): string {
   const place = string(value, option)
   if (isBuiltin(place)) return place

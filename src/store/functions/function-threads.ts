@@ -8,10 +8,10 @@ import { encodeValue } from '../stored-entry.ts'
 import type { Compilable } from './compile.ts'
 import { FunctionError, quoted } from './definition.ts'
 
-/** Calls that can wait for a thread. */
+/** The maximum number of calls waiting for a thread. */
 const MAX_WAITING = 10_000
 
-/** The worker threads for the functions of a node. They are started when needed, and replaced when they end. */
+/** A pool of worker threads that run a node's functions. Threads start on demand and are replaced when they exit. */
 export class FunctionThreads {
   readonly #maxThreads: number
   readonly #memory: number
@@ -26,10 +26,10 @@ export class FunctionThreads {
   }
 
   /**
-   * Runs a function in a thread. When `signal` aborts, the thread is ended, because nothing else can stop the function,
-   * and the call rejects with the signal's reason.
+   * Runs a function in a worker thread. When `signal` aborts, the call rejects with its reason and the thread is
+   * terminated, because there is no other way to stop the function.
    *
-   * @throws what the function throws; EncodeError if an argument or the result is not a term; FunctionError
+   * @throws any error from the function; EncodeError if an argument or the result cannot be encoded; FunctionError
    *   `ERR_FUNCTION_ENDED`; TsunagiError `ERR_LIMIT`, `ERR_CLOSED`
    */
   async run(what: Compilable, args: readonly unknown[], signal: AbortSignal): Promise<Term> {
@@ -38,6 +38,7 @@ export class FunctionThreads {
     const end = (): void => void thread.end()
     if (signal.aborted) end()
     listenToAbort(signal, end)
+
     try {
       return await abortable(thread.run(what, encoded), signal)
     } catch (error) {
@@ -49,7 +50,7 @@ export class FunctionThreads {
     }
   }
 
-  /** Ends all threads. Running and waiting calls reject. Idempotent. */
+  /** Terminates all threads. Running and queued calls reject. Idempotent. */
   async close(): Promise<void> {
     this.#closed = true
     for (const waiting of this.#waiting) waiting.reject(closed())
@@ -60,11 +61,13 @@ export class FunctionThreads {
   async #thread(signal: AbortSignal): Promise<FunctionThread> {
     signal.throwIfAborted()
     if (this.#closed) throw closed()
+
     const idle = this.#idle.pop()
     if (idle !== undefined) return idle
     if (this.#all.size < this.#maxThreads) return this.#start()
+
     if (this.#waiting.size >= MAX_WAITING) {
-      throw new TsunagiError('ERR_LIMIT', `${MAX_WAITING} function calls are waiting for a thread already`)
+      throw new TsunagiError('ERR_LIMIT', `${MAX_WAITING} function calls are already waiting for a thread`)
     }
     const { promise, resolve, reject } = deferred<FunctionThread>()
     const waiting = new Pending(resolve, reject)
@@ -92,7 +95,7 @@ export class FunctionThreads {
     if (!this.#closed) this.#next()?.resolve(this.#start())
   }
 
-  /** The first that waits, and has not given up. */
+  /** Dequeues the oldest waiting call that has not been canceled. */
   #next(): Pending<FunctionThread> | undefined {
     for (const waiting of this.#waiting) {
       this.#waiting.delete(waiting)
@@ -122,7 +125,7 @@ export interface ToThread {
 export type FromThread =
   | { readonly type: 'result'; readonly bytes: Uint8Array<ArrayBuffer> }
   | { readonly type: 'thrown'; readonly thrown: Thrown }
-  /** The result is not a term. */
+  /** The result cannot be encoded as a term. */
   | { readonly type: 'invalid-result'; readonly message: string; readonly path: string }
 
 interface Call {
@@ -132,7 +135,7 @@ interface Call {
 }
 
 const MiB = 1024 * 1024
-/** Functions that a thread keeps. Above that, it drops all and compiles them again. */
+/** The size of a thread's cache of compiled functions. A full cache is cleared. */
 const MAX_COMPILED = 1000
 const STACK_MIB = 4
 const YOUNG_MIB = 16
@@ -145,12 +148,12 @@ export class FunctionThread {
   #failure: Error | undefined
   #ended = false
 
-  /** @param onEnd called when the thread has ended. Its call has been rejected by then */
+  /** @param onEnd called when the thread has exited, after any running call has been rejected */
   constructor(memory: number, onEnd: (thread: FunctionThread) => void) {
     this.#worker = new Worker(threadPrograms.functions, {
       eval: true,
       name: 'tsunagi-function',
-      // The flags of this process (loaders, inspectors, coverage) would only slow down the start of the thread.
+      // Do not inherit this process's flags (loaders, inspectors, coverage): they would only slow down startup.
       execArgv: [],
       resourceLimits: {
         maxOldGenerationSizeMb: Math.ceil(memory / MiB),
@@ -158,6 +161,7 @@ export class FunctionThread {
         stackSizeMb: STACK_MIB,
       },
     })
+
     this.#worker.on('message', (answer: FromThread) => this.#answer(answer))
     this.#worker.on('error', (error) => {
       this.#failure = error
@@ -176,10 +180,11 @@ export class FunctionThread {
   }
 
   /**
-   * Runs a function. Must not be called again before the promise has settled. There is no timeout: the caller can end
-   * the thread.
+   * Runs a function. Must not be called again until the promise has settled. There is no timeout, but the caller can
+   * terminate the thread.
    *
-   * @throws what the function throws; EncodeError if the result is not a term; FunctionError `ERR_FUNCTION_ENDED`
+   * @throws any error from the function; EncodeError if the result cannot be encoded; FunctionError
+   *   `ERR_FUNCTION_ENDED`
    */
   run(what: Compilable, args: Uint8Array<ArrayBuffer>): Promise<Term> {
     const key = `${what.hash} ${what.name}`
@@ -187,6 +192,7 @@ export class FunctionThread {
     const reset = !known && this.#compiled.size >= MAX_COMPILED
     if (reset) this.#compiled.clear()
     this.#compiled.add(key)
+
     const message: ToThread = { key, what: known ? undefined : what, args, reset }
     return new Promise((resolve, reject) => {
       this.#call = { name: what.name, resolve, reject }
@@ -195,7 +201,7 @@ export class FunctionThread {
     })
   }
 
-  /** Ends the thread, even if it is in an endless loop. Idempotent. */
+  /** Terminates the thread, even if it is in an infinite loop. Idempotent. */
   async end(): Promise<void> {
     this.#ended = true
     await this.#worker.terminate()
@@ -223,14 +229,12 @@ export class FunctionThread {
   #endError(name: string): FunctionError {
     const cause = this.#failure
     const memory = (cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_WORKER_OUT_OF_MEMORY'
-    const why = memory
-      ? 'it used more memory than `functions.memory` allows'
-      : (cause?.message ?? 'its thread was ended')
-    return new FunctionError('ERR_FUNCTION_ENDED', `${quoted(name)} was ended: ${why}`, { function: name, cause })
+    const why = memory ? 'it used more memory than `functions.memory` allows' : (cause?.message ?? 'its thread exited')
+    return new FunctionError('ERR_FUNCTION_ENDED', `${quoted(name)} was terminated: ${why}`, { function: name, cause })
   }
 }
 
-/** An exception of a function, as plain data that can be sent from its thread. */
+/** An exception thrown by a function, as plain data that can be sent between threads. */
 export type Thrown =
   | {
       readonly kind: 'error'
@@ -264,10 +268,13 @@ export function describeThrown(value: unknown, depth = 0): Thrown {
   }
 }
 
-/** Recreates an exception. Built-in errors keep their class, others only their name. All keep their stack and code. */
+/**
+ * Recreates an exception with its stack and code. Built-in errors keep their class; custom errors keep only the name.
+ */
 export function restoreThrown(thrown: Thrown): unknown {
   if (thrown.kind === 'term') return decode(thrown.bytes)
   if (thrown.kind === 'other') return new Error(`the function threw a value that is not a term: ${thrown.text}`)
+
   const { name, message, stack, code, cause } = thrown
   const make = Object.hasOwn(BUILT_IN, name) ? BUILT_IN[name] : undefined
   const error = make === undefined ? new Error(message) : new make(message)

@@ -29,7 +29,7 @@ export type Distributable<A extends readonly unknown[] = never[], R = unknown> =
 
 /** A function with a version, for `define`. */
 export interface VersionedSource<F = Distributable> {
-  /** A function, or the text of a function expression in JavaScript. */
+  /** A function, or the JavaScript source of a function expression. */
   readonly source: F | string
   /**
    * A non-negative integer. A lower version never replaces a higher one. Without versions, the last definition wins.
@@ -39,41 +39,39 @@ export interface VersionedSource<F = Distributable> {
 
 const RUN_OPTIONS = [...WAIT_OPTIONS, 'isolate']
 
-/** How long to wait until a definition is in effect. */
+/** Options for waiting until a definition takes effect. */
 export interface DefineOptions {
-  /** Milliseconds. Default: the store's. */
+  /** Timeout in milliseconds. Defaults to the store's write timeout. */
   readonly timeout?: number
   readonly signal?: AbortSignal | undefined
 }
 
-/**
- * Functions are stored under keys with this prefix. Keys of users cannot have it, because they cannot contain U+0000.
- */
+/** The key prefix for function definitions. User keys cannot have it, because they cannot contain U+0000. */
 export const FUNCTION_PREFIX = '\0function\0'
 
-/** Attempts to define a function with a version, if other nodes define it at the same time. */
+/** The maximum number of attempts to define a versioned function while other nodes are defining it concurrently. */
 const ATTEMPTS = 20
 
-/** Milliseconds to wait for a definition of another node. */
+/** The default time to wait for another node's definition to arrive. */
 const TIMEOUT = 10_000
 
 /**
  * The distributed functions of a store on one node. `store.define`, `call` and `run` are shortcuts for its methods.
- * Without options, functions are off: the node does not compile the definitions of others, and all methods reject with
- * `ERR_FUNCTION_REFUSED`.
+ * Without the `functions` option, the feature is disabled: the node does not compile other nodes' definitions, and all
+ * methods reject with `ERR_FUNCTION_REFUSED`.
  */
 export class Functions {
   readonly #context: FunctionContext
-  /** The nodes from which functions are accepted. Undefined: functions are off. */
+  /** The nodes from which functions are accepted, or undefined if functions are disabled. */
   readonly #from: ReadonlySet<string> | undefined
   readonly #library: FunctionLibrary
   /** Replicates the definitions. */
   #engine!: StoreEngine
-  /** The keys of functions in the engine. */
+  /** The engine keys that hold function definitions. */
   readonly #keys = new Set<string>()
   /** The engine has not read its directory yet, which may contain definitions. */
   #awaitsDirectory = false
-  /** Resolved by the next change of a key. */
+  /** Promises that resolve on the next change to each key. */
   readonly #changes = new Map<string, Deferred<void>>()
 
   /** Use `store.functions`. */
@@ -87,8 +85,8 @@ export class Functions {
   /**
    * Defines or replaces a function on every node that accepts functions from this one.
    *
-   * @throws FunctionError `ERR_FUNCTION_SOURCE` with all problems of the source; `ERR_FUNCTION_REFUSED` if the loader
-   *   does not accept the function, or has a newer version
+   * @throws FunctionError `ERR_FUNCTION_SOURCE` with every problem in the source; `ERR_FUNCTION_REFUSED` if the loader
+   *   does not accept the function or has a newer version
    */
   async define(
     name: string,
@@ -99,6 +97,7 @@ export class Functions {
     const definition = await this.#definition(name, given)
     if (definition.version === undefined) await this.#submit(putOf(definition), options)
     else await this.#replaceOlder(definition, options)
+
     await this.#library.settled(name)
     const info = this.#library.list().find((info) => info.name === name)
     if (info === undefined) throw missing(name)
@@ -111,7 +110,7 @@ export class Functions {
    * first. If two nodes do this at the same time, both run the same function. `timeout` applies to the definition, and
    * then to the run.
    *
-   * @throws like {@link define} and {@link run}
+   * @throws the same errors as {@link define} and {@link run}
    */
   async call<A extends unknown[], R>(
     name: string,
@@ -134,12 +133,13 @@ export class Functions {
   /**
    * Runs a function on this node.
    *
-   * In place, arguments and result are passed without a copy, and after `timeout`, or when `signal` aborts, an `async`
-   * function continues. In a worker, arguments and result are copied as terms, and the worker is ended.
+   * Without a worker thread, the arguments and the result are passed by reference, and an `async` function keeps
+   * running after a timeout or an abort. In a worker thread, they are copied as terms, and a timeout or an abort
+   * terminates the thread.
    *
-   * @throws what the function throws; FunctionError `ERR_FUNCTION_MISSING`, `ERR_FUNCTION_REFUSED`,
-   *   `ERR_FUNCTION_SOURCE`, `ERR_FUNCTION_ENDED`; EncodeError if a worker is used, and an argument or the result is
-   *   not a term; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
+   * @throws any error from the function; FunctionError `ERR_FUNCTION_MISSING`, `ERR_FUNCTION_REFUSED`,
+   *   `ERR_FUNCTION_SOURCE`, `ERR_FUNCTION_ENDED`; EncodeError if a worker is used and an argument or the result cannot
+   *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
    */
   run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
     warnOfUnknown(options, RUN_OPTIONS, 'run')
@@ -148,8 +148,8 @@ export class Functions {
   }
 
   /**
-   * Returns the function itself in its current version, for loops that cannot wait for promises. Undefined if it is
-   * missing, or runs in a worker.
+   * Returns the current version of a function for direct, synchronous calls, for example in a hot loop. Returns
+   * undefined if the function is missing or runs in a worker thread.
    */
   local(name: string): CompiledFunction | undefined {
     this.#loadDirectory()
@@ -182,7 +182,7 @@ export class Functions {
   /**
    * Called on the loader before it orders a definition.
    *
-   * @param peer the node that sent the definition over its link, or this node
+   * @param peer the node that sent the definition over its connection, or this node
    * @throws FunctionError `ERR_FUNCTION_REFUSED`, `ERR_FUNCTION_SOURCE`
    */
   async admit(definition: FunctionDefinition, peer: string): Promise<void> {
@@ -192,7 +192,7 @@ export class Functions {
     if (refusal !== undefined) throw refusal
     const checked = (await this.#library.checker()).check(source, name)
     if (checked.source !== source || checked.hash !== hash) throw refused(name, 'its hash does not match its source')
-    // Last, because a newer version can have been installed during the check.
+    // Check the version last, because a newer one may have been installed during the `await`.
     const stale = staleness(this.#library.definition(name), definition)
     if (stale !== undefined) throw stale
   }
@@ -207,17 +207,17 @@ export class Functions {
     if (!this.trusts(peer)) throw refused(name, `${peer} is not in \`functions.from\` of this node`)
   }
 
-  /** Whether this node accepts functions from a node: it is listed, or it is this node. */
+  /** Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
   trusts(peer: string): boolean {
     return this.#from !== undefined && (peer === this.#context.self || this.#from.has(peer))
   }
 
   /**
-   * Installs an ordered definition. Both `peer`, which sent it over its link, and the submitter must be listed, because
-   * `peer` could claim any submitter. Never throws.
+   * Installs a definition that the loader has ordered. Both the submitter and `peer`, the node that delivered it, must
+   * be trusted, because `peer` could claim any submitter. Never throws.
    */
   install(definition: FunctionDefinition, peer: string): void {
-    // If functions are off on this node, it need not warn about those of others.
+    // A node with functions disabled does not need to warn about other nodes' definitions.
     this.#library.install(definition, this.#refusal(definition, peer), this.#from === undefined ? 'debug' : 'warn')
   }
 
@@ -226,7 +226,7 @@ export class Functions {
     if (this.trusts(peer)) this.#library.uninstall(name)
   }
 
-  /** Ends all worker threads. Idempotent. */
+  /** Terminates all worker threads. Idempotent. */
   close(): Promise<void> {
     return this.#library.close()
   }
@@ -237,8 +237,8 @@ export class Functions {
   }
 
   /**
-   * Called when the engine is open. Functions from its disk count as sent by this node, but their submitters must be
-   * listed.
+   * Called when the engine is open. Definitions loaded from disk are treated as delivered by this node, but their
+   * submitters must still be trusted.
    */
   attach(engine: StoreEngine): void {
     this.#engine = engine
@@ -246,7 +246,7 @@ export class Functions {
 
     const { opening } = engine
     this.#awaitsDirectory = opening !== undefined && this.#from !== undefined
-    // This runs before any message of a peer is handled, so no received definition is taken for one from the disk.
+    // This runs before any peer message is handled, so a received definition is never mistaken for one from disk.
     if (this.#awaitsDirectory) void opening?.({ timeout: Number.POSITIVE_INFINITY }).then(() => this.#loadDirectory())
   }
 
@@ -257,11 +257,12 @@ export class Functions {
     if (this.#engine.opening === undefined) this.attach(this.#engine)
   }
 
-  /** Handles a change of the engine if it concerns a function. Returns whether it does. */
+  /** Handles an engine change. Returns whether the key belongs to a function. */
   changed({ key, entry, source }: Pick<Change, 'key' | 'entry' | 'source'>): boolean {
     if (!key.startsWith(FUNCTION_PREFIX)) return false
     if (entry === undefined) this.#keys.delete(key)
     else this.#keys.add(key)
+
     const name = nameIn(key)
     const definition = readDefinition(entry?.value)
     if (definition?.name === name) this.install(definition, source)
@@ -270,6 +271,7 @@ export class Functions {
       const message = `${quoted(name)}, received from ${source}, is not a valid definition`
       this.#context.logger.warn({ function: name, node: source }, message)
     }
+
     this.#changes.get(key)?.resolve()
     this.#changes.delete(key)
     return true
@@ -293,11 +295,12 @@ export class Functions {
     if (typeof source !== 'string' && typeof source !== 'function') {
       throw new OptionError('source', source, 'a function, or the text of a function')
     }
+
     const checked = (await this.#library.checker()).check(source as Distributable | string, name)
     return { name, hash: checked.hash, source: checked.source, version, submitter: this.#context.self }
   }
 
-  /** Writes a definition, unless another node has defined the function. Then waits for that definition. */
+  /** Writes a definition or, if another node has already defined the function, waits for that definition to arrive. */
   async #add(definition: FunctionDefinition, options: DefineOptions = {}): Promise<void> {
     const put = putOf(definition)
     try {
@@ -315,6 +318,7 @@ export class Functions {
       const entry = this.#engine.read(put.key)
       const stale = staleness(readDefinition(entry?.value), definition)
       if (stale !== undefined) throw stale
+
       try {
         await this.#submit({ ...put, expected: entry?.version ?? 'absent' }, options)
         return
@@ -344,7 +348,7 @@ export class Functions {
   async #nextChange(key: string, { timeout = TIMEOUT, signal }: DefineOptions): Promise<void> {
     const { promise } = getOrAdd(this.#changes, key, deferred<void>)
     const limits = { timeout, clock: this.#context.clock, signal }
-    await withTimeout(limits, 'the function that another node has defined did not arrive', promise)
+    await withTimeout(limits, 'the definition from another node did not arrive', promise)
   }
 
   #refusal({ name, submitter }: FunctionDefinition, peer: string): FunctionError | undefined {

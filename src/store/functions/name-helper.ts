@@ -1,8 +1,8 @@
 import type { Session } from 'node:inspector'
 
 /**
- * The function by which esbuild and others keep the names of functions in minified code. It has another name in each
- * program: `(t, n) => d(t, "name", { value: n, configurable: !0 })`.
+ * Matches the helper that esbuild and other bundlers use to preserve function names. Minification gives it a different
+ * name in each bundle: `(t, n) => d(t, "name", { value: n, configurable: !0 })`.
  */
 const HELPER =
   /^\(([\w$]+), ?([\w$]+)\) ?=> ?[\w$]+\(\1, ?"name", ?\{ ?(?:value: ?\2|value), ?configurable: ?(?:true|!0) ?\}\)$/
@@ -15,8 +15,8 @@ interface Property {
 }
 
 /**
- * Whether a variable that a function uses from around it is that helper. Only the engine's debugger can see the
- * variable. Where there is none, the answer is no.
+ * Whether a variable that a function captures is a bundler's name helper. Only the V8 inspector can read captured
+ * variables, so this returns false if the inspector is unavailable.
  */
 export function isNameHelper(fn: (...args: never[]) => unknown, variable: string): boolean {
   const shared = globalThis as { [SHARED]?: unknown }
@@ -28,11 +28,12 @@ export function isNameHelper(fn: (...args: never[]) => unknown, variable: string
     const { result } = ask<{ result: { objectId: string } }>(session, 'Runtime.evaluate', {
       expression: `globalThis[Symbol.for('${SHARED.description}')]`,
     })
+
     const { internalProperties = [] } = propertiesOf(session, result.objectId)
     const scopes = internalProperties.find(({ name }) => name === '[[Scopes]]')?.value
     for (const { value: scope } of propertiesOf(session, scopes?.objectId).result) {
       const found = propertiesOf(session, scope?.objectId).result.find(({ name }) => name === variable)
-      // The innermost one counts.
+      // The innermost scope shadows the outer scopes.
       if (found !== undefined) return HELPER.test(found.value?.description ?? '')
     }
     return false
@@ -49,7 +50,7 @@ function propertiesOf(session: Session, objectId: string | undefined) {
   return ask<{ result: Property[]; internalProperties?: Property[] }>(session, 'Runtime.getProperties', options)
 }
 
-/** The answers of a session to its own thread come at once. */
+/** Calls an inspector method. A same-thread session responds synchronously. */
 function ask<T>(session: Session, method: string, options: object): T {
   let answer: T | undefined
   session.post(method, options, (error, result) => {

@@ -5,9 +5,9 @@ import { AFTER, BEFORE, type CheckedSource } from './compile.ts'
 import { FunctionError, hashOf, type SourceProblem, sourceError } from './definition.ts'
 import { isNameHelper } from './name-helper.ts'
 
-/** What a node allows in the sources of functions. */
+/** The restrictions that a node places on function sources. */
 export interface SourceRules {
-  /** The longest source, in bytes of UTF-8. */
+  /** The maximum source size in UTF-8 bytes. */
   readonly functionBytes: number
   /** The modules that functions can import. */
   readonly imports: ReadonlySet<string>
@@ -15,23 +15,23 @@ export interface SourceRules {
   readonly globals: readonly string[]
 }
 
-/** Results that are kept. */
+/** The maximum number of cached check results. */
 const MAX_CACHED = 100
 
-/** Problems in one error. Finding the line of each takes time. */
+/** The maximum number of problems per error, because computing each line number is slow. */
 const MAX_PROBLEMS = 100
 
 /**
- * Checks whether a function can be distributed: its text must be one function expression that uses nothing from the
- * code around it. This is not a sandbox. A function that passes can do everything that the program can.
+ * Checks whether a function can be distributed: its source must be a single function expression that captures nothing
+ * from the enclosing scope. This is not a sandbox. A function that passes can do anything the application can.
  */
 export class SourceChecker {
   readonly #syntax: Syntax
   readonly #rules: SourceRules
   readonly #known: ReadonlySet<string>
   /**
-   * The last sources that passed, by hash. A loader checks a definition before it orders it, and again when it installs
-   * it.
+   * Recently accepted sources, by hash. The loader checks each definition twice: before ordering it and when
+   * installing it.
    */
   readonly #passed = new Map<string, CheckedSource>()
 
@@ -46,7 +46,7 @@ export class SourceChecker {
   }
 
   /**
-   * Checks a function value or the text of a function expression.
+   * Checks a function, or the source of a function expression.
    *
    * @throws FunctionError `ERR_FUNCTION_SOURCE` with all its problems
    */
@@ -55,8 +55,10 @@ export class SourceChecker {
     const extracted =
       typeof given === 'string' ? textOfExpression(this.#syntax, given) : textOfFunction(this.#syntax, given)
     if ('problem' in extracted) throw sourceError(name, [extracted.problem], extracted.cause)
+
     const { source } = extracted
     this.#checkSize(source, name)
+
     if (typeof given === 'string') return this.#checkedSource(source, name)
     try {
       return this.#checkedSource(source, name)
@@ -80,7 +82,7 @@ export class SourceChecker {
   #checkSize(source: string, name: string | undefined): void {
     const most = this.#rules.functionBytes
     const place = { line: 1, column: 1 }
-    // Each character has at least one byte, so the bytes of a source with too many characters need not be counted.
+    // Every character takes at least one byte, so the length check can avoid counting the bytes of a huge source.
     if (source.length > most || Buffer.byteLength(source) > most) {
       throw sourceError(name, [{ message: `its source is longer than ${most} bytes (limits.functionBytes)`, ...place }])
     }
@@ -92,6 +94,7 @@ export class SourceChecker {
     const report = (position: number, message: string): void => {
       if (problems.length < MAX_PROBLEMS) problems.push({ message, ...at(source, position - BEFORE.length) })
     }
+
     let imports: number[]
     try {
       const program = this.#syntax.acorn.parse(BEFORE + source + AFTER, {
@@ -111,6 +114,7 @@ export class SourceChecker {
       }
       throw error
     }
+
     if (problems.length > 0) throw sourceError(name, problems.sort(inOrder))
     return imports
   }
@@ -142,7 +146,7 @@ export class SourceChecker {
     if (options != null) report(node.start, '`import()` with options')
   }
 
-  /** Gives the helper that keeps the names of functions the name that is {@link PROVIDED}. */
+  /** Renames a bundler's name helper to `__name`, which is one of the {@link PROVIDED} variables. */
   #rename(source: string, helper: string): string {
     const program = this.#syntax.acorn.parse(BEFORE + source + AFTER, PARSED)
     let text = ''
@@ -156,7 +160,7 @@ export class SourceChecker {
     return text + source.slice(end)
   }
 
-  /** The uses of variables that the function does not declare, in the order of the source. */
+  /** Returns the references to free variables, in source order. */
   #outerReferences(program: Program) {
     const { globalScope } = this.#syntax.scope.analyze(program as never, {
       ecmaVersion: 2025 as never,
@@ -167,7 +171,7 @@ export class SourceChecker {
     return (globalScope?.through ?? []).toSorted((a, b) => position(a) - position(b))
   }
 
-  /** Finds the variables that the function uses and does not declare. */
+  /** Reports the free variables that the function is not allowed to use. */
   #checkVariables(program: Program, source: string, problems: SourceProblem[]): void {
     for (const reference of this.#outerReferences(program)) {
       const { name } = reference.identifier
@@ -188,10 +192,7 @@ function inOrder(a: SourceProblem, b: SourceProblem): number {
   return a.line - b.line || a.column - b.column
 }
 
-/**
- * Whether a child of a node has its own `this`. Functions have one, except arrow functions, and so do the bodies of
- * classes.
- */
+/** Whether an AST node's child has its own `this` binding, as in non-arrow functions and class bodies. */
 function bindsThis(node: Node, child: Node, root: Node): boolean {
   switch (node.type) {
     case 'FunctionExpression':
@@ -207,8 +208,8 @@ function bindsThis(node: Node, child: Node, root: Node): boolean {
 }
 
 /**
- * Refuses HTML comments, which scripts and modules read differently, and `//# sourceURL=`, which changes the file in
- * stack traces.
+ * Rejects HTML comments, which scripts and modules parse differently, and `//# sourceURL=`, which changes the file name
+ * in stack traces.
  */
 function checkComment(
   source: string,
@@ -222,10 +223,10 @@ function checkComment(
 }
 
 /**
- * The globals that functions can use. They exist in every supported version of Node.js, also in worker threads, and
- * mean the same on all nodes. `eval` and `Function` are not among them, because they run unchecked code; nor is
- * `globalThis`, which gives access to all other globals; nor are those that depend on the process or module (`process`,
- * `global`, `require`, `module`).
+ * The globals that functions may use. They exist in every supported Node.js version, including in worker threads, and
+ * mean the same on all nodes. The list excludes `eval` and `Function`, which run unchecked code; `globalThis`, which
+ * exposes every other global; and globals that depend on the process or module (`process`, `global`, `require`,
+ * `module`).
  */
 export const ALLOWED_GLOBALS: readonly string[] = Object.freeze([
   // ECMAScript
@@ -245,13 +246,13 @@ export const ALLOWED_GLOBALS: readonly string[] = Object.freeze([
   ...['console', 'performance'],
 ])
 
-/** The variables that `compile` passes in. Compilers of TypeScript add calls of `__name` to functions. */
+/** The variables that `compile` injects. Some TypeScript compilers insert calls to `__name` into functions. */
 export const PROVIDED: readonly string[] = Object.freeze(['atom', 'tuple', '__name'])
 
-/** The text of a function, or the reason why there is none. */
+/** A function's source, or the reason why it could not be extracted. */
 type Extracted = { readonly source: string } | { readonly problem: SourceProblem; readonly cause?: unknown }
 
-// Copied when the module loads, in case the program replaces it later.
+// Captured at module load, in case the application replaces it later.
 const sourceOf = Function.prototype.toString
 
 const NATIVE = /\{\s*\[native code\]\s*\}\s*$/
@@ -263,7 +264,7 @@ const NATIVE = /\{\s*\[native code\]\s*\}\s*$/
 function textOfFunction(syntax: Syntax, fn: (...args: never[]) => unknown): Extracted {
   if (types.isProxy(fn)) return failure('it is a Proxy, which has no source')
   const text = sourceOf.call(fn)
-  if (NATIVE.test(text)) return failure('it is bound or built in and has no source: wrap it in a function of your own')
+  if (NATIVE.test(text)) return failure('it is bound or built in and has no source: wrap it in another function')
   const plain = textOfExpression(syntax, text)
   if ('source' in plain) return plain
   return textOfMethod(syntax, text) ?? plain
@@ -278,18 +279,20 @@ function textOfExpression({ acorn }: Syntax, text: string): Extracted {
   } catch (error) {
     return { problem: syntaxProblem(error), cause: error }
   }
+
   const rest = text.slice(node.end)
   if (!isBlank(acorn, rest)) {
     const position = node.end + rest.length - rest.trimStart().length
     return failure('something follows the function', at(text, position))
   }
+
   while (node.type === 'ParenthesizedExpression') node = node.expression
   if (isFunctionNode(node)) return { source: text.slice(node.start, node.end) }
   const what = node.type === 'ClassExpression' ? 'it is a class' : 'it is not a function expression'
   return failure(`${what}: write \`(a, b) => …\` or \`function (a, b) { … }\``, at(text, node.start))
 }
 
-/** Whether a text has only comments and semicolons. */
+/** Whether a string contains only comments and semicolons. */
 function isBlank(acorn: Syntax['acorn'], text: string): boolean {
   try {
     return acorn.parse(text, OPTIONS).body.every(({ type }) => type === 'EmptyStatement')
@@ -299,8 +302,8 @@ function isBlank(acorn: Syntax['acorn'], text: string): boolean {
 }
 
 /**
- * Converts the text of a method, `name(a) {}` or `async name(a) {}`, to a function without a name: a method cannot see
- * its own name.
+ * Converts a method's source, `name(a) {}` or `async name(a) {}`, to a function expression. The function is anonymous,
+ * because a method's name is not in scope in its body.
  */
 function textOfMethod({ acorn }: Syntax, text: string): Extracted | undefined {
   const before = '({'
@@ -312,12 +315,14 @@ function textOfMethod({ acorn }: Syntax, text: string): Extracted | undefined {
   } catch {
     return undefined
   }
+
   if (found.type !== 'ObjectExpression') return undefined
   const { properties } = found as Extract<Expression, { type: 'ObjectExpression' }>
   const [property] = properties
   if (properties.length !== 1 || property?.type !== 'Property') return undefined
   if (property.kind !== 'init') return failure('it is a getter or setter')
   if (!property.method || property.value.type !== 'FunctionExpression') return undefined
+
   const { async, generator, start, end } = property.value
   const head = `${async ? 'async ' : ''}function${generator ? '*' : ''}`
   return { source: head + text.slice(start - before.length, end - before.length) }
@@ -325,15 +330,15 @@ function textOfMethod({ acorn }: Syntax, text: string): Extracted | undefined {
 
 const OPTIONS = { ecmaVersion: 'latest', sourceType: 'script' } as const
 
-/** For a function between `BEFORE` and `AFTER`. eslint-scope needs the ranges. */
+/** Parser options for a function wrapped in `BEFORE` and `AFTER`. eslint-scope needs the ranges. */
 const PARSED = { ...OPTIONS, ranges: true, allowReturnOutsideFunction: true } as const
 
-/** Converts an error of acorn. @param offset lines before the function's text */
+/** Converts an acorn error to a problem. @param offset the number of lines that precede the function's source */
 function syntaxProblem(error: unknown, offset = 0): SourceProblem {
   const { message, loc } = error as Error & { loc?: { line: number; column: number } }
   const deep = error instanceof RangeError || message.startsWith('Not enough stack space')
   if (deep) return { message: 'it is nested too deeply', line: 1, column: 1 }
-  // The message ends with the position, in which columns count from 0.
+  // Strip acorn's position suffix, whose column is 0-based.
   const reason = message.replace(/ \(\d+:\d+\)$/, '')
   return {
     message: `invalid syntax: ${reason}`,
@@ -348,7 +353,7 @@ function failure(message: string, place = { line: 1, column: 1 }): Extracted {
 
 const NEWLINE = /\r\n|[\n\r\u2028\u2029]/g
 
-/** The line and column of a position, counted from 1. */
+/** Converts an offset to a 1-based line and column. */
 function at(text: string, position: number): { line: number; column: number } {
   let [line, start] = [1, 0]
   for (const { 0: newline, index } of text.matchAll(NEWLINE)) {
@@ -400,7 +405,7 @@ function isNode(value: unknown): value is Node {
   return typeof value === 'object' && value !== null && typeof (value as Partial<Node>).type === 'string'
 }
 
-/** Names that build tools add to functions, and what to do about them. */
+/** Patterns for identifiers that build tools inject into functions, each with advice for the error message. */
 const INJECTED: readonly (readonly [pattern: RegExp, advice: string])[] = [
   [
     /^__(?:vi|vite_ssr)_(?:import|dynamic_import)/,
@@ -439,7 +444,7 @@ const ADVICE: Readonly<Record<string, string>> = {
   await: 'the function is not `async`',
 }
 
-/** The problem with a variable that a function uses and does not declare. */
+/** Describes the problem with a captured variable. */
 function captured(name: string, written: boolean): string {
   if (written) return `it assigns to \`${name}\`, which is not its own: declare a variable in it`
   const known = Object.hasOwn(ADVICE, name) ? ADVICE[name] : undefined

@@ -1,5 +1,6 @@
 /**
- * The code of the worker threads of `function-threads.ts`. It compiles each function once, and runs one call at a time.
+ * The entry point of the worker threads in `function-threads.ts`. Compiles each function once and runs one call at a
+ * time.
  */
 import { parentPort } from 'node:worker_threads'
 import { decode, type Term } from '../../term/index.ts'
@@ -25,11 +26,12 @@ async function run({ key, what, args }: ToThread): Promise<FromThread> {
   } catch (error) {
     return { type: 'thrown', thrown: describeThrown(error) }
   }
+
   try {
     return { type: 'result', bytes: encodeValue(result as Term, {}) }
   } catch (error) {
     const { message, path = '' } = error as Error & { path?: string }
-    // The message of an EncodeError ends with its path. The error that is recreated from it adds the path again.
+    // Strip the path from the EncodeError's message, because recreating the error appends it again.
     return { type: 'invalid-result', message: path === '' ? message : message.slice(0, -`, at ${path}`.length), path }
   }
 }

@@ -1,4 +1,4 @@
-// What `handleCall` of a service can return instead of the answer itself.
+// Wrappers that a service's `handleCall` can return instead of a plain reply.
 
 /** See {@link unchanged}. */
 export class Unchanged {
@@ -12,14 +12,14 @@ export class Unchanged {
 }
 
 /**
- * Marks what `handleCall` returns late: the call has changed nothing, so its answer need not be stored. Without the
- * mark, the answer to a promise is stored whenever anything else has changed.
+ * Marks the reply of an async `handleCall` as read-only: the call changed nothing, so its reply does not need to be
+ * stored. Without this wrapper, an async reply is stored whenever any change is pending.
  *
- * @param options `early`: the answer tells nothing about the state, only to look at it. So it leaves before the latest
- *   changes are stored
+ * @param options set `early` if the reply reveals nothing about the state and only prompts the caller to read it. The
+ *   reply is then sent without waiting for pending changes to commit
  * @example
- * handleCall: ({ waitFor }) => new Promise((resolve) => waiting.push(() => resolve(unchanged(waitFor, { early: true
- * }))))
+ * handleCall: ({ waitFor }) =>
+ *   new Promise((resolve) => waiting.push(() => resolve(unchanged(waitFor, { early: true }))))
  */
 export function unchanged(value: unknown, { early = false }: { readonly early?: boolean } = {}): Unchanged {
   return new Unchanged(value, early)

@@ -9,7 +9,7 @@ export interface SizedCall extends ServiceCall {
 /** How a {@link Caller} reaches the instance of a service. */
 export interface CallerHost<Place> {
   send(instance: Place, calls: readonly SizedCall[]): void
-  /** Calls `run` when the current turn is over. */
+  /** Schedules `run` for the end of the current turn. */
   later(run: () => void): void
 }
 
@@ -18,18 +18,18 @@ interface Waiting extends SizedCall {
 }
 
 /**
- * The calls of one node to a service. They wait while there is no instance, and are sent again when another one has
- * taken over. The {@link Desk} knows by their numbers what it has answered already.
+ * Tracks one node's pending calls to a service. Calls are queued while there is no instance, and resent after a
+ * failover. The {@link Desk} deduplicates them by call number.
  */
 export class Caller<Place> {
   readonly #host: CallerHost<Place>
-  /** By number, in the order of the calls. */
+  /** Pending calls by number, in call order. */
   readonly #waiting = new Map<number, Waiting>()
   readonly #freeSlots: number[] = []
   #slots = 0
   #lastNumber = 0
   #instance: Place | undefined
-  /** Calls of this turn, which travel together. */
+  /** Calls made in the current turn, which are sent as one batch. */
   #unsent: SizedCall[] = []
 
   constructor(host: CallerHost<Place>) {
@@ -40,7 +40,7 @@ export class Caller<Place> {
     return this.#waiting.size === 0
   }
 
-  /** Returns a number for {@link Caller.forget}. */
+  /** Queues a call and returns its number, which can be passed to {@link Caller.forget}. */
   call({ value: request, size }: Payload, answered: (answer: Answer) => void): number {
     const slot = this.#freeSlots.pop() ?? this.#slots++
     const number = ++this.#lastNumber
@@ -57,7 +57,7 @@ export class Caller<Place> {
     call?.answered(answer)
   }
 
-  /** Nobody waits for the answer any more. The call can still take effect. */
+  /** Stops waiting for a call's reply. The call may still take effect. */
   forget(number: number): void {
     const call = this.#waiting.get(number)
     if (call === undefined) return
@@ -65,7 +65,7 @@ export class Caller<Place> {
     this.#freeSlots.push(call.slot)
   }
 
-  /** There is another instance, or the connection to it is new; undefined: there is none. */
+  /** Resends all pending calls after a failover or a reconnect. `instance` is undefined if no instance is running. */
   instanceChanged(instance: Place | undefined): void {
     this.#instance = instance
     this.#unsent = []

@@ -9,8 +9,8 @@ const BATCH_KEYS = 5000
 const BATCH_BYTES = 1024 * 1024
 
 /**
- * Sets aside the changes of a service that a leader of version 0.3.0 has discarded in a merge. The node that had them
- * reports each as a conflict, and then the conflict of the head.
+ * Sets aside the service changes that a leader running version 0.3.0 discarded during a merge. The node that held them
+ * reports one conflict per change, followed by a conflict for the head key.
  */
 export class DiscardedChanges {
   readonly #core: StoreCore
@@ -22,7 +22,7 @@ export class DiscardedChanges {
     this.#failed = failed
   }
 
-  /** Handles the conflict of a key that belongs to a service. */
+  /** Handles a conflict on a key that belongs to a service. */
   add({ key: storeKey, discarded }: Conflict): void {
     if (!storeKey.startsWith(SERVICE_PREFIX)) return
     const [service, key] = splitStateKey(storeKey)
@@ -35,7 +35,7 @@ export class DiscardedChanges {
   }
 
   async #store(service: string, head: Version, changes: readonly StateChange[]): Promise<void> {
-    // An observer of the engine must not submit a command before it returns.
+    // An engine observer must not submit commands synchronously.
     await Promise.resolve()
 
     const seal = sealKey(service, head)

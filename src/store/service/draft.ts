@@ -2,34 +2,34 @@ import { TsunagiError } from '../../base/errors.ts'
 import type { Term } from '../../term/index.ts'
 import { type Transaction, TransactionContext } from './transaction.ts'
 
-/** The most bytes of changes in one write: the engine's limit, less some room for internal keys. */
+/** The maximum size of the changes in one write: the engine's limit minus headroom for internal keys. */
 const MAX_WRITE_BYTES = 63 * 1024 * 1024
 /** Approximate encoding overhead of one change. */
 const CHANGE_OVERHEAD_BYTES = 8
 
-/** Where the values of a service are stored. */
+/** Read access to a service's committed values. */
 export interface StoredValues {
   read(key: string): Term | undefined
   /** Like the iterator of a `Map`, this tolerates changes during the iteration. It may omit internal keys. */
   entries(): Iterable<readonly [key: string, value: Term]>
 }
 
-/** New values by key. Undefined: the key is deleted. */
+/** New values by key. An undefined value deletes the key. */
 export type DraftChanges = ReadonlyMap<string, Term | undefined>
 
-/** What a key was before a transaction changed it. */
+/** The state of a key before a transaction changed it. */
 interface UndoRecord {
   readonly transaction: Transaction
-  /** The record of the change that this one has overwritten, if that can be rolled back, too. */
+  /** The undo record of the overwritten change, if that change can also still be rolled back. */
   readonly previous: UndoRecord | undefined
-  /** False: the key had its stored value. */
+  /** Whether the key already had a pending change. If false, it had its stored value. */
   wasChanged: boolean
   value: Term | undefined
   readonly size: number
 }
 
 /**
- * Stored values with the changes that are not stored yet.
+ * A service's committed values, overlaid with its uncommitted changes.
  *
  * A change is visible to all calls immediately, so concurrent `async` handlers never overwrite each other with stale
  * values. The cost is that a call can read a change in the few microtasks between a handler's `throw` and the rejection
@@ -38,15 +38,15 @@ interface UndoRecord {
 export class Draft {
   readonly #stored: StoredValues
   #context = new TransactionContext(true)
-  /** What was changed since the last write began. */
+  /** The changes made since the last write started. */
   #changed = new Map<string, Term | undefined>()
   #sizes = new Map<string, number>()
   #size = 0
-  /** What is being written. */
+  /** The changes in the write that is in flight. */
   #writing: DraftChanges = new Map()
   /** The last change of each key that can still be rolled back. */
   readonly #undo = new Map<string, UndoRecord>()
-  /** The transactions that are running, or that can be rolled back because of what they have read. */
+  /** The transactions that are still running, or that could be rolled back because they read an uncommitted change. */
   readonly #open = new Set<Transaction>()
 
   constructor(stored: StoredValues) {
@@ -58,7 +58,7 @@ export class Draft {
     return this.#changed.size
   }
 
-  /** About how many bytes these changes have. */
+  /** The approximate size of the pending changes in bytes. */
   get size(): number {
     return this.#size
   }
@@ -85,7 +85,7 @@ export class Draft {
    */
   set(key: string, value: Term | undefined, valueSize = 0): void {
     const transaction = this.#context.current
-    // The handler of a call that was rolled back for what it has read is still running. The call will be repeated.
+    // This handler is still running, but its call was rolled back after a dirty read and will be retried.
     if (transaction?.outcome === 'rolled-back') return
 
     const size = key.length + valueSize + CHANGE_OVERHEAD_BYTES
@@ -121,7 +121,7 @@ export class Draft {
     return this.#context.run(transaction, code)
   }
 
-  /** A transaction has succeeded. */
+  /** Marks a transaction as successful. */
   finish(transaction: Transaction): void {
     transaction.isRunning = false
     if (transaction.outcome === 'rolled-back') this.#open.delete(transaction)
@@ -129,8 +129,8 @@ export class Draft {
   }
 
   /**
-   * Undoes the changes of a transaction, and of those that have read them. A key that another call has overwritten
-   * keeps that call's value. Returns the other transactions that were rolled back.
+   * Undoes a transaction's changes, and cascades to every transaction that read them. A key that another call has
+   * overwritten keeps that call's value. Returns the other transactions that were rolled back.
    */
   rollBack(failed: Transaction): Transaction[] {
     failed.isRunning = false
@@ -153,8 +153,8 @@ export class Draft {
   // Writes
 
   /**
-   * Returns what has to be written, which makes the calls final that have completed. `written` must be called before
-   * it is called again.
+   * Returns the changes for the next write and finalizes the completed calls. `written` must be called before the next
+   * `take`.
    */
   take(): Map<string, Term | undefined> {
     for (const transaction of this.#open) {
@@ -180,12 +180,12 @@ export class Draft {
     return changes
   }
 
-  /** What was taken is stored. */
+  /** Records that the changes returned by `take` are committed. */
   written(): void {
     this.#writing = new Map()
   }
 
-  /** The instance has stopped. */
+  /** Must be called when the instance has stopped. */
   close(): void {
     this.#context.suspend()
   }

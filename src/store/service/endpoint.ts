@@ -6,9 +6,9 @@ import { type Pid, tuple } from '../../term/index.ts'
 import type { CheckedAnswer, ServiceCall } from './desk.ts'
 import { type CallMessage, sendInBatches } from './messages.ts'
 
-/** Delay before replies are sent again that a full link could not take. */
+/** The delay before resending replies that were rejected because the connection's send buffer was full. */
 const RESEND_DELAY_MS = 100
-/** The longest id of a client, which becomes part of a key. Real ones consist of two node names and a few numbers. */
+/** The maximum size of a client ID, which becomes part of a key. Real IDs are two node names and a few numbers. */
 const MAX_CLIENT_ID_BYTES = 2560
 
 interface Reply extends CheckedAnswer {
@@ -20,7 +20,7 @@ interface Client {
   unsent: Reply[]
 }
 
-/** The process at which an instance of a service receives calls, and from which it replies. */
+/** The process through which a service instance receives calls and sends replies. */
 export class Endpoint {
   readonly process: ServiceProcess
   readonly #host: ServiceHost

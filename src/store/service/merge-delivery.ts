@@ -4,19 +4,21 @@ import type { Term } from '../../term/index.ts'
 import { decodeChange, sealKeyFor, setAsidePrefix } from '../replication/set-aside.ts'
 import type { Desk } from './desk.ts'
 
-/** What the losing side of a partition wrote, by key. Undefined: it deleted the key. */
+/** The writes from the losing side of a partition, by key. An undefined value means that the key was deleted. */
 export type MergeChanges = ReadonlyMap<string, Term | undefined>
 
-/** The most changes that an ordinary `merge` method gets in one call, and that wait for one write. */
+/** Limits on the changes passed to a non-generator `merge` method in one call, and on the changes pending per write. */
 const BATCH_KEYS = 5000
 const BATCH_BYTES = 8 * 1024 * 1024
-/** Keys of the store that are searched in one step. */
+/** The number of store keys to scan before yielding. */
 const SCAN_KEYS = 100
 
-/** A merge that has made no progress for this long was interrupted, and the node with the rest has not returned. */
+/**
+ * A merge that makes no progress for this long is considered interrupted: the node with the remaining changes is gone.
+ */
 export const STALLED_MERGE_MS = 30_000
 
-/** What a {@link MergeDelivery} needs. */
+/** The dependencies of a {@link MergeDelivery}. */
 export interface MergeHost {
   readonly service: string
   /** The instance's `merge` method, bound to it. */
@@ -25,9 +27,9 @@ export interface MergeHost {
   storeKeys(): Iterable<string>
   readBytes(storeKey: string): Uint8Array | undefined
   decode(bytes: Uint8Array): Term
-  /** A change is dropped. `storeKey` is where it was set aside. */
+  /** Reports a dropped change. `storeKey` is the key under which it was set aside. */
   discarded(key: string, storeKey: string): void
-  /** This many changes were dropped, because `merge` has thrown `error`, or is missing. */
+  /** Reports that `count` changes were dropped because `merge` threw `error` or is missing. */
   failed(count: number, error: unknown): void
   /** Whether another step may run in this turn of the event loop. */
   takeTurn(): boolean
@@ -41,7 +43,7 @@ type Steps<Result = void> = Generator<'stored' | PromiseLike<unknown> | undefine
 /** Changes that are passed to `merge` together. */
 interface Batch {
   readonly changes: Map<string, Term | undefined>
-  /** Where each change is set aside, until it is removed from there. */
+  /** The store key under which each change is set aside, until the change is removed. */
   readonly storeKeys: Map<string, string>
 }
 
@@ -55,7 +57,7 @@ export class MergeDelivery {
   readonly #prefix: string
   #steps: Steps | undefined
   #isSearchDue = false
-  /** Change sets without a seal are delivered, too. */
+  /** While set, unsealed change sets are also delivered. */
   #isStalled = false
   #isWatching = false
   /** Counts the changes that were set aside. */
@@ -68,7 +70,7 @@ export class MergeDelivery {
     this.#prefix = setAsidePrefix(host.service)
   }
 
-  /** Delivers what is set aside. A small store is done before this returns. */
+  /** Delivers the changes that were set aside. For a small store, this completes synchronously. */
   start(): void {
     this.#isSearchDue = true
     if (this.#steps !== undefined) return
@@ -76,7 +78,7 @@ export class MergeDelivery {
     this.#resume()
   }
 
-  /** A key of the store has been written. */
+  /** Handles a write to a store key. */
   added(storeKey: string): void {
     if (!storeKey.startsWith(this.#prefix)) return
     this.#additions++
@@ -106,7 +108,7 @@ export class MergeDelivery {
       this.#isSearchDue = false
       const changeSets = yield* this.#search()
 
-      // A set without a seal is still being written, unless a later one has overtaken it.
+      // An unsealed change set is still being written, unless a later set has already been sealed.
       const seals = [...changeSets.keys()].sort()
       const count = this.#isStalled ? seals.length : seals.findLastIndex((seal) => this.#host.readBytes(seal)) + 1
       this.#isStalled = false
@@ -120,7 +122,7 @@ export class MergeDelivery {
     }
   }
 
-  /** Returns the keys of the changes, by the keys of their seals. */
+  /** Returns the store keys of the changes, grouped by seal key. */
   *#search(): Steps<Map<string, string[]>> {
     const changeSets = new Map<string, string[]>()
     let visited = 0
@@ -183,7 +185,7 @@ export class MergeDelivery {
     return batch
   }
 
-  /** Calls `merge`, and removes the batch. If this throws, the batch has only the changes that were not merged. */
+  /** Calls `merge` and removes the batch from the store. If this throws, only unmerged changes remain in the batch. */
   *#merge(merge: NonNullable<MergeHost['merge']>, batch: Batch): Steps {
     const result = this.#desk.atomically(() => merge(batch.changes))
     if (isPromiseLike(result)) yield* settled(result)
@@ -196,7 +198,7 @@ export class MergeDelivery {
       yield
     }
 
-    // No pause before the first keys are removed: a batch is committed together with the changes that it has caused.
+    // Do not yield before removing the first keys: the removal must commit together with the changes from `merge`.
     let removed = 0
     for (const key of batch.storeKeys.keys()) {
       this.#removeMerged(batch, [key])
@@ -235,7 +237,7 @@ function isIterator(value: unknown): value is Iterator<Iterable<string> | undefi
   return typeof (value as Partial<Iterator<unknown>> | null | undefined)?.next === 'function'
 }
 
-/** Waits for a promise, and throws its error. `merge` should be synchronous, but its changes must outlive the mistake. */
+/** Awaits a promise and rethrows its error. `merge` should be synchronous, but an async `merge` must not lose data. */
 function* settled(promise: PromiseLike<unknown>): Steps {
   const errors: unknown[] = []
   yield promise.then(undefined, (error) => errors.push(error))

@@ -5,14 +5,14 @@ import type { Limits } from '../../base/limits.ts'
 import { decode, encode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../term/index.ts'
 import { sent } from '../../term/json-values.ts'
 
-/** What a client sends: its process and incarnation, and the calls as `{slot, number, request}`. */
+/** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
 export type CallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
-/** What it gets back: replies as `{number, isError, value}`. */
+/** The instance's response: a list of replies as `{number, isError, value}`. */
 export type AnswerMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
 
-/** Upper bound of what a message takes besides its calls or replies. */
+/** An upper bound on the size of a message, excluding its calls or replies. */
 const ENVELOPE_BYTES = 8192
-/** Upper bound of what a call or reply takes besides its value. */
+/** An upper bound on the size of a call or reply, excluding its value. */
 const ITEM_OVERHEAD_BYTES = 32
 /** Calls and replies are sent together up to this size. */
 const BATCH_BYTES = 4 * 1024 * 1024
@@ -24,8 +24,8 @@ export interface Payload {
 }
 
 /**
- * Converts a request or a reply, and checks that its receiver can read it. It is sent and stored together with others,
- * which must not fail because of it.
+ * Converts a request or reply, and checks that the receiver can decode it. Values are sent and stored in batches, so
+ * one invalid value must not fail the whole batch.
  *
  * @throws EncodeError, DecodeError; TsunagiError `ERR_LIMIT`
  */
@@ -41,7 +41,7 @@ export function toPayload(given: Sendable, terms: TermOptions, limits: Limits): 
     throw new TsunagiError('ERR_LIMIT', message)
   }
 
-  // Each term takes at least one byte, so only a value of this size can have too many, or be nested too deeply.
+  // Each term takes at least one byte, so smaller values cannot exceed the term count or depth limits.
   if (bytes !== undefined && size > Math.min(limits.termDepth, limits.termCount / 2)) {
     decode(bytes, { limits: { termDepth: limits.termDepth - 3, termCount: limits.termCount - 16 } })
   }

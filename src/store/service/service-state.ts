@@ -6,7 +6,7 @@ import { isInternal } from '../replication/kept-together.ts'
 import { FrozenValues } from '../stored-entry.ts'
 import type { Draft } from './draft.ts'
 
-/** What a {@link ServiceState} needs. */
+/** The dependencies of a {@link ServiceState}. */
 interface StateHost {
   /** Precedes each key in the store, and counts toward its length. */
   readonly prefix: string
@@ -14,21 +14,21 @@ interface StateHost {
   readonly terms: TermOptions
   /** Called for each change. */
   changed(): void
-  /** Why no key may be added at the moment. */
+  /** Returns the reason if the store is too full to add a key. */
   full(): string | undefined
 }
 
 /**
- * The state of a service: values by key, which only its one instance changes. A change can be read immediately,
- * and is stored before any reply that could depend on it is sent.
+ * A service's key-value state, which only its instance modifies. A change is readable immediately, and is committed
+ * before any reply that could depend on it is sent.
  *
- * It keeps copies, and they are frozen. To change a value, set another in its place.
+ * Values are stored as frozen copies. To change a value, replace it with `set`.
  */
 export class ServiceState {
   readonly #draft: Draft
   readonly #host: StateHost
   readonly #values: FrozenValues
-  /** Whether strings are read as they are written. */
+  /** Whether strings survive encoding and decoding unchanged. */
   readonly #keepsText: boolean
   readonly #maxKeyBytes: number
 
@@ -41,18 +41,21 @@ export class ServiceState {
     this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(host.prefix)
   }
 
-  /** @throws OptionError for an invalid key */
+  /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
   get<T extends Sendable = Term>(key: Key): T | undefined {
     return this.#draft.read(keyText('', key)) as T | undefined
   }
 
+  /** Whether the key has a value. */
   has(key: Key): boolean {
     return this.get(key) !== undefined
   }
 
   /**
-   * @param key at most 4,086 bytes, less the length of the service's name
-   * @param value undefined deletes the key
+   * Sets a key's value.
+   *
+   * @param key at most 4,086 bytes, minus the length of the service's name
+   * @param value the new value, or undefined to delete the key
    * @throws EncodeError if the value is not a term; OptionError for an invalid key; TsunagiError `ERR_LIMIT` if the
    *   changes of one call exceed 63 MiB, or if the key is new and the store is full. The state is then unchanged
    */
@@ -70,7 +73,7 @@ export class ServiceState {
     else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
       this.#draft.set(text, value, Buffer.byteLength(value))
     } else {
-      // As it is read when it is stored, so that it makes no difference when that happens.
+      // Round-trip the value, so that it reads the same before and after it is committed.
       const bytes = encode(sent(value, this.#host.terms))
       this.#draft.set(text, this.#values.read(bytes).value, bytes.length)
     }
@@ -78,7 +81,7 @@ export class ServiceState {
     return this
   }
 
-  /** Returns whether there was a value. */
+  /** Deletes a key and returns whether it had a value. */
   delete(key: Key): boolean {
     const was = this.has(key)
     if (was) this.set(key, undefined)
@@ -91,6 +94,7 @@ export class ServiceState {
       if (value !== undefined && !isInternal(key)) yield [key, value as T]
   }
 
+  /** Iterates over all keys. */
   *keys(): Generator<string, void, undefined> {
     for (const [key] of this.entries()) yield key
   }

@@ -2,26 +2,26 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 
 /** The changes of one call to a service's state, which are undone together if the call fails. */
 export class Transaction {
-  /** The keys that it has written. */
+  /** The keys that this transaction has written. */
   readonly keys: string[] = []
   /** The transactions that have read its changes since the last write started. They are rolled back with it. */
   readers: Set<Transaction> | undefined
-  /** It has read a change that can still be rolled back. */
+  /** Whether this transaction has read a change that can still be rolled back. */
   isDependent = false
-  /** It has read a change that was rolled back, so neither its result nor its error is valid. */
+  /** Whether this transaction has read a change that was rolled back, which invalidates its result or error. */
   isInvalid = false
-  /** About how many bytes it has written. */
+  /** The approximate number of bytes written. */
   size = 0
   /** A change did not fit into the next write, only because of the changes of other calls. */
   wasCrowdedOut = false
-  /** Its handler has not returned yet, or the returned promise has not settled. */
+  /** True until the handler has returned and any promise it returned has settled. */
   isRunning = true
   outcome: 'open' | 'final' | 'rolled-back' = 'open'
 }
 
 /** Finds the transaction that the running code belongs to. */
 export class TransactionContext {
-  /** Undefined: only synchronous code is attributed to a transaction. */
+  /** Undefined if only synchronous code is attributed to transactions. */
   readonly #storage: AsyncLocalStorage<Transaction> | undefined
   #synchronous: Transaction | undefined
 
@@ -44,7 +44,7 @@ export class TransactionContext {
     }
   }
 
-  /** To be called while no transaction is running. Before Node.js 24, an enabled storage slows down all promises. */
+  /** Call only while no transaction is running. Before Node.js 24, an enabled AsyncLocalStorage slows all promises. */
   suspend(): void {
     this.#storage?.disable()
   }
