@@ -7,7 +7,7 @@ import type { Version } from './version.ts'
 export type RoleKind = 'lock' | 'leader' | 'singleton'
 
 /** Role names longer than this are replaced by their SHA-256 hash in keys. */
-const LONGEST_NAME = 3000
+const MAX_NAME_LENGTH = 3000
 
 /** Why a node no longer holds a role. */
 export type Loss =
@@ -48,13 +48,13 @@ export interface Role extends Holder {
   readonly waiting: number
 }
 
-interface Queued {
+interface QueuedCandidate {
   readonly key: string
   readonly version: Version
 }
 
 /** A candidate on this node. */
-interface Own {
+interface LocalCandidate {
   readonly queue: string
   state: 'joining' | 'waiting' | 'holding' | 'lost'
   version: Version | undefined
@@ -99,8 +99,8 @@ export class Candidates {
   actions: CandidateAction[] = []
   readonly #options: CandidateOptions
   /** Each role's candidates, in queue order. */
-  readonly #queues = new Map<string, Queued[]>()
-  readonly #own = new Map<string, Own>()
+  readonly #queues = new Map<string, QueuedCandidate[]>()
+  readonly #localCandidates = new Map<string, LocalCandidate>()
   /** The keys of this node's candidates that hold their roles. */
   readonly #held = new Set<string>()
   /** All keys in the queues. */
@@ -137,22 +137,22 @@ export class Candidates {
     const queue = queueOf(kind, name)
     const key = `${ROLE_PREFIX}${queue}\0${++this.#lastId}\0${this.#options.client}`
     const confirmedAt = this.#options.now()
-    this.#own.set(key, { queue, state: 'joining', version: undefined, confirmedAt, isStarting: false })
+    this.#localCandidates.set(key, { queue, state: 'joining', version: undefined, confirmedAt, isStarting: false })
     return key
   }
 
   /** Removes a local candidate. If it holds the role, the role passes to the next candidate. */
   leave(key: string): void {
     this.#held.delete(key)
-    if (this.#own.delete(key)) this.#do({ kind: 'delete', key })
+    if (this.#localCandidates.delete(key)) this.#emit({ kind: 'delete', key })
   }
 
   /** Records that a candidate's key has been written. */
   written(key: string): void {
-    const own = this.#own.get(key)
+    const own = this.#localCandidates.get(key)
     if (own?.state !== 'joining') return
     own.state = 'waiting'
-    if (this.#options.read(key) === undefined) return this.#joinAgain(key, own)
+    if (this.#options.read(key) === undefined) return this.#rejoin(key, own)
     this.#grant(own.queue)
   }
 
@@ -163,7 +163,7 @@ export class Candidates {
    * @param version undefined if the key was deleted
    */
   changed(key: string, version: Version | undefined): boolean {
-    const queue = queueIn(key)
+    const queue = parseQueueId(key)
     if (queue === undefined) return false
 
     const queued = this.#queues.get(queue) ?? []
@@ -177,16 +177,16 @@ export class Candidates {
 
     if (version !== undefined) {
       this.#keys.add(key)
-      let place = queued.length
-      while (place > 0 && (queued[place - 1] as Queued).version.compare(version) > 0) place--
-      queued.splice(place, 0, { key, version })
+      let index = queued.length
+      while (index > 0 && (queued[index - 1] as QueuedCandidate).version.compare(version) > 0) index--
+      queued.splice(index, 0, { key, version })
     }
 
     if (queued.length === 0) this.#queues.delete(queue)
     else this.#queues.set(queue, queued)
 
-    this.#ownChanged(key, version)
-    if (queued[0] !== first && !this.#grant(queue)) this.#do({ kind: 'changed', queue })
+    this.#localCandidateChanged(key, version)
+    if (queued[0] !== first && !this.#grant(queue)) this.#emit({ kind: 'changed', queue })
     return true
   }
 
@@ -211,7 +211,7 @@ export class Candidates {
 
     const hasNoLoader = this.#noLoaderSince !== undefined && now - this.#noLoaderSince >= 3 * heartbeat
     for (const key of this.#held) {
-      const own = this.#own.get(key) as Own
+      const own = this.#localCandidates.get(key) as LocalCandidate
       // The loader allows for a slow startup. If it revoked the role anyway, the holder's next fenced write fails
       // before it starts serving.
       if (wasFrozen && own.isStarting) own.confirmedAt = now
@@ -229,7 +229,7 @@ export class Candidates {
     this.#renewingSince = undefined
     if (!isCommitted || sentAt === undefined) return
 
-    for (const [key, own] of this.#own) {
+    for (const [key, own] of this.#localCandidates) {
       // The table can be ahead of the changes delivered so far.
       if (own.version?.equals(this.#options.read(key))) own.confirmedAt = Math.max(own.confirmedAt, sentAt)
     }
@@ -240,13 +240,13 @@ export class Candidates {
   setStarting(key: string, isStarting: boolean): void {
     // Evaluate any freeze that has just ended under the previous setting.
     this.tick()
-    const own = this.#own.get(key)
+    const own = this.#localCandidates.get(key)
     if (own !== undefined) own.isStarting = isStarting
   }
 
   /** Returns a role's holder, or undefined if there is none or this node has lost the role but is still queued. */
   holder(kind: RoleKind, name: string): Holder | undefined {
-    return this.#holderOf(queueOf(kind, name))
+    return this.#findHolder(queueOf(kind, name))
   }
 
   /** Whether a node is queued for a role behind the holder. */
@@ -258,26 +258,26 @@ export class Candidates {
   /** Yields every role that currently has a holder. */
   *roles(): Generator<Role, void, undefined> {
     for (const [queue, { length }] of this.#queues) {
-      const holder = this.#holderOf(queue)
+      const holder = this.#findHolder(queue)
       if (holder === undefined) continue
       const [kind, name] = queue.split('\0') as [RoleKind, string]
       yield { kind, name, ...holder, waiting: length - 1 }
     }
   }
 
-  #holderOf(queue: string): Holder | undefined {
+  #findHolder(queue: string): Holder | undefined {
     const first = this.#queues.get(queue)?.[0]
     if (first === undefined) return undefined
     const isOwn = first.key.endsWith(`\0${this.#options.client}`)
-    if (isOwn && this.#own.get(first.key)?.state !== 'holding') return undefined
+    if (isOwn && this.#localCandidates.get(first.key)?.state !== 'holding') return undefined
     return { node: candidateNode(first.key), fence: fenceOf(first.version) }
   }
 
-  #ownChanged(key: string, version: Version | undefined): void {
-    const own = this.#own.get(key)
+  #localCandidateChanged(key: string, version: Version | undefined): void {
+    const own = this.#localCandidates.get(key)
     if (own === undefined) {
       // The candidate left while its key was being written.
-      if (version !== undefined && key.endsWith(`\0${this.#options.client}`)) this.#do({ kind: 'delete', key })
+      if (version !== undefined && key.endsWith(`\0${this.#options.client}`)) this.#emit({ kind: 'delete', key })
       return
     }
 
@@ -287,23 +287,23 @@ export class Candidates {
 
     // After a partition, a key can get a newer version, which moves it back in the queue.
     if (known !== undefined && !known.equals(version)) this.#lose(key, own, 'taken')
-    if (version === undefined && own.state === 'waiting') this.#joinAgain(key, own)
+    if (version === undefined && own.state === 'waiting') this.#rejoin(key, own)
   }
 
-  #joinAgain(key: string, own: Own): void {
+  #rejoin(key: string, own: LocalCandidate): void {
     own.state = 'joining'
-    this.#do({ kind: 'put', key })
+    this.#emit({ kind: 'put', key })
   }
 
   #grantAll(): void {
     this.#isGrantDue = false
-    for (const { queue } of this.#own.values()) this.#grant(queue)
+    for (const { queue } of this.#localCandidates.values()) this.#grant(queue)
   }
 
   /** Grants a role to the head of its queue if that candidate is local. Returns whether the role was granted. */
   #grant(queue: string): boolean {
     const first = this.#queues.get(queue)?.[0]
-    const own = first && this.#own.get(first.key)
+    const own = first && this.#localCandidates.get(first.key)
     if (first === undefined || own?.state !== 'waiting' || this.#noLoaderSince !== undefined) return false
 
     if (!this.#options.isCurrent()) {
@@ -321,40 +321,40 @@ export class Candidates {
 
     own.state = 'holding'
     this.#held.add(first.key)
-    this.#do({ kind: 'granted', key: first.key, fence: fenceOf(first.version) })
-    this.#do({ kind: 'changed', queue })
+    this.#emit({ kind: 'granted', key: first.key, fence: fenceOf(first.version) })
+    this.#emit({ kind: 'changed', queue })
     return true
   }
 
-  #age({ confirmedAt }: Own): number {
+  #age({ confirmedAt }: LocalCandidate): number {
     return this.#options.now() - confirmedAt
   }
 
   #renew(): void {
     if (this.#renewingSince !== undefined) return
     this.#renewingSince = this.#options.now()
-    this.#do({ kind: 'renew' })
+    this.#emit({ kind: 'renew' })
   }
 
-  #lose(key: string, own: Own, loss: Loss): void {
+  #lose(key: string, own: LocalCandidate, loss: Loss): void {
     if (own.state !== 'holding') return
     own.state = 'lost'
     this.#held.delete(key)
-    this.#do({ kind: 'lost', key, loss })
-    this.#do({ kind: 'changed', queue: own.queue })
+    this.#emit({ kind: 'lost', key, loss })
+    this.#emit({ kind: 'changed', queue: own.queue })
   }
 
-  #do(action: CandidateAction): void {
+  #emit(action: CandidateAction): void {
     this.actions.push(action)
   }
 }
 
 /** Returns the ID of a role's queue. */
 export function queueOf(kind: RoleKind, name: string): string {
-  return `${kind}\0${name.length > LONGEST_NAME ? createHash('sha256').update(name).digest('hex') : name}`
+  return `${kind}\0${name.length > MAX_NAME_LENGTH ? createHash('sha256').update(name).digest('hex') : name}`
 }
 
-function queueIn(key: string): string | undefined {
+function parseQueueId(key: string): string | undefined {
   if (!isRoleKey(key)) return undefined
   const name = key.indexOf('\0', ROLE_PREFIX.length) + 1
   return key.slice(ROLE_PREFIX.length, key.indexOf('\0', name))

@@ -4,7 +4,7 @@ import type { StoreCore } from './store-core.ts'
 import { isConflict } from './store-error.ts'
 
 /** Keys deleted per batch. The loader and the other nodes can do other work between batches. */
-const STEP = 1000
+const BATCH_SIZE = 1000
 
 /**
  * Deletes the values that this node holds in a namespace at the time of the call. A value that is written concurrently
@@ -17,13 +17,13 @@ export async function clear(core: StoreCore, prefix: string, options: SubmitOpti
   }
 
   let deleted = 0
-  for (let at = 0; at < deletes.length; at += STEP) {
-    deleted += await deleteStep(core, deletes.slice(at, at + STEP), options)
+  for (let offset = 0; offset < deletes.length; offset += BATCH_SIZE) {
+    deleted += await deleteBatch(core, deletes.slice(offset, offset + BATCH_SIZE), options)
   }
   return deleted
 }
 
-async function deleteStep(core: StoreCore, deletes: readonly Delete[], options: SubmitOptions): Promise<number> {
+async function deleteBatch(core: StoreCore, deletes: readonly Delete[], options: SubmitOptions): Promise<number> {
   if (core.options.engine.capabilities.atomicBatch) {
     try {
       return countChanged(await core.engine.submit({ kind: 'batch', writes: deletes }, options))
@@ -33,13 +33,13 @@ async function deleteStep(core: StoreCore, deletes: readonly Delete[], options: 
     }
   }
 
-  const each = deletes.map((write) =>
+  const counts = deletes.map((write) =>
     core.engine.submit(write, options).then(countChanged, (error: unknown) => {
       if (isConflict(error)) return 0
       throw error
     }),
   )
-  return (await Promise.all(each)).reduce((sum, count) => sum + count, 0)
+  return (await Promise.all(counts)).reduce((sum, count) => sum + count, 0)
 }
 
 /** Counts the writes in a command that changed something. */

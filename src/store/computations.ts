@@ -69,7 +69,7 @@ class Computation {
 }
 
 /** A caller's default `timeout`. Long enough for several consecutive attempts to compute the value. */
-const TIMEOUT = 60_000
+const DEFAULT_TIMEOUT_MS = 60_000
 
 /**
  * Computes missing and stale values, with cache stampede protection. All callers for a key on one node share one
@@ -100,7 +100,7 @@ export class Computations {
    */
   async value(key: string, name: string, compute: Compute, options: ComputeOptions): Promise<Entry> {
     const computation = this.#join(key, name, compute, options)
-    const { timeout = TIMEOUT, signal } = options
+    const { timeout = DEFAULT_TIMEOUT_MS, signal } = options
     try {
       const limits = { clock: this.#core.clock, timeout, signal }
       return await withTimeout(limits, `the value of ${name} was not computed`, computation.entry)

@@ -3,19 +3,19 @@
  * of node and key wins. When a node joins or leaves, only its keys move. Returns undefined if there are no nodes.
  */
 export function homeAmong(nodes: Iterable<string>, key: string): string | undefined {
-  const ofKey = hash(key)
-  let home: string | undefined
+  const keyHash = hash(key)
+  let owner: string | undefined
   let highest = -1
 
   for (const node of nodes) {
-    const weight = mix(hash(node) ^ ofKey)
+    const weight = mix(hash(node) ^ keyHash)
     // Break ties by name, so that the result does not depend on iteration order.
-    if (weight < highest || (weight === highest && node > (home as string))) continue
+    if (weight < highest || (weight === highest && node > (owner as string))) continue
     highest = weight
-    home = node
+    owner = node
   }
 
-  return home
+  return owner
 }
 
 /** FNV-1a over UTF-16 units. */

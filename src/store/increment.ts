@@ -28,7 +28,7 @@ export function lifetimeAfter(entry: Pick<Entry, 'staleAt' | 'expiresAt'> | unde
 export function writeOf({ key, by, ttl, stale }: Increment, current: Entry | undefined, at: number): Write | undefined {
   const sum = sumOf(current === undefined ? 0 : decode(current.bytes), by)
   if (sum === undefined) return undefined
-  const lives = lifetimeAfter(current, { ttl, stale }, at)
+  const lifetime = lifetimeAfter(current, { ttl, stale }, at)
   const expected = current?.version ?? 'absent'
-  return { key, bytes: encodeValue(sum, {}, false), ttl: lives.ttl, stale: lives.stale ?? 0, expected }
+  return { key, bytes: encodeValue(sum, {}, false), ttl: lifetime.ttl, stale: lifetime.stale ?? 0, expected }
 }

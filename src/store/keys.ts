@@ -27,14 +27,14 @@ const SEPARATOR = '\0'
  * @throws OptionError for an invalid key
  */
 export function keyText(prefix: string, key: Key): string {
-  const text = typeof key === 'string' ? key : joined(key)
+  const text = typeof key === 'string' ? key : joinKeyParts(key)
   if (text === '' || text.includes(SEPARATOR) || !text.isWellFormed()) throw invalidKey(key)
-  const whole = prefix === '' ? text : prefix + text
+  const fullKey = prefix === '' ? text : prefix + text
   // Counting bytes is slow, and only long keys need it.
-  if (whole.length * 3 > MAX_KEY_BYTES && Buffer.byteLength(whole) > MAX_KEY_BYTES) {
+  if (fullKey.length * 3 > MAX_KEY_BYTES && Buffer.byteLength(fullKey) > MAX_KEY_BYTES) {
     throw new OptionError('key', key, `a key of at most ${MAX_KEY_BYTES} bytes`)
   }
-  return whole
+  return fullKey
 }
 
 /** The prefix of all keys in a namespace. */
@@ -95,7 +95,7 @@ function resolveKeyFilter(filter: KeyFilter): string {
   return prefix
 }
 
-function joined(key: Exclude<Key, string>): string {
+function joinKeyParts(key: Exclude<Key, string>): string {
   if (isAtom(key)) return key.name
   if (!isList(key as Term) || key.length === 0) throw invalidKey(key)
   const parts = key.map((part: unknown) => (isAtom(part) ? part.name : part))
@@ -140,7 +140,7 @@ export interface KeyPage {
 }
 
 /** The number of keys to scan before yielding to the event loop. */
-const SLICE = 5000
+const KEYS_PER_SLICE = 5000
 
 /**
  * Returns the first matching keys in lexicographic order, excluding keys in namespaces. An exact match for the filter
@@ -148,7 +148,7 @@ const SLICE = 5000
  */
 export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
   const search = new KeySearch(core, options)
-  while (!search.step(SLICE)) await yieldToEventLoop()
+  while (!search.step(KEYS_PER_SLICE)) await yieldToEventLoop()
   return search.page
 }
 
@@ -165,14 +165,14 @@ class KeySearch {
   readonly #filter: string | undefined
   /** The exact match for the filter. It sorts first, so it appears only on the first page. */
   readonly #exact: string | undefined
-  readonly #isFirst: boolean
+  readonly #isFirstPage: boolean
   readonly #limit: number
   readonly #entries: Iterator<readonly [string, unknown]>
-  #left: number
+  #scanBudget: number
   /** The smallest matching keys so far, unsorted. Trimmed whenever it grows well beyond the limit. */
   #found: string[] = []
   #matches = 0
-  #whole = true
+  #isComplete = true
 
   constructor(core: StoreCore, { after, filter, limit = 100, scan = 100_000 }: KeyPageOptions) {
     core.finishLoading()
@@ -180,9 +180,9 @@ class KeySearch {
     this.#after = after === filter ? undefined : after
     this.#filter = filter?.toLowerCase()
     this.#exact = filter !== undefined && filter !== '' && core.live(filter) !== undefined ? filter : undefined
-    this.#isFirst = after === undefined
+    this.#isFirstPage = after === undefined
     this.#limit = limit
-    this.#left = scan
+    this.#scanBudget = scan
     this.#entries = core.table.entries()[Symbol.iterator]()
   }
 
@@ -191,8 +191,8 @@ class KeySearch {
     for (; keys > 0; keys--) {
       const next = this.#entries.next()
       if (next.done === true) return true
-      if (this.#left-- <= 0) {
-        this.#whole = false
+      if (this.#scanBudget-- <= 0) {
+        this.#isComplete = false
         return true
       }
       this.#offer(next.value[0])
@@ -201,15 +201,15 @@ class KeySearch {
   }
 
   get page(): KeyPage {
-    const first = this.#exact !== undefined && this.#isFirst ? [this.#exact] : []
+    const first = this.#exact !== undefined && this.#isFirstPage ? [this.#exact] : []
     const keys: KeyInfo[] = []
-    for (const key of [...first, ...this.#found.sort(byText)].slice(0, this.#limit)) {
+    for (const key of [...first, ...this.#found.sort(compareKeys)].slice(0, this.#limit)) {
       const entry = this.#core.live(key)
       if (entry === undefined) continue
       const { bytes, missingBytes, version, staleAt, expiresAt } = entry
       keys.push({ key, bytes: missingBytes ?? bytes.length, version, staleAt, expiresAt })
     }
-    return { keys, more: Math.max(0, this.#matches - this.#limit), whole: this.#whole }
+    return { keys, more: Math.max(0, this.#matches - this.#limit), whole: this.#isComplete }
   }
 
   #offer(text: string): void {
@@ -217,14 +217,15 @@ class KeySearch {
     if (key === undefined || (this.#after !== undefined && key <= this.#after)) return
     if (this.#filter !== undefined && !key.toLowerCase().includes(this.#filter)) return
     if (this.#core.live(text) === undefined) return
-    if (key === this.#exact && !this.#isFirst) return
+    if (key === this.#exact && !this.#isFirstPage) return
 
     this.#matches++
     if (key !== this.#exact) this.#found.push(key)
-    if (this.#found.length >= 2 * this.#limit + 1000) this.#found = this.#found.sort(byText).slice(0, this.#limit + 1)
+    if (this.#found.length >= 2 * this.#limit + 1000)
+      this.#found = this.#found.sort(compareKeys).slice(0, this.#limit + 1)
   }
 }
 
-function byText(a: string, b: string): number {
+function compareKeys(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }

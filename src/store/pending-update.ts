@@ -50,9 +50,9 @@ export class Update extends Pending<StoreEntry> {
   readonly #name: string
   readonly #onSettled: () => void
   #hasGrace = false
-  /** The remaining timeout in milliseconds, measured from `#since`. */
-  #left: number
-  #since = 0
+  /** The remaining timeout in milliseconds, measured from `#startedAt`. */
+  #remainingMs: number
+  #startedAt = 0
 
   constructor(
     core: StoreCore,
@@ -70,7 +70,7 @@ export class Update extends Pending<StoreEntry> {
     this.keepsExpiry = keepsExpiry
     this.options = options
     this.#onSettled = onSettled
-    this.#left = this.#timeout
+    this.#remainingMs = this.#timeout
     this.follow(options.signal)
     this.startTimeout()
   }
@@ -81,17 +81,17 @@ export class Update extends Pending<StoreEntry> {
 
   /** Milliseconds until the timeout. */
   get timeLeft(): number {
-    return Math.max(0, this.#left - (this.#core.clock.now() - this.#since))
+    return Math.max(0, this.#remainingMs - (this.#core.clock.now() - this.#startedAt))
   }
 
   startTimeout(): void {
-    this.#since = this.#core.clock.now()
-    this.expireAfter(this.#left, this.#core.clock, () => this.#timedOut(), { keepAlive: true })
+    this.#startedAt = this.#core.clock.now()
+    this.expireAfter(this.#remainingMs, this.#core.clock, () => this.#timedOut(), { keepAlive: true })
   }
 
   /** Stops the timeout while `change` runs. */
   pauseTimeout(): void {
-    this.#left = this.timeLeft
+    this.#remainingMs = this.timeLeft
     this.stopTimer()
   }
 
@@ -117,7 +117,7 @@ export class Update extends Pending<StoreEntry> {
   #timedOut(): void {
     if (this.isBeingWritten && !this.#hasGrace) {
       this.#hasGrace = true
-      this.#left = GRACE_MS
+      this.#remainingMs = GRACE_MS
       return this.startTimeout()
     }
     this.reject(new TsunagiError('ERR_TIMEOUT', `${this.#name} was not updated within ${this.#timeout} ms`))

@@ -20,9 +20,9 @@ import type { StoreCore } from './store-core.ts'
 import { StoreError } from './store-error.ts'
 
 /** How long a closing store waits for its lock holders, leaders and singletons to stop. */
-const CLOSE_TIME = 5000
+const CLOSE_TIMEOUT_MS = 5000
 /** The delay before a failed write of a candidate's key is retried. */
-const RETRY = 1000
+const RETRY_DELAY_MS = 1000
 
 /** The handle passed to the holder of a lock or a singleton. */
 export interface LockHandle {
@@ -44,7 +44,7 @@ export interface HoldOptions extends WaitOptions {
 
 type HoldLimits = HoldOptions & { readonly timeout: number }
 
-const LOSSES: Readonly<Record<Loss, string>> = {
+const LOSS_REASONS: Readonly<Record<Loss, string>> = {
   taken: 'the loader lost its connection to this node',
   frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
@@ -103,10 +103,10 @@ export class Applicant implements LockHandle {
 export class Roles {
   readonly #core: StoreCore
   readonly #candidates: Candidates
-  readonly #applicants = new Map<string, Applicant>()
+  readonly #requests = new Map<string, Applicant>()
   readonly #listeners = new Callbacks<[queue: string]>()
   /** The number of candidate keys whose deletion is in flight. */
-  #leaving = 0
+  #pendingDeletes = 0
   /** Called when a role may have been handed over. */
   #onLeft: (() => void) | undefined
   #timer: Timer | undefined
@@ -137,8 +137,8 @@ export class Roles {
 
   /** Whether any role must be released before the store can close. */
   get isBusy(): boolean {
-    if (this.#applicants.size > 0) return true
-    return this.#leaving > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
+    if (this.#requests.size > 0) return true
+    return this.#pendingDeletes > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
   }
 
   /** Must be called once the engine is attached to the store. */
@@ -150,13 +150,13 @@ export class Roles {
   /** Handles a table change. Returns whether the key belongs to a role. */
   changed({ key, entry }: Change): boolean {
     if (!this.#candidates.changed(key, entry?.version)) return false
-    this.#actSoon()
+    this.#scheduleActions()
     return true
   }
 
   loaderChanged(name: string | undefined): void {
     this.#candidates.loaderChanged(name)
-    this.#actSoon()
+    this.#scheduleActions()
   }
 
   holder(kind: RoleKind, name: string): Holder | undefined {
@@ -166,7 +166,7 @@ export class Roles {
   /** Whether this node still holds a role with this fencing token, based on the latest local state. */
   check(kind: RoleKind, name: string, fence: number): boolean {
     this.#candidates.tick()
-    this.#act()
+    this.#runActions()
     return this.holder(kind, name)?.fence === fence
   }
 
@@ -196,7 +196,7 @@ export class Roles {
   async hold<T>(
     kind: RoleKind,
     name: string,
-    use: (applicant: Applicant) => Promise<T> | T,
+    use: (request: Applicant) => Promise<T> | T,
     options: HoldLimits,
   ): Promise<T> {
     const { signal } = options
@@ -204,21 +204,21 @@ export class Roles {
     if (this.#isClosing) throw this.#core.closedError()
     if (this.#timer === undefined) this.#tick()
 
-    const applicant = new Applicant(kind, name)
+    const request = new Applicant(kind, name)
     const key = this.#candidates.join(kind, name)
-    this.#applicants.set(key, applicant)
-    const onAbort = (): void => applicant.abort(signal?.reason)
+    this.#requests.set(key, request)
+    const onAbort = (): void => request.abort(signal?.reason)
     listenToAbort(signal, onAbort)
 
     try {
-      await this.#wait(key, applicant, options)
+      await this.#wait(key, request, options)
       ignoreAbort(signal, onAbort)
-      if (!applicant.isAborted) return await use(applicant)
+      if (!request.isAborted) return await use(request)
     } finally {
       ignoreAbort(signal, onAbort)
-      this.#applicants.delete(key)
+      this.#requests.delete(key)
       this.#candidates.leave(key)
-      this.#act()
+      this.#runActions()
     }
 
     // The role was lost before `use` could start, for example because this process was frozen. Queue again.
@@ -233,7 +233,7 @@ export class Roles {
    */
   async whileStarting({ fence, signal }: LockHandle, start: () => Promise<void>): Promise<void> {
     const { engine } = this.#core
-    const [holder] = [...this.#applicants].find(([, applicant]) => applicant.fence === fence) ?? ['']
+    const [holder] = [...this.#requests].find(([, request]) => request.fence === fence) ?? ['']
     const key = startupKey(fence)
     const options = { fence, signal, timeout: Number.POSITIVE_INFINITY }
 
@@ -245,14 +245,14 @@ export class Roles {
       await engine.submit({ kind: 'delete', key }, options)
     } finally {
       this.#candidates.setStarting(holder, false)
-      this.#act()
+      this.#runActions()
     }
   }
 
   /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
   async close(): Promise<void> {
     this.#isClosing = true
-    for (const applicant of this.#applicants.values()) applicant.abort(this.#core.closedError())
+    for (const request of this.#requests.values()) request.abort(this.#core.closedError())
 
     const follow = (changed: () => void): (() => void) => {
       this.#onLeft = changed
@@ -261,7 +261,7 @@ export class Roles {
     const idle = (signal: AbortSignal): Promise<void> => until(() => !this.isBusy, follow, signal)
     const { clock } = this.#core
     // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
-    await withTimeout({ clock, timeout: CLOSE_TIME }, 'its roles were not released', idle).catch(() => {})
+    await withTimeout({ clock, timeout: CLOSE_TIMEOUT_MS }, 'its roles were not released', idle).catch(() => {})
   }
 
   /** Must be called when the store has closed. */
@@ -271,23 +271,20 @@ export class Roles {
   }
 
   /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
-  async #wait(key: string, applicant: Applicant, { timeout, durability }: HoldLimits): Promise<void> {
+  async #wait(key: string, request: Applicant, { timeout, durability }: HoldLimits): Promise<void> {
     const { clock } = this.#core
     const since = clock.now()
     const written = this.#put(key, timeout === 0 ? { durability } : { durability, timeout })
-    await Promise.race([applicant.granted, written])
+    await Promise.race([request.granted, written])
     if (durability === 'all') await written
-    if (applicant.fence > 0) return
+    if (request.fence > 0) return
 
-    const late = (): Error => {
-      const { node = 'no node' } = this.holder(applicant.kind, applicant.name) ?? {}
-      return new TsunagiError(
-        'ERR_TIMEOUT',
-        `${applicant.what} was not acquired within ${timeout} ms: ${node} holds it`,
-      )
+    const timeoutError = (): Error => {
+      const { node = 'no node' } = this.holder(request.kind, request.name) ?? {}
+      return new TsunagiError('ERR_TIMEOUT', `${request.what} was not acquired within ${timeout} ms: ${node} holds it`)
     }
-    if (timeout === 0) throw late()
-    await withTimeout({ clock, timeout: Math.max(0, timeout - (clock.now() - since)) }, late, applicant.granted)
+    if (timeout === 0) throw timeoutError()
+    await withTimeout({ clock, timeout: Math.max(0, timeout - (clock.now() - since)) }, timeoutError, request.granted)
   }
 
   async #put(key: string, options: SubmitOptions): Promise<void> {
@@ -298,7 +295,7 @@ export class Roles {
       if (!hasCode(error, 'ERR_VERSION')) throw error
     }
     this.#candidates.written(key)
-    this.#act()
+    this.#runActions()
   }
 
   async #renew(): Promise<void> {
@@ -310,19 +307,19 @@ export class Roles {
     } catch {
       this.#candidates.renewed(false)
     }
-    this.#act()
+    this.#runActions()
   }
 
-  #actSoon(): void {
+  #scheduleActions(): void {
     if (this.#isActionDue || this.#candidates.actions.length === 0) return
     this.#isActionDue = true
     queueMicrotask(() => {
       this.#isActionDue = false
-      this.#act()
+      this.#runActions()
     })
   }
 
-  #act(): void {
+  #runActions(): void {
     const candidates = this.#candidates
     while (candidates.actions.length > 0) {
       const { actions } = candidates
@@ -335,24 +332,24 @@ export class Roles {
   #execute(action: CandidateAction): void {
     switch (action.kind) {
       case 'put':
-        return this.#repeat(async () => {
-          if (this.#applicants.has(action.key)) await this.#put(action.key, { timeout: Number.POSITIVE_INFINITY })
+        return this.#retry(async () => {
+          if (this.#requests.has(action.key)) await this.#put(action.key, { timeout: Number.POSITIVE_INFINITY })
         })
       case 'delete':
-        this.#leaving++
-        return this.#repeat(async () => {
+        this.#pendingDeletes++
+        return this.#retry(async () => {
           const { engine } = this.#core
           await engine.submit({ kind: 'delete', key: action.key }, { timeout: Number.POSITIVE_INFINITY })
-          this.#leaving--
+          this.#pendingDeletes--
           this.#onLeft?.()
         })
       case 'renew':
         return void this.#renew()
       case 'granted':
-        return this.#applicants.get(action.key)?.grant(action.fence)
+        return this.#requests.get(action.key)?.grant(action.fence)
       case 'lost': {
-        const applicant = this.#applicants.get(action.key)
-        return applicant?.abort(new StoreError('ERR_LOCK_LOST', `${applicant.what} was lost: ${LOSSES[action.loss]}`))
+        const request = this.#requests.get(action.key)
+        return request?.abort(new StoreError('ERR_LOCK_LOST', `${request.what} was lost: ${LOSS_REASONS[action.loss]}`))
       }
       case 'changed':
         return this.#listeners.call(action.queue)
@@ -360,27 +357,27 @@ export class Roles {
   }
 
   /** Retries a write until it succeeds or the store is closed. */
-  #repeat(write: () => Promise<void>): void {
+  #retry(write: () => Promise<void>): void {
     if (this.#core.closed) return
-    write().catch(() => this.#core.clock.after(RETRY, () => this.#repeat(write)))
+    write().catch(() => this.#core.clock.after(RETRY_DELAY_MS, () => this.#retry(write)))
   }
 
   #tick(): void {
     const { clock, options } = this.#core
     this.#candidates.tick()
-    this.#act()
+    this.#runActions()
     this.#timer = clock.after(options.engineOptions.heartbeat / 4, () => this.#tick())
   }
 }
 
 /** An attempt that lasts this long resets the retry backoff. */
-const STABLE = 30_000
+const BACKOFF_RESET_MS = 30_000
 
 /** Keeps competing for a role until closed, and queues again whenever this node loses the role. */
 export class Candidacy {
   readonly #closing = new AbortController()
-  readonly #ended: Promise<void>
-  #applicant: Applicant | undefined
+  readonly #finished: Promise<void>
+  #request: Applicant | undefined
 
   /**
    * @param use called whenever this node acquires the role. The role is released once its result has settled
@@ -390,31 +387,31 @@ export class Candidacy {
     roles: Roles,
     clock: Clock,
     role: readonly [kind: RoleKind, name: string],
-    use: (tenure: LockHandle) => Promise<void>,
+    use: (handle: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ) {
-    this.#ended = this.#run(roles, clock, role, use, failed)
+    this.#finished = this.#run(roles, clock, role, use, failed)
   }
 
   /** Withdraws the candidacy. Resolves once the result of `use` has settled. */
   close(): Promise<void> {
     this.#closing.abort()
-    this.#applicant?.abort(new TsunagiError('ERR_CLOSED', `${this.#applicant.what} was closed`))
-    return this.#ended
+    this.#request?.abort(new TsunagiError('ERR_CLOSED', `${this.#request.what} was closed`))
+    return this.#finished
   }
 
   async #run(
     roles: Roles,
     clock: Clock,
     [kind, name]: readonly [kind: RoleKind, name: string],
-    use: (tenure: LockHandle) => Promise<void>,
+    use: (handle: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ): Promise<void> {
     const { signal } = this.#closing
     const backoff = new Backoff({ max: 30_000 })
-    const hold = (applicant: Applicant): Promise<void> => {
-      this.#applicant = applicant
-      return use(applicant)
+    const hold = (request: Applicant): Promise<void> => {
+      this.#request = request
+      return use(request)
     }
 
     while (!signal.aborted) {
@@ -427,7 +424,7 @@ export class Candidacy {
         if (!hasCode(error, 'ERR_NO_QUORUM') && !hasCode(error, 'ERR_NO_LOADER')) failed(error)
       }
 
-      if (clock.now() - since >= STABLE) backoff.reset()
+      if (clock.now() - since >= BACKOFF_RESET_MS) backoff.reset()
       await pause(backoff.next(), clock, signal).catch(() => {})
     }
   }

@@ -10,7 +10,7 @@ export type Stop = (() => unknown) | Disposable | AsyncDisposable
  * settled.
  */
 // biome-ignore lint/suspicious/noConfusingVoidType: a function without a result
-export type StartSingleton = (tenure: LockHandle) => Promise<unknown> | Stop | void
+export type StartSingleton = (handle: LockHandle) => Promise<unknown> | Stop | void
 
 /** A task that runs on one node in the cluster at a time. Returned by `store.singleton`. */
 export class Singleton implements AsyncDisposable {
@@ -23,7 +23,7 @@ export class Singleton implements AsyncDisposable {
   constructor(core: StoreCore, roles: Roles, name: string, start: StartSingleton, failed: (error: unknown) => void) {
     this.name = name
     this.#start = start
-    const run = (tenure: LockHandle): Promise<void> => this.#run(tenure)
+    const run = (handle: LockHandle): Promise<void> => this.#run(handle)
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name], run, failed)
   }
 
@@ -49,7 +49,7 @@ export class Singleton implements AsyncDisposable {
     const failure = new AbortController()
 
     try {
-      const stop = stopOf(await this.#start({ fence, signal: AbortSignal.any([signal, failure.signal]) }))
+      const stop = toStopFunction(await this.#start({ fence, signal: AbortSignal.any([signal, failure.signal]) }))
       await aborted(signal)
       await stop?.()
     } catch (error) {
@@ -65,7 +65,7 @@ export class Singleton implements AsyncDisposable {
 }
 
 /** Returns the function that stops an instance, if `start` returned one. */
-function stopOf(started: unknown): (() => unknown) | undefined {
+function toStopFunction(started: unknown): (() => unknown) | undefined {
   if (typeof started === 'function') return started as () => unknown
   if (typeof started !== 'object' || started === null) return undefined
   const { [Symbol.asyncDispose]: close, [Symbol.dispose]: closeNow } = started as AsyncDisposable & Disposable

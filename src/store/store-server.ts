@@ -29,12 +29,12 @@ const BAD_REQUEST = tuple(ERROR, tuple(atom('ERR_INVALID_OPTION'), 'unknown requ
 /** Requests that modify the store or run code. */
 const WRITES = new Set(['put', 'increment', 'expire', 'delete', 'call'])
 
-type Answer = Promise<Term> | Term
+type Reply = Promise<Term> | Term
 
 /** A request handler and its accepted arities, in the form that `node.expose` takes. */
-interface Request<Arguments extends readonly unknown[]> {
+interface RequestHandler<Arguments extends readonly unknown[]> {
   readonly arity: readonly number[]
-  readonly call: (...args: Arguments) => Answer
+  readonly call: (...args: Arguments) => Reply
 }
 
 /**
@@ -67,7 +67,7 @@ export class StoreServer {
   readonly #core: StoreCore
   /** Term options that pass remote clients' values through without conversion. */
   readonly #terms: TermOptions
-  readonly #requests: ReadonlyMap<string, Request<Term[]>>
+  readonly #handlers: ReadonlyMap<string, RequestHandler<Term[]>>
   readonly #service: ServiceProcess
   readonly #exposure: AsyncDisposable
   /** The open watches, by pid key. */
@@ -81,8 +81,8 @@ export class StoreServer {
     this.#host = host
     this.#core = core
     this.#terms = { ...terms, atoms: 'atoms', values: 'terms' }
-    this.#requests = new Map(
-      Object.entries(this.#requestsTo(values, functions)).map(([request, { arity, call }]) => [
+    this.#handlers = new Map(
+      Object.entries(this.#createHandlers(values, functions)).map(([request, { arity, call }]) => [
         request,
         { arity, call: (...args) => this.#run(request, () => call(...(args as never[]))) },
       ]),
@@ -92,10 +92,10 @@ export class StoreServer {
     setMaxListeners(0, this.#closing.signal)
     this.#service = host.serviceHost.serve(name, this.#terms, () => {})
     this.#service.about = 'a store'
-    this.#service.callHandler = (request, from) => this.#answer(request, from)
+    this.#service.callHandler = (request, from) => this.#handleCall(request, from)
 
     try {
-      this.#exposure = host.expose(name, Object.fromEntries(this.#requests), { terms: this.#terms })
+      this.#exposure = host.expose(name, Object.fromEntries(this.#handlers), { terms: this.#terms })
     } catch (error) {
       this.#service.end(atom('normal'))
       throw error
@@ -108,12 +108,12 @@ export class StoreServer {
     this.#service.end(atom('shutdown'))
   }
 
-  #answer(request: Term, from: From): Term | typeof noReply {
+  #handleCall(request: Term, from: From): Term | typeof noReply {
     const [name, ...args] = isTuple(request) ? request : [request]
     if (name === WATCH && args.length <= 1) return this.#watch(args[0], from)
     if (name === UNWATCH && args.length === 1) return this.#unwatch(args[0])
 
-    const known = isAtom(name) ? this.#requests.get(name.name) : undefined
+    const known = isAtom(name) ? this.#handlers.get(name.name) : undefined
     if (!known?.arity.includes(args.length)) return BAD_REQUEST
 
     const answer = known.call(...args)
@@ -123,7 +123,7 @@ export class StoreServer {
   }
 
   /** Builds the request handlers. Argument validation is left to the store. */
-  #requestsTo(values: Values, functions: Functions): Record<string, Request<never[]>> {
+  #createHandlers(values: Values, functions: Functions): Record<string, RequestHandler<never[]>> {
     return {
       get: { arity: [1], call: (key: Key) => this.#entry(key, (value) => tuple(OK, value)) },
       entry: {
@@ -157,7 +157,7 @@ export class StoreServer {
       call: {
         arity: [2],
         call: async (name: Atom | string, args: Term) => {
-          if (!isList(args)) throw invalid('args: expected a list of arguments')
+          if (!isList(args)) throw invalidOption('args: expected a list of arguments')
           return tuple(OK, (await functions.run(isAtom(name) ? name.name : name, args)) as Term)
         },
       },
@@ -165,33 +165,33 @@ export class StoreServer {
   }
 
   /** Never throws or rejects. */
-  #run(request: string, call: () => Answer): Answer {
-    const answer = (): Answer => {
+  #run(request: string, call: () => Reply): Reply {
+    const answer = (): Reply => {
       const { access, name } = this.#core.options
       try {
         if (access === 'read' && WRITES.has(request)) {
           throw new TsunagiError('ERR_UNSUPPORTED', `the store ${name} is read-only for Elixir and Erlang`)
         }
         const answer = call()
-        return answer instanceof Promise ? answer.catch(failed) : answer
+        return answer instanceof Promise ? answer.catch(errorReply) : answer
       } catch (error) {
-        return failed(error)
+        return errorReply(error)
       }
     }
 
     const { opening } = this.#core
-    return opening === undefined ? answer() : opening({}).then(answer, failed)
+    return opening === undefined ? answer() : opening({}).then(answer, errorReply)
   }
 
-  #entry(key: Key, reply: (value: Term, version: Version) => Term): Answer {
+  #entry(key: Key, reply: (value: Term, version: Version) => Term): Reply {
     const entry = this.#values.entry(key)
-    if (entry !== undefined) return reply(this.#asWritten(key, entry.value), entry.version)
+    if (entry !== undefined) return reply(this.#originalValue(key, entry.value), entry.version)
     // With `keep: 'used'`, this node may have to fetch the value.
     return this.#values.has(key) ? this.#values.get(key).then(() => this.#entry(key, reply)) : ERROR
   }
 
   /** Returns a key's value as it was written. `value` is the converted form that local readers see. */
-  #asWritten(key: Key, value: Term): Term {
+  #originalValue(key: Key, value: Term): Term {
     const entry = this.#core.options.terms.atoms === 'strings' ? this.#core.live(keyText('', key)) : undefined
     return entry === undefined || entry.missingBytes !== undefined ? value : decode(entry.bytes, this.#terms)
   }
@@ -201,7 +201,7 @@ export class StoreServer {
     try {
       from.reply(answer)
     } catch (error) {
-      from.reply(failed(error))
+      from.reply(errorReply(error))
     }
   }
 
@@ -218,7 +218,7 @@ export class StoreServer {
       const isKey = what !== undefined && !isPrefix
       events = isKey ? this.#values.watch(what as Key, { signal }) : this.#values.watch({ prefix, signal })
     } catch (error) {
-      return failed(error)
+      return errorReply(error)
     }
 
     const watcher = this.#host.spawn(async (self) => {
@@ -252,45 +252,45 @@ export class StoreServer {
     if (event.type === 'synced') return atom('synced')
     const { key, version } = event
     if (event.type === 'delete') return tuple(atom('delete'), key, version.toString())
-    return tuple(atom('put'), key, this.#asWritten(key, event.value), version.toString())
+    return tuple(atom('put'), key, this.#originalValue(key, event.value), version.toString())
   }
 }
 
 /** Builds the reply to a failed request. Any error other than a TsunagiError comes from a distributed function. */
-function failed(error: unknown): Term {
+function errorReply(error: unknown): Term {
   const code: ErrorCode = error instanceof TsunagiError ? error.code : 'ERR_RPC_EXCEPTION'
   const message = error instanceof TsunagiError ? error.message : namedMessageOf(error)
   return tuple(ERROR, tuple(atom(code), message.toWellFormed()))
 }
 
-function invalid(message: string): TsunagiError {
+function invalidOption(message: string): TsunagiError {
   return new TsunagiError('ERR_INVALID_OPTION', message)
 }
 
 /** Parses `#{ttl => 1000}` or `[{ttl, 1000}]`. `put` rejects unknown options. */
 function putOptions(given: Term): PutOptions {
-  const { durability, expected, ...rest } = Object.fromEntries(pairsOf(given))
+  const { durability, expected, ...rest } = Object.fromEntries(parseOptionPairs(given))
   return {
     ...rest,
     ...(rest.ttl === atom('keep') ? { ttl: 'keep' } : {}),
     ...(durability === undefined ? {} : { durability: (atomName(durability) ?? durability) as Durability }),
-    ...(expected === undefined ? {} : { expected: expectedOf(expected) }),
+    ...(expected === undefined ? {} : { expected: parseExpected(expected) }),
   } as PutOptions
 }
 
-function pairsOf(given: Term): [string, Term][] {
+function parseOptionPairs(given: Term): [string, Term][] {
   if (given === undefined) return []
   const pairs: Iterable<unknown> = isList(given) ? given : isMapLike(given) ? entries(given) : [undefined]
   return Array.from(pairs, (pair) => {
     const [name, value] = isTuple(pair) || Array.isArray(pair) ? (pair as readonly Term[]) : []
-    if (!isAtom(name)) throw invalid('options: expected a map or a list of pairs, such as [{ttl, 1000}]')
+    if (!isAtom(name)) throw invalidOption('options: expected a map or a list of pairs, such as [{ttl, 1000}]')
     return [name.name, value]
   })
 }
 
-function expectedOf(given: Term): Version | 'absent' {
+function parseExpected(given: Term): Version | 'absent' {
   if (given === atom('absent')) return 'absent'
   const version = typeof given === 'string' ? Version.parse(given) : undefined
-  if (version === undefined) throw invalid('expected: a version from an earlier reply, or absent')
+  if (version === undefined) throw invalidOption('expected: a version from an earlier reply, or absent')
   return version
 }

@@ -58,7 +58,7 @@ export class StoreWatch<T extends Sendable = Term>
   /** The latest unread change of each key, in the order in which the keys first changed. */
   readonly #changes = new Map<string, Change>()
   readonly #stopListening: () => void
-  readonly #waiting: Deferred<IteratorResult<WatchEvent<T>, undefined>>['resolve'][] = []
+  readonly #pendingReads: Deferred<IteratorResult<WatchEvent<T>, undefined>>['resolve'][] = []
   /** With `keep: 'used'`: the next value is not on this node, and is being fetched. */
   #fetching: AbortController | undefined
   /** An event whose value has just been fetched. It is delivered before any other event. */
@@ -101,7 +101,7 @@ export class StoreWatch<T extends Sendable = Term>
       return Promise.reject(error)
     }
     if (this.#closed) return Promise.resolve({ value: undefined, done: true })
-    return new Promise((resolve) => this.#waiting.push(resolve))
+    return new Promise((resolve) => this.#pendingReads.push(resolve))
   }
 
   return(): Promise<IteratorResult<WatchEvent<T>, undefined>> {
@@ -118,7 +118,7 @@ export class StoreWatch<T extends Sendable = Term>
     this.#closed = true
     this.#stopListening()
     this.#fetching?.abort()
-    for (const resolve of this.#waiting.splice(0)) resolve(this.next())
+    for (const resolve of this.#pendingReads.splice(0)) resolve(this.next())
   }
 
   [Symbol.asyncIterator](): this {
@@ -145,7 +145,7 @@ export class StoreWatch<T extends Sendable = Term>
         return { type: 'synced' }
       }
       const [key, entry] = next.value
-      const name = this.#nameOf(key)
+      const name = this.#matchKey(key)
       // If the key has changed since the watch started, it is delivered later as a change.
       if (name === undefined || this.#changes.has(key) || this.#core.isExpired(entry)) continue
       return this.#put(key, name, entry, 'snapshot')
@@ -153,15 +153,15 @@ export class StoreWatch<T extends Sendable = Term>
 
     for (const [key, change] of this.#changes) {
       this.#changes.delete(key)
-      return this.#eventOf(change)
+      return this.#toEvent(change)
     }
     return undefined
   }
 
   #changed(change: Change): void {
-    if (this.#nameOf(change.key) === undefined) return
+    if (this.#matchKey(change.key) === undefined) return
     this.#changes.set(change.key, change)
-    this.#serve()
+    this.#deliver()
 
     if (this.#changes.size <= this.#scope.capacity) return
     const message = `more than ${this.#scope.capacity} keys have changed since the watch was last read`
@@ -172,16 +172,16 @@ export class StoreWatch<T extends Sendable = Term>
   }
 
   /** Delivers the next events to pending `next()` calls. */
-  #serve(): void {
-    while (this.#waiting.length > 0) {
+  #deliver(): void {
+    while (this.#pendingReads.length > 0) {
       const event = this.#take()
       if (event === undefined) return
-      this.#waiting.shift()?.({ value: event, done: false })
+      this.#pendingReads.shift()?.({ value: event, done: false })
     }
   }
 
-  #eventOf({ key, entry, version, cause }: Change): WatchEvent<T> | undefined {
-    const name = this.#nameOf(key) as string
+  #toEvent({ key, entry, version, cause }: Change): WatchEvent<T> | undefined {
+    const name = this.#matchKey(key) as string
     return entry === undefined ? { type: 'delete', key: name, version, cause } : this.#put(key, name, entry, cause)
   }
 
@@ -207,10 +207,10 @@ export class StoreWatch<T extends Sendable = Term>
       // The watch or the store was closed.
     }
     this.#fetching = undefined
-    this.#serve()
+    this.#deliver()
   }
 
-  #nameOf(key: string): string | undefined {
+  #matchKey(key: string): string | undefined {
     const name = keyWithin(this.#scope.prefix, key)
     return name !== undefined && this.#scope.matches(name) ? name : undefined
   }

@@ -15,7 +15,7 @@ import { Writer } from '../term/writer.ts'
 import type { Entry } from './engine.ts'
 import type { Version } from './version.ts'
 
-const INITIAL_SIZE = 4096
+const INITIAL_BUFFER_BYTES = 4096
 
 /** Reused by the next call. Undefined during a call, because a getter of the value may encode another value. */
 let spareWriter: Writer | undefined
@@ -30,7 +30,7 @@ let spareWriter: Writer | undefined
  */
 export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Buffer<ArrayBuffer> {
   const value = sent(given, terms)
-  const writer = spareWriter ?? new Writer(INITIAL_SIZE)
+  const writer = spareWriter ?? new Writer(INITIAL_BUFFER_BYTES)
   spareWriter = undefined
   const encoder = new Encoder(writer)
   encoder.markBytes = true
@@ -56,22 +56,22 @@ export interface ValueReader {
   read(bytes: Uint8Array): { readonly value: Term; readonly shared: boolean }
   /** Called when an entry caches its decoded value, which it keeps until {@link StoredEntry.forgetValue} drops it. */
   kept?(entry: StoredEntry): void
-  /** Called when an entry receives the bytes of a value larger than {@link SHORT}. */
+  /** Called when an entry receives the bytes of a value larger than {@link SMALL_VALUE_BYTES}. */
   loaded?(entry: StoredEntry): void
   /** Whether a snapshot entry with a value of `length` bytes should be created without loading those bytes. */
   skips?(key: string, length: number): boolean
 }
 
 /** The timing wheel has 40 slots of 250 ms, so each entry is checked every 10 s. */
-const INTERVALS = 40
-const INTERVAL = 250
+const WHEEL_SLOTS = 40
+const CHECK_INTERVAL_MS = 250
 /**
  * A new value is checked after only this many intervals, so that heavy writes do not fill the memory of a node that
  * reads little.
  */
-const FIRST_VISIT = 2
+const FIRST_CHECK_INTERVALS = 2
 /** The maximum number of entries checked per interval, which takes about 1 ms. The rest wait for the next interval. */
-const MOST_VISITS = 10_000
+const MAX_CHECKS_PER_INTERVAL = 10_000
 
 /** Decides which entries may drop the bytes of unused values. See the `keep` option. */
 export interface DropRules {
@@ -93,7 +93,7 @@ export class FrozenValues implements ValueReader {
    * A timing wheel with one list per upcoming interval. It holds the entries that can free memory: a large decoded
    * value or, with drop rules, the encoded bytes as well.
    */
-  readonly #visits: StoredEntry[][] = Array.from({ length: INTERVALS }, () => [])
+  readonly #wheel: StoredEntry[][] = Array.from({ length: WHEEL_SLOTS }, () => [])
   /** The wheel's position. It advances only while the wheel has entries. */
   #interval = 0
   #size = 0
@@ -118,50 +118,50 @@ export class FrozenValues implements ValueReader {
   }
 
   kept(entry: StoredEntry): void {
-    if (this.#rules === undefined && entry.size > SHORT) this.#add(entry, INTERVALS)
+    if (this.#rules === undefined && entry.size > SMALL_VALUE_BYTES) this.#add(entry, WHEEL_SLOTS)
   }
 
   loaded(entry: StoredEntry): void {
-    if (this.#rules?.isExempt(entry.key) === false) this.#add(entry, FIRST_VISIT)
+    if (this.#rules?.isExempt(entry.key) === false) this.#add(entry, FIRST_CHECK_INTERVALS)
   }
 
   /** Skips values up front, because the process would not release the memory if it loaded a whole snapshot first. */
   skips(key: string, length: number): boolean {
-    return length > SHORT && this.#rules?.isExempt(key) === false && this.#rules.canDrop()
+    return length > SMALL_VALUE_BYTES && this.#rules?.isExempt(key) === false && this.#rules.canDrop()
   }
 
   #add(entry: StoredEntry, intervals: number): void {
     const clock = this.#clock
     if (clock === undefined) return
-    this.#visitsAfter(intervals).push(entry)
+    this.#slotAfter(intervals).push(entry)
     this.#size++
-    this.#timer ??= clock.after(INTERVAL, () => this.#visit(clock))
+    this.#timer ??= clock.after(CHECK_INTERVAL_MS, () => this.#checkDueEntries(clock))
   }
 
-  #visitsAfter(intervals: number): StoredEntry[] {
-    return this.#visits[(this.#interval + intervals) % INTERVALS] as StoredEntry[]
+  #slotAfter(intervals: number): StoredEntry[] {
+    return this.#wheel[(this.#interval + intervals) % WHEEL_SLOTS] as StoredEntry[]
   }
 
   /** Checks the entries that are due, and frees the memory of unused values. */
-  #visit(clock: Clock): void {
+  #checkDueEntries(clock: Clock): void {
     const rules = this.#rules
     const canDrop = rules?.canDrop() !== false
     this.#interval++
-    const visits = this.#visitsAfter(0)
-    const due = visits.splice(0, MOST_VISITS)
-    const late = visits.splice(0)
+    const slot = this.#slotAfter(0)
+    const due = slot.splice(0, MAX_CHECKS_PER_INTERVAL)
+    const late = slot.splice(0)
 
     for (const entry of due) {
-      if (!entry.forgetValue(this.#interval) || !canDrop) visits.push(entry)
+      if (!entry.forgetValue(this.#interval) || !canDrop) slot.push(entry)
       else {
         this.#size--
         if (rules !== undefined) entry.dropBytes()
       }
     }
 
-    const next = this.#visitsAfter(1)
+    const next = this.#slotAfter(1)
     for (const entry of late) next.push(entry)
-    this.#timer = this.#size === 0 ? undefined : clock.after(INTERVAL, () => this.#visit(clock))
+    this.#timer = this.#size === 0 ? undefined : clock.after(CHECK_INTERVAL_MS, () => this.#checkDueEntries(clock))
   }
 }
 
@@ -169,17 +169,17 @@ export class FrozenValues implements ValueReader {
 function freeze(value: Term): boolean {
   if (typeof value !== 'object' || value === null) return true
   let isFrozen = true
-  const left: object[] = [value]
-  for (let next = left.pop(); next !== undefined; next = left.pop()) {
+  const stack: object[] = [value]
+  for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
     // These are immutable already.
     if (isAtom(next) || next instanceof Pid || next instanceof Reference || next instanceof Port) continue
     if (Array.isArray(next)) {
-      for (const item of next) if (typeof item === 'object' && item !== null) left.push(item)
+      for (const item of next) if (typeof item === 'object' && item !== null) stack.push(item)
     } else if (next instanceof ImproperList) {
-      left.push(next.elements)
-      if (typeof next.tail === 'object' && next.tail !== null) left.push(next.tail)
+      stack.push(next.elements)
+      if (typeof next.tail === 'object' && next.tail !== null) stack.push(next.tail)
     } else if (isPlainObject(next)) {
-      for (const item of Object.values(next)) if (typeof item === 'object' && item !== null) left.push(item)
+      for (const item of Object.values(next)) if (typeof item === 'object' && item !== null) stack.push(item)
     } else if (!(next instanceof Float)) {
       isFrozen = false
       continue
@@ -193,7 +193,7 @@ function freeze(value: Term): boolean {
 /** The `ttl` that stands in for "no expiry" on an ephemeral value. Longer than any cluster will run. */
 export const NEVER = 2 ** 43
 
-const FIRST_OWNER = 2 ** 50
+const MIN_OWNER_ID = 2 ** 50
 
 /**
  * Returns the owner ID for the ephemeral values of one store incarnation on a node. The ID is a number because it is
@@ -202,12 +202,12 @@ const FIRST_OWNER = 2 ** 50
  * @param client the incarnation's ID, as it appears in the log entries of its requests
  */
 export function ownerOf(client: string): number {
-  return FIRST_OWNER + createHash('sha256').update(client).digest().readUIntBE(0, 6)
+  return MIN_OWNER_ID + createHash('sha256').update(client).digest().readUIntBE(0, 6)
 }
 
 /** Whether a write's `stale` field holds an owner ID. */
 export function isOwner(stale: number): boolean {
-  return stale >= FIRST_OWNER
+  return stale >= MIN_OWNER_ID
 }
 
 /** Extracts the owner ID from a stored lifetime. Returns undefined if the value is not ephemeral. */
@@ -217,11 +217,11 @@ export function ownerIn(staleAt: number | undefined, expiresAt: number | undefin
 }
 
 /** Values up to this size always stay in memory and keep their decoded form. */
-const SHORT = 128
+const SMALL_VALUE_BYTES = 128
 /**
  * Values up to this size are stored as Latin-1 strings, because a separate buffer costs about 400 bytes more. Strings
- * count towards V8's heap limit and buffers do not, so larger values than {@link SHORT} become strings only while the
- * heap has plenty of room.
+ * count toward V8's heap limit and buffers do not, so values above {@link SMALL_VALUE_BYTES} become strings only while
+ * the heap has plenty of room.
  */
 const MAX_STRING_BYTES = 4096
 const MAX_HEAP_SHARE_FOR_STRINGS = 0.25
@@ -233,7 +233,7 @@ let bytesUntilHeapCheck = 0
 let heapHasRoom = true
 
 function storesAsString(length: number): boolean {
-  if (length <= SHORT) return true
+  if (length <= SMALL_VALUE_BYTES) return true
   if (length > MAX_STRING_BYTES) return false
 
   bytesUntilHeapCheck -= length
@@ -245,7 +245,7 @@ function storesAsString(length: number): boolean {
 }
 
 /** Copies the bytes if they would otherwise pin a much larger buffer, such as a whole message. */
-function alone(bytes: Uint8Array): Uint8Array {
+function detachBytes(bytes: Uint8Array): Uint8Array {
   if (bytes.buffer.byteLength < 2 * bytes.length) return bytes
   const copy = Buffer.allocUnsafeSlow(bytes.length)
   copy.set(bytes)
@@ -253,14 +253,14 @@ function alone(bytes: Uint8Array): Uint8Array {
 }
 
 /** The bytes returned for a dropped value. */
-const NOTHING = new Uint8Array()
+const EMPTY_BYTES = new Uint8Array()
 /** The value has not been decoded. */
-const UNREAD = Symbol('unread')
+const NOT_DECODED = Symbol('unread')
 /** A `#lastUse` marker: the value has been read since it was last checked. */
-const NOW = 2 ** 30
+const JUST_USED = 2 ** 30
 
 /** Rarely used fields, kept in a separate object to save memory. */
-interface Rare {
+interface RareFields {
   readonly origin: Version
   readonly owner: number | undefined
   reportedIn: number
@@ -279,10 +279,10 @@ export class StoredEntry implements Entry {
   /** The encoded value or, if it has been dropped, its length. */
   #bytes: Uint8Array | string | number
   /** Undefined if the bytes were dropped. */
-  #value: Term | typeof UNREAD = UNREAD
-  /** The last interval in which the value was found to be in use, or {@link NOW}. */
-  #lastUse = -INTERVALS
-  #rare: Rare | undefined
+  #value: Term | typeof NOT_DECODED = NOT_DECODED
+  /** The last interval in which the value was found to be in use, or {@link JUST_USED}. */
+  #lastUse = -WHEEL_SLOTS
+  #rare: RareFields | undefined
 
   /**
    * For an ephemeral value, `staleAt` and `expiresAt` also encode the owner ID.
@@ -302,7 +302,7 @@ export class StoredEntry implements Entry {
     this.key = key
     this.version = version
     if (typeof bytes === 'number') this.#bytes = bytes
-    else this.#bytes = storesAsString(bytes.length) ? bufferOf(bytes).toString('latin1') : alone(bytes)
+    else this.#bytes = storesAsString(bytes.length) ? bufferOf(bytes).toString('latin1') : detachBytes(bytes)
 
     const owner = ownerIn(staleAt, expiresAt)
     if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NEVER ? staleAt : undefined
@@ -312,7 +312,7 @@ export class StoredEntry implements Entry {
     // Comparing by identity is enough: an equal copy of the version only costs a little memory.
     if (owner !== undefined || origin !== version) this.#rare = { origin, owner, reportedIn: 0 }
     if (typeof this.#bytes === 'number') this.#value = undefined
-    else if (this.#bytes.length > SHORT) reader.loaded?.(this)
+    else if (this.#bytes.length > SMALL_VALUE_BYTES) reader.loaded?.(this)
   }
 
   /**
@@ -340,7 +340,7 @@ export class StoredEntry implements Entry {
 
   get bytes(): Uint8Array {
     if (typeof this.#bytes === 'string') return Buffer.from(this.#bytes, 'latin1')
-    return typeof this.#bytes === 'number' ? NOTHING : this.#bytes
+    return typeof this.#bytes === 'number' ? EMPTY_BYTES : this.#bytes
   }
 
   get missingBytes(): number | undefined {
@@ -361,8 +361,8 @@ export class StoredEntry implements Entry {
   }
 
   get value(): Term {
-    this.#lastUse = NOW
-    if (this.#value !== UNREAD) return this.#value
+    this.#lastUse = JUST_USED
+    if (this.#value !== NOT_DECODED) return this.#value
     const { value, shared } = this.#reader.read(this.bytes)
     if (shared) {
       this.#value = value
@@ -391,15 +391,15 @@ export class StoredEntry implements Entry {
 
   /** Drops the decoded value unless it was used recently. Returns whether it was dropped. */
   forgetValue(interval: number): boolean {
-    if (this.#lastUse === NOW) this.#lastUse = interval
-    if (interval - this.#lastUse < INTERVALS) return false
-    this.#value = UNREAD
+    if (this.#lastUse === JUST_USED) this.#lastUse = interval
+    if (interval - this.#lastUse < WHEEL_SLOTS) return false
+    this.#value = NOT_DECODED
     return true
   }
 
   /** Drops the encoded bytes, unless the value is small. */
   dropBytes(): void {
-    if (typeof this.#bytes === 'number' || this.#bytes.length <= SHORT) return
+    if (typeof this.#bytes === 'number' || this.#bytes.length <= SMALL_VALUE_BYTES) return
     this.#bytes = this.#bytes.length
     this.#value = undefined
   }
@@ -407,8 +407,8 @@ export class StoredEntry implements Entry {
   /** Restores the bytes of a dropped value. Returns false if the value was not dropped or the length differs. */
   restore(bytes: Uint8Array): boolean {
     if (bytes.length !== this.#bytes) return false
-    this.#bytes = alone(bytes)
-    this.#value = UNREAD
+    this.#bytes = detachBytes(bytes)
+    this.#value = NOT_DECODED
     this.#reader.loaded?.(this)
     return true
   }

@@ -13,17 +13,17 @@ import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 import { Version } from './version.ts'
 
 /** The maximum number of updates to one key that are combined into one write. */
-const MAX_TOGETHER = 1000
+const MAX_BATCH_SIZE = 1000
 /** The maximum number of pending updates on this node. */
-const MAX_WAITING = 1_000_000
+const MAX_PENDING_UPDATES = 1_000_000
 /** How long other updates to a key wait for an asynchronous `change` callback. */
-const PATIENCE = 50
+const SLOW_CHANGE_MS = 50
 /** How long they wait for a `change` callback that is being retried because it was too slow the first time. */
-const MORE_PATIENCE = 1000
+const SLOW_CHANGE_RETRY_MS = 1000
 /** How long this node keeps updating a key before it lets other nodes take a turn. */
-const TURN = 20
+const TURN_MS = 20
 /** The maximum time that a node can hold its turn. */
-const LONGEST_TURN = 2 * MORE_PATIENCE
+const MAX_TURN_MS = 2 * SLOW_CHANGE_RETRY_MS
 
 /** The prefix of the lease key that a node holds during its turn to update a key. User keys cannot have this prefix. */
 const TURN_PREFIX = '\0update\0'
@@ -59,7 +59,7 @@ export class Updates {
    * callbacks that have already been slow.
    */
   readonly #asyncCallingKey = new AsyncLocalStorage<string>()
-  #waiting = 0
+  #pendingCount = 0
 
   constructor(core: StoreCore) {
     this.#core = core
@@ -82,11 +82,11 @@ export class Updates {
           `${request.name} cannot be updated from within its own update callback`,
         )
       }
-      if (this.#waiting >= MAX_WAITING) throw new TsunagiError('ERR_LIMIT', 'too many updates are pending')
+      if (this.#pendingCount >= MAX_PENDING_UPDATES) throw new TsunagiError('ERR_LIMIT', 'too many updates are pending')
 
-      this.#waiting++
+      this.#pendingCount++
       const settled = (): void => {
-        this.#waiting--
+        this.#pendingCount--
       }
       this.#enqueue(key, new Update(this.#core, request, options, [resolve, reject, settled]))
     })
@@ -111,7 +111,7 @@ export class Updates {
     while (queue.length > 0) {
       // Increments applied by the loader cannot conflict, so they need no turn.
       const needsTurn = queue[0]?.isForLoader !== true
-      if (needsTurn && (hadConflict ? turn === undefined : clock.now() - since >= TURN)) {
+      if (needsTurn && (hadConflict ? turn === undefined : clock.now() - since >= TURN_MS)) {
         turn?.release()
         turn = await this.#takeTurn(key)
         since = clock.now()
@@ -132,8 +132,8 @@ export class Updates {
     // Without a loader, leases are stored in the keys themselves, and would be as slow as writes.
     if (closed || !options.engine.capabilities.loader) return undefined
     const lease = this.#core.engine.lease(`${TURN_PREFIX}${key.slice(0, 1000)}`, {
-      hold: LONGEST_TURN,
-      timeout: LONGEST_TURN,
+      hold: MAX_TURN_MS,
+      timeout: MAX_TURN_MS,
     })
     const outcome = await lease.catch(() => undefined)
     return outcome?.kind === 'lease' ? outcome.lease : undefined
@@ -146,7 +146,7 @@ export class Updates {
   async #write(key: string, queue: Update[]): Promise<boolean> {
     const [first] = queue as [Update]
     let count = 1
-    while (count < Math.min(queue.length, MAX_TOGETHER) && first.hasSameOptions(queue[count] as Update)) count++
+    while (count < Math.min(queue.length, MAX_BATCH_SIZE) && first.hasSameOptions(queue[count] as Update)) count++
     const updates = queue.splice(0, count)
 
     let current: Entry | undefined
@@ -189,7 +189,7 @@ export class Updates {
     let value = (sum ?? 0) - by
     for (const update of waiting) {
       value += update.by as number
-      if (sum !== undefined) update.resolve({ value, version: noVersion, ...NEVER_EXPIRES })
+      if (sum !== undefined) update.resolve({ value, version: NO_VERSION, ...NEVER_EXPIRES })
       else {
         update.isForLoader = false
         update.isBeingWritten = false
@@ -223,8 +223,8 @@ export class Updates {
       if (update.isSettled) continue
       try {
         const result = this.#call(key, update, entry)
-        const isSoon = !isPromiseLike(result) || (await this.#isSoon(update, result))
-        if (!isSoon) {
+        const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
+        if (!isInTime) {
           const base = results.length === 0 ? { current, entry } : undefined
           void this.#finishSlow(key, update, result as Promise<Term>, base)
           queue.unshift(...updates.slice(i + 1))
@@ -233,8 +233,8 @@ export class Updates {
 
         const next = this.#result(update, isPromiseLike(result) ? await result : result, entry, results.at(-1))
         results.push(next)
-        const { staleAt, expiresAt } = this.#timesOf(next.lifetime)
-        const version = entry?.version ?? noVersion
+        const { staleAt, expiresAt } = this.#toTimestamps(next.lifetime)
+        const version = entry?.version ?? NO_VERSION
         entry = next.normalized && { value: next.normalized.value, version, staleAt, expiresAt }
       } catch (error) {
         update.reject(error)
@@ -283,22 +283,24 @@ export class Updates {
   }
 
   /** Whether a `change` callback settles before the other updates stop waiting for it. */
-  async #isSoon(update: Update, result: Promise<Term>): Promise<boolean> {
+  async #settlesInTime(update: Update, result: Promise<Term>): Promise<boolean> {
     const { clock } = this.#core
     if (!update.wasSlow) update.pauseTimeout()
     let timer: Timer | undefined
     const late = new Promise<false>((resolve) => {
-      timer = clock.after(update.wasSlow ? MORE_PATIENCE : PATIENCE, () => resolve(false), { keepAlive: true })
+      timer = clock.after(update.wasSlow ? SLOW_CHANGE_RETRY_MS : SLOW_CHANGE_MS, () => resolve(false), {
+        keepAlive: true,
+      })
     })
 
     const settled = result.then(
       () => true,
       () => true,
     )
-    const isSoon = await Promise.race([settled, late])
+    const isInTime = await Promise.race([settled, late])
     timer?.cancel()
-    if (isSoon && !update.wasSlow) update.startTimeout()
-    return isSoon
+    if (isInTime && !update.wasSlow) update.startTimeout()
+    return isInTime
   }
 
   /**
@@ -338,7 +340,7 @@ export class Updates {
       normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
 
     const written = engine.read(key)
-    const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#timesOf(lifetime)
+    const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#toTimestamps(lifetime)
     // The earlier results were superseded before being written, so their version must differ from the key's.
     const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
     for (const [i, { update, normalized }] of results.entries()) {
@@ -352,16 +354,16 @@ export class Updates {
    * version that no key has, and the resulting conflict reports whether there is a value.
    */
   async #delete(key: string, current: Entry | undefined, options: SubmitOptions): Promise<Version> {
-    const expected = current?.version ?? noVersion
+    const expected = current?.version ?? NO_VERSION
     try {
       return (await this.#core.engine.submit({ kind: 'delete', key, expected }, options)).version
     } catch (error) {
-      if (current === undefined && isConflict(error) && (error as StoreError).current === undefined) return noVersion
+      if (current === undefined && isConflict(error) && (error as StoreError).current === undefined) return NO_VERSION
       throw error
     }
   }
 
-  #timesOf({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {
+  #toTimestamps({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {
     if (ttl === undefined) return NEVER_EXPIRES
     const staleAt = this.#core.wallClock() + ttl
     return { staleAt, expiresAt: staleAt + stale }
@@ -371,4 +373,4 @@ export class Updates {
 const NEVER_EXPIRES = { staleAt: undefined, expiresAt: undefined }
 
 /** A placeholder version for results that were never stored. No key ever has it. */
-const noVersion = new Version(0, '', 0)
+const NO_VERSION = new Version(0, '', 0)

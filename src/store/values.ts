@@ -61,12 +61,12 @@ export class Values {
    * @throws OptionError for an invalid key
    */
   peek<T extends Sendable = Term>(key: Key): T | undefined {
-    return this.#core.liveNow(this.#text(key))?.value as T | undefined
+    return this.#core.liveNow(this.#engineKey(key))?.value as T | undefined
   }
 
   /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
   has(key: Key): boolean {
-    return this.#core.liveNow(this.#text(key)) !== undefined
+    return this.#core.liveNow(this.#engineKey(key)) !== undefined
   }
 
   /**
@@ -76,7 +76,7 @@ export class Values {
    * @throws OptionError for an invalid key
    */
   entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined {
-    const entry = this.#core.liveNow(this.#text(key))
+    const entry = this.#core.liveNow(this.#engineKey(key))
     return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)
   }
 
@@ -141,7 +141,7 @@ export class Values {
       }
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
 
-      const text = this.#text(key)
+      const text = this.#engineKey(key)
       const entry = this.#core.live(text)
       if (entry === undefined) return this.#miss(text, key, compute, options)
       const value = entry.value as T
@@ -192,7 +192,7 @@ export class Values {
     const lifetime = boolean(ephemeral ?? false, 'ephemeral')
       ? resolveEphemeral(this.#core, options)
       : resolveLifetime(this.#core, options)
-    const write: Put = { kind: 'put', key: this.#text(key), value: value as Term, ...lifetime, expected }
+    const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
     if (options.ttl !== 'keep') return (await this.#core.engine.submit(write, submitOptions)).version
 
     if (expected === undefined) return (await this.#modify(key, () => value as Term, options)).version
@@ -286,7 +286,7 @@ export class Values {
     knownOnly(options, ['expected', ...WRITE_OPTIONS])
     const { expected } = options
     if (expected !== undefined) checkVersion(expected)
-    const write: Delete = { kind: 'delete', key: this.#text(key), expected }
+    const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
     return (await this.#core.engine.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
   }
 
@@ -407,10 +407,10 @@ export class Values {
 
   #deletions(keys: Iterable<Key>): Delete[] {
     if (typeof keys === 'string') throw new OptionError('keys', keys, 'a list of keys')
-    return Array.from(keys, (key) => ({ kind: 'delete', key: this.#text(key) }))
+    return Array.from(keys, (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
   }
 
-  #text(key: Key): string {
+  #engineKey(key: Key): string {
     return keyText(this.#prefix, key)
   }
 
@@ -430,13 +430,13 @@ export class Values {
 
     const lifetime = resolveLifetime(this.#core, options)
     const request = { name: keyText('', key), change, lifetime, keepsExpiry: options.ttl === 'keep', by }
-    return this.#updates.add(this.#text(key), request, resolveSubmitOptions(this.#core, options))
+    return this.#updates.add(this.#engineKey(key), request, resolveSubmitOptions(this.#core, options))
   }
 
   #put(key: Key, value: Sendable, lifetime: WriteLifetime): Put {
     const write: Put = {
       kind: 'put',
-      key: this.#text(key),
+      key: this.#engineKey(key),
       value: value as Term,
       ...resolveLifetime(this.#core, lifetime),
     }

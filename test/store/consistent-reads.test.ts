@@ -13,7 +13,7 @@ import { describeTools } from '../support/tools.ts'
 
 const CONSISTENT = { consistent: true }
 /** Long enough that a loaded machine causes no fallback. */
-const PATIENT = { readTimeout: 30_000 }
+const LONG_READ_TIMEOUT = { readTimeout: 30_000 }
 const LATENCY_MS = 20
 const MEMBERS = ['loader', 'near', 'far'].map((name) => `${name}@127.0.0.1`)
 const MODES: [string, StoreOptions][] = [
@@ -29,7 +29,7 @@ interface Setup {
 }
 
 /** Three stores. `far` has a slow connection to the loader, so writes are acknowledged before they reach it. */
-async function threeStores({ options, farOptions = PATIENT, farNode, startLoader = startNode }: Setup) {
+async function threeStores({ options, farOptions = LONG_READ_TIMEOUT, farNode, startLoader = startNode }: Setup) {
   const cluster = await Cluster.create()
   const loaderNode = await cluster.start('loader', {}, startLoader)
   const network = await SlowPort.to(loaderNode.listening?.port as number, () => LATENCY_MS)
@@ -39,7 +39,7 @@ async function threeStores({ options, farOptions = PATIENT, farNode, startLoader
   const shared = { heartbeat: 50, lease: 30_000, loader: loaderNode.name, ...options }
   const stores = {
     loader: loaderNode.store(shared),
-    near: near.store({ ...shared, ...PATIENT }),
+    near: near.store({ ...shared, ...LONG_READ_TIMEOUT }),
     far: far.store({ ...shared, ...farOptions }),
   }
   await Promise.all(Object.values(stores).map((store) => store.ready({ nodes: 2 })))
@@ -212,7 +212,7 @@ describeTools('a consistent read on NATS', ['nats-server'], () => {
       return store
     }
     const near = await open('near', server.address, {})
-    const far = await open('far', `127.0.0.1:${network.port}`, PATIENT)
+    const far = await open('far', `127.0.0.1:${network.port}`, LONG_READ_TIMEOUT)
 
     await expectEarlierWrites([near], far)
     await expectOwnPendingWrites(far)

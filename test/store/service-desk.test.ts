@@ -5,7 +5,7 @@ import type { DraftChanges } from '../../src/store/service/draft.ts'
 import type { Term } from '../../src/term/index.ts'
 
 /** An instance that keeps its state in a map, and stores when the test lets it. */
-function scene(handle: (desk: Desk, request: Term) => unknown, stored = new Map<string, Term>()) {
+function scene(handle: (processor: Desk, request: Term) => unknown, stored = new Map<string, Term>()) {
   const answers: [number, Term][] = []
   const later: (() => void)[] = []
   const writes: { changes: DraftChanges; done: () => void }[] = []
@@ -15,7 +15,7 @@ function scene(handle: (desk: Desk, request: Term) => unknown, stored = new Map<
     wallClock: () => 0,
     read: (key) => stored.get(key),
     entries: () => stored,
-    handle: (request) => handle(desk, request),
+    handle: (request) => handle(processor, request),
     recall: (note) => `recalled ${note}`,
     toAnswer: (value, isError) => ({ isError, value: value as Term, size: 0 }),
     answer: (_client, number, { value }) => answers.push([number, value]),
@@ -26,12 +26,12 @@ function scene(handle: (desk: Desk, request: Term) => unknown, stored = new Map<
     later: (run) => later.push(run),
     lost: () => expect.unreachable(),
   }
-  const desk: Desk = new Desk(host, 'absent')
+  const processor: Desk = new Desk(host, 'absent')
   return {
     answers,
     stored,
     writes,
-    call: (number: number, request: Term = '', slot = 0) => desk.receive('client', [{ slot, number, request }]),
+    call: (number: number, request: Term = '', slot = 0) => processor.receive('client', [{ slot, number, request }]),
     /** Begins the next write. */
     turn() {
       for (const run of later.splice(0)) run()
@@ -45,15 +45,15 @@ function scene(handle: (desk: Desk, request: Term) => unknown, stored = new Map<
   }
 }
 
-const count = (desk: Desk): number => {
-  const next = ((desk.draft.read('count') ?? 0) as number) + 1
-  desk.draft.set('count', next)
+const count = (processor: Desk): number => {
+  const next = ((processor.draft.read('count') ?? 0) as number) + 1
+  processor.draft.set('count', next)
   return next
 }
 
 describe('the desk of a service', () => {
   it('stores the note of a long answer, from which the next instance makes it again', () => {
-    const first = scene((desk) => noted(`long ${count(desk)}`, 'short'))
+    const first = scene((processor) => noted(`long ${count(processor)}`, 'short'))
     first.call(1)
     first.turn()
     first.store()
@@ -66,8 +66,8 @@ describe('the desk of a service', () => {
 
   it('stores no answer that has changed nothing, and does not hold up one that is early', async () => {
     const later = { early: () => {}, late: () => {} }
-    const { answers, call, store, turn, writes } = scene((desk, request) => {
-      if (request === 'count') return count(desk)
+    const { answers, call, store, turn, writes } = scene((processor, request) => {
+      if (request === 'count') return count(processor)
       const key = request as keyof typeof later
       return new Promise((resolve) => {
         later[key] = () => resolve(unchanged(key, { early: key === 'early' }))
@@ -93,8 +93,8 @@ describe('the desk of a service', () => {
 
   it('lets calls wait while there is as much to write as one write can have', () => {
     const sizes: number[] = []
-    const { answers, call, store, turn, writes } = scene((desk, request) => {
-      desk.draft.set(`${request}`, '', 10 * 1024 * 1024)
+    const { answers, call, store, turn, writes } = scene((processor, request) => {
+      processor.draft.set(`${request}`, '', 10 * 1024 * 1024)
       return request
     })
     for (const number of [1, 2, 3, 4, 5]) call(number, number, number)

@@ -4,7 +4,7 @@ import { mesh } from '../../src/store/mesh/mesh-engine.ts'
 import { atom, isTuple, tuple } from '../../src/term/index.ts'
 import { startNode } from '../../src/tsunagi.ts'
 
-const MOST = 10_000
+const MAX_WATCHES = 10_000
 
 it('other processes can have 10,000 watches of a store, and the next one gets an error', {
   timeout: 120_000,
@@ -15,7 +15,9 @@ it('other processes can have 10,000 watches of a store, and the next one gets an
   node.store({ name: 'kv', engine: mesh() })
   await guest.connect(`${node.name}:${node.listening?.port}`)
   const watch = () => guest.call({ name: 'kv', node: node.name }, atom('watch'), { timeout: 60_000 })
-  const answers = await Promise.all(Array.from({ length: MOST }, watch))
-  expect(answers.filter((it) => isTuple(it) && it[0] === atom('ok'))).toHaveLength(MOST)
-  expect(await watch()).toEqual(tuple(atom('error'), tuple(atom('ERR_LIMIT'), `the limit of ${MOST} watches has been reached`)))
+  const answers = await Promise.all(Array.from({ length: MAX_WATCHES }, watch))
+  expect(answers.filter((it) => isTuple(it) && it[0] === atom('ok'))).toHaveLength(MAX_WATCHES)
+  expect(await watch()).toEqual(
+    tuple(atom('error'), tuple(atom('ERR_LIMIT'), `the limit of ${MAX_WATCHES} watches has been reached`)),
+  )
 })

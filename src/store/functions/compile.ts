@@ -34,19 +34,19 @@ export interface Compilable extends CheckedSource {
  *
  * @throws FunctionError `ERR_FUNCTION_SOURCE` if this version of Node.js does not support the syntax
  */
-export function compile(what: Compilable): CompiledFunction {
-  const { name, source } = what
+export function compile(compilable: Compilable): CompiledFunction {
+  const { name, source } = compilable
   const importer = unusedName(source)
-  const text = BEFORE + withImports(what, importer) + AFTER
+  const text = BEFORE + withImports(compilable, importer) + AFTER
   try {
     const make = compileFunction(text, ['atom', 'tuple', '__name', importer], {
-      filename: fileOf(what),
+      filename: fileOf(compilable),
       lineOffset: -1,
     })
-    return make(atom, tuple, setName, loader(what)) as CompiledFunction
+    return make(atom, tuple, setName, createImporter(compilable)) as CompiledFunction
   } catch (cause) {
     const message = `this version of Node.js does not support its syntax: ${(cause as Error).message}`
-    throw sourceError(name, [{ message, line: lineOf(cause), column: 1 }], cause)
+    throw sourceError(name, [{ message, line: errorLine(cause), column: 1 }], cause)
   }
 }
 
@@ -77,7 +77,7 @@ function unusedName(source: string): string {
   }
 }
 
-function loader({ name, modules }: Compilable): (specifier: string) => Promise<unknown> {
+function createImporter({ name, modules }: Compilable): (specifier: string) => Promise<unknown> {
   return async (specifier) => {
     const url = modules.get(specifier)
     if (url !== undefined) return import(url)
@@ -92,6 +92,6 @@ function setName<T extends object>(target: T, value: string): T {
 }
 
 /** In V8, the stack of a SyntaxError begins with `file:line`. */
-function lineOf(error: unknown): number {
+function errorLine(error: unknown): number {
   return Number(/^tsunagi:function\/\S*:(\d+)$/m.exec((error as Error).stack ?? '')?.[1] ?? 1)
 }

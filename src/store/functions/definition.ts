@@ -38,14 +38,18 @@ export function definitionTerm({ name, hash, source, version, submitter }: Funct
  */
 export function readDefinition(term: unknown): FunctionDefinition | undefined {
   if (!Array.isArray(term) || term.length !== 5) return undefined
-  const [name, hash, source, version, submitter] = [...term.slice(0, 3).map(text), term[3], text(term[4])]
+  const [name, hash, source, version, submitter] = [
+    ...term.slice(0, 3).map(bytesToString),
+    term[3],
+    bytesToString(term[4]),
+  ]
   if (!isFunctionName(name) || typeof hash !== 'string' || typeof source !== 'string') return undefined
   if (typeof submitter !== 'string' || !(version === undefined || isVersion(version))) return undefined
   return { name, hash, source, version, submitter }
 }
 
 /** Converts bytes to a string, because strings are decoded as bytes under `binaries: 'bytes'`. */
-function text(value: unknown): unknown {
+function bytesToString(value: unknown): unknown {
   return value instanceof Uint8Array ? Buffer.from(value).toString() : value
 }
 
@@ -115,7 +119,7 @@ export class FunctionError extends TsunagiError {
   }
 }
 
-const SHOWN = 5
+const MAX_SHOWN_PROBLEMS = 5
 
 /** Creates the error for an invalid source. Its message lists the first few problems. */
 export function sourceError(
@@ -124,9 +128,9 @@ export function sourceError(
   cause?: unknown,
 ): FunctionError {
   const shown = problems
-    .slice(0, SHOWN)
+    .slice(0, MAX_SHOWN_PROBLEMS)
     .map(({ message, line, column }) => `${message} (line ${line}, column ${column})`)
-  if (problems.length > SHOWN) shown.push(`and ${problems.length - SHOWN} more`)
+  if (problems.length > MAX_SHOWN_PROBLEMS) shown.push(`and ${problems.length - MAX_SHOWN_PROBLEMS} more`)
   const message = `${quoted(name)} cannot be distributed: ${shown.join('; ')}`
   return new FunctionError('ERR_FUNCTION_SOURCE', message, { function: name, problems, cause })
 }

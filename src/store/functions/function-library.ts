@@ -154,7 +154,7 @@ export class FunctionLibrary {
     const { fn, checked } = slot.current
     if (this.#options.isolate === 'worker' || options?.isolate === 'worker') {
       const what = { ...checked, name, modules: this.#options.imports }
-      return this.#within(name, options, (signal) => this.#threads.run(what, args, signal))
+      return this.#withTimeout(name, options, (signal) => this.#threads.run(what, args, signal))
     }
 
     const result = fn(...args)
@@ -212,7 +212,7 @@ export class FunctionLibrary {
   }
 
   async #runWhenLoaded(name: string, args: readonly unknown[], options: RunOptions | undefined): Promise<unknown> {
-    await this.#within(name, options, () => this.settled(name))
+    await this.#withTimeout(name, options, () => this.settled(name))
     const slot = this.#slots.get(name)
     if (slot?.error !== undefined) throw slot.error
     if (slot !== undefined) return this.run(name, args, options)
@@ -227,8 +227,8 @@ export class FunctionLibrary {
     const timeout = options?.timeout ?? this.#options.timeout
     return new Promise((resolve, reject) => {
       const pending = new Pending<unknown>(resolve, reject)
-      const onTime = (): void => pending.reject(timedOut(name, timeout))
-      pending.expireAfter(timeout, this.#context.clock, onTime, { keepAlive: true })
+      const onTimeout = (): void => pending.reject(timedOut(name, timeout))
+      pending.expireAfter(timeout, this.#context.clock, onTimeout, { keepAlive: true })
       pending.follow(options?.signal)
       Promise.resolve(result).then(
         (value) => pending.resolve(value),
@@ -237,7 +237,11 @@ export class FunctionLibrary {
     })
   }
 
-  #within<T>(name: string, options: RunOptions | undefined, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  #withTimeout<T>(
+    name: string,
+    options: RunOptions | undefined,
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
     const timeout = options?.timeout ?? this.#options.timeout
     return withTimeout(
       { timeout, clock: this.#context.clock, signal: options?.signal },
@@ -298,11 +302,11 @@ const identifier: Check<string> = (value, option) => {
   return value as string
 }
 
-const names = listOf(nodeName, 'an array of names')
+const nodeNames = listOf(nodeName, 'an array of names')
 
 const RULES = {
-  from: [(value: unknown, option: string) => new Set(names(value, option)), required],
-  imports: [modules, new Map<string, string>()],
+  from: [(value: unknown, option: string) => new Set(nodeNames(value, option)), required],
+  imports: [checkImports, new Map<string, string>()],
   globals: [listOf(identifier, 'an array of names'), []],
   isolate: [oneOf('none', 'worker'), 'none'],
   timeout: [duration, 5000],
@@ -319,21 +323,21 @@ export function resolveFunctionOptions(options: FunctionOptions): ResolvedFuncti
   return resolveOptions(withoutNulls(options), expected, RULES, 'functions.')
 }
 
-function modules(value: unknown, option: string): ReadonlyMap<string, string> {
+function checkImports(value: unknown, option: string): ReadonlyMap<string, string> {
   if (!isPlainObject(value)) {
     throw new OptionError(option, value, 'an object that maps module names to their locations')
   }
   return new Map(
-    Object.entries(value).map(([name, url]) => [name, location(url, `${option}[${JSON.stringify(name)}]`)]),
+    Object.entries(value).map(([name, url]) => [name, checkModuleLocation(url, `${option}[${JSON.stringify(name)}]`)]),
   )
 }
 
 /** The application must resolve package names, because only Tsunagi's own dependencies are resolvable from here. */
-function location(value: unknown, option: string): string {
-  const place = string(value, option)
-  if (isBuiltin(place)) return place
-  if (isAbsolute(place)) return pathToFileURL(place).href
-  if (/^(?:file|data):/.test(place) && URL.canParse(place)) return place
+function checkModuleLocation(value: unknown, option: string): string {
+  const specifier = string(value, option)
+  if (isBuiltin(specifier)) return specifier
+  if (isAbsolute(specifier)) return pathToFileURL(specifier).href
+  if (/^(?:file|data):/.test(specifier) && URL.canParse(specifier)) return specifier
   throw new OptionError(
     option,
     value,

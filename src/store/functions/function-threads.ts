@@ -9,7 +9,7 @@ import type { Compilable } from './compile.ts'
 import { FunctionError, quoted } from './definition.ts'
 
 /** The maximum number of calls waiting for a thread. */
-const MAX_WAITING = 10_000
+const MAX_QUEUED_CALLS = 10_000
 
 /** A pool of worker threads that run a node's functions. Threads start on demand and are replaced when they exit. */
 export class FunctionThreads {
@@ -34,7 +34,7 @@ export class FunctionThreads {
    */
   async run(what: Compilable, args: readonly unknown[], signal: AbortSignal): Promise<Term> {
     const encoded = encodeValue(args as readonly Term[], {})
-    const thread = await this.#thread(signal)
+    const thread = await this.#acquire(signal)
     const end = (): void => void thread.end()
     if (signal.aborted) end()
     listenToAbort(signal, end)
@@ -42,7 +42,7 @@ export class FunctionThreads {
     try {
       return await abortable(thread.run(what, encoded), signal)
     } catch (error) {
-      if (this.#closed && error instanceof FunctionError && error.code === 'ERR_FUNCTION_ENDED') throw closed()
+      if (this.#closed && error instanceof FunctionError && error.code === 'ERR_FUNCTION_ENDED') throw closedError()
       throw error
     } finally {
       ignoreAbort(signal, end)
@@ -53,21 +53,21 @@ export class FunctionThreads {
   /** Terminates all threads. Running and queued calls reject. Idempotent. */
   async close(): Promise<void> {
     this.#closed = true
-    for (const waiting of this.#waiting) waiting.reject(closed())
+    for (const waiting of this.#waiting) waiting.reject(closedError())
     this.#waiting.clear()
     await Promise.all(Array.from(this.#all, (thread) => thread.end()))
   }
 
-  async #thread(signal: AbortSignal): Promise<FunctionThread> {
+  async #acquire(signal: AbortSignal): Promise<FunctionThread> {
     signal.throwIfAborted()
-    if (this.#closed) throw closed()
+    if (this.#closed) throw closedError()
 
     const idle = this.#idle.pop()
     if (idle !== undefined) return idle
     if (this.#all.size < this.#maxThreads) return this.#start()
 
-    if (this.#waiting.size >= MAX_WAITING) {
-      throw new TsunagiError('ERR_LIMIT', `${MAX_WAITING} function calls are already waiting for a thread`)
+    if (this.#waiting.size >= MAX_QUEUED_CALLS) {
+      throw new TsunagiError('ERR_LIMIT', `${MAX_QUEUED_CALLS} function calls are already waiting for a thread`)
     }
     const { promise, resolve, reject } = deferred<FunctionThread>()
     const waiting = new Pending(resolve, reject)
@@ -105,7 +105,7 @@ export class FunctionThreads {
   }
 }
 
-function closed(): TsunagiError {
+function closedError(): TsunagiError {
   return new TsunagiError('ERR_CLOSED', 'the store is closed')
 }
 
@@ -138,7 +138,7 @@ const MiB = 1024 * 1024
 /** The size of a thread's cache of compiled functions. A full cache is cleared. */
 const MAX_COMPILED = 1000
 const STACK_MIB = 4
-const YOUNG_MIB = 16
+const YOUNG_GENERATION_MIB = 16
 
 /** A worker thread that runs functions, one call at a time. */
 export class FunctionThread {
@@ -157,19 +157,19 @@ export class FunctionThread {
       execArgv: [],
       resourceLimits: {
         maxOldGenerationSizeMb: Math.ceil(memory / MiB),
-        maxYoungGenerationSizeMb: YOUNG_MIB,
+        maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB,
         stackSizeMb: STACK_MIB,
       },
     })
 
-    this.#worker.on('message', (answer: FromThread) => this.#answer(answer))
+    this.#worker.on('message', (reply: FromThread) => this.#handleReply(reply))
     this.#worker.on('error', (error) => {
       this.#failure = error
     })
     this.#worker.once('exit', () => {
       this.#ended = true
       const call = this.#take()
-      call?.reject(this.#endError(call.name))
+      call?.reject(this.#exitError(call.name))
       onEnd(this)
     })
     this.#worker.unref()
@@ -207,13 +207,13 @@ export class FunctionThread {
     await this.#worker.terminate()
   }
 
-  #answer(answer: FromThread): void {
+  #handleReply(reply: FromThread): void {
     const call = this.#take()
     if (call === undefined) return
     try {
-      if (answer.type === 'result') call.resolve(decode(answer.bytes))
-      else if (answer.type === 'thrown') call.reject(restoreThrown(answer.thrown))
-      else call.reject(new EncodeError(`the result of ${quoted(call.name)}: ${answer.message}`, answer.path))
+      if (reply.type === 'result') call.resolve(decode(reply.bytes))
+      else if (reply.type === 'thrown') call.reject(restoreThrown(reply.thrown))
+      else call.reject(new EncodeError(`the result of ${quoted(call.name)}: ${reply.message}`, reply.path))
     } catch (error) {
       call.reject(error)
     }
@@ -226,7 +226,7 @@ export class FunctionThread {
     return call
   }
 
-  #endError(name: string): FunctionError {
+  #exitError(name: string): FunctionError {
     const cause = this.#failure
     const memory = (cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_WORKER_OUT_OF_MEMORY'
     const why = memory ? 'it used more memory than `functions.memory` allows' : (cause?.message ?? 'its thread exited')
@@ -247,9 +247,9 @@ export type Thrown =
   | { readonly kind: 'term'; readonly bytes: Uint8Array }
   | { readonly kind: 'other'; readonly text: string }
 
-const DEEPEST_CAUSE = 5
+const MAX_CAUSE_DEPTH = 5
 
-const BUILT_IN: Readonly<Record<string, new (message: string) => Error>> = {
+const BUILT_IN_ERRORS: Readonly<Record<string, new (message: string) => Error>> = {
   EvalError,
   RangeError,
   ReferenceError,
@@ -264,7 +264,7 @@ export function describeThrown(value: unknown, depth = 0): Thrown {
     if (value instanceof Error) return describeError(value, depth)
     return { kind: 'term', bytes: encodeValue(value as Term, {}) }
   } catch {
-    return { kind: 'other', text: textOf(value) }
+    return { kind: 'other', text: safeString(value) }
   }
 }
 
@@ -276,12 +276,12 @@ export function restoreThrown(thrown: Thrown): unknown {
   if (thrown.kind === 'other') return new Error(`the function threw a value that is not a term: ${thrown.text}`)
 
   const { name, message, stack, code, cause } = thrown
-  const make = Object.hasOwn(BUILT_IN, name) ? BUILT_IN[name] : undefined
+  const make = Object.hasOwn(BUILT_IN_ERRORS, name) ? BUILT_IN_ERRORS[name] : undefined
   const error = make === undefined ? new Error(message) : new make(message)
-  if (error.name !== name) hidden(error, 'name', name)
-  if (stack !== undefined) hidden(error, 'stack', stack)
+  if (error.name !== name) defineHidden(error, 'name', name)
+  if (stack !== undefined) defineHidden(error, 'stack', stack)
   if (code !== undefined) Object.assign(error, { code })
-  if (cause !== undefined) hidden(error, 'cause', restoreThrown(cause))
+  if (cause !== undefined) defineHidden(error, 'cause', restoreThrown(cause))
   return error
 }
 
@@ -293,11 +293,11 @@ function describeError(error: Error, depth: number): Thrown {
     message: String(error.message),
     stack: typeof error.stack === 'string' ? error.stack : undefined,
     code: typeof code === 'string' ? code : undefined,
-    cause: cause === undefined || depth === DEEPEST_CAUSE ? undefined : describeThrown(cause, depth + 1),
+    cause: cause === undefined || depth === MAX_CAUSE_DEPTH ? undefined : describeThrown(cause, depth + 1),
   }
 }
 
-function textOf(value: unknown): string {
+function safeString(value: unknown): string {
   try {
     return String(value)
   } catch {
@@ -305,6 +305,6 @@ function textOf(value: unknown): string {
   }
 }
 
-function hidden(error: Error, key: string, value: unknown): void {
+function defineHidden(error: Error, key: string, value: unknown): void {
   Object.defineProperty(error, key, { value, writable: true, configurable: true })
 }

@@ -50,10 +50,10 @@ export interface DefineOptions {
 export const FUNCTION_PREFIX = '\0function\0'
 
 /** The maximum number of attempts to define a versioned function while other nodes are defining it concurrently. */
-const ATTEMPTS = 20
+const MAX_DEFINE_ATTEMPTS = 20
 
 /** The default time to wait for another node's definition to arrive. */
-const TIMEOUT = 10_000
+const DEFINITION_TIMEOUT_MS = 10_000
 
 /**
  * The distributed functions of a store on one node. `store.define`, `call` and `run` are shortcuts for its methods.
@@ -95,7 +95,7 @@ export class Functions {
   ): Promise<FunctionInfo> {
     warnOfUnknown(options, WAIT_OPTIONS, 'define')
     const definition = await this.#definition(name, given)
-    if (definition.version === undefined) await this.#submit(putOf(definition), options)
+    if (definition.version === undefined) await this.#submit(toPut(definition), options)
     else await this.#replaceOlder(definition, options)
 
     await this.#library.settled(name)
@@ -121,7 +121,7 @@ export class Functions {
     warnOfUnknown(options, RUN_OPTIONS, 'call')
     this.#loadDirectory()
     if (this.#library.definition(name) === undefined) {
-      this.#checkOn(name)
+      this.#assertEnabled(name)
       if (typeof make !== 'function')
         throw new OptionError('make', make, 'a function that returns the function to define')
       await this.#add(await this.#definition(name, (await make()) as Distributable | string), options)
@@ -163,8 +163,8 @@ export class Functions {
    */
   async remove(name: string, options: DefineOptions = {}): Promise<boolean> {
     warnOfUnknown(options, WAIT_OPTIONS, 'remove')
-    this.#checkOn(name)
-    return (await this.#submit({ kind: 'delete', key: keyOf(name) }, options)).changed[0] === true
+    this.#assertEnabled(name)
+    return (await this.#submit({ kind: 'delete', key: functionKey(name) }, options)).changed[0] === true
   }
 
   /** Whether a function of this name is defined. */
@@ -203,7 +203,7 @@ export class Functions {
    * @throws FunctionError `ERR_FUNCTION_REFUSED`
    */
   admitRemoval(name: string, peer: string): void {
-    if (this.#from === undefined) throw refused(name, OFF)
+    if (this.#from === undefined) throw refused(name, DISABLED_REASON)
     if (!this.trusts(peer)) throw refused(name, `${peer} is not in \`functions.from\` of this node`)
   }
 
@@ -263,7 +263,7 @@ export class Functions {
     if (entry === undefined) this.#keys.delete(key)
     else this.#keys.add(key)
 
-    const name = nameIn(key)
+    const name = functionName(key)
     const definition = readDefinition(entry?.value)
     if (definition?.name === name) this.install(definition, source)
     else this.uninstall(name, source)
@@ -279,7 +279,7 @@ export class Functions {
 
   /** See `EngineContext.admit`. */
   async admitWrite(write: Put | Delete, peer: string): Promise<void> {
-    const name = nameIn(write.key)
+    const name = functionName(write.key)
     if (write.kind === 'delete') return this.admitRemoval(name, peer)
     const definition = readDefinition(write.value)
     if (definition?.name !== name) {
@@ -290,8 +290,9 @@ export class Functions {
 
   async #definition(name: string, given: Distributable | string | VersionedSource): Promise<FunctionDefinition> {
     if (!isFunctionName(name)) throw new OptionError('name', name, 'a name of 1 to 1024 characters')
-    this.#checkOn(name)
-    const { source, version } = typeof given === 'object' && given !== null ? versioned(given) : { source: given }
+    this.#assertEnabled(name)
+    const { source, version } =
+      typeof given === 'object' && given !== null ? checkVersionedSource(given) : { source: given }
     if (typeof source !== 'string' && typeof source !== 'function') {
       throw new OptionError('source', source, 'a function, or the text of a function')
     }
@@ -302,7 +303,7 @@ export class Functions {
 
   /** Writes a definition or, if another node has already defined the function, waits for that definition to arrive. */
   async #add(definition: FunctionDefinition, options: DefineOptions = {}): Promise<void> {
-    const put = putOf(definition)
+    const put = toPut(definition)
     try {
       await this.#submit({ ...put, expected: 'absent' }, options)
     } catch (error) {
@@ -313,7 +314,7 @@ export class Functions {
 
   /** Writes a definition only if it is newer than the current one. */
   async #replaceOlder(definition: FunctionDefinition, options: DefineOptions): Promise<void> {
-    const put = putOf(definition)
+    const put = toPut(definition)
     for (let attempt = 1; ; attempt++) {
       const entry = this.#engine.read(put.key)
       const stale = staleness(readDefinition(entry?.value), definition)
@@ -323,7 +324,7 @@ export class Functions {
         await this.#submit({ ...put, expected: entry?.version ?? 'absent' }, options)
         return
       } catch (error) {
-        if (!isConflict(error) || attempt === ATTEMPTS) throw error
+        if (!isConflict(error) || attempt === MAX_DEFINE_ATTEMPTS) throw error
         // The loader has a newer definition, which has not arrived here yet.
         const current = this.#engine.read(put.key)?.version
         const isUnchanged = current?.equals(entry?.version) ?? entry === undefined
@@ -340,29 +341,29 @@ export class Functions {
       if (!hasCode(error, 'ERR_STORE_REFUSED')) throw error
       // The message names the function already.
       const { message } = error as Error
-      throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: nameIn(write.key), cause: error })
+      throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: functionName(write.key), cause: error })
     }
   }
 
   /** Resolves with the next change of a function on this node. */
-  async #nextChange(key: string, { timeout = TIMEOUT, signal }: DefineOptions): Promise<void> {
+  async #nextChange(key: string, { timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions): Promise<void> {
     const { promise } = getOrAdd(this.#changes, key, deferred<void>)
     const limits = { timeout, clock: this.#context.clock, signal }
     await withTimeout(limits, 'the definition from another node did not arrive', promise)
   }
 
   #refusal({ name, submitter }: FunctionDefinition, peer: string): FunctionError | undefined {
-    if (this.#from === undefined) return refused(name, OFF)
-    const stranger = [peer, submitter].find((node) => node !== this.#context.self && !this.#from?.has(node))
-    return stranger === undefined ? undefined : refused(name, `${stranger} is not in \`functions.from\` of this node`)
+    if (this.#from === undefined) return refused(name, DISABLED_REASON)
+    const untrusted = [peer, submitter].find((node) => node !== this.#context.self && !this.#from?.has(node))
+    return untrusted === undefined ? undefined : refused(name, `${untrusted} is not in \`functions.from\` of this node`)
   }
 
-  #checkOn(name: string): void {
-    if (this.#from === undefined) throw refused(name, OFF)
+  #assertEnabled(name: string): void {
+    if (this.#from === undefined) throw refused(name, DISABLED_REASON)
   }
 }
 
-const OFF = 'functions are off in this store: see `functions.from`'
+const DISABLED_REASON = 'functions are off in this store: see `functions.from`'
 
 function refused(name: string, why: string): FunctionError {
   return new FunctionError('ERR_FUNCTION_REFUSED', `${quoted(name)} is refused: ${why}`, { function: name })
@@ -372,7 +373,7 @@ function missing(name: string): FunctionError {
   return new FunctionError('ERR_FUNCTION_MISSING', `${quoted(name)} was removed`, { function: name })
 }
 
-function versioned(given: VersionedSource): { source: unknown; version: number | undefined } {
+function checkVersionedSource(given: VersionedSource): { source: unknown; version: number | undefined } {
   knownOnly(given, ['source', 'version'])
   const { source, version } = given
   if (version !== undefined && !isVersion(version)) {
@@ -381,14 +382,14 @@ function versioned(given: VersionedSource): { source: unknown; version: number |
   return { source, version }
 }
 
-function keyOf(name: string): string {
+function functionKey(name: string): string {
   return FUNCTION_PREFIX + name
 }
 
-function nameIn(key: string): string {
+function functionName(key: string): string {
   return key.slice(FUNCTION_PREFIX.length)
 }
 
-function putOf(definition: FunctionDefinition): Put {
-  return { kind: 'put', key: keyOf(definition.name), value: definitionTerm(definition) }
+function toPut(definition: FunctionDefinition): Put {
+  return { kind: 'put', key: functionKey(definition.name), value: definitionTerm(definition) }
 }

@@ -26,23 +26,23 @@ const MAX_PROBLEMS = 100
  * from the enclosing scope. This is not a sandbox. A function that passes can do anything the application can.
  */
 export class SourceChecker {
-  readonly #syntax: Syntax
+  readonly #parsers: Parsers
   readonly #rules: SourceRules
-  readonly #known: ReadonlySet<string>
+  readonly #allowedGlobals: ReadonlySet<string>
   /**
    * Recently accepted sources, by hash. The loader checks each definition twice: before ordering it and when
    * installing it.
    */
-  readonly #passed = new Map<string, CheckedSource>()
+  readonly #cache = new Map<string, CheckedSource>()
 
-  private constructor(syntax: Syntax, rules: SourceRules) {
-    this.#syntax = syntax
+  private constructor(parsers: Parsers, rules: SourceRules) {
+    this.#parsers = parsers
     this.#rules = rules
-    this.#known = new Set([...ALLOWED_GLOBALS, ...PROVIDED, ...rules.globals])
+    this.#allowedGlobals = new Set([...ALLOWED_GLOBALS, ...PROVIDED, ...rules.globals])
   }
 
   static async load(rules: SourceRules): Promise<SourceChecker> {
-    return new SourceChecker(await loadSyntax(), rules)
+    return new SourceChecker(await loadParsers(), rules)
   }
 
   /**
@@ -53,7 +53,9 @@ export class SourceChecker {
   check(given: string | ((...args: never[]) => unknown), name?: string): CheckedSource {
     if (typeof given === 'string') this.#checkSize(given, name)
     const extracted =
-      typeof given === 'string' ? textOfExpression(this.#syntax, given) : textOfFunction(this.#syntax, given)
+      typeof given === 'string'
+        ? extractExpressionSource(this.#parsers, given)
+        : extractFunctionSource(this.#parsers, given)
     if ('problem' in extracted) throw sourceError(name, [extracted.problem], extracted.cause)
 
     const { source } = extracted
@@ -72,33 +74,35 @@ export class SourceChecker {
 
   #checkedSource(source: string, name: string | undefined): CheckedSource {
     const hash = hashOf(source)
-    const before = this.#passed.get(hash)
+    const before = this.#cache.get(hash)
     if (before !== undefined) return before
     const checked = { source, hash, imports: this.#checkText(source, name) }
-    setLatest(this.#passed, hash, checked, MAX_CACHED)
+    setLatest(this.#cache, hash, checked, MAX_CACHED)
     return checked
   }
 
   #checkSize(source: string, name: string | undefined): void {
-    const most = this.#rules.functionBytes
-    const place = { line: 1, column: 1 }
+    const maxBytes = this.#rules.functionBytes
+    const position = { line: 1, column: 1 }
     // Every character takes at least one byte, so the length check can avoid counting the bytes of a huge source.
-    if (source.length > most || Buffer.byteLength(source) > most) {
-      throw sourceError(name, [{ message: `its source is longer than ${most} bytes (limits.functionBytes)`, ...place }])
+    if (source.length > maxBytes || Buffer.byteLength(source) > maxBytes) {
+      throw sourceError(name, [
+        { message: `its source is longer than ${maxBytes} bytes (limits.functionBytes)`, ...position },
+      ])
     }
-    if (!source.isWellFormed()) throw sourceError(name, [{ message: 'its source has a lone surrogate', ...place }])
+    if (!source.isWellFormed()) throw sourceError(name, [{ message: 'its source has a lone surrogate', ...position }])
   }
 
   #checkText(source: string, name: string | undefined): number[] {
     const problems: SourceProblem[] = []
     const report = (position: number, message: string): void => {
-      if (problems.length < MAX_PROBLEMS) problems.push({ message, ...at(source, position - BEFORE.length) })
+      if (problems.length < MAX_PROBLEMS) problems.push({ message, ...lineAndColumn(source, position - BEFORE.length) })
     }
 
     let imports: number[]
     try {
-      const program = this.#syntax.acorn.parse(BEFORE + source + AFTER, {
-        ...PARSED,
+      const program = this.#parsers.acorn.parse(BEFORE + source + AFTER, {
+        ...WRAPPED_PARSER_OPTIONS,
         onComment: (_block, text, start) => checkComment(source, start, text, report),
       })
       const fn = onlyFunction(program)
@@ -115,7 +119,7 @@ export class SourceChecker {
       throw error
     }
 
-    if (problems.length > 0) throw sourceError(name, problems.sort(inOrder))
+    if (problems.length > 0) throw sourceError(name, problems.sort(byPosition))
     return imports
   }
 
@@ -131,7 +135,7 @@ export class SourceChecker {
         this.#checkImport(node as ImportExpression, report)
         imports.push(node.start - BEFORE.length)
       }
-      for (const child of childrenOf(node)) open.push([child, outer && !bindsThis(node, child, root)])
+      for (const child of childNodes(node)) open.push([child, outer && !bindsThis(node, child, root)])
     }
     return imports.sort((a, b) => a - b)
   }
@@ -148,7 +152,7 @@ export class SourceChecker {
 
   /** Renames a bundler's name helper to `__name`, which is one of the {@link PROVIDED} variables. */
   #rename(source: string, helper: string): string {
-    const program = this.#syntax.acorn.parse(BEFORE + source + AFTER, PARSED)
+    const program = this.#parsers.acorn.parse(BEFORE + source + AFTER, WRAPPED_PARSER_OPTIONS)
     let text = ''
     let end = 0
     for (const { identifier } of this.#outerReferences(program)) {
@@ -162,7 +166,7 @@ export class SourceChecker {
 
   /** Returns the references to free variables, in source order. */
   #outerReferences(program: Program) {
-    const { globalScope } = this.#syntax.scope.analyze(program as never, {
+    const { globalScope } = this.#parsers.scope.analyze(program as never, {
       ecmaVersion: 2025 as never,
       sourceType: 'script',
       ignoreEval: true,
@@ -177,18 +181,18 @@ export class SourceChecker {
       const { name } = reference.identifier
       const written = reference.isWrite()
       if (problems.length === MAX_PROBLEMS) return
-      if (this.#known.has(name) && !written) continue
+      if (this.#allowedGlobals.has(name) && !written) continue
       const { start } = reference.identifier as unknown as Node
       problems.push({
-        message: captured(name, written),
-        ...at(source, start - BEFORE.length),
+        message: describeCapture(name, written),
+        ...lineAndColumn(source, start - BEFORE.length),
         variable: name,
       })
     }
   }
 }
 
-function inOrder(a: SourceProblem, b: SourceProblem): number {
+function byPosition(a: SourceProblem, b: SourceProblem): number {
   return a.line - b.line || a.column - b.column
 }
 
@@ -253,29 +257,30 @@ export const PROVIDED: readonly string[] = Object.freeze(['atom', 'tuple', '__na
 type Extracted = { readonly source: string } | { readonly problem: SourceProblem; readonly cause?: unknown }
 
 // Captured at module load, in case the application replaces it later.
-const sourceOf = Function.prototype.toString
+const functionToString = Function.prototype.toString
 
-const NATIVE = /\{\s*\[native code\]\s*\}\s*$/
+const NATIVE_CODE_PATTERN = /\{\s*\[native code\]\s*\}\s*$/
 
 /**
  * Returns the text of a function value as a function expression. Methods are converted to functions. The function's own
  * `toString` is not used, because it can return anything.
  */
-function textOfFunction(syntax: Syntax, fn: (...args: never[]) => unknown): Extracted {
+function extractFunctionSource(parsers: Parsers, fn: (...args: never[]) => unknown): Extracted {
   if (types.isProxy(fn)) return failure('it is a Proxy, which has no source')
-  const text = sourceOf.call(fn)
-  if (NATIVE.test(text)) return failure('it is bound or built in and has no source: wrap it in another function')
-  const plain = textOfExpression(syntax, text)
+  const text = functionToString.call(fn)
+  if (NATIVE_CODE_PATTERN.test(text))
+    return failure('it is bound or built in and has no source: wrap it in another function')
+  const plain = extractExpressionSource(parsers, text)
   if ('source' in plain) return plain
-  return textOfMethod(syntax, text) ?? plain
+  return extractMethodSource(parsers, text) ?? plain
 }
 
 /** Returns the text of the only function expression in a source, without parentheses and comments around it. */
-function textOfExpression({ acorn }: Syntax, text: string): Extracted {
+function extractExpressionSource({ acorn }: Parsers, text: string): Extracted {
   if (text.trim() === '') return failure('it is empty')
   let node: Expression
   try {
-    node = acorn.parseExpressionAt(text, 0, { ...OPTIONS, allowHashBang: false, preserveParens: true })
+    node = acorn.parseExpressionAt(text, 0, { ...PARSER_OPTIONS, allowHashBang: false, preserveParens: true })
   } catch (error) {
     return { problem: syntaxProblem(error), cause: error }
   }
@@ -283,19 +288,19 @@ function textOfExpression({ acorn }: Syntax, text: string): Extracted {
   const rest = text.slice(node.end)
   if (!isBlank(acorn, rest)) {
     const position = node.end + rest.length - rest.trimStart().length
-    return failure('something follows the function', at(text, position))
+    return failure('something follows the function', lineAndColumn(text, position))
   }
 
   while (node.type === 'ParenthesizedExpression') node = node.expression
   if (isFunctionNode(node)) return { source: text.slice(node.start, node.end) }
   const what = node.type === 'ClassExpression' ? 'it is a class' : 'it is not a function expression'
-  return failure(`${what}: write \`(a, b) => …\` or \`function (a, b) { … }\``, at(text, node.start))
+  return failure(`${what}: write \`(a, b) => …\` or \`function (a, b) { … }\``, lineAndColumn(text, node.start))
 }
 
 /** Whether a string contains only comments and semicolons. */
-function isBlank(acorn: Syntax['acorn'], text: string): boolean {
+function isBlank(acorn: Parsers['acorn'], text: string): boolean {
   try {
-    return acorn.parse(text, OPTIONS).body.every(({ type }) => type === 'EmptyStatement')
+    return acorn.parse(text, PARSER_OPTIONS).body.every(({ type }) => type === 'EmptyStatement')
   } catch {
     return false
   }
@@ -305,11 +310,11 @@ function isBlank(acorn: Syntax['acorn'], text: string): boolean {
  * Converts a method's source, `name(a) {}` or `async name(a) {}`, to a function expression. The function is anonymous,
  * because a method's name is not in scope in its body.
  */
-function textOfMethod({ acorn }: Syntax, text: string): Extracted | undefined {
+function extractMethodSource({ acorn }: Parsers, text: string): Extracted | undefined {
   const before = '({'
   let found: Node | undefined
   try {
-    const { body } = acorn.parse(`${before}${text}\n})`, OPTIONS)
+    const { body } = acorn.parse(`${before}${text}\n})`, PARSER_OPTIONS)
     if (body.length !== 1 || body[0]?.type !== 'ExpressionStatement') return undefined
     found = body[0].expression
   } catch {
@@ -328,10 +333,10 @@ function textOfMethod({ acorn }: Syntax, text: string): Extracted | undefined {
   return { source: head + text.slice(start - before.length, end - before.length) }
 }
 
-const OPTIONS = { ecmaVersion: 'latest', sourceType: 'script' } as const
+const PARSER_OPTIONS = { ecmaVersion: 'latest', sourceType: 'script' } as const
 
-/** Parser options for a function wrapped in `BEFORE` and `AFTER`. eslint-scope needs the ranges. */
-const PARSED = { ...OPTIONS, ranges: true, allowReturnOutsideFunction: true } as const
+/** Parser options for a function wrapped in `SOURCE_PREFIX` and `SOURCE_SUFFIX`. eslint-scope needs the ranges. */
+const WRAPPED_PARSER_OPTIONS = { ...PARSER_OPTIONS, ranges: true, allowReturnOutsideFunction: true } as const
 
 /** Converts an acorn error to a problem. @param offset the number of lines that precede the function's source */
 function syntaxProblem(error: unknown, offset = 0): SourceProblem {
@@ -347,14 +352,14 @@ function syntaxProblem(error: unknown, offset = 0): SourceProblem {
   }
 }
 
-function failure(message: string, place = { line: 1, column: 1 }): Extracted {
-  return { problem: { message, ...place } }
+function failure(message: string, position = { line: 1, column: 1 }): Extracted {
+  return { problem: { message, ...position } }
 }
 
 const NEWLINE = /\r\n|[\n\r\u2028\u2029]/g
 
 /** Converts an offset to a 1-based line and column. */
-function at(text: string, position: number): { line: number; column: number } {
+function lineAndColumn(text: string, position: number): { line: number; column: number } {
   let [line, start] = [1, 0]
   for (const { 0: newline, index } of text.matchAll(NEWLINE)) {
     if (index + newline.length > position) break
@@ -365,22 +370,22 @@ function at(text: string, position: number): { line: number; column: number } {
 }
 
 /** The packages that parse sources. */
-interface Syntax {
+interface Parsers {
   readonly acorn: typeof import('acorn')
   readonly scope: typeof import('eslint-scope')
 }
 
-let loading: Promise<Syntax> | undefined
+let loading: Promise<Parsers> | undefined
 
 /** Loads acorn and eslint-scope only when they are needed, because most programs do not distribute functions. */
-function loadSyntax(): Promise<Syntax> {
+function loadParsers(): Promise<Parsers> {
   loading ??= Promise.all([import('acorn'), import('eslint-scope')]).then(([acorn, scope]) => ({ acorn, scope }))
   return loading
 }
 
 type FunctionNode = Pick<FunctionExpression, 'async' | 'generator' | 'params' | 'body'> & Node
 
-/** The function in a parsed `BEFORE + source + AFTER`. Undefined if there is anything else. */
+/** The function in a parsed `SOURCE_PREFIX + source + SOURCE_SUFFIX`. Undefined if there is anything else. */
 function onlyFunction(program: Program): FunctionNode | undefined {
   const [directive, statement] = program.body
   if (program.body.length !== 2 || directive?.type !== 'ExpressionStatement') return undefined
@@ -393,7 +398,7 @@ function isFunctionNode(node: Node): boolean {
 }
 
 /** The children of a node, in source order. Every object with a `type` is a node. */
-function* childrenOf(node: Node): Iterable<Node> {
+function* childNodes(node: Node): Iterable<Node> {
   for (const value of Object.values(node) as unknown[]) {
     if (Array.isArray(value)) {
       for (const element of value) if (isNode(element)) yield element
@@ -406,7 +411,7 @@ function isNode(value: unknown): value is Node {
 }
 
 /** Patterns for identifiers that build tools inject into functions, each with advice for the error message. */
-const INJECTED: readonly (readonly [pattern: RegExp, advice: string])[] = [
+const INJECTED_IDENTIFIERS: readonly (readonly [pattern: RegExp, advice: string])[] = [
   [
     /^__(?:vi|vite_ssr)_(?:import|dynamic_import)/,
     'an import of your module, renamed by Vite or Vitest; use `await import()` in a source text, or pass it as an argument',
@@ -445,9 +450,9 @@ const ADVICE: Readonly<Record<string, string>> = {
 }
 
 /** Describes the problem with a captured variable. */
-function captured(name: string, written: boolean): string {
+function describeCapture(name: string, written: boolean): string {
   if (written) return `it assigns to \`${name}\`, which is not its own: declare a variable in it`
   const known = Object.hasOwn(ADVICE, name) ? ADVICE[name] : undefined
-  const advice = known ?? INJECTED.find(([pattern]) => pattern.test(name))?.[1] ?? 'pass it as an argument'
+  const advice = known ?? INJECTED_IDENTIFIERS.find(([pattern]) => pattern.test(name))?.[1] ?? 'pass it as an argument'
   return `it uses \`${name}\`, which is not its own: ${advice}`
 }

@@ -7,13 +7,13 @@ export interface SizedCall extends ServiceCall {
 }
 
 /** How a {@link Caller} reaches the instance of a service. */
-export interface CallerHost<Place> {
-  send(instance: Place, calls: readonly SizedCall[]): void
+export interface CallerHost<Address> {
+  send(instance: Address, calls: readonly SizedCall[]): void
   /** Schedules `run` for the end of the current turn. */
   later(run: () => void): void
 }
 
-interface Waiting extends SizedCall {
+interface PendingCall extends SizedCall {
   readonly answered: (answer: Answer) => void
 }
 
@@ -21,23 +21,23 @@ interface Waiting extends SizedCall {
  * Tracks one node's pending calls to a service. Calls are queued while there is no instance, and resent after a
  * failover. The {@link Desk} deduplicates them by call number.
  */
-export class Caller<Place> {
-  readonly #host: CallerHost<Place>
+export class Caller<Address> {
+  readonly #host: CallerHost<Address>
   /** Pending calls by number, in call order. */
-  readonly #waiting = new Map<number, Waiting>()
+  readonly #pending = new Map<number, PendingCall>()
   readonly #freeSlots: number[] = []
   #slots = 0
   #lastNumber = 0
-  #instance: Place | undefined
+  #instance: Address | undefined
   /** Calls made in the current turn, which are sent as one batch. */
   #unsent: SizedCall[] = []
 
-  constructor(host: CallerHost<Place>) {
+  constructor(host: CallerHost<Address>) {
     this.#host = host
   }
 
   get isIdle(): boolean {
-    return this.#waiting.size === 0
+    return this.#pending.size === 0
   }
 
   /** Queues a call and returns its number, which can be passed to {@link Caller.forget}. */
@@ -45,35 +45,35 @@ export class Caller<Place> {
     const slot = this.#freeSlots.pop() ?? this.#slots++
     const number = ++this.#lastNumber
     const call = { slot, number, request, size, answered }
-    this.#waiting.set(number, call)
+    this.#pending.set(number, call)
     if (this.#instance === undefined) return number
     if (this.#unsent.push(call) === 1) this.#host.later(() => this.#sendNew())
     return number
   }
 
   answered(number: number, answer: Answer): void {
-    const call = this.#waiting.get(number)
+    const call = this.#pending.get(number)
     this.forget(number)
     call?.answered(answer)
   }
 
   /** Stops waiting for a call's reply. The call may still take effect. */
   forget(number: number): void {
-    const call = this.#waiting.get(number)
+    const call = this.#pending.get(number)
     if (call === undefined) return
-    this.#waiting.delete(number)
+    this.#pending.delete(number)
     this.#freeSlots.push(call.slot)
   }
 
   /** Resends all pending calls after a failover or a reconnect. `instance` is undefined if no instance is running. */
-  instanceChanged(instance: Place | undefined): void {
+  instanceChanged(instance: Address | undefined): void {
     this.#instance = instance
     this.#unsent = []
-    if (instance !== undefined && !this.isIdle) this.#host.send(instance, [...this.#waiting.values()])
+    if (instance !== undefined && !this.isIdle) this.#host.send(instance, [...this.#pending.values()])
   }
 
   #sendNew(): void {
-    const calls = this.#unsent.filter(({ number }) => this.#waiting.has(number))
+    const calls = this.#unsent.filter(({ number }) => this.#pending.has(number))
     this.#unsent = []
     if (calls.length > 0 && this.#instance !== undefined) this.#host.send(this.#instance, calls)
   }

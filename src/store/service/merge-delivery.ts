@@ -53,7 +53,7 @@ interface Batch {
  */
 export class MergeDelivery {
   readonly #host: MergeHost
-  readonly #desk: Desk
+  readonly #processor: Desk
   readonly #prefix: string
   #steps: Steps | undefined
   #isSearchDue = false
@@ -64,9 +64,9 @@ export class MergeDelivery {
   #additions = 0
   #hasEnded = false
 
-  constructor(host: MergeHost, desk: Desk) {
+  constructor(host: MergeHost, processor: Desk) {
     this.#host = host
-    this.#desk = desk
+    this.#processor = processor
     this.#prefix = setAsidePrefix(host.service)
   }
 
@@ -91,14 +91,14 @@ export class MergeDelivery {
   }
 
   readonly #resume = (): void => {
-    const { draft } = this.#desk
+    const { draft } = this.#processor
     while (!this.#hasEnded && this.#steps !== undefined) {
-      if (draft.count >= BATCH_KEYS || draft.size >= BATCH_BYTES) return this.#desk.whenStored(this.#resume)
+      if (draft.count >= BATCH_KEYS || draft.size >= BATCH_BYTES) return this.#processor.whenStored(this.#resume)
       if (!this.#host.takeTurn()) return this.#host.later(this.#resume)
 
       const { done, value } = this.#steps.next()
       if (done) this.#steps = undefined
-      else if (value === 'stored') return this.#desk.whenStored(this.#resume)
+      else if (value === 'stored') return this.#processor.whenStored(this.#resume)
       else if (value !== undefined) return void value.then(this.#resume, this.#resume)
     }
   };
@@ -187,12 +187,12 @@ export class MergeDelivery {
 
   /** Calls `merge` and removes the batch from the store. If this throws, only unmerged changes remain in the batch. */
   *#merge(merge: NonNullable<MergeHost['merge']>, batch: Batch): Steps {
-    const result = this.#desk.atomically(() => merge(batch.changes))
+    const result = this.#processor.atomically(() => merge(batch.changes))
     if (isPromiseLike(result)) yield* settled(result)
 
     const steps = isIterator(result) ? result : [].values()
     for (;;) {
-      const { done, value } = this.#desk.atomically(() => steps.next())
+      const { done, value } = this.#processor.atomically(() => steps.next())
       if (done) break
       this.#removeMerged(batch, value ?? [])
       yield
@@ -215,8 +215,8 @@ export class MergeDelivery {
   }
 
   #remove(storeKey: string): void {
-    this.#desk.draft.remove(storeKey)
-    this.#desk.changed()
+    this.#processor.draft.remove(storeKey)
+    this.#processor.changed()
   }
 
   #watchForStall(): void {

@@ -83,9 +83,9 @@ export class ServiceState {
 
   /** Deletes a key and returns whether it had a value. */
   delete(key: Key): boolean {
-    const was = this.has(key)
-    if (was) this.set(key, undefined)
-    return was
+    const existed = this.has(key)
+    if (existed) this.set(key, undefined)
+    return existed
   }
 
   /** All keys with their values. Nothing is copied in advance, so a large state can be read over several turns. */
