@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { Candidates } from '../../src/store/candidates.ts'
 import { Version } from '../../src/store/version.ts'
 
-it('a candidate is in the queue once, however often its key is announced', () => {
+it('a candidate is queued only once, however often its key is reported', () => {
   const versions = new Map<string, Version>()
   const [a, b] = ['a', 'b'].map((name) => {
     const read = (key: string) => versions.get(key)

@@ -98,7 +98,7 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     expect(stores.loader.status.sequence).toBe(sequence)
   })
 
-  it('reads locally and counts that while there is no loader', async () => {
+  it('falls back to a local read and counts it while there is no loader', async () => {
     await using stores = await threeStores({ options, farOptions: {} })
     await stores.far.put('user', 'Ada')
     await stores.loader.close()
@@ -109,7 +109,7 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     expect(stores.far.stats.fallbackReads).toBe(2)
   })
 
-  it('does not hold its first miss until there is a loader again', async () => {
+  it('does not block its first miss until a loader is available', async () => {
     await using stores = await threeStores({ options, farOptions: {} })
     await stores.loader.close()
     await expect.poll(() => stores.far.status.loader).toBeUndefined()
@@ -151,7 +151,7 @@ describe('the `consistent` option', () => {
     expect(await reader.get('1', () => 'computed', { ttl: 1000, ...CONSISTENT })).toBe('Grace')
   })
 
-  it('rejects invalid options, and reads of a store that closes meanwhile', async () => {
+  it('rejects invalid options, and rejects a read if the store closes during it', async () => {
     await using stores = await threeStores({})
     await expect(stores.far.get('user', { consistent: 'yes' } as never)).rejects.toThrow(/consistent/)
     await expect(stores.far.get('user', { ttl: 1 } as never)).rejects.toThrow(/ttl/)

@@ -10,7 +10,7 @@ import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
 import { MemoryCluster } from './memory-engine.ts'
 
-/** Three nodes that are connected to each other, and an engine. */
+/** Three connected nodes and an engine. */
 async function world(engine: EngineFactory, server?: NatsServer) {
   const cluster = await Cluster.create()
   const nodes: TsunagiNode[] = []
@@ -25,7 +25,7 @@ async function world(engine: EngineFactory, server?: NatsServer) {
   }
 }
 
-describe('the engine of the tests, as an engine', () => {
+describe('engine conformance: the in-memory test engine', () => {
   for (const { name, run } of storeEngineChecks(() => world(new MemoryCluster().factory()))) {
     it(name, async () => {
       await expect(run()).resolves.toBeUndefined()
@@ -33,7 +33,7 @@ describe('the engine of the tests, as an engine', () => {
   }
 })
 
-describe('the mesh engine, as an engine', () => {
+describe('engine conformance: the mesh engine', () => {
   for (const { name, run } of storeEngineChecks(() => world(mesh()))) {
     it(name, { timeout: 120_000 }, async () => {
       await expect(run()).resolves.toBeUndefined()

@@ -25,7 +25,7 @@ interface Holder {
   readonly engine: MemoryEngine
 }
 
-/** Keeps the values of all stores of one test in memory, so that the tests of stores need no network. */
+/** Keeps the values of all of a test's stores in memory, so that store tests need no network. */
 export class MemoryCluster {
   readonly engines = new Set<MemoryEngine>()
   readonly table = new Map<string, Entry>()
@@ -33,7 +33,7 @@ export class MemoryCluster {
   readonly waiting = new Map<string, { settle(outcome: LeaseOutcome | Error | undefined): void }[]>()
   #sequence = 0
 
-  /** An engine of this cluster, for `node.store({ engine })`. */
+  /** An engine factory for this cluster, to pass to `node.store({ engine })`. */
   factory(): EngineFactory {
     return {
       name: 'memory',
@@ -114,7 +114,9 @@ export class MemoryCluster {
     for (const { context } of this.engines) context.observer.change?.(change)
   }
 
-  /** Ends the lease of a key. All waiting callers get the outcome. Without one, the next caller gets the lease. */
+  /**
+   * Releases a key's lease and delivers the outcome to all waiters. With no outcome, the next waiter gets the lease.
+   */
   settle(key: string, outcome: LeaseOutcome | Error | undefined): void {
     this.holders.delete(key)
     const waiting = this.waiting.get(key) ?? []

@@ -10,7 +10,7 @@ const NAMES = ['a', 'b', 'c']
 
 const seen = (check: () => unknown) => vi.waitFor(check, { timeout: 20_000, interval: 10 })
 
-/** For the tests in which no node ends. */
+/** A shared cluster for the tests that do not stop any node. */
 let lasting: Cluster
 let stores: [Store, Store, Store]
 
@@ -26,7 +26,7 @@ async function aborted(signal: AbortSignal): Promise<void> {
 }
 
 describe('an ephemeral value', () => {
-  it('ends with its node, and no other value does', async () => {
+  it('is deleted when its node closes, unlike other values', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, NAMES)
     const [a, b, c] = stores
@@ -38,13 +38,13 @@ describe('an ephemeral value', () => {
     expect(a.entry('session')?.expiresAt).toBeGreaterThan(Date.now())
     await nodes[1]?.close()
     await seen(() => expect([...a.keys()].sort()).toEqual(['kept', 'other']))
-    // The loader's own values end, too.
+    // The loader's own ephemeral values are deleted too.
     await a.put('loader', 1, { ephemeral: true })
     await nodes[0]?.close()
     await seen(() => expect([...c.keys()].sort()).toEqual(['kept', 'other']))
   })
 
-  it('needs an engine that supports it, and has no stale time', async () => {
+  it('requires engine support and rejects a stale period', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     const store = node.store({ engine: new MemoryCluster().factory() })
@@ -59,7 +59,7 @@ describe('an ephemeral value', () => {
 })
 
 describe('a lock', () => {
-  it('is held by one caller at a time, in the order of the calls, with rising fences', async () => {
+  it('is held by one caller at a time, in FIFO order, with increasing fencing tokens', async () => {
     const [a] = stores
     let [last, running] = [0, 0]
     const count = async ({ fence }: Tenure): Promise<void> => {
@@ -89,7 +89,7 @@ describe('a lock', () => {
     await expect(a.lock('result', () => Promise.reject(new Error('failed')))).rejects.toThrow('failed')
   })
 
-  it('accepts writes with its fence until it is free, from every node', async () => {
+  it('accepts writes with its fencing token from any node until it is released', async () => {
     const [a, b, c] = stores
     const old = await b.lock('k', async ({ fence }) => {
       await c.put('x', 1, { fence })
@@ -108,13 +108,13 @@ describe('a lock', () => {
     await expect(a.put('x', 1, { fence: 0 })).rejects.toThrow('fence')
   })
 
-  it('rejects when it is not free in time, and gives up its place', async () => {
+  it('rejects on timeout and leaves the queue', async () => {
     const [a, b, c] = stores
     await a.lock('k', async () => {
       const timeout = { code: 'ERR_TIMEOUT', message: expect.stringContaining('a@127.0.0.1 holds it') }
       await expect(b.lock('k', () => 1, { timeout: 0 })).rejects.toMatchObject(timeout)
       await expect(b.lock('k', () => 1, { timeout: 20 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
-      // A lock inside of itself waits for itself.
+      // Locks are not reentrant, so the nested call blocks.
       await expect(a.lock('k', () => 1, { timeout: 20 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
       const reason = new Error('enough')
       const controller = new AbortController()
@@ -127,7 +127,7 @@ describe('a lock', () => {
     expect(await b.lock('k', () => 1, { timeout: 0 })).toBe(1)
   })
 
-  it('is free when its holder dies, whose signal says why', async () => {
+  it('is released when its holder dies, and the signal reports the reason', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, NAMES)
     const [a, b, c] = stores
@@ -145,7 +145,7 @@ describe('a lock', () => {
     expect(signal.reason).toMatchObject({ code: 'ERR_LOCK_LOST' })
   })
 
-  it('has any name that a key can have, and is no key of the store', async () => {
+  it('accepts any valid key as its name, and does not appear among the keys', async () => {
     const [a, b] = stores
     const seenKeys = () => [[...b.keys()], b.status.size, b.keyPage().keys]
     const before = seenKeys()
@@ -168,7 +168,7 @@ describe('a lock', () => {
 })
 
 describe('a leader', () => {
-  it('is the same for all nodes, and the next one takes over', async () => {
+  it('is the same on all nodes, and fails over to the next candidate', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, NAMES)
     const [a, b, c] = stores
@@ -194,7 +194,7 @@ describe('a leader', () => {
 })
 
 describe('a singleton', () => {
-  it('waits for the members of its store without a word', async () => {
+  it('waits for the members of its store without logging a failure', async () => {
     await using cluster = await Cluster.create()
     const members = ['a@127.0.0.1', 'b@127.0.0.1']
     const a = await cluster.start('a')
@@ -216,7 +216,7 @@ describe('a singleton', () => {
         store.singleton('job', async ({ signal }) => {
           log.push(`start ${i}`)
           await aborted(signal)
-          // It can use the store until it has ended.
+          // The instance can use the store until it has stopped.
           await store.put('ended', i)
           log.push(`end ${i}`)
         }),
@@ -234,7 +234,7 @@ describe('a singleton', () => {
     expect(log.at(-1)).toBe('end 2')
   })
 
-  it('is ended by what its function returns', async () => {
+  it('is stopped by the callback or disposable that its start function returns', async () => {
     const [store] = stores
     const ended: string[] = []
     const starts = {
@@ -270,7 +270,7 @@ describe('a singleton', () => {
     expect(stopped).toHaveBeenCalled()
     await using other = b.singleton('job', ({ signal }) => aborted(signal))
     await seen(() => expect(other.isRunning).toBe(true))
-    // The first node waits again.
+    // The first node rejoins the queue.
     await seen(() => expect(b.roles).toMatchObject([{ node: 'b@127.0.0.1', waiting: 1 }]))
   })
 })

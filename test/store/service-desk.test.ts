@@ -4,7 +4,7 @@ import { Desk, type DeskHost } from '../../src/store/service/desk.ts'
 import type { DraftChanges } from '../../src/store/service/draft.ts'
 import type { Term } from '../../src/term/index.ts'
 
-/** An instance that keeps its state in a map, and stores when the test lets it. */
+/** An instance that keeps its state in a map, and commits writes only when the test allows it. */
 function scene(handle: (processor: Desk, request: Term) => unknown, stored = new Map<string, Term>()) {
   const answers: [number, Term][] = []
   const later: (() => void)[] = []
@@ -32,11 +32,11 @@ function scene(handle: (processor: Desk, request: Term) => unknown, stored = new
     stored,
     writes,
     call: (number: number, request: Term = '', slot = 0) => processor.receive('client', [{ slot, number, request }]),
-    /** Begins the next write. */
+    /** Starts the next write. */
     turn() {
       for (const run of later.splice(0)) run()
     },
-    /** Ends the oldest write. */
+    /** Completes the oldest write. */
     store() {
       const { changes, done } = writes.shift() as (typeof writes)[0]
       for (const [key, value] of changes) stored.set(key, value as Term)
@@ -51,8 +51,8 @@ const count = (processor: Desk): number => {
   return next
 }
 
-describe('the desk of a service', () => {
-  it('stores the note of a long answer, from which the next instance makes it again', () => {
+describe('the call processor', () => {
+  it('stores a replay token for a large reply, from which the next instance rebuilds the reply', () => {
     const first = scene((processor) => noted(`long ${count(processor)}`, 'short'))
     first.call(1)
     first.turn()
@@ -64,7 +64,7 @@ describe('the desk of a service', () => {
     expect([second.answers, second.stored.get('count')]).toEqual([[[1, 'recalled short']], 1])
   })
 
-  it('stores no answer that has changed nothing, and does not hold up one that is early', async () => {
+  it('does not store read-only replies, and does not delay early replies', async () => {
     const later = { early: () => {}, late: () => {} }
     const { answers, call, store, turn, writes } = scene((processor, request) => {
       if (request === 'count') return count(processor)
@@ -91,7 +91,7 @@ describe('the desk of a service', () => {
     ])
   })
 
-  it('lets calls wait while there is as much to write as one write can have', () => {
+  it('applies backpressure while the pending changes fill a write', () => {
     const sizes: number[] = []
     const { answers, call, store, turn, writes } = scene((processor, request) => {
       processor.draft.set(`${request}`, '', 10 * 1024 * 1024)

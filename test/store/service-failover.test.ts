@@ -26,7 +26,7 @@ describe('a service', { timeout: 120_000 }, () => {
     await expect.poll(async () => new Set(await callAll(nodes)).size, POLL).toBe(1)
   })
 
-  it('is called at its current instance again when a stale one has come and gone', async () => {
+  it('routes calls to the current instance again after a stale instance has joined and left', async () => {
     const receivers: number[] = []
     const client = new SimulatedClient('a', 'x', (instance) => receivers.push(instance))
     for (const members of [[1], [1, 2], [1]]) client.setMembers(members)
@@ -37,7 +37,7 @@ describe('a service', { timeout: 120_000 }, () => {
     expect(await reply).toBe('reply')
   })
 
-  it('is replaced when its instance asks for it, after the failing call got its error', async () => {
+  it('restarts at the request of its instance, after the failing call has received its error', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     let starts = 0

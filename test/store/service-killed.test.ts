@@ -8,7 +8,7 @@ import type { OsProcess } from '../support/os-process.ts'
 const WORKER = fileURLToPath(new URL('./service-worker.ts', import.meta.url))
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
 
-it('a service does each call once while the processes that run it are killed and frozen', {
+it('a service applies each call exactly once while its processes are killed and frozen', {
   timeout: 200_000,
 }, async () => {
   await using cluster = await Cluster.create()
@@ -54,7 +54,7 @@ it('a service does each call once while the processes that run it are killed and
     }
     isOver = true
     await Promise.all(calls)
-    // Each call has its own sum, and none is missing.
+    // Each call returned a distinct sum, with no gaps.
     expect(Math.max(...sums)).toBe(sums.size)
   } finally {
     isOver = true

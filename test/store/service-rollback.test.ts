@@ -141,7 +141,7 @@ describe('a service', { timeout: 120_000 }, () => {
     expect([await client.call('state'), starts()]).toEqual([{ n: 2 }, 1])
   })
 
-  it('rejects requests and replies above the size of a message, and splits those that only add up to it', async () => {
+  it('rejects requests and replies above the message size limit, and splits batches that exceed it', async () => {
     await using cluster = await Cluster.create()
     const handlers = { large: () => 'x'.repeat(2 * MiB), medium: () => 'x'.repeat(0.4 * MiB) }
     const { client } = await serve(cluster, handlers, { limits: { fragmentedBytes: MiB } })
@@ -152,7 +152,7 @@ describe('a service', { timeout: 120_000 }, () => {
     expect(outcomes).toEqual(['ok', tooLarge, 'ok', tooLarge, 'ok'])
   })
 
-  it('stores concurrent calls that fit into a write only one at a time', async () => {
+  it('commits concurrent calls separately if they do not fit into one write', async () => {
     await using cluster = await Cluster.create()
     const store = (key: string) => async (state: ServiceState) => {
       await Promise.resolve()

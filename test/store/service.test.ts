@@ -7,7 +7,7 @@ import { openStores } from './stores.ts'
 
 const seen = (check: () => unknown) => vi.waitFor(check, { timeout: 20_000, interval: 10 })
 
-/** Counts by key, and says on which node. */
+/** A service that counts calls per key and reports which node it runs on. */
 const counter = (node: TsunagiNode) => (state: ServiceState) => ({
   handleCall({ add, key = 'n' }: { add: number; key?: string }) {
     const sum = (state.get<number>(key) ?? 0) + add
@@ -18,7 +18,7 @@ const counter = (node: TsunagiNode) => (state: ServiceState) => ({
 })
 
 describe('a service', () => {
-  it('answers the calls of all nodes with one instance, and keeps its state when another node takes over', async () => {
+  it('handles calls from all nodes with one instance, and keeps its state across a failover', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a', 'b', 'c'])
     const services = stores.map((store, i) => store.service('count', counter(nodes[i] as TsunagiNode)))
@@ -36,7 +36,7 @@ describe('a service', () => {
     expect(next).toEqual({ sum: 302, at: expect.not.stringContaining(at) })
   })
 
-  it('tells the caller what it has thrown, and has its state as before', async () => {
+  it('reports a thrown error to the caller and rolls back its state', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     const [node] = nodes as [TsunagiNode]
@@ -49,7 +49,7 @@ describe('a service', () => {
     expect([...stores[0].keys()]).toEqual([])
   })
 
-  it('keeps copies of its values, which nobody can change in place', async () => {
+  it('stores frozen copies of its values', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     stores[0].service('list', (state) => ({
@@ -69,7 +69,7 @@ describe('a service', () => {
     expect(await service.call('c')).toEqual([['a', 'b', 'c'], true])
   })
 
-  it('can answer later', async () => {
+  it('can reply asynchronously', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     const waiting: ((value: string) => void)[] = []
@@ -89,7 +89,7 @@ describe('a service', () => {
     expect(await answer).toBe('hello')
   })
 
-  it('is called by its name on each node that can run it, as from Elixir', async () => {
+  it('can be called by its registered name on any candidate node, as Elixir does', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a', 'b'])
     const [a, b] = nodes as [TsunagiNode, TsunagiNode]
@@ -101,7 +101,7 @@ describe('a service', () => {
     expect(() => a.store({ name: 'count' })).toThrow('the name count is already registered for a service')
   })
 
-  it('refuses what cannot be sent or stored, without harm to other calls', async () => {
+  it('rejects values that cannot be sent or stored, without affecting other calls', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     const [node] = nodes as [TsunagiNode]
@@ -119,7 +119,7 @@ describe('a service', () => {
     expect(codes).toEqual(['ERR_SERVICE', 'ERR_SERVICE', 'fine', 'ERR_ENCODE'])
   })
 
-  it('says that no node runs it, and waits for one', async () => {
+  it('reports that no node is running it, and waits for an instance', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     const [node] = nodes as [TsunagiNode]

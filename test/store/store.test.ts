@@ -29,7 +29,7 @@ describe('the values of a store', () => {
     expect(await store.get('other')).toBeUndefined()
   })
 
-  it('are found by a new node as soon as it has those of the others', async () => {
+  it('are readable on a new node as soon as it has synced', async () => {
     await using cluster = await Cluster.create()
     await (await cluster.start('a')).store().put('k', 1)
     const store = (await cluster.start('b', { connectTo: 'a@127.0.0.1' })).store()
@@ -37,7 +37,7 @@ describe('the values of a store', () => {
     expect(await store.getMany(['k', 'other'])).toEqual([1, undefined])
   })
 
-  it('are found by a string, an atom, or a list of these', async () => {
+  it('can be keyed by a string, an atom, or a list of strings and atoms', async () => {
     await using scene = await open()
     const { store } = scene
     await store.put('a.b', 1)
@@ -73,7 +73,7 @@ describe('the values of a store', () => {
     expect([store.has('1'), users.has('1')]).toEqual([true, false])
   })
 
-  it('are refused with the path to the part that is not a term, and nothing is written', async () => {
+  it('are rejected with the path to the field that cannot be encoded, and nothing is written', async () => {
     await using scene = await open()
     await expect(scene.store.put('k', { a: [() => 1] } as never)).rejects.toMatchObject({
       code: 'ERR_ENCODE',
@@ -82,7 +82,7 @@ describe('the values of a store', () => {
     expect(scene.store.has('k')).toBe(false)
   })
 
-  it('can be written and deleted only if they have an expected version', async () => {
+  it('can be written and deleted conditionally on an expected version', async () => {
     await using scene = await open()
     const { store } = scene
     const first = await store.put('k', 1, { expected: 'absent' })
@@ -99,7 +99,7 @@ describe('the values of a store', () => {
     expect(Version.parse(first.toString())?.equals(first)).toBe(true)
   })
 
-  it('are updated without losing simultaneous updates', async () => {
+  it('do not lose concurrent updates', async () => {
     await using scene = await open()
     const { store } = scene
     const updates = Array.from({ length: 20 }, () =>
@@ -112,7 +112,7 @@ describe('the values of a store', () => {
     expect(store.peek('n')).toBe(20)
   })
 
-  it('can be written and deleted together', async () => {
+  it('can be written and deleted in one batch', async () => {
     await using scene = await open()
     const { store } = scene
     await store.putMany([
@@ -129,7 +129,7 @@ describe('the values of a store', () => {
     await expect(store.write({ put: [['c', 4]], deleted: ['b'] } as never)).rejects.toThrow('deleted')
   })
 
-  it('can be written together', async () => {
+  it('can be written in one batch', async () => {
     await using scene = await open()
     const { store } = scene
     const seen: number[] = []
@@ -143,7 +143,7 @@ describe('the values of a store', () => {
     expect(await store.putMany([])).toBeUndefined()
   })
 
-  it('are on one page each, and the one whose key equals the filter is on the first', async () => {
+  it('appear on exactly one page each, with an exact match for the filter on the first page', async () => {
     await using scene = await open()
     const { store } = scene
     const names = ['a-user', 'b-user', 'user', 'user-1', 'user-2', 'other']
@@ -161,7 +161,7 @@ describe('the values of a store', () => {
     }
   })
 
-  it('are counted without functions', async () => {
+  it('are counted excluding function definitions', async () => {
     await using scene = await open({ functions: { from: [] } })
     const { store } = scene
     await store.put('k', 1)
@@ -171,7 +171,7 @@ describe('the values of a store', () => {
     expect(store.status.size).toBe(1)
   })
 
-  it('can have a lifetime each when they are written together', async () => {
+  it('can have individual lifetimes within a batch', async () => {
     await using scene = await open({ ttl: 1000, stale: 500 })
     const { store } = scene
     const expiry = (key: string) => {
@@ -191,7 +191,7 @@ describe('the values of a store', () => {
     expect(store.has('d')).toBe(false)
   })
 
-  it('are cleared without those that are written meanwhile', async () => {
+  it('are cleared, except for concurrently written values', async () => {
     await using scene = await open()
     const { store } = scene
     await store.putMany(Array.from({ length: 2500 }, (_, i) => [`k${i}`, i]))
@@ -208,7 +208,7 @@ describe('the values of a store', () => {
 })
 
 describe('get with a computation', () => {
-  it('computes a value once for all simultaneous callers', async () => {
+  it('computes a value once for all concurrent callers', async () => {
     await using scene = await open()
     const b = await scene.cluster.start('b')
     const other = b.store({ engine: scene.memory.factory() })
@@ -260,7 +260,7 @@ describe('get with a computation', () => {
     },
   )
 
-  it('rejects with the path to a part that is not a term, and lets the next caller compute', async () => {
+  it('rejects with the path to a field that cannot be encoded, and lets the next caller compute', async () => {
     await using scene = await open()
     await expect(scene.store.get('k', () => [Symbol('x')] as never)).rejects.toMatchObject({ code: 'ERR_ENCODE' })
     expect(await scene.store.get('k', () => 1)).toBe(1)
@@ -302,7 +302,7 @@ describe('get with a computation', () => {
     expect(await store.get('k', () => 'later')).toBe('later')
   })
 
-  it('serves a stale value immediately, and computes it again', async () => {
+  it('serves a stale value immediately and recomputes it', async () => {
     await using scene = await open()
     const { store } = scene
     await store.put('k', 1, { ttl: 0, stale: 60_000 })
@@ -313,7 +313,7 @@ describe('get with a computation', () => {
     expect(store.stats).toMatchObject({ hits: 2, stale: 1, computed: 1 })
   })
 
-  it('reports if a stale value could not be computed again, and continues to serve it', async () => {
+  it('reports a failed refresh and keeps serving the stale value', async () => {
     await using scene = await open()
     const { store } = scene
     await store.put('k', 1, { ttl: 0, stale: 60_000 })
@@ -328,7 +328,7 @@ describe('get with a computation', () => {
     expect(store.peek('k')).toBe(1)
   })
 
-  it('computes an expired value again', async () => {
+  it('recomputes an expired value', async () => {
     await using scene = await open()
     const { store } = scene
     await store.put('k', 1, { ttl: 0 })
@@ -343,7 +343,7 @@ describe('get with a computation', () => {
     expect(await store.get('k', () => expect.unreachable())).toBe(2)
   })
 
-  it('refuses unknown options', async () => {
+  it('rejects unknown options', async () => {
     await using scene = await open()
     const wrong = scene.store.get('k', () => 1, { tll: 5 } as never)
     await expect(wrong).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', message: expect.stringContaining('ttl') })
@@ -355,7 +355,7 @@ describe('get with a computation', () => {
 })
 
 describe('a store', () => {
-  it('is the same object for the same name, and refuses other options', async () => {
+  it('is the same object for the same name, and rejects different options', async () => {
     await using scene = await open({ ttl: 1000 })
     const { node, store } = scene
     expect(node.store()).toBe(store)
@@ -370,7 +370,7 @@ describe('a store', () => {
     expect(node.registered()).not.toContain('other')
   })
 
-  it('says what has its name already', async () => {
+  it('reports what is already using its name', async () => {
     await using scene = await open()
     const { node } = scene
     await node.start({ handleCall: () => 1 }, { name: 'queues' })
@@ -388,7 +388,7 @@ describe('a store', () => {
     [{ loader: 'a@b' }, 'ERR_UNSUPPORTED'],
     [{ nam: 'x' }, 'ERR_INVALID_OPTION'],
     [{ functions: { form: [] } }, 'ERR_INVALID_OPTION'],
-  ])('refuses %j with %s', async (options, code) => {
+  ])('rejects %j with %s', async (options, code) => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     const ask = () => node.store({ engine: new MemoryCluster().factory(), ...(options as object) })
@@ -415,8 +415,8 @@ describe('a store', () => {
   })
 })
 
-describe('a store of a node that closes', () => {
-  it('can be read by listeners of nodedown', async () => {
+describe('a store on a closing node', () => {
+  it('can be read by nodedown listeners', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     await a.connect(b.name)
@@ -465,7 +465,7 @@ describe('a watch', () => {
     expect((await next).value).toMatchObject({ value: 'last' })
   })
 
-  it('returns a change only once if it comes while the existing values are read', async () => {
+  it('returns a change only once if it arrives during the initial snapshot', async () => {
     await using scene = await open()
     const { store } = scene
     for (const key of ['a', 'b', 'c']) await store.put(key, 'old')
@@ -489,7 +489,7 @@ describe('a watch', () => {
     expect(await watch.next()).toMatchObject({ done: true })
   })
 
-  it('ends when its signal aborts, and removes its listeners', async () => {
+  it('closes and removes its listeners when its signal aborts', async () => {
     await using scene = await open()
     const abort = new AbortController()
     const watch = scene.store.watch({ signal: abort.signal, snapshot: false })

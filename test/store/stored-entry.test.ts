@@ -6,7 +6,7 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 const version = new Version(1, 'a', 1)
 const long = (text: string) => encodeValue({ text: text.padEnd(1000, 'x') }, {})
 
-describe('an entry of a store', () => {
+describe('a stored entry', () => {
   it.each([0, 1, 100, 200, 1000])('returns the bytes of a value of %i bytes', (length) => {
     const bytes = Uint8Array.from({ length }, (_, i) => i)
     const entry = new StoredEntry(new FrozenValues({}), 'k', version, bytes, undefined, undefined)
@@ -30,7 +30,7 @@ describe('an entry of a store', () => {
     expect(entries.map(({ value }) => value)).toEqual(before)
   })
 
-  it('keeps its decoded value for 10 s after it was read, also if it is the only one', () => {
+  it('keeps its decoded value for 10 s after a read, even if it is the only entry', () => {
     const clock = new FakeClock()
     const entry = new StoredEntry(new FrozenValues({}, clock), 'k', version, long('v'), undefined, undefined)
     const { value } = entry
@@ -44,7 +44,7 @@ describe('an entry of a store', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('drops its bytes, remembers their size, and gets them back', () => {
+  it('drops its bytes, remembers their size, and can restore them', () => {
     const clock = new FakeClock()
     let canDrop = false
     const rules = { isExempt: (key: string) => key === 'exempt', canDrop: () => canDrop }
@@ -67,7 +67,7 @@ describe('an entry of a store', () => {
     expect(entry.missingBytes).toBe(length)
   })
 
-  it('drops its bytes soon after, if there are many others', () => {
+  it('drops its bytes slightly later if many other entries are due', () => {
     const clock = new FakeClock()
     const values = new FrozenValues({}, clock, { isExempt: () => false, canDrop: () => true })
     const bytes = long('v')
@@ -85,7 +85,7 @@ describe('an entry of a store', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('stays if the value that it replaces was read lately', () => {
+  it('stays in memory if the value that it replaces was read recently', () => {
     const clock = new FakeClock()
     const values = new FrozenValues({}, clock, { isExempt: () => false, canDrop: () => true })
     const make = () => new StoredEntry(values, 'k', version, long('v'), undefined, undefined)

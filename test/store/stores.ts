@@ -2,10 +2,7 @@ import type { Store, StoreOptions } from '../../src/store/index.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 import type { Cluster } from '../node/cluster.ts'
 
-/**
- * Starts nodes that are connected to each other, with a store each. A store of several nodes is complete with the
- * second heartbeat.
- */
+/** Starts connected nodes, each with a store. A multi-node store is fully formed after the second heartbeat. */
 export async function openStores(cluster: Cluster, names: readonly string[], options: StoreOptions = {}) {
   const nodes: TsunagiNode[] = []
   for (const name of names) nodes.push(await cluster.join(name))

@@ -18,7 +18,7 @@ async function open(): Promise<AsyncDisposable & { readonly store: Store; readon
 const increment = (n = 0): number => n + 1
 
 describe('increments of one key', () => {
-  it('leave together, and each returns its own sum', async () => {
+  it('are sent as one batch, and each returns its own sum', async () => {
     await using stage = new Stage()
     const store = (await stage.node('a')).store()
     await store.ready()
@@ -26,11 +26,11 @@ describe('increments of one key', () => {
     store.on('change', ({ entry }) => seen.push(entry?.value))
     const sums = await Promise.all(Array.from({ length: 500 }, () => store.increment('n')))
     expect(sums).toEqual(Array.from({ length: 500 }, (_, i) => i + 1))
-    // The first one leaves alone.
+    // The first increment is sent alone.
     expect(seen).toEqual([1, 500])
   })
 
-  it('are refused one by one if their sum is beyond 2^53', async () => {
+  it('are rejected individually if their sum exceeds 2^53', async () => {
     await using stage = new Stage()
     const store = (await stage.node('a')).store()
     await store.put('n', Number.MAX_SAFE_INTEGER - 2)
@@ -57,7 +57,7 @@ describe('increments of one key', () => {
 })
 
 describe('updates of one key', () => {
-  it('that come at the same time are written together, and each has its own result', async () => {
+  it('are batched into one write when concurrent, and each has its own result', async () => {
     await using scene = await open()
     const { store } = scene
     const seen: unknown[] = []
@@ -73,7 +73,7 @@ describe('updates of one key', () => {
     await store.put('n', 0, { expected: last?.version })
   })
 
-  it('get the decoded result of the one before, and fail independently', async () => {
+  it('receive the decoded result of the previous update, and fail independently', async () => {
     await using scene = await open()
     const { store } = scene
     const add = (item: unknown) => (list: readonly unknown[] | undefined) => [...(list ?? []), item]
@@ -105,7 +105,7 @@ describe('updates of one key', () => {
     expect(store.peek('list')).toEqual([1, 2, 4])
   })
 
-  it('do not wait for a slow one, which is called again with the new value', async () => {
+  it('do not wait for a slow update, which is retried with the new value', async () => {
     await using scene = await open()
     const { store, other } = scene
     const gate = deferred()
@@ -147,7 +147,7 @@ describe('updates of one key', () => {
   it.each([
     ['at once', () => undefined],
     ['later', () => setTimeout(1)],
-  ])('cannot be made by a change of the same key, %s: they would wait for themselves', async (_when, before) => {
+  ])('cannot be nested in an update of the same key, which would deadlock: %s', async (_when, before) => {
     await using scene = await open()
     const { store } = scene
     const nested = store.update<number>('n', async (n = 0) => {
@@ -174,7 +174,7 @@ describe('updates of one key', () => {
     ])
   })
 
-  it('succeed on all nodes, even if the loader updates the same key all the time', async () => {
+  it('succeed on all nodes, even if the loader updates the same key continuously', async () => {
     await using stage = new Stage()
     const nodes = [await stage.node('a'), await stage.node('b'), await stage.node('c')]
     const members = nodes.map(({ name }) => name)

@@ -36,7 +36,7 @@ const options = fc.constantFrom<TermOptions>(
 
 type Edit = typeof edit extends fc.Arbitrary<infer T> ? T : never
 
-/** Copies a value along a path and changes the container at its end, as an update function would. */
+/** Copies a value along a path and modifies the innermost container, as an update function would. */
 function edited(target: unknown, { path: [step, ...path], ...edit }: Edit): unknown {
   const { kind, item, name } = edit
   if (Array.isArray(target)) {

@@ -40,7 +40,7 @@ it('functions run in strict mode, without a `this`', async () => {
   await expect(made('async (o) => { o.x = 1 }').fn(Object.freeze({}))).rejects.toThrow(TypeError)
 })
 
-it('functions create values of this realm', () => {
+it('functions create values in the realm of the caller', () => {
   expect(made('() => []').fn()).toBeInstanceOf(Array)
   expect(made('() => new TypeError("x")').fn()).toBeInstanceOf(TypeError)
 })

@@ -48,7 +48,7 @@ describe('call', () => {
     expect(cluster.log).toHaveLength(1)
   })
 
-  it('returns the result of the function, also false and undefined, and awaits promises', async () => {
+  it('returns the result of the function, including false and undefined, and awaits promises', async () => {
     const { cluster, a } = three()
     await using _ = cluster
     for (const result of [false, null, undefined, 0, '', [], {}]) {
@@ -76,7 +76,7 @@ describe('call', () => {
     expect(a.functions.has('bad')).toBe(false)
   })
 
-  it('accepts names with a meaning in JavaScript', async () => {
+  it('accepts names that have a special meaning in JavaScript', async () => {
     const { cluster, a, b } = three()
     await using _ = cluster
     for (const name of ['__proto__', 'constructor', 'toString', 'a/b c?#"\n', 'ü']) {
@@ -112,7 +112,7 @@ describe('define', () => {
     expect(a.functions.local('same')).toBe(before)
   })
 
-  it('refuses a lower version, and another source with the same version', async () => {
+  it('rejects a lower version, and a different source with the same version', async () => {
     const { cluster, a, b } = three()
     await using _ = cluster
     const define = (source: string, version?: number) =>
@@ -140,7 +140,7 @@ describe('define', () => {
     expect(await late.functions.run('f', [])).toBe(2)
   })
 
-  it('refuses invalid arguments', async () => {
+  it('rejects invalid arguments', async () => {
     const { cluster, a } = three()
     await using _ = cluster
     const define = a.functions.define.bind(a.functions) as (...args: unknown[]) => Promise<unknown>
@@ -192,7 +192,7 @@ describe('remove', () => {
 })
 
 describe('trust', () => {
-  it('is needed to remove a function, both for the node that removes it and for the one that passes this on', async () => {
+  it('is required to remove a function, for both the removing node and the relaying node', async () => {
     const cluster = new Cluster()
     await using _ = cluster
     const a = cluster.join('a@host', { from: ['b@host'] })
@@ -217,7 +217,7 @@ describe('trust', () => {
     expect(await errorOf(() => on.functions.define('f', '() => 1'))).toMatchObject(off2)
   })
 
-  it('is checked by the loader: it refuses nodes that are not listed, or that claim another submitter', async () => {
+  it('is checked by the loader, which rejects unlisted nodes and spoofed submitters', async () => {
     const cluster = new Cluster()
     await using _ = cluster
     cluster.join('a@host', { from: ['b@host'] })
@@ -238,7 +238,7 @@ describe('trust', () => {
     })
   })
 
-  it('is checked again by each node, for the submitter and for the node that passes the function on', async () => {
+  it('is checked again by each node, for both the submitter and the relaying node', async () => {
     const cluster = new Cluster()
     await using _ = cluster
     cluster.join('a@host', everyone)
@@ -262,7 +262,7 @@ describe('trust', () => {
     }
   })
 
-  it('does not replace the checks of the source', async () => {
+  it('does not bypass the source checks', async () => {
     const cluster = new Cluster()
     await using _ = cluster
     const lax = cluster.join('a@host', { ...everyone, imports: { 'node:os': 'node:os' }, globals: ['process'] })
@@ -273,7 +273,7 @@ describe('trust', () => {
       code: 'ERR_FUNCTION_SOURCE',
       problems: [{ variable: 'process' }, { message: expect.stringMatching(/"node:os"/) }],
     })
-    // Invalid definitions, and those with a wrong hash, do not run either.
+    // Invalid definitions and definitions with a wrong hash do not run either.
     const definition = readDefinition(cluster.log[0])
     for (const forged of [{ hash: '0'.repeat(64) }, { source: '(() => 1)' }, { source: 'evil()' }]) {
       lax.functions.install({ ...definition!, ...forged }, 'b@host')
@@ -295,8 +295,8 @@ describe('trust', () => {
   })
 })
 
-describe('waiting', () => {
-  it('ends after the timeout, but the function continues', async () => {
+describe('a pending call', () => {
+  it('rejects after the timeout, but the function keeps running', async () => {
     const { cluster, a } = three()
     await using _ = cluster
     const { promise } = deferred()
@@ -312,7 +312,7 @@ describe('waiting', () => {
     expect(await short).toMatchObject({ code: 'ERR_TIMEOUT', message: message(10) })
   })
 
-  it('ends when the signal aborts, and a call with an aborted signal does not start', async () => {
+  it('rejects when the signal aborts, and does not start if the signal has already aborted', async () => {
     const { cluster, a } = three()
     await using _ = cluster
     await a.functions.define('wait', '(calls) => { calls.push(1); return new Promise(() => {}) }')

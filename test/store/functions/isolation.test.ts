@@ -16,7 +16,7 @@ describe('functions in a worker', () => {
   })
   afterAll(() => cluster[Symbol.asyncDispose]())
 
-  it('run in another thread, which is used again', async () => {
+  it('run in a separate thread, which is reused', async () => {
     const source = 'async () => (await import("node:worker_threads")).threadId'
     const thread = await run(source)
     expect(thread).toBeGreaterThan(0)
@@ -38,7 +38,7 @@ describe('functions in a worker', () => {
     ['a map', new Map<Term, Term>([['a', 1]])],
     ['an atom', atom('ok')],
     ['a tuple', tuple(atom('ok'), 'x')],
-  ])('take and give terms: %s', async (_what, value) => {
+  ])('accept and return terms: %s', async (_what, value) => {
     expect(await run('(a) => a', value)).toEqual(value)
   })
 
@@ -67,7 +67,7 @@ describe('functions in a worker', () => {
     expect(await run('(a) => a', 1)).toBe(1)
   })
 
-  it('pass on exceptions with class, name, message, code, cause and stack', async () => {
+  it('propagate exceptions with their class, name, message, code, cause and stack', async () => {
     const source = `() => {
       const cause = Object.assign(new Error('below'), { code: 'ENOENT' })
       throw new TypeError('above', { cause })
@@ -87,7 +87,7 @@ describe('functions in a worker', () => {
     await expect(run(lying)).rejects.toThrow(/a value that is not a term/)
   })
 
-  it('are ended after their timeout, even in an endless loop, and the next call gets a new thread', async () => {
+  it('are terminated after their timeout, even in an infinite loop, and the next call gets a new thread', async () => {
     const { functions, clock } = node
     await run('(a) => a', 1)
     await functions.define('loop', '() => { for (;;); }')
@@ -102,7 +102,7 @@ describe('functions in a worker', () => {
     expect(await waiting).toBe(2)
   })
 
-  it('are ended when their signal aborts, or removed from the queue', async () => {
+  it('are terminated or dequeued when their signal aborts', async () => {
     const { functions } = node
     await functions.define('loop', '() => { for (;;); }')
     const [first, second] = [new AbortController(), new AbortController()]
@@ -116,7 +116,7 @@ describe('functions in a worker', () => {
     expect(await last).toBe(3)
   })
 
-  it('end their thread by an uncaught exception, but no other thread', async () => {
+  it('crash only their own thread with an uncaught exception', async () => {
     const error = await errorOf(() =>
       run('() => { setTimeout(() => { throw new Error("stray") }); return new Promise(() => {}) }'),
     )
@@ -134,11 +134,11 @@ describe('functions in a worker', () => {
   })
 })
 
-it('a function that uses too much memory is ended, and the next call works', async () => {
+it('a function that uses too much memory is terminated, and the next call works', async () => {
   await using cluster = new Cluster()
   const { functions } = cluster.join('a@host', { ...base, memory: 16 * MiB })
-  // Small objects, because with long arrays V8 of Node.js 26 can hang at the limit. Then only a `timeout` ends the
-  // thread.
+  // Allocate small objects: with long arrays, V8 in Node.js 26 can hang at the limit, and then only a `timeout` stops
+  // the thread.
   const hog = '() => { const all = []; for (;;) all.push({ n: all.length }) }'
   const error = await errorOf(() => functions.call('hog', [], () => hog))
   expect(error).toMatchObject({ code: 'ERR_FUNCTION_ENDED', cause: { code: 'ERR_WORKER_OUT_OF_MEMORY' } })
@@ -146,7 +146,7 @@ it('a function that uses too much memory is ended, and the next call works', asy
   expect(await functions.call('small', [1], () => (a: number) => a + 1)).toBe(2)
 })
 
-it('single calls can run in a worker, even if functions run in place by default', async () => {
+it('individual calls can run in a worker, even if functions run on the main thread by default', async () => {
   await using cluster = new Cluster()
   const { functions } = cluster.join('a@host', { from: [], timeout: Infinity, globals: ['process'] })
   await functions.define('self', '(a) => a')
@@ -160,7 +160,7 @@ it('single calls can run in a worker, even if functions run in place by default'
 it('each thread runs one call at a time', async () => {
   await using cluster = new Cluster()
   const { functions } = cluster.join('a@host', { ...base, workers: 2, globals: ['BroadcastChannel'] })
-  // Each call ends only if the other one runs at the same time.
+  // Each call finishes only if both calls run concurrently.
   const meet = `(me) => new Promise((resolve) => {
     const channel = new BroadcastChannel('tsunagi functions meet')
     const timer = setInterval(() => channel.postMessage(me), 1)

@@ -71,7 +71,7 @@ const source = fc.oneof(
   fc.array(fc.constantFrom(...pieces), { maxLength: 4 }).map((parts) => `() => 1${parts.join('')}`),
 )
 
-it('a source either passes and compiles to one function, or is refused with its problems', () => {
+it('a source either passes and compiles to one function, or is rejected with its problems', () => {
   let passed = 0
   fc.assert(
     fc.property(source, (text) => {

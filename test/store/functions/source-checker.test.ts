@@ -80,7 +80,7 @@ describe('a function value', () => {
       [1, 2],
     ],
     ['what was made of text', new Function('a', 'b', 'return a - b') as () => unknown, [5, 2], 3],
-  ])('is taken: %s', (_what, fn, args, result) => {
+  ])('is accepted: %s', (_what, fn, args, result) => {
     expect(run(fn, ...args)).toEqual(result)
   })
 
@@ -129,22 +129,22 @@ describe('a function value', () => {
       )?.get,
       /getter/,
     ],
-  ])('is refused: %s', async (_what, fn, message) => {
+  ])('is rejected: %s', async (_what, fn, message) => {
     const [problem] = await problemsOf(fn as () => unknown)
     expect(problem?.message).toMatch(message)
   })
 
-  it('cannot return another text by its own toString', () => {
+  it('cannot substitute a different source through its own toString', () => {
     const fn = Object.assign((a: number) => a + 1, { toString: () => '() => "a lie"' })
     expect(run(fn, 1)).toBe(2)
   })
 
-  it('cannot use a variable from outside, and the error names it', async () => {
+  it('cannot capture a variable, and the error names the variable', async () => {
     expect(await problemsOf((a: number) => a * outside)).toMatchObject([{ line: 1, variable: 'outside' }])
   })
 })
 
-describe('a source text', () => {
+describe('a source string', () => {
   it('is reduced to the function itself', () => {
     const source = '(a, b) => a + b'
     for (const text of [source, ` \n${source};`, `/* adds */ (${source}) // done`, `\ufeff((${source}))`]) {
@@ -152,7 +152,7 @@ describe('a source text', () => {
     }
   })
 
-  it('has another hash if it is changed', () => {
+  it('has a different hash when it is changed', () => {
     expect(checker.check('() => 1').hash).not.toBe(checker.check('() =>  1').hash)
     expect(checker.check('() => 1').hash).toMatch(/^[0-9a-f]{64}$/)
   })
@@ -181,7 +181,7 @@ describe('a source text', () => {
     ['#!/usr/bin/env node\n() => 1'],
     [''],
     [' // nothing\n'],
-  ])('is refused when it is not one function expression: %j', async (text) => {
+  ])('is rejected unless it is a single function expression: %j', async (text) => {
     expect(await problemsOf(text)).toHaveLength(1)
   })
 
@@ -223,7 +223,7 @@ describe('a source text', () => {
     ['() => { //# sourceURL=other.js\n}', 1, 9, /changes the name of the source/],
     ['() => { //@ sourceMappingURL=other.js.map\n}', 1, 9, /changes the name of the source/],
     ['() => "\ud800"', 1, 1, /surrogate/],
-  ])('is refused, and the error says where: %j', async (text, line, column, message) => {
+  ])('is rejected with the position of the problem: %j', async (text, line, column, message) => {
     const [problem] = await problemsOf(text)
     expect(problem).toMatchObject({ line, column, message: expect.stringMatching(message) })
   })
@@ -243,7 +243,7 @@ describe('a source text', () => {
     ['() => atom("ok").name', [], 'ok'],
     ['() => tuple(1, 2).length', [], 2],
     ['() => { const f = __name(() => 1, "one"); return f.name }', [], 'one'],
-  ])('is taken: %j', (text, args, result) => {
+  ])('is accepted: %j', (text, args, result) => {
     expect(run(text, ...args)).toEqual(result)
   })
 

@@ -65,7 +65,7 @@ it('functions that the engine already has are installed, if their submitter is l
   expect(await errorOf(() => strict!.functions.run('f', []))).toMatchObject({ code: 'ERR_FUNCTION_REFUSED' })
 })
 
-it('the highest of several simultaneous versions wins, whichever node defines it', async () => {
+it('the highest of several concurrent versions wins, whichever node defines it', async () => {
   const { cluster, a, b } = two()
   await using _ = cluster
   const versions = [3, 1, 5, 2, 4]
@@ -106,7 +106,7 @@ it('a node that never receives the function rejects after its timeout', async ()
   expect(await call).toMatchObject({ code: 'ERR_TIMEOUT' })
 })
 
-it('a refusal of the loader rejects the definition with ERR_FUNCTION_REFUSED', async () => {
+it('a definition that the loader refuses rejects with ERR_FUNCTION_REFUSED', async () => {
   const cluster = new Cluster()
   await using _ = cluster
   cluster.join('a@host', { from: [] })

@@ -49,7 +49,7 @@ export class Member {
   }
 }
 
-/** Replaces the engine: the first member orders all definitions that it admits, and the others apply them. */
+/** A fake engine: the first member orders the definitions that it admits, and the other members apply them. */
 export class Cluster implements AsyncDisposable {
   readonly members: Member[] = []
   /** The ordered definitions. */
