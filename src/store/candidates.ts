@@ -13,7 +13,7 @@ const MAX_NAME_LENGTH = 3000
 export type Loss =
   /** The loader lost its connection to this node and granted the role to another node. */
   | 'taken'
-  /** This node was unresponsive for long enough that another node may now hold the role. */
+  /** This node was unresponsive for so long that another node may now hold the role. */
   | 'frozen'
   /** This node lost its loader and has not found a new one. */
   | 'no-loader'

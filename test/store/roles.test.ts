@@ -10,7 +10,7 @@ const NAMES = ['a', 'b', 'c']
 
 const seen = (check: () => unknown) => vi.waitFor(check, { timeout: 20_000, interval: 10 })
 
-/** A shared cluster for the tests that do not stop any node. */
+/** A shared cluster for the tests that do not stop any nodes. */
 let lasting: Cluster
 let stores: [Store, Store, Store]
 

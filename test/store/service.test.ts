@@ -7,7 +7,7 @@ import { openStores } from './stores.ts'
 
 const seen = (check: () => unknown) => vi.waitFor(check, { timeout: 20_000, interval: 10 })
 
-/** A service that counts calls per key and reports which node it runs on. */
+/** A service that counts calls per key and reports its current node. */
 const counter = (node: TsunagiNode) => (state: ServiceState) => ({
   handleCall({ add, key = 'n' }: { add: number; key?: string }) {
     const sum = (state.get<number>(key) ?? 0) + add

@@ -45,7 +45,7 @@ export class Member {
     else this.entries.set(key, entry)
     const version = entry?.version ?? new Version(0, '', 0)
     const change: Change = { key, entry, previous, version, cause: entry === undefined ? 'delete' : 'put', source }
-    if (!this.functions.changed(change)) throw new Error(`the key ${JSON.stringify(key)} is no function's`)
+    if (!this.functions.changed(change)) throw new Error(`the key ${JSON.stringify(key)} does not belong to a function`)
   }
 }
 
