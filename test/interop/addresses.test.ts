@@ -5,14 +5,14 @@ import { freePort } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'
 
-/** An `erl` on 127.0.0.2 that knows no EPMD: it and all its peers listen on `port`. */
+/** An `erl` on 127.0.0.2 without EPMD: it and all its peers listen on `port`. */
 function withoutEpmd(port: number) {
   const interface2 = ['-kernel', 'inet_dist_use_interface', '{127,0,0,2}']
   return { epmdPort: false, args: ['-erl_epmd_port', String(port), ...interface2] } as const
 }
 
 describeOtp('addresses', (release) => {
-  it('need no EPMD where ports are fixed', async () => {
+  it('need no EPMD if ports are fixed', async () => {
     await using scene = await Scene.open(release)
     const port = await freePort()
     const erl = await scene.erl({ ...withoutEpmd(port), name: scene.name('fixed', '127.0.0.2') })
@@ -28,7 +28,7 @@ describeOtp('addresses', (release) => {
     await expect(node.connect('stranger@127.0.0.2')).rejects.toMatchObject({ code: 'ERR_CONNECT_EPMD' })
   })
 
-  it('may be of IPv6, in the name and on the wire', async () => {
+  it('can be IPv6, both in the node name and on the wire', async () => {
     await using scene = await Scene.open(release, { address: '127.0.0.1,::1' })
     const args = ['-proto_dist', 'inet6_tcp']
     const erl = await scene.erl({ name: scene.name('six', '::1'), args })
@@ -43,7 +43,7 @@ describeOtp('addresses', (release) => {
 })
 
 describeOtp('a node that comes back while its old link seems alive', (release) => {
-  it('replaces it when it is theirs', async () => {
+  it('replaces the connection if it is a BEAM node', async () => {
     await using scene = await Scene.open(release)
     const [oldPort, port] = [await freePort(), await freePort()]
     const name = scene.name('twice', '127.0.0.2')
@@ -57,7 +57,7 @@ describeOtp('a node that comes back while its old link seems alive', (release) =
     await self.receive()
     const call = self.call({ name: 'server', node: name }, atom('hello'), { timeout: Number.POSITIVE_INFINITY })
     const rejected = expect(call).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
-    // The old incarnation says nothing any more, and its connection stays open.
+    // The old incarnation stops responding, but its connection stays open.
     first.kill('SIGSTOP')
     const down = event(node, 'nodedown', name)
     const up = event(node, 'nodeup', name)
@@ -72,13 +72,13 @@ describeOtp('a node that comes back while its old link seems alive', (release) =
     expect(await second.eval('receive M -> M end')).toBe('hello')
   })
 
-  it('replaces it when it is ours', async () => {
+  it('replaces the connection if it is a Tsunagi node', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const first = await scene.node()
     expect(await erl.eval(`net_adm:ping('${first.name}')`)).toBe('pong')
     const down = event(first, 'nodedown', erl.name)
-    // Of the same name, without a registration that the EPMD would refuse.
+    // Same name, but unregistered, because EPMD would reject a duplicate.
     const second = await scene.node({ name: first.name, epmd: false, listen: false })
     const self = await openProcess(second)
     await erl.eval(`net_kernel:monitor_nodes(true, [{node_type, hidden}])`)

@@ -53,7 +53,7 @@ describeOtp('big messages', (release) => {
     await echoes([10 * MiB, 10 * MiB + 1])
   })
 
-  it('let small ones of other processes overtake them on their way out', async () => {
+  it('are overtaken by small outgoing messages from other processes', async () => {
     const other = await openProcess(node)
     await erl.eval(`
       catch unregister(collector),
@@ -69,8 +69,8 @@ describeOtp('big messages', (release) => {
     expect(await erl.eval('receive {order, Order} -> Order end')).toBe(`[${small.join()},{big,${10 * MiB}}]`)
   })
 
-  it('let small ones of other processes through on their way in', async () => {
-    // While one process is in the middle of its send another has us answer small messages, one at a time.
+  it('do not block small incoming messages from other processes', async () => {
+    // While one process is in the middle of a send, another has us reply to small messages, one at a time.
     const echo = await openProcess(node, { name: 'small' })
     const stop = new AbortController()
     const answering = (async () => {
@@ -100,16 +100,16 @@ describeOtp('big messages', (release) => {
 
 const SIZES = [10, 1000, 65_536, 66_000, 70_000, 200_000, 1_500_000]
 const PER_PAIR = 30
-/** Which message comes n-th between sender s and receiver r: the same on both sides. */
+/** The nth message from sender s to receiver r, computed the same way on both sides. */
 const sizeAt = (s: number, r: number, n: number): number =>
   SIZES[(7 * s + 3 * r + 5 * n + n * n) % SIZES.length] as number
 
 describeOtp('the order of messages', (release) => {
-  it('holds for every pair of processes while big ones are under way, both ways at once', async () => {
+  it('holds for every pair of processes while big messages are in flight in both directions', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = await scene.connected('erl', { binaries: 'bytes' })
     const pids = await Promise.all([0, 1, 2].map((r) => openProcess(node, { name: `receiver${r}` })))
-    // Theirs: three receivers that check, three senders that send the same sizes as ours do.
+    // The BEAM side has three receivers that check, and three senders that use the same sizes as ours.
     const theirs = erl.eval(
       `Sizes = {${SIZES.join()}},
        Size = fun(S, R, N) -> element((7 * S + 3 * R + 5 * N + N * N) rem ${SIZES.length} + 1, Sizes) end,
@@ -177,7 +177,7 @@ describeOtp('signals behind a big message', (release) => {
     ;[erl, node] = await scene.connected('erl')
   })
 
-  it('answer requests of one process in the order they were answered', async () => {
+  it('keep the replies to one process in order', async () => {
     const handleCall = (request: Term): Term => (request === atom('big') ? bytes(20 * MiB, 1) : request)
     await node.start({ handleCall }, { name: 'answers' })
     const order = await erl.eval(`
@@ -187,7 +187,7 @@ describeOtp('signals behind a big message', (release) => {
     expect(order).toBe('[big,small]')
   })
 
-  it('tell of the end of a process that is monitored by name after all that it sent', async () => {
+  it('report the exit of a process monitored by name only after all of its messages', async () => {
     const feed = node.spawn(async (self) => {
       const to = (await self.receive()) as Pid
       for (let i = 0; i < 20; i++) self.send(to, bytes(MiB, i))
@@ -206,7 +206,7 @@ describeOtp('signals behind a big message', (release) => {
     expect(got).toBe(`{${20 * MiB},normal}`)
   })
 
-  it('are not those of other processes: calls are answered while our own have big arguments', async () => {
+  it('from other processes are not delayed: calls get replies while our own calls send big arguments', async () => {
     node.expose('ours', { answer: () => 42 })
     const stop = new AbortController()
     const calling = (async () => {

@@ -40,7 +40,7 @@ class Counter extends GenServer {
 describeOtp(
   'GenServer',
   (release) => {
-    it('of Elixir is called', async () => {
+    it('in Elixir can be called from Tsunagi', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       await elixir.eval(pingPong)
@@ -60,7 +60,7 @@ describeOtp(
       await expect(self.call(there, atom('ping'))).rejects.toMatchObject({ code: 'ERR_NOPROC' })
     })
 
-    it('of ours is called', async () => {
+    it('in Tsunagi can be called from Elixir', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node()
@@ -76,7 +76,7 @@ describeOtp(
       expect(await elixir.eval(noproc)).toBe(':noproc')
     })
 
-    it('of ours crashes and is never heard of again late', async () => {
+    it('in Tsunagi crashes without sending late replies', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node()

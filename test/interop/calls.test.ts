@@ -7,7 +7,7 @@ import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'
 
-// What a gen_server does with these requests, without a module to compile. A new one takes the name of the one before.
+// Emulates a gen_server without compiling a module. Each new server takes over the name of the previous one.
 const erlangServer = `
   catch unregister(server),
   Tester = self(),
@@ -27,7 +27,7 @@ const erlangServer = `
   end),
   receive registered -> ok end`
 
-/** Answers `[tag, …]` requests; keeps who asked for `later`. */
+/** Replies to `[tag, …]` requests, and remembers the callers that asked for `later`. */
 function server() {
   let late: From | undefined
   return {
@@ -123,7 +123,7 @@ describeOtp('calls', (release) => {
     ).toBe('{timeout,{messages,[]}}')
   })
 
-  it('exit there with the reason of our server, and with noproc', async () => {
+  it('exit in Erlang with the exit reason of our server, and with noproc', async () => {
     const here = `{server, '${node.name}'}`
     const crash = await erl.eval(`catch gen_server:call(${here}, crash)`)
     expect(crash).toMatch(/^\{'EXIT',\{\{.*on purpose/)

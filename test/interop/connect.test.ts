@@ -5,7 +5,7 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 
 describeOtp('connecting', (release) => {
-  it('dials a real node, which sees a hidden one', async () => {
+  it('connects to a BEAM node, which sees a hidden node', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node()
@@ -22,7 +22,7 @@ describeOtp('connecting', (release) => {
     await sees(erl, 'nodes(connected)', '[]')
   })
 
-  it('is dialled by a real node, and cut by it', async () => {
+  it('accepts a connection from a BEAM node, which then disconnects', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node()
@@ -45,7 +45,7 @@ describeOtp('connecting', (release) => {
     expect([node.nodes('visible'), node.nodes('hidden')]).toEqual([[seen.name], [hidden.name]])
     expect(node.nodes().sort()).toEqual([seen.name, hidden.name].sort())
     const us = `['${node.name}']`
-    // To a hidden node everybody is hidden.
+    // A hidden node sees every peer as hidden.
     await sees(seen, '{nodes(), nodes(hidden)}', visible ? `{${us},[]}` : `{[],${us}}`)
     await sees(hidden, '{nodes(), nodes(hidden)}', `{[],${us}}`)
   })
@@ -64,7 +64,7 @@ describeOtp('connecting', (release) => {
     expect(node.nodes()).toEqual([erl.name])
   })
 
-  it('goes by a short name among short names, and says why not with long ones', async () => {
+  it('works between short names, and explains why short and long names cannot connect', async () => {
     await using scene = await Scene.open(release)
     const alive = scene.name('short').split('@')[0] as string
     const erl = await scene.erl({ sname: `${alive}@localhost` })
@@ -93,7 +93,7 @@ describeOtp('connecting', (release) => {
 describeOtp(
   'connecting with Elixir',
   (release) => {
-    it('pings both ways, and lists the hidden', async () => {
+    it('pings both ways, and lists hidden nodes', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node()
@@ -111,7 +111,7 @@ describeOtp(
 )
 
 describeOtp('cookies', (release) => {
-  it('refuses the wrong one when it dials, says so, and is named in the log of the other', async () => {
+  it('reports a wrong cookie on an outgoing connection, and the peer logs the attempt', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node({ cookie: 'zebra' })
@@ -128,7 +128,7 @@ describeOtp('cookies', (release) => {
     expect(node.log.messages('warn').join()).not.toMatch(/zebra|secret/)
   })
 
-  it('refuses the wrong one when it is dialled, and logs it once', async () => {
+  it('rejects a wrong cookie on an incoming connection, and logs it once', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node({ cookie: 'other' })
@@ -138,13 +138,13 @@ describeOtp('cookies', (release) => {
       `connection from 127.0.0.1 failed: ${erl.name} tried to connect with a different cookie: give both nodes the same one`,
     ])
     expect(node.nodes()).toEqual([])
-    // With the right one for us alone it may come.
+    // With the right per-node cookie for us, the peer can connect.
     await erl.eval(`erlang:set_cookie('${node.name}', other)`)
     expect(await erl.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
   })
 
-  describe('of single peers', () => {
-    it('are ours to set', async () => {
+  describe('for individual peers', () => {
+    it('can be set on the Tsunagi node', async () => {
       await using scene = await Scene.open(release)
       const [one, two] = [await scene.erl({ cookie: 'one' }), await scene.erl({ cookie: 'two' })]
       const node = await scene.node({ cookie: 'one', cookies: { [two.name]: 'two' } })
@@ -154,7 +154,7 @@ describeOtp('cookies', (release) => {
       expect(await node.ping(two.name)).toBe('pong')
     })
 
-    it('are theirs to set', async () => {
+    it('can be set on the BEAM node', async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl({ cookie: 'default' })
       const node = await scene.node({ cookie: 'special' })

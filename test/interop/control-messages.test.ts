@@ -17,11 +17,11 @@ const ours = new Pid(US, 7, 0, 1)
 const alias = new Reference(US, [7, 8, 9], 1)
 const id = (n: number) => new Reference(US, [n, 8, 9], 1)
 
-/** Frames without headers, so that the operation has a place of its own. */
+/** Frames without headers, so that the operation is at a fixed offset. */
 const bare = DFLAG.DIST_HDR_ATOM_CACHE | DFLAG.FRAGMENTS
 const before22 = DFLAG.SEND_SENDER | DFLAG.EXIT_PAYLOAD
 
-/** The operations of the frames in what a carrier delivered: length u32, 112, 131, 104, arity, 97, operation. */
+/** Extracts the operation from each frame that a carrier delivered: length u32, 112, 131, 104, arity, 97, operation. */
 function operationsIn(bytes: Buffer): number[] {
   const found = new Set<number>()
   for (let at = 0; at < bytes.length; at += 4 + bytes.readUInt32BE(at)) {
@@ -30,7 +30,7 @@ function operationsIn(bytes: Buffer): number[] {
   return [...found].sort((a, b) => a - b)
 }
 
-/** The same carrier, whose chunks are kept in `chunks`, too. */
+/** Wraps a carrier and records its chunks in `chunks`. */
 function tapped(carrier: Carrier, chunks: Buffer[]): Carrier {
   const { open } = carrier
   carrier.open = (handler) => {
@@ -80,7 +80,7 @@ describeOtp('control messages', (release) => {
     end.link.open()
     const { send } = end.link
 
-    // What it sends by itself.
+    // Signals that the peer initiates.
     await erl.eval('register(main, self())')
     send.sendToName(ours, atom('main'), tuple(ours, alias))
     const theirs = `{all, '${US}'}`
@@ -98,7 +98,7 @@ describeOtp('control messages', (release) => {
       Act(), ${knowsAltact ? priority : 'ok'},
       seq_trace:set_token(label, 17), Act(), seq_trace:set_token([]), ok`)
 
-    // What it answers.
+    // The peer's replies.
     await erl.eval(`${theirs} ! self(), ok`)
     // Its processes may still send other signals.
     const message = () => end.received.noted.findLast(([kind]) => kind === 'name')?.[2]

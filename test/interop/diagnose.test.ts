@@ -23,7 +23,7 @@ import { Scene, sees } from '../support/scene.ts'
 
 const ample = { timeout: 60_000 }
 
-/** The one step that failed; all before it are fine, and none after it was looked at. */
+/** Returns the failed step, after checking that all earlier steps passed and no later step ran. */
 function failed({ healthy, checks }: Diagnosis): Check {
   expect(healthy).toBe(false)
   const at = checks.findIndex(({ status }) => status === 'failed')
@@ -45,7 +45,7 @@ async function listen(server: Server): Promise<Server> {
 }
 
 describeOtp('diagnose', (release) => {
-  it('finds nothing wrong with a node that can be connected to, by EPMD and by port', async () => {
+  it('finds nothing wrong with a reachable node, by EPMD and by port', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = [await scene.erl(), await scene.node()]
     const diagnosis = await diagnose(node, erl.name, ample)
@@ -60,7 +60,7 @@ describeOtp('diagnose', (release) => {
     expect([statusOf(direct, 'epmd'), statusOf(direct, 'cookie')]).toEqual(['skipped', 'ok'])
   })
 
-  it('tells that there is no EPMD, or that it does not know the name', async () => {
+  it('reports that there is no EPMD, or that EPMD does not know the name', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node()
@@ -74,7 +74,7 @@ describeOtp('diagnose', (release) => {
     expect(failed(await diagnose(without, erl.name, ample))).toMatchObject({ step: 'epmd' })
   })
 
-  it('tells another cookie, on either side', async () => {
+  it('reports a cookie mismatch, on either side', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node({ cookie: 'other', mesh: false })
@@ -84,7 +84,7 @@ describeOtp('diagnose', (release) => {
     expect(failed(await diagnose(same, erl.name, ample))).toMatchObject({ step: 'cookie', code: 'ERR_CONNECT_COOKIE' })
   })
 
-  it('tells that the node does not allow it', async () => {
+  it('reports that the peer does not allow this node', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = [await scene.erl(), await scene.node()]
     await erl.eval("net_kernel:allow(['somebody@127.0.0.1'])")
@@ -92,7 +92,7 @@ describeOtp('diagnose', (release) => {
     expect(check).toMatchObject({ step: 'allowed', code: 'ERR_CONNECT_NOT_ALLOWED' })
   })
 
-  it('tells the real name of a node that was dialled by another', async () => {
+  it('reports the real name of a node that was reached under another name', async () => {
     await using scene = await Scene.open(release, { address: '127.0.0.1,127.0.0.2' })
     const [erl, node] = [await scene.erl(), await scene.node()]
     const alias = erl.name.replace('@127.0.0.1', '@127.0.0.2')
@@ -101,7 +101,7 @@ describeOtp('diagnose', (release) => {
     expect(check.message).toContain(`is named ${erl.name}`)
   })
 
-  it('tells long and short names apart', async () => {
+  it('reports a mix of long and short names', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl({ sname: scene.name('erl', 'localhost') })
     const node = await scene.node()
@@ -111,7 +111,7 @@ describeOtp('diagnose', (release) => {
     expect((await diagnose(short, erl.name, ample)).healthy).toBe(true)
     const long = await scene.erl()
     expect(failed(await diagnose(short, long.name, ample)).message).toContain('is a short name and')
-    // What the advice says of the log is so.
+    // The peer's log contains what the advice predicts.
     for (const [from, to, not] of [
       [erl, node, 'NOT '],
       [long, short, ''],
@@ -122,7 +122,7 @@ describeOtp('diagnose', (release) => {
     }
   })
 
-  it('tells a node that says it does not allow what lacks capabilities, and that its log says so', async () => {
+  it('reports a peer that rejects missing capabilities, and points to its log', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const port = await lookupRaw(scene.epmdPort, erl.name.split('@')[0] as string)
@@ -140,12 +140,12 @@ describeOtp('diagnose', (release) => {
   it.each([
     ['goes first', 'zerl', 'nok'],
     ['makes way', 'aerl', 'ok_simultaneous'],
-  ])('tells a node that dials this one at the same moment, whose dial %s', async (_, prefix, answer) => {
+  ])('reports a simultaneous connection attempt from the peer that %s', async (_, prefix, answer) => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl({ name: scene.name(prefix) })
     const port = await lookupRaw(scene.epmdPort, erl.name.split('@')[0] as string)
     const node = await scene.node({ epmd: false, mesh: false, setupTimeout: 1000 })
-    // Where it dials to, nobody ever answers.
+    // The peer connects to a port that never responds.
     const trap = await listen(createServer((socket) => socket.on('error', () => {})))
     const socket = await registerRaw(scene.epmdPort, node.name.split('@')[0] as string, portOf(trap))
     const dialled = once(trap, 'connection')
@@ -162,7 +162,7 @@ describeOtp('diagnose', (release) => {
     trap.close()
   })
 
-  it('tells a node that still holds a link to another of the same name, which it takes over', async () => {
+  it('reports a peer that is still connected to another node of the same name, and takes over', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const name = scene.name('twin')
@@ -177,12 +177,12 @@ describeOtp('diagnose', (release) => {
     expect(checks.filter(({ status }) => status === 'warning')).toMatchObject([
       { step: 'protocol', message: `${erl.name} still had a link to ${name}, which this one has replaced` },
     ])
-    // It is no news the second time.
+    // The second run no longer reports it.
     const again = await diagnose(node, erl.name, ample)
     expect(again.checks.filter(({ status }) => status === 'warning')).toEqual([])
   })
 
-  it('tells a node whose port is closed, while EPMD still knows it', async () => {
+  it('reports a closed port for a node that EPMD still lists', async () => {
     await using scene = await Scene.open(release)
     const node = await scene.node()
     const erl = await scene.erl()
@@ -196,7 +196,7 @@ describeOtp('diagnose', (release) => {
     expect(check).toMatchObject({ step: 'port', code: 'ERR_CONNECT_REFUSED' })
   })
 
-  it('tells a node that wants TLS', async () => {
+  it('reports a node that requires TLS', async () => {
     await using scene = await Scene.open(release)
     const root = release.root ?? ''
     using folder = new Folder({}, root === '' ? tmpdir() : join(root, 'tmp'))
@@ -212,7 +212,7 @@ describeOtp('diagnose', (release) => {
     expect(check.message).toMatch(/port \d+ uses TLS/)
   })
 
-  it('tells what is no node', async () => {
+  it('reports a server that is not an Erlang node', async () => {
     await using scene = await Scene.open(release)
     const node = await scene.node({ mesh: false })
     const refuse = (socket: Socket) => void socket.on('error', () => {}).end('HTTP/1.1 400 Bad Request\r\n\r\n')
@@ -224,7 +224,7 @@ describeOtp('diagnose', (release) => {
     server.close()
   })
 
-  it('tells a node that is stopped, connected or not', async () => {
+  it('reports a suspended node, whether or not it is connected', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = [await scene.erl(), await scene.node({ mesh: false })]
     const hasty = await scene.node({ setupTimeout: 1_000, mesh: false })
@@ -246,7 +246,7 @@ describeOtp('diagnose', (release) => {
     expect(healthy).toBe(true)
     const message = expect.stringContaining('60 s here and 400 s there')
     expect(checks).toContainEqual(expect.objectContaining({ step: 'ticks', status: 'warning', message }))
-    // And so it comes.
+    // The predicted disconnect happens.
     const hasty = await scene.node({ netTickTime: 400, mesh: false })
     expect(statusOf(await diagnose(hasty, erl.name, ample), 'ticks')).toBe('warning')
     const [, { reason }] = await event(hasty, 'nodedown', erl.name)
@@ -261,7 +261,7 @@ describeOtp('diagnose', (release) => {
     expect(await erl.eval('gen_server:call(net_kernel, ticktime)')).toBe('60000')
   })
 
-  it('warns a visible node that reaches only a part of the cluster, which `global` cuts off', async () => {
+  it('warns a visible node that reaches only part of the cluster, because `global` will disconnect it', async () => {
     await using scene = await Scene.open(release)
     const [a, b] = [await scene.erl(), await scene.erl()]
     expect(await a.eval(`net_kernel:connect_node('${b.name}')`)).toBe('true')

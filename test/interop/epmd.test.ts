@@ -15,7 +15,7 @@ async function know(port: number, ...names: string[]): Promise<void> {
 }
 
 describeOtp('an EPMD that goes away', (release) => {
-  it('costs no link, and all register again with the next one: both of them Erlang’s', async () => {
+  it('drops no connection, and all nodes register again when Erlang’s EPMD restarts', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = await scene.connected('erl')
     const port = scene.epmdPort
@@ -29,7 +29,7 @@ describeOtp('an EPMD that goes away', (release) => {
     expect(await node.ping(late.name)).toBe('pong')
   })
 
-  it('is replaced by ours, where Erlang’s does not come back', async () => {
+  it('is replaced by the built-in EPMD if Erlang’s does not come back', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = await scene.connected('erl', { epmd: { port: scene.epmdPort } })
     scene.epmd.process.kill()
@@ -40,7 +40,7 @@ describeOtp('an EPMD that goes away', (release) => {
     expect(await late.eval(`{net_adm:ping('${node.name}'), net_adm:ping('${erl.name}')}`)).toBe('{pong,pong}')
   })
 
-  it('was ours, and is replaced by that of another node of ours', async () => {
+  it('fails over from one Tsunagi node to another', async () => {
     await using scene = await Scene.open(release)
     const epmd = { port: await freePort() }
     const first = await scene.node({ epmd })

@@ -6,7 +6,7 @@ import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'
 import { loadModule } from './support/modules.ts'
 
-/** A process that does what it is told, twice: in Erlang, and in TypeScript below. */
+/** A process that executes commands, implemented here in Erlang and below in TypeScript. */
 const puppet = `
   -module(puppet).
   -export([start/1]).
@@ -44,7 +44,7 @@ const effect = (ignored: boolean) => (ignored ? 'Alive()' : 'Comes()')
 
 const reasons = ['normal', 'kill', 'killed', 'shutdown', '{shutdown,x}', 'boom', '{a,[1,2]}']
 
-// Every rule of exit signals, for a process of OTP and for one of ours.
+// Checks every exit signal rule against both an OTP process and a Tsunagi process.
 describeOtp('exit signals', (release) => {
   const scene = Scene.forAll(release)
   let erl: OtpNode
@@ -73,7 +73,7 @@ describeOtp('exit signals', (release) => {
     }
   }
 
-  /** What happens in a script to a process of OTP and to one of ours, `P`, which traps exits or does not. */
+  /** Runs a script against an OTP process and a Tsunagi process, `P`, with or without trapping exits. */
   async function both(traps: boolean, script: string): Promise<[string, string]> {
     const run = (start: string) => `
       P = ${start}, M = monitor(process, P),
@@ -126,7 +126,7 @@ describeOtp('exit signals', (release) => {
     })
   }
 
-  it.each(reasons)('exit(%s) of a process, seen by its monitor and by who is linked with it', async (reason) => {
+  it.each(reasons)('exit(%s) of a process, as seen by a monitor and by a linked process', async (reason) => {
     const [theirs, ours] = await both(
       false,
       `process_flag(trap_exit, true), link(P), Do(exit, ${reason}),
@@ -135,14 +135,14 @@ describeOtp('exit signals', (release) => {
     expect(ours).toBe(theirs)
   })
 
-  it('what a process throws and returns', async () => {
+  it('a process that throws or returns', async () => {
     for (const script of ['Do(throw, value), Comes()', 'Do(throw, {a, 1}), Comes()', 'Do(return, x), Comes()']) {
       const [theirs, ours] = await both(false, script)
       expect(ours).toBe(theirs)
     }
   })
 
-  it('no more once the link was taken away', async () => {
+  it('are not delivered after unlink', async () => {
     const script = `
       Other = spawn(fun() -> receive go -> exit(boom) end end), O = monitor(process, Other),
       Do(link, Other), Do(unlink, Other), P ! {ping, self()}, receive {pong, P} -> ok end,

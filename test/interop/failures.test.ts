@@ -9,7 +9,7 @@ import { nodeProcess } from './support/node-process.ts'
 const watch = 'net_kernel:monitor_nodes(true, [nodedown_reason, {node_type, all}]), ok'
 const nextDown = 'receive {nodedown, N, Info} -> {N, proplists:get_value(nodedown_reason, Info)} end'
 
-/** Seconds without a sign of life, on both sides. */
+/** The tick time on both sides, in seconds. */
 const TICK_TIME = 1
 const ticking = { args: ['-kernel', 'net_ticktime', String(TICK_TIME)] }
 const netTickTime = TICK_TIME * 1000
@@ -17,7 +17,7 @@ const netTickTime = TICK_TIME * 1000
 const registered = (erl: OtpNode) => erl.eval('register(server, spawn(fun() -> receive stop -> ok end end)), ok')
 
 describeOtp('a killed process', (release) => {
-  it('of theirs is noticed at once, and dialled again as soon as it is back', async () => {
+  it('of a BEAM node is detected immediately, and reconnected as soon as it restarts', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     await registered(erl)
@@ -40,7 +40,7 @@ describeOtp('a killed process', (release) => {
     expect(await node.ping(again.name)).toBe('pong')
   })
 
-  it('of ours is noticed at once, and reached again when it is back', async () => {
+  it('of a Tsunagi node is detected immediately, and reachable again after a restart', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const name = scene.name('ts')
@@ -58,7 +58,7 @@ describeOtp('a killed process', (release) => {
 })
 
 describeOtp('a frozen process', (release) => {
-  it('of theirs is noticed, and linked again when it thaws', async () => {
+  it('of a BEAM node is detected, and reconnected when it resumes', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl(ticking)
     await registered(erl)
@@ -76,7 +76,7 @@ describeOtp('a frozen process', (release) => {
     expect(await node.ping(erl.name)).toBe('pong')
   })
 
-  it('of ours is noticed, and linked again when it thaws', async () => {
+  it('of a Tsunagi node is detected, and reconnected when it resumes', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl(ticking)
     const name = scene.name('ts')
@@ -99,7 +99,7 @@ describeOtp('a frozen process', (release) => {
     await erl.eval(watch)
     const bytesIn = () => node.links()[0]?.bytesIn ?? 0
     const before = bytesIn()
-    // Ticks of four bytes, four of them in a tick time: three tick times pass.
+    // Each tick is four bytes, and there are four ticks per tick time. Wait for three tick times.
     await vi.waitFor(() => expect(bytesIn()).toBeGreaterThanOrEqual(before + 4 * 4 * 3), { timeout: 20_000 })
     expect(downs).toEqual([])
     expect(await erl.eval('{nodes(hidden), receive {nodedown, _, _} = Down -> Down after 0 -> none end}')).toBe(

@@ -8,7 +8,7 @@ import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees, type TestNode } from '../support/scene.ts'
 import { loadModule } from './support/modules.ts'
 
-/** The same server twice, in Erlang and in TypeScript: what one does is the oracle for the other. */
+/** The same server in Erlang and in TypeScript. The Erlang version is the test oracle. */
 const life = `
   -module(life).
   -export([init/1, handle_call/3, handle_cast/2, handle_info/2, handle_continue/2, terminate/2]).
@@ -102,7 +102,7 @@ describeOtp('a GenServer', (release) => {
     await erl.eval('register(main, self())')
   })
 
-  /** The values of an expression for a server of OTP and for ours, `S` in it, its pid `P`. */
+  /** Evaluates an expression against an OTP server and a Tsunagi server. `S` is the server and `P` is its pid. */
   async function both(expression: string): Promise<[string, string]> {
     const script = (setup: string, server: string) => `
       ${setup} S = ${server}, P = gen_server:call(S, pid),
@@ -161,7 +161,7 @@ describeOtp('a GenServer', (release) => {
     expect(ours).toBe(theirs)
   })
 
-  it('shows its fields as its state, but lets nobody replace it', async () => {
+  it('exposes its fields as its state, but does not allow replacing it', async () => {
     await using server = await node.start(
       class extends GenServer {
         count = 1
@@ -181,7 +181,7 @@ describeOtp('a GenServer', (release) => {
     expect(node.whereis('counter')).toEqual(server.pid)
   })
 
-  it('is called with others of its name by multi_call, in time or not', async () => {
+  it('responds to multi_call along with other servers of the same name, or times out', async () => {
     const other = await scene.node()
     await other.connect(erl.name)
     const handleCall = (request: Term) => (request === atom('never') ? noReply : request)
@@ -197,7 +197,7 @@ describeOtp('a GenServer', (release) => {
     expect(await erl.eval(call('never', 50))).toBe(`{[],[${all.join(',')}],{messages,[]}}`)
   })
 
-  it('calls and casts to those of a name, also to real ones', async () => {
+  it('calls and casts to all servers with a name, including OTP servers', async () => {
     const second = await scene.erl()
     const bare = await scene.erl()
     for (const each of [erl, second]) {
@@ -231,7 +231,7 @@ describeOtp('a GenServer', (release) => {
     node.unregister('servers')
   })
 
-  it('gets what abcast sends', async () => {
+  it('receives abcast messages', async () => {
     const got: Term[] = []
     const inbox = await openProcess(node)
     const server = await node.start(

@@ -35,7 +35,7 @@ const actor = `fun Loop(Tag) -> receive
 
 const title = 'Gleam'
 if (hasTool('gleam') && hostRelease() !== undefined) describeTools(title, ['erl', 'escript'], tests)
-// Debian has no package of Gleam, and some runs are without Erlang.
+// Debian has no Gleam package, and some runs have no Erlang.
 else describeLeftOut(title, 'gleam', tests)
 
 function tests(): void {
@@ -70,7 +70,7 @@ function tests(): void {
     expect(await node.rpc(erl.name, 'shop', 'is_all', [gleam.toTerm(shop.all())])).toBe(true)
   })
 
-  it('refuses what has no value on the other side', () => {
+  it('rejects values that the other target cannot represent', () => {
     expect(() => gleam.toTerm(() => 1)).toThrow('Gleam on Erlang has no value for function')
     expect(() => gleam.toTerm(new Date())).toThrow('Gleam on Erlang has no value for Date')
     expect(() => gleam.toGleam(new Map([['a', 1]]))).toThrow('pass the module gleam/dict')
@@ -88,7 +88,7 @@ function tests(): void {
   describe('processes', () => {
     const price = (to: GleamSubject, name: string) => gleam.call(node, to, (reply) => shop.Message$Price(reply, name))
 
-    it('of Gleam are called and get messages', async () => {
+    it('in Gleam can be called and receive messages', async () => {
       await erl.eval(`register(shop, spawn(fun() -> (${actor})(shop) end))`)
       const named = { name: 'shop', node: erl.name }
       expect(await price(named, 'tea')).toEqual(new prelude.Ok(3))
@@ -104,7 +104,7 @@ function tests(): void {
       expect(() => gleam.send(node, tuple(atom('named_subject'), atom('shop')), 1)).toThrow('use { name, node }')
     })
 
-    it('of JavaScript are called by Gleam', async () => {
+    it('in JavaScript can be called from Gleam', async () => {
       const pid = node.spawn(async (self) => {
         for await (const message of self) {
           const [, request] = message as Tuple

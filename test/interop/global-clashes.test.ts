@@ -20,7 +20,7 @@ import {
 
 const X = atom('x')
 
-/** A process with a name, on either kind of node: what it was told, and whether it lives. */
+/** A named process on either kind of node: the messages it received, and whether it is alive. */
 interface Named {
   readonly node: OtpNode | LocalNode
   readonly pid: string
@@ -28,7 +28,7 @@ interface Named {
   isAlive(): Promise<boolean>
 }
 
-/** Registers a process of a node globally as `x`, there. `resolve` is `Module:Function`. */
+/** Registers a process globally as `x` on the given node. `resolve` is `Module:Function`. */
 async function register(node: OtpNode | LocalNode, resolve: string): Promise<Named> {
   return isOtp(node) ? await registerOtp(node, resolve) : await registerOurs(node, resolve)
 }
@@ -83,7 +83,7 @@ const CONFLICT = 'global_name_conflict'
 
 describeOtp('a name that two parts of a cluster have', (release) => {
   const scene = Scene.forEach(release)
-  // The lesser node asks, so that both kinds get to.
+  // The node with the smaller name initiates the resolution, so both kinds of node are tested in that role.
   for (const [who, names] of [
     ['the BEAM node', { otp: 'aa', ours: 'zz' }],
     ['our node', { otp: 'zz', ours: 'aa' }],
@@ -113,8 +113,9 @@ describeOtp('a name that two parts of a cluster have', (release) => {
     })
   }
 
-  test('a BEAM node has the clash decided by ours, where the process with the name lives there', PATIENCE, async () => {
-    // a and f are one part with a process at f, c is the other; a, the least, asks global:resolve_it/4 of f.
+  test('a BEAM node delegates the conflict to the Tsunagi node that hosts the named process', PATIENCE, async () => {
+    // a and f form one partition with a process on f, and c is the other. a sorts first, so it calls
+    // global:resolve_it/4 on f.
     const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'aa', ours: 'mm' } })
     const [a, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
     const c = await scene.erl({ name: scene.name('zz') })
@@ -145,26 +146,22 @@ describeOtp('a name that two parts of a cluster have', (release) => {
     expect(asked).toEqual(['x'])
   })
 
-  test(
-    'our node has the clash decided by a BEAM node, where the process with the name lives there',
-    PATIENCE,
-    async () => {
-      const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'mm', ours: 'aa' } })
-      const [b, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
-      const c = await scene.erl({ name: scene.name('zz') })
-      const [mine, theirs] = [
-        await register(b, 'global:random_notify_name'),
-        await register(c, 'global:random_notify_name'),
-      ]
-      await connectOnce(c, f)
-      await meshed(b, f, c)
-      for (const node of [b, f, c]) expect(await whereis(node, X)).toBe(mine.pid)
-      await until(async () => expect(await theirs.told()).toEqual([CONFLICT]))
-    },
-  )
+  test('a Tsunagi node delegates the conflict to the BEAM node that hosts the named process', PATIENCE, async () => {
+    const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'mm', ours: 'aa' } })
+    const [b, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
+    const c = await scene.erl({ name: scene.name('zz') })
+    const [mine, theirs] = [
+      await register(b, 'global:random_notify_name'),
+      await register(c, 'global:random_notify_name'),
+    ]
+    await connectOnce(c, f)
+    await meshed(b, f, c)
+    for (const node of [b, f, c]) expect(await whereis(node, X)).toBe(mine.pid)
+    await until(async () => expect(await theirs.told()).toEqual([CONFLICT]))
+  })
 
   test(
-    'a resolve function nobody has leaves the name as between BEAM nodes, whoever is the other',
+    'a missing resolve function has the same outcome as between BEAM nodes, with either kind of peer',
     PATIENCE,
     async () => {
       const outcomes: string[] = []
@@ -185,7 +182,7 @@ describeOtp('a name that two parts of a cluster have', (release) => {
     },
   )
 
-  test('and when it is our node that has to decide', PATIENCE, async () => {
+  test('the outcome is the same when the Tsunagi node resolves the conflict', PATIENCE, async () => {
     const f = await scene.node({ name: scene.name('aa'), visible: true })
     const z = await scene.erl({ name: scene.name('zz') })
     const [, theirs] = [await register(f, 'nobody:has_it'), await register(z, 'nobody:has_it')]

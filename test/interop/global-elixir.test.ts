@@ -5,11 +5,11 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 import { connectOnce, PATIENCE } from './support/global-cluster.ts'
 
-// What docs/groups-and-names.md shows, in both its halves.
+// Runs both halves of the example in docs/groups-and-names.md.
 describeOtp(
   'global names from Elixir',
   (release) => {
-    test('{:global, name} calls a server of ours, and :global.trans excludes node.global.trans', PATIENCE, async () => {
+    test('{:global, name} calls a Tsunagi server, and :global.trans excludes node.global.trans', PATIENCE, async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node({ visible: true })
@@ -38,7 +38,7 @@ describeOtp(
       expect(pid instanceof Pid && pid.node).toBe(elixir.name)
     })
 
-    test('a function of an Elixir module that ours exposes too decides a clash', PATIENCE, async () => {
+    test('an Elixir function that Tsunagi also exposes resolves a name conflict', PATIENCE, async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir({ name: scene.name('aa') })
       const node = await scene.node({ name: scene.name('zz'), visible: true })

@@ -9,7 +9,7 @@ import { nodeProcess } from './support/node-process.ts'
 
 type AnyNode = OtpNode | LocalNode
 
-/** Of which kind each of four nodes is: `b` BEAM, `o` ours. */
+/** The kind of each of four nodes: `b` for BEAM, `o` for ours. */
 const KINDS = ['bbbb', 'obbb', 'bbob', 'oobb', 'oooo'] as const
 
 const OVERLAP = 'in order to prevent overlapping partitions'
@@ -27,7 +27,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     const [first, ...rest] = nodes as [AnyNode, ...AnyNode[]]
     for (const node of rest) {
       await connectOnce(node, first)
-      // One after the other: whoever comes while others join waits seconds for its turn.
+      // Connect sequentially: a node that joins while others are joining waits seconds for its turn.
       await meshed(first, ...rest.slice(0, rest.indexOf(node) + 1))
     }
     return nodes
@@ -38,7 +38,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     else await from.disconnect(to.name)
   }
 
-  /** Whom each is connected to in the end, by position. */
+  /** The final peers of each node, by position. */
   async function picture(nodes: readonly AnyNode[]): Promise<string> {
     const rows: string[] = []
     for (const node of nodes) {
@@ -48,8 +48,8 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     return rows.join(' ')
   }
 
-  // What a cluster of BEAM nodes alone does is the measure. Which of the two that lost each other stays with the rest,
-  // if one does, depends on who hears of it first, there as here.
+  // The reference is a cluster of only BEAM nodes. In both cases, which of the two disconnected nodes stays with the
+  // rest, if either does, depends on which node learns of the disconnect first.
   for (const kinds of KINDS) {
     test(`a lost connection between two of four nodes leaves fully connected parts (${kinds})`, PATIENCE, async () => {
       const nodes = await start(kinds)
@@ -58,7 +58,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       await until(async () => {
         expect(['.--- -.-- --.x --x.', '.-xx -.-- x-.x x-x.', '.--- -.xx -x.x -xx.']).toContain(await picture(nodes))
       })
-      // They can all be one cluster again. Who was told to disconnect has to be told to connect.
+      // The nodes can form one cluster again, but a node that was told to disconnect must be reconnected explicitly.
       await connectOnce(first, second)
       await connectOnce(second, third)
       await connectOnce(first, fourth)
@@ -78,7 +78,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     expect(logged().every((line) => line.startsWith(`'global' at node ${f.name} `))).toBe(true)
   })
 
-  test.each(['BEAM', 'ours'])('a node that is killed (%s) does not part the others', PATIENCE, async (kind) => {
+  test.each(['BEAM', 'ours'])('killing a node (%s) does not partition the others', PATIENCE, async (kind) => {
     const nodes = await start('bob')
     const [a] = nodes as [OtpNode, LocalNode, OtpNode]
     const name = scene.name('killed')
@@ -92,7 +92,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
   })
 
   test(
-    'a node of ours that hangs is parted from, holds up nobody then, and comes back when it goes on',
+    'a hung Tsunagi node is disconnected, then blocks no other node, and rejoins when it resumes',
     PATIENCE,
     async () => {
       const nodes = await start('bb')
@@ -102,7 +102,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       for (const node of nodes) await until(async () => expect(await peersOf(node)).toContain(name))
       await a.eval('global:sync()')
       child.kill('SIGSTOP')
-      // As both would when they hear nothing of it for long.
+      // Both nodes would do this after a tick timeout.
       for (const node of [a, c]) await node.eval(`erlang:disconnect_node('${name}')`)
       await meshed(a, c)
       expect(await c.eval('global:register_name(x, self())')).toBe('yes')
@@ -115,7 +115,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     },
   )
 
-  test('a connection that is lost and made anew is one cluster again, with all names', PATIENCE, async () => {
+  test('reconnecting after a lost connection restores one cluster with all names', PATIENCE, async () => {
     const [a, f] = (await start('bo')) as [OtpNode, LocalNode]
     await a.eval('global:register_name(x, self())')
     await f.disconnect(a.name)
@@ -144,7 +144,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     await until(async () => expect(await picture(nodes)).toBe('.--x -.-- --.- x--.'))
   })
 
-  describe('no half-way state: what a visible foreign node can do to a cluster, ours does not', () => {
+  describe('a Tsunagi node does not disrupt the cluster the way other visible foreign nodes can', () => {
     test('global on all nodes knows it and connects new nodes to it', PATIENCE, async () => {
       const [a, f, c] = (await start('bob')) as [OtpNode, LocalNode, OtpNode]
       for (const node of [a, c]) {
@@ -157,7 +157,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       await meshed(a, f, c, late)
     })
 
-    test('locks and transactions of BEAM nodes on all nodes come back', PATIENCE, async () => {
+    test('cluster-wide locks and transactions from BEAM nodes complete', PATIENCE, async () => {
       const [a] = (await start('bob')) as [OtpNode]
       expect(await a.eval('global:trans({r, self()}, fun() -> done end)')).toBe('done')
       expect(await a.eval('global:set_lock({r, 1}), global:del_lock({r, 1})')).toBe('true')
@@ -174,7 +174,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       }
     })
 
-    test('names can be registered while it joins, and after it went in the middle of that', PATIENCE, async () => {
+    test('names can be registered while it joins, and after it dies in the middle of joining', PATIENCE, async () => {
       const [a] = (await start('bb')) as [OtpNode]
       for (let i = 0; i < 4; i++) {
         const name = scene.name('killed')
@@ -188,7 +188,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     })
 
     test(
-      'where it may not connect to one of the cluster it leaves that, and the others stay together',
+      'it leaves the cluster if it may not connect to one member, and the others stay together',
       PATIENCE,
       async () => {
         const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
@@ -208,22 +208,18 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       expect(await ask(f.name)).toBe(await ask(a.name))
     })
 
-    test(
-      'with a node that has connect_all off it is connected, and neither waits for the other',
-      PATIENCE,
-      async () => {
-        const a = await scene.erl({ args: ['-connect_all', 'false'] })
-        const f = await scene.node({ visible: true })
-        await connectOnce(f, a)
-        expect(await a.eval('global:register_name(x, self())')).toBe('yes')
-        expect(await f.global.registerName('y', await f.start({}))).toBe('yes')
-        expect(await a.eval('global:trans({r, self()}, fun() -> done end)')).toBe('done')
-        expect(await f.global.trans('r', () => 'done')).toBe('done')
-        expect(await f.rpc(a.name, 'erlang', 'node')).toBeDefined()
-      },
-    )
+    test('it connects to a node that has connect_all off, and neither waits for the other', PATIENCE, async () => {
+      const a = await scene.erl({ args: ['-connect_all', 'false'] })
+      const f = await scene.node({ visible: true })
+      await connectOnce(f, a)
+      expect(await a.eval('global:register_name(x, self())')).toBe('yes')
+      expect(await f.global.registerName('y', await f.start({}))).toBe('yes')
+      expect(await a.eval('global:trans({r, self()}, fun() -> done end)')).toBe('done')
+      expect(await f.global.trans('r', () => 'done')).toBe('done')
+      expect(await f.rpc(a.name, 'erlang', 'node')).toBeDefined()
+    })
 
-    test('with connectAll off it stays out of global, as a BEAM node started so', PATIENCE, async () => {
+    test('with connectAll off it stays out of global, like a BEAM node with that setting', PATIENCE, async () => {
       const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
       const f = await scene.node({ visible: true, connectAll: false })
       await connectOnce(f, a)
@@ -234,7 +230,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       await meshed(a, c)
     })
 
-    test('a hidden node of ours is none of global’s business', PATIENCE, async () => {
+    test('global ignores a hidden Tsunagi node', PATIENCE, async () => {
       const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
       const f = await scene.node()
       await connectOnce(f, a)

@@ -34,7 +34,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     all = [a, b, f, g]
   }, 60_000)
 
-  test('who connected to one node is connected to all, and known to the global of each', PATIENCE, async () => {
+  test('a node that connects to one member connects to all, and global knows it on every node', PATIENCE, async () => {
     await meshed(...all)
     for (const node of [a, b]) {
       const known = await node.eval('lists:sort(gen_server:call(global_name_server, get_known))')
@@ -65,7 +65,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(String(await receiver.receive())).toBe('{hello,1.5}')
   })
 
-  test('a GenServer of ours is called through its global name, and we call one of theirs', PATIENCE, async () => {
+  test('GenServers are called through their global names in both directions', PATIENCE, async () => {
     const server = await f.start({ handleCall: (request) => tuple(atom('got'), request) })
     expect(await f.global.registerName(atom('server'), server)).toBe('yes')
     expect(await b.eval('gen_server:call({global, server}, {x, 1})')).toBe('{got,{x,1}}')
@@ -103,7 +103,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     for (const node of all) expect(await whereis(node, atom('taken'))).toBe('undefined')
   })
 
-  test('a name goes everywhere when its process ends', PATIENCE, async () => {
+  test('a name is removed on every node when its process exits', PATIENCE, async () => {
     const process = await openProcess(f)
     await f.global.registerName(atom('mortal'), process.pid)
     f.exit(process.pid, atom('kill'))
@@ -133,7 +133,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     },
   )
 
-  test('a lock is free when the process that holds it ends, on either kind of node', PATIENCE, async () => {
+  test('a lock is released when its holder exits, on either kind of node', PATIENCE, async () => {
     await a.eval(
       'spawn(fun() -> register(holder, self()), global:set_lock({held, self()}), receive stop -> ok end end)',
     )
@@ -149,8 +149,8 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     await b.eval('global:del_lock({held, 2})')
   })
 
-  test('no update is lost under trans from both kinds at once', { timeout: 150_000 }, async () => {
-    // What is read is written back later, so that two at once would lose one.
+  test('no update is lost when both kinds of node run trans concurrently', { timeout: 150_000 }, async () => {
+    // The write is delayed after the read, so overlapping transactions would lose an update.
     await a.eval(
       'register(keeper, spawn(fun() -> ets:new(counter, [public, named_table]), ' +
         'ets:insert(counter, {n, 0}), receive stop -> ok end end))',
@@ -198,8 +198,8 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(await ask('nonsense')).toBe('{error,not_supported}')
   })
 
-  test('nothing was logged that tells of trouble', PATIENCE, () => {
-    // Of a node that goes one may hear from another before the own connection to it ends.
+  test('no problems were logged', PATIENCE, () => {
+    // A peer may report a departing node before our own connection to that node closes.
     const expected = /in order to prevent overlapping partitions|registered under several names/
     const logged = [f, g].flatMap(({ log }) => [...log.messages('warn'), ...log.messages('error')])
     expect(logged.filter((line) => !expected.test(line))).toEqual([])

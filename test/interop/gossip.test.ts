@@ -8,7 +8,7 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 import { loadLibrary } from './support/phoenix.ts'
 
-/** Starts libcluster's own `Gossip`. Its first heartbeat comes at once, each further one within 5 s. */
+/** Starts libcluster's own `Gossip`. It sends a heartbeat immediately, and then at least every 5 s. */
 async function startLibcluster(
   elixir: OtpNode,
   options: GossipOptions,
@@ -20,7 +20,7 @@ async function startLibcluster(
     broadcastOnly === true ? 'broadcast_only: true' : 'multicast_if: "127.0.0.1"',
     ...(secret === undefined ? [] : [`secret: "${secret}"`]),
   ]
-  // True, as for a node that is connected, and nothing else.
+  // Only return true, as if the node were connected.
   const connect = connects ? '' : 'connect: {:erlang, :is_atom, []},'
   await loadLibrary(elixir, 'libcluster')
   await elixir.eval(`
@@ -57,7 +57,7 @@ describeOtp(
       await sees(elixir, 'Node.list(:hidden)', `[:"${ts.name}"]`)
     })
 
-    it.each(WAYS)('%s: it hears us, and connects', async (_, way) => {
+    it.each(WAYS)('%s: it receives our heartbeat and connects', async (_, way) => {
       await using scene = await Scene.open(release)
       const options = await place(way)
       const [elixir, ts] = await Promise.all([scene.elixir(), scene.node()])
@@ -68,9 +68,9 @@ describeOtp(
       expect(topology.nodes()).toEqual([])
     })
 
-    it('loses one that was killed, and finds it again', async () => {
+    it('loses a node that was killed, and finds it again', async () => {
       await using scene = await Scene.open(release)
-      // Longer than libcluster is ever silent.
+      // Longer than libcluster's maximum heartbeat interval.
       const options = await place({ interval: 1000, silentIntervals: 6 })
       const name = scene.name('ex')
       const ts = await scene.node()
@@ -90,9 +90,9 @@ describeOtp(
       await sees(second, 'Node.list(:hidden)', `[:"${ts.name}"]`)
     })
 
-    it('hears nothing of one with another secret', async () => {
+    it('ignores a node with a different secret', async () => {
       await using scene = await Scene.open(release)
-      // That of KantanCluster.
+      // KantanCluster's secret.
       const options = await place({ secret: 'kantan_cluster_secret' })
       const [stranger, friend, ts] = await Promise.all([scene.elixir(), scene.elixir(), scene.node()])
       await startLibcluster(stranger, { ...options, secret: 'theirs' }, { connects: true })

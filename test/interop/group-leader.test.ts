@@ -31,7 +31,7 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-describeOtp('a process that we have run on a BEAM node', (release) => {
+describeOtp('a process that we run on a BEAM node', (release) => {
   const scene = Scene.forAll(release)
   let erl: OtpNode
   let node: TestNode
@@ -87,7 +87,7 @@ describeOtp('a process that we have run on a BEAM node', (release) => {
     expect(printed).toBe('')
   })
 
-  it('prints also when nobody waits for it', async () => {
+  it('prints even if no caller is waiting for it', async () => {
     node.rpcCast(erl.name, 'io', 'put_chars', ['cast '])
     await vi.waitFor(() => expect(printed).toBe('cast '))
     await node.spawnAt(erl.name, 'io', 'put_chars', ['spawned'])
@@ -109,7 +109,7 @@ describeOtp('a process that we have run on a BEAM node', (release) => {
     expect(erl.output.join()).not.toContain('one 1')
   })
 
-  it('tells our logger why it crashed', async () => {
+  it('reports its crash reason to our logger', async () => {
     await node.spawnAt(erl.name, 'erlang', 'error', [atom('broken')])
     await vi.waitFor(() => expect(node.log.lines.map(({ message }) => message).join()).toContain('broken'))
   })

@@ -6,7 +6,7 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'
 
 describeOtp('a node that leaves', (release) => {
-  it('answers the calls of a real node, whose link stays until then, and is no longer registered meanwhile', async () => {
+  it('finishes the calls of a BEAM node before disconnecting, and is unregistered while it does', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node()
@@ -34,7 +34,7 @@ describeOtp('a node that leaves', (release) => {
     await sees(erl, `lists:member('${node.name}', nodes(connected))`, 'false')
   })
 
-  it('costs a real node that calls its servers by their group no call', async () => {
+  it('fails no call from a BEAM node that reaches its servers through their group', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     await erl.eval('element(1, pg:start(pg))')

@@ -23,7 +23,7 @@ async function pair(scene: Scene, options: { trapExit?: boolean } = {}): Promise
   return { erl, node, self }
 }
 
-/** A process of `erl` that waits for `{exit, Reason}`; tells us its pid. */
+/** Spawns a process on `erl` that waits for `{exit, Reason}` and sends us its pid. */
 async function theirProcess({ erl, node, self }: Pair): Promise<Pid> {
   await erl.eval(`{inbox, '${node.name}'} ! spawn(fun() -> receive {exit, Reason} -> exit(Reason) end end), ok`)
   return (await self.receive()) as Pid
@@ -78,7 +78,7 @@ describeOtp('links', (release) => {
     expect(await erl.eval("receive {'EXIT', P, Reason} -> {P =:= get(theirs), Reason} end")).toBe('{true,noproc}')
   })
 
-  it('end the process that does not trap exits, on both sides', async () => {
+  it('kill a process that does not trap exits, on both sides', async () => {
     await using scene = await Scene.open(release)
     const both = await pair(scene)
     const { erl, node, self } = both
@@ -148,7 +148,7 @@ describeOtp('links', (release) => {
     )
   })
 
-  // OTP 28 made it.
+  // Introduced in OTP 28.
   if (Number(release.otp) >= 28) {
     it('deliver exit/3 to an alias, with and without priority', async () => {
       await using scene = await Scene.open(release)
@@ -165,7 +165,7 @@ describeOtp('links', (release) => {
     })
   }
 
-  it('break when the node goes, on both sides', async () => {
+  it('break on both sides when the node goes down', async () => {
     await using scene = await Scene.open(release)
     const both = await pair(scene, { trapExit: true })
     const { erl, node, self } = both
@@ -247,7 +247,7 @@ describeOtp('monitors', (release) => {
 describeOtp(
   'links and monitors with Elixir',
   (release) => {
-    it('hold both ways', async () => {
+    it('work in both directions', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node()

@@ -9,8 +9,8 @@ import { freePort } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'
 
-describeOtp('many nodes of ours in one process', (release) => {
-  it('are one mesh and all of them nodes of a real cluster', async () => {
+describeOtp('many Tsunagi nodes in one process', (release) => {
+  it('form one mesh, and all join a BEAM cluster', async () => {
     const count = 24
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
@@ -19,7 +19,7 @@ describeOtp('many nodes of ours in one process', (release) => {
       const connectTo = nodes[0] === undefined ? [] : [nodes[0].name]
       nodes.push(await scene.node({ connectTo }))
     }
-    // Each was told of one other, and finds the rest.
+    // Each node is given one peer and discovers the rest.
     await Promise.all(nodes.map((node) => node.ready({ nodes: count - 1, timeout: 20_000 })))
     for (const node of nodes) {
       const others = nodes.filter((other) => other !== node).map(({ name }) => name)
@@ -38,8 +38,8 @@ describeOtp('many nodes of ours in one process', (release) => {
   })
 })
 
-describe('thirty nodes of ours in one process', () => {
-  it('find each other over an EPMD of their own, and are gone afterwards', async () => {
+describe('thirty Tsunagi nodes in one process', () => {
+  it('find each other through their own EPMD, and unregister afterward', async () => {
     const count = 30
     const epmd = { port: await freePort() }
     const nodes: LocalNode[] = []

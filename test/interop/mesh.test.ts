@@ -11,21 +11,21 @@ import { openProcess, Scene, sees, type TestNode } from '../support/scene.ts'
 import { describeTools } from '../support/tools.ts'
 import { describeForeign, startEiClient } from './support/foreign.ts'
 
-/** How often BEAM nodes are asked in these tests, in milliseconds. */
+/** How often BEAM nodes are polled in these tests, in milliseconds. */
 const meshRefresh = 100
 
-/** Resolves when a node is connected to exactly these, by whatever way. */
+/** Resolves when a node is connected to exactly these peers. */
 async function connectedTo(node: TestNode, ...names: string[]): Promise<void> {
   const wanted = names.sort()
   await vi.waitFor(() => expect(node.nodes().sort()).toEqual(wanted), { timeout: 20_000, interval: 20 })
 }
 
 /**
- * Resolves when a node has asked a BEAM node and acted on the answer: it found one of ours that only that one knew.
- * Whom it was to dial for an answer before, it has at least begun to.
+ * Resolves when a node has polled a BEAM node and acted on the reply, by discovering a Tsunagi node that only that BEAM
+ * node knew. Any connection attempt triggered by an earlier reply has started by then.
  */
 async function refreshed(scene: Scene, node: TestNode, via: OtpNode): Promise<TestNode> {
-  // Its name sorts behind all others, so that it is for `node` to dial.
+  // Its name sorts last, so `node` is the side that connects.
   const name = `zz${scene.name('late')}`
   const up = event(node, 'nodeup', name)
   const late = await scene.node({ name, connectTo: via.name, meshRefresh: Number.POSITIVE_INFINITY, mesh: false })
@@ -35,7 +35,7 @@ async function refreshed(scene: Scene, node: TestNode, via: OtpNode): Promise<Te
 
 describeOtp('the mesh among BEAM nodes', (release) => {
   it.each(['first', 'second'])(
-    'brings two of ours together that only know the same node, if the %s dials',
+    'connects two Tsunagi nodes that only share a BEAM peer, if the %s connects',
     async (who) => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
@@ -60,11 +60,11 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     await near.ready({ timeout: 20_000 })
     const node = await scene.node({ connectTo: one.name, visible })
     expect(await node.discovered()).toBe(true)
-    // A visible node leaves it to `global` to connect the others, which ignores those that are hidden.
+    // A visible node relies on `global` to connect the others, and `global` ignores hidden nodes.
     expect(node.nodes().sort()).toEqual([one.name, two.name, ...(visible ? [] : [near.name])].sort())
   })
 
-  it('finds the visible nodes a node knows, those that come later too', async () => {
+  it('finds the visible peers of a node, including peers that join later', async () => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.erl(), await scene.erl()]
     await one.eval(`net_kernel:connect_node('${two.name}')`)
@@ -73,7 +73,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     const three = await scene.erl()
     await three.eval(`net_kernel:connect_node('${two.name}')`)
     await connectedTo(node, one.name, two.name, three.name)
-    // They still are a mesh of their own, and we are no part of it.
+    // The BEAM nodes still form their own mesh, which does not include us.
     const names = [one, two, three].map(({ name }) => name).sort()
     for (const erl of [one, two, three]) {
       const others = names.filter((name) => name !== erl.name)
@@ -89,7 +89,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     const node = await scene.node({ connectTo: one.name, meshRefresh: Number.POSITIVE_INFINITY })
     const self = await openProcess(node)
     const scope = node.pg('chat')
-    // The scope there monitors ours as its peer, and once more for each group.
+    // The remote scope monitors ours once as a peer, and once more for each group.
     const monitors = `length([ok || {process, Pid} <- element(2, process_info(whereis(chat), monitors)), node(Pid) =:= '${node.name}'])`
     scope.join([atom('lobby')], self)
     scope.join(atom('room'), self)
@@ -100,7 +100,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     await connectedTo(node, one.name, two.name)
     await vi.waitFor(() => expect(scope.members(atom('room'))).toHaveLength(2), { timeout: 20_000 })
     two.kill()
-    // Without a word of our scope, as when this node is killed.
+    // Our scope sends no notification, as when this node is killed.
     await node.disconnect(one.name)
     await sees(one, 'sys:get_state(chat)', before)
     await node.connect(one.name)
@@ -109,7 +109,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     await sees(one, 'sys:get_state(chat)', before)
   })
 
-  it('leaves hidden nodes alone that are none of ours', async () => {
+  it('ignores hidden nodes that are not Tsunagi nodes', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const hidden = await scene.erl({ hidden: true })
@@ -136,7 +136,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     }),
   )
 
-  it('does not drag back a node that disconnected, until that comes up anew', async () => {
+  it('does not reconnect a node that disconnected, until that node comes up again', async () => {
     await using scene = await Scene.open(release)
     const one = await scene.erl()
     const name = scene.name('two')
@@ -159,7 +159,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     await sees(again, 'nodes(hidden)', new RegExp(node.name))
   })
 
-  it('does not dial whom we disconnected', async () => {
+  it('does not reconnect a node that we disconnected', async () => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.erl(), await scene.erl()]
     await one.eval(`net_kernel:connect_node('${two.name}')`)
@@ -168,7 +168,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     await node.disconnect(two.name)
     const late = await refreshed(scene, node, one)
     expect(node.nodes().sort()).toEqual([one.name, late.name].sort())
-    // And those two are not parted by it, as visible nodes would be.
+    // Unlike with visible nodes, this does not disconnect those two from each other.
     expect(await one.eval('nodes()')).toBe(`['${two.name}']`)
     expect(await two.eval('{nodes(), nodes(hidden)}')).toBe(`{['${one.name}'],[]}`)
   })
@@ -190,7 +190,7 @@ describeOtp('the mesh among BEAM nodes', (release) => {
     expect(await other.eval('{nodes(), nodes(hidden)}')).toBe(`{['${one.name}'],[]}`)
   })
 
-  it('lets go of a name when the node that reported it goes', async () => {
+  it('forgets a name when the node that reported it goes down', async () => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.erl(), await scene.erl()]
     await one.eval(`net_kernel:connect_node('${two.name}')`)
@@ -238,7 +238,7 @@ describeOtp(
 
 describeOtp('a C node', (release) => {
   describeForeign('libei', () => {
-    it('is not dialled by those that learn of it, nor asked whom it knows', async () => {
+    it('is neither connected to by nodes that learn of it, nor asked for its peers', async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
       const client = scene.own(startEiClient({ node: erl.name, cookie: 'secret', epmdPort: scene.epmdPort }))
@@ -258,8 +258,8 @@ describeOtp('a C node', (release) => {
   })
 })
 
-describeTools('visible and hidden nodes of ours', ['epmd'], () => {
-  it('meet: the hidden ones dial', async () => {
+describeTools('visible and hidden Tsunagi nodes', ['epmd'], () => {
+  it('connect, with the hidden nodes initiating', async () => {
     await using scene = await Scene.open()
     const visible = await scene.node({ name: scene.name('v'), visible: true })
     const first = await scene.node({ name: scene.name('a'), connectTo: visible.name })
@@ -271,12 +271,12 @@ describeTools('visible and hidden nodes of ours', ['epmd'], () => {
   })
 })
 
-/** What needs a terminal: `script` makes one. Both tools are of util-linux. */
+/** For tests that need a terminal, which `script` provides. Both tools come from util-linux. */
 function withTerminal(body: () => void): void {
   describeTools('on a terminal', ['script', 'setpriv'], body)
 }
 
-/** A program that wants a terminal, and one it gets. */
+/** Runs a program in a pseudo-terminal. */
 function onTerminal(release: Release, scene: Scene, program: string, args: readonly string[]): OsProcess {
   const [file, rest] = commandOf(release, program, args)
   const line = [file, ...rest].map((word) => `'${word}'`).join(' ')

@@ -19,7 +19,7 @@ describeOtp('messages', (release) => {
     await erl.eval(registerMain)
   })
 
-  it('go to a name, and back to the pid that came along', async () => {
+  it('reach a registered name, and replies reach the included pid', async () => {
     self.send({ name: 'main', node: erl.name }, tuple(self.pid, 'hello'))
     expect(await erl.eval('receive {P, M} -> P ! {self(), M, node(P)}, M end')).toBe('<<"hello">>')
     const [from, text, name] = (await self.receive()) as [Pid, string, Term]
@@ -29,7 +29,7 @@ describeOtp('messages', (release) => {
     expect(await erl.eval('receive M -> M end')).toBe('{again,1.5,#{a => [1,2]}}')
   })
 
-  it('come to a name', async () => {
+  it('arrive at a registered name', async () => {
     expect(await erl.eval(`{inbox, '${node.name}'} ! {self(), 42}, ok`)).toBe('ok')
     const [from, answer] = (await self.receive()) as [Pid, number]
     expect(from).toBeInstanceOf(Pid)
@@ -72,7 +72,7 @@ describeOtp('messages', (release) => {
     expect(await erl.eval('receive M -> M end')).toBe("{'$gen_cast',go}")
   })
 
-  it('dial the node they are for', async () => {
+  it('connect to their destination node', async () => {
     const other = await scene.erl()
     await other.eval(registerMain)
     self.send({ name: 'main', node: other.name }, 1)
@@ -84,7 +84,7 @@ describeOtp('messages', (release) => {
     expect(((await inbox.receive()) as Term[])[1]).toBe(atom('from_afar'))
   })
 
-  it('keep their order, however many there are, both ways', async () => {
+  it('keep their order in both directions, even in large numbers', async () => {
     const count = 20_000
     const sum = erl.eval(`(fun L(${count}) -> ordered; L(N) -> receive N -> L(N + 1) end end)(0)`)
     for (let i = 0; i < count; i++) {

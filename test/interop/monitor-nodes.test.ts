@@ -8,14 +8,14 @@ import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'
 import { nodeProcess } from './support/node-process.ts'
 
-/** Subscribes the node's evaluator, and collects what comes. */
+/** Subscribes the node's evaluator, and collects the events. */
 const watch = (erl: OtpNode, options: string) => erl.eval(`net_kernel:monitor_nodes(true, ${options})`)
 
-/** The next event of the evaluator, with its information in order. */
+/** The evaluator's next event, with its info list sorted. */
 const next = (erl: OtpNode) =>
   erl.eval(`receive {Event, N, Info} when Event =:= nodeup; Event =:= nodedown -> {Event, N, lists:sort(Info)} end`)
 
-/** Nothing else came. */
+/** Checks that no other event arrived. */
 const nothingElse = async (erl: OtpNode) =>
   expect(
     await erl.eval(
@@ -23,8 +23,8 @@ const nothingElse = async (erl: OtpNode) =>
     ),
   ).toBe('none')
 
-describeOtp('what net_kernel:monitor_nodes tells of our nodes', (release) => {
-  it('is when a hidden one comes and goes and why, once each', async () => {
+describeOtp('net_kernel:monitor_nodes on Tsunagi nodes', (release) => {
+  it('reports once when a hidden node goes up or down, with the reason', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     await watch(erl, '[{node_type, all}, nodedown_reason]')
@@ -46,7 +46,7 @@ describeOtp('what net_kernel:monitor_nodes tells of our nodes', (release) => {
     await second.connect(erl.name)
     expect(await next(erl)).toBe(up)
     await erl.eval(`erlang:disconnect_node('${name}')`)
-    // It is connected to for ever since `connect`, so that it is soon back.
+    // `connect` made the connection persistent, so it is soon restored.
     expect(await next(erl)).toBe(down('disconnect'))
     expect(await next(erl)).toBe(up)
     await second.close()
@@ -54,7 +54,7 @@ describeOtp('what net_kernel:monitor_nodes tells of our nodes', (release) => {
     await nothingElse(erl)
   })
 
-  it('is nothing about hidden ones without asking, and all about visible ones', async () => {
+  it('reports visible nodes by default, and hidden nodes only on request', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     await watch(erl, '[nodedown_reason]')
@@ -69,7 +69,7 @@ describeOtp('what net_kernel:monitor_nodes tells of our nodes', (release) => {
     await nothingElse(erl)
   })
 
-  it('is that a killed one is down, and up again under its name', async () => {
+  it('reports a killed node as down, and as up again under the same name', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     await watch(erl, '[{node_type, hidden}, nodedown_reason]')
@@ -86,8 +86,8 @@ describeOtp('what net_kernel:monitor_nodes tells of our nodes', (release) => {
   })
 })
 
-describeOtp('what monitorNodes tells of BEAM nodes', (release) => {
-  it('is when they come and go and why, once each, by kind', async () => {
+describeOtp('monitorNodes on BEAM nodes', (release) => {
+  it('reports once when a node goes up or down, with the reason and its kind', async () => {
     await using scene = await Scene.open(release)
     const [visible, hidden] = [await scene.erl(), await scene.erl({ hidden: true })]
     const node = await scene.node({ mesh: false })
@@ -117,10 +117,10 @@ describeOtp('what monitorNodes tells of BEAM nodes', (release) => {
 
     await node.connect(visible.name)
     expect(await take()).toMatchObject({ type: 'nodeup', node: visible.name, info: { connectionId: 3 } })
-    // It ends in good order, as by init:stop().
+    // The node shuts down gracefully, as with init:stop().
     visible.kill('SIGTERM')
     expect(await take()).toMatchObject({ type: 'nodedown', node: visible.name, info: { reason: 'connection_closed' } })
-    // Nothing more came: what waits is read before the end.
+    // No more events arrived: the iterator yields any buffered events before it finishes.
     await node.close()
     expect([await all.next(), await some.next()]).toEqual([
       { value: undefined, done: true },
@@ -128,7 +128,7 @@ describeOtp('what monitorNodes tells of BEAM nodes', (release) => {
     ])
   })
 
-  it('comes before what the next incarnation of the node says', async () => {
+  it('emits its events before any message from the next incarnation of the node', async () => {
     await using scene = await Scene.open(release)
     const name = scene.name('erl')
     const node = await scene.node({ mesh: false })

@@ -9,7 +9,7 @@ import { loadModule } from './support/modules.ts'
 describeOtp(
   'a cluster of ours and of BEAM nodes, looked at from one node',
   (release) => {
-    it('shows who they are, how they stand, and whom each of them sees', async () => {
+    it('shows the identity, health and peers of each node', async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
       const elixir = await scene.elixir()
@@ -65,11 +65,11 @@ describeOtp(
         const link = observatory.section('links').links.find((it) => it.from === self.name && it.to === erl.name)
         return link?.rtt !== null && link?.rtt !== undefined
       })
-      // Nothing that was asked has left a trace in anybody's log.
+      // The queries left no trace in any node's log.
       expect([...erl.output, ...elixir.output].filter((line) => /error|report/i.test(line))).toEqual([])
     })
 
-    it('says why a BEAM node is gone, and tells Gleam by its modules', async () => {
+    it('reports why a BEAM node went down, and detects Gleam by its modules', async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
       await loadModule(erl, "-module('gleam@list').\n-export([length/1]).\nlength(L) -> erlang:length(L).\n")

@@ -6,7 +6,7 @@ import { event } from '../node/cluster.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees, type TestNode } from '../support/scene.ts'
 
-/** Whether a call of ours gets through to a node that was not connected. */
+/** Whether our call reaches a node that was not connected. */
 async function callReaches(node: TestNode, name: string): Promise<boolean> {
   const call = node.call({ name: 'net_kernel', node: name }, atom('longnames'), { timeout: 20_000 })
   return await call.then(
@@ -19,8 +19,8 @@ async function callReaches(node: TestNode, name: string): Promise<boolean> {
 }
 
 describeOtp('distAutoConnect', (release) => {
-  describe('of ours', () => {
-    it("'always' dials whenever something is sent", async () => {
+  describe('on a Tsunagi node', () => {
+    it("'always' connects whenever something is sent", async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
       const node = await scene.node()
@@ -31,7 +31,7 @@ describeOtp('distAutoConnect', (release) => {
       expect(await callReaches(node, erl.name)).toBe(true)
     })
 
-    it("'never' dials only when asked to connect", async () => {
+    it("'never' connects only on request", async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
       const node = await scene.node({ distAutoConnect: 'never' })
@@ -41,7 +41,7 @@ describeOtp('distAutoConnect', (release) => {
       expect(await callReaches(node, erl.name)).toBe(true)
     })
 
-    it("'once' dials no more after a link was lost, until somebody connects", async () => {
+    it("'once' does not reconnect after a lost connection, until one side connects explicitly", async () => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl()
       const node = await scene.node({ distAutoConnect: 'once' })
@@ -63,7 +63,7 @@ describeOtp('distAutoConnect', (release) => {
     })
   })
 
-  describe('of theirs', () => {
+  describe('on a BEAM node', () => {
     const call = (name: string) => `catch gen_server:call({net_kernel, '${name}'}, longnames)`
 
     it('never', async () => {
@@ -83,7 +83,7 @@ describeOtp('distAutoConnect', (release) => {
       await node.disconnect(erl.name)
       await sees(erl, 'nodes(connected)', '[]')
       expect(await erl.eval(call(node.name))).toMatch(/nodedown/)
-      // Whoever is barred may come by itself.
+      // A barred node may still open the connection from its side.
       await node.connect(erl.name)
       expect(await erl.eval(call(node.name))).toBe('true')
     })
@@ -91,7 +91,7 @@ describeOtp('distAutoConnect', (release) => {
 })
 
 describeOtp('connectAll: false', (release) => {
-  it.each([true, false])('connects to nobody it was not told of, visible: %s', async (visible) => {
+  it.each([true, false])('connects only to the nodes that it was given, visible: %s', async (visible) => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.erl(), await scene.erl()]
     expect(await one.eval(`net_kernel:connect_node('${two.name}')`)).toBe('true')
@@ -99,7 +99,7 @@ describeOtp('connectAll: false', (release) => {
     await node.ready({ timeout: 20_000 })
     const name = `zz${scene.name('other')}`
     const other = await scene.node({ name, meshRefresh: 100, connectTo: one.name })
-    // It finds all there are: whoever is to be found was.
+    // This node discovers every node, which shows that discovery had enough time.
     await other.ready({ nodes: 3, timeout: 20_000 })
     expect(node.nodes().sort()).toEqual([one.name, other.name].sort())
     await sees(two, `lists:member('${node.name}', nodes(connected))`, 'false')
@@ -107,7 +107,7 @@ describeOtp('connectAll: false', (release) => {
 })
 
 describeOtp('allow lists', (release) => {
-  it('of theirs are named as the reason', async () => {
+  it('on a BEAM node are reported as the reason', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node()
@@ -117,7 +117,7 @@ describeOtp('allow lists', (release) => {
     await node.connect(erl.name)
   })
 
-  it('of ours can be set while the node runs, and links that are up stay', async () => {
+  it('on a Tsunagi node can be set at runtime, and existing connections stay up', async () => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.erl(), await scene.erl()]
     const node = await scene.node({ mesh: false })
@@ -134,7 +134,7 @@ describeOtp('allow lists', (release) => {
 })
 
 describeOtp('cookies set while the node runs', (release) => {
-  it('are those of one peer, as with erlang:set_cookie/2, or its own', async () => {
+  it('apply to one peer, as with erlang:set_cookie/2, or to the node itself', async () => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.erl({ cookie: 'one' }), await scene.erl({ cookie: 'two' })]
     const node = await scene.node({ mesh: false })
@@ -162,7 +162,7 @@ describeOtp('net_kernel', (release) => {
     for (const request of ['{disconnect, node()}', '{allow, []}', 'allowed', '{monitor_nodes, true, []}']) {
       expect(await ask(request)).toBe('{error,not_supported}')
     }
-    // What is not asked but told changes nothing.
+    // Messages that are not requests have no effect.
     const inbox = await openProcess(node, { name: 'inbox' })
     for (const message of ['tick', 'aux_tick', `{auto_connect, node(), 1}`, `{'EXIT', self(), kill}`]) {
       await erl.eval(`{net_kernel, '${node.name}'} ! ${message}`)

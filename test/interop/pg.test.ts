@@ -12,18 +12,18 @@ import { availableReleases, describeOtp, type Release } from '../support/release
 import { Scene, sees, type TestNode } from '../support/scene.ts'
 import { describeForeign, startEiClient } from './support/foreign.ts'
 
-/** For what no event tells of: the busiest machine gets there. */
+/** Polls for conditions that have no event, with a timeout long enough for a busy machine. */
 const waiting = { timeout: 15_000, interval: 20 }
 
-/** Starts a scope that lasts; its pid, as the node prints it. */
+/** Starts a long-lived scope, and returns its pid as the node prints it. */
 const startScope = (otp: OtpNode, scope: string): Promise<string> => otp.eval(`{ok, Scope} = pg:start(${scope}), Scope`)
 
-/** Makes a process of the name `worker` that ends when it is told to, and whoever had the name before end. */
+/** Spawns a process named `worker` that exits on request, after stopping any previous process of that name. */
 const worker = (name = 'worker'): string => `
   case whereis(${name}) of undefined -> ok; Old -> R = monitor(process, Old), exit(Old, kill), receive {'DOWN', R, _, _, _} -> ok end end,
   W = spawn(fun() -> receive stop -> ok end end), register(${name}, W), W`
 
-/** How many members of a group live on which node. */
+/** The number of group members on each node. */
 const count = (scope: PgScope, group: Term, node: string): number =>
   scope.members(group).filter((pid) => pid.node === node).length
 
@@ -31,7 +31,7 @@ describeOtp('pg', (release) => {
   const scene = Scene.forAll(release)
   let scopes = 0
 
-  describe.each(['hidden', 'visible'] as const)('to a node of ours that is %s', (kind) => {
+  describe.each(['hidden', 'visible'] as const)('with a Tsunagi node that is %s', (kind) => {
     let erl: OtpNode
     let node: TestNode
     /** The name of the scope of this test, for us and for Erlang. */
@@ -51,19 +51,19 @@ describeOtp('pg', (release) => {
       await node.pg(name).close()
     })
 
-    /** Its scope is the one that was started first: nothing we sent made it crash. */
+    /** Checks that the original scope is still running, so nothing we sent made it crash. */
     const unharmed = async (pid: string): Promise<void> => {
       expect(await erl.eval(`whereis(${quoted})`)).toBe(pid)
       expect(erl.output.filter((line) => /badarg|badkey|badmatch|CRASH/.test(line))).toEqual([])
     }
 
-    it('does the scope there no harm when the connection ends', async () => {
+    it('does not crash the remote scope when the connection closes', async () => {
       const pid = await startScope(erl, quoted)
       const groups = Array.from({ length: 10 }, (_, index) => atom(`g${index}`))
       const member = node.spawn(idle)
       for (const group of groups) node.pg(name).join(group, member)
-      // It monitors our scope and, for a hidden node, the process that monitors groups there. OTP 25 to 28 crash when
-      // the two are one process, and its monitors do not end in the order in which they began.
+      // The remote scope monitors our scope and, for a hidden node, the process that monitors groups there. OTP 25 to
+      // 28 crash if these are the same process and its monitors fire in a different order than they were created.
       const monitored = `length(lists:usort(element(2, process_info(whereis(${quoted}), monitors))))`
       await sees(erl, `{length(pg:which_groups(${quoted})), ${monitored}}`, kind === 'hidden' ? '{10,2}' : '{10,1}')
       await node.disconnect(erl.name)
@@ -111,7 +111,7 @@ describeOtp('pg', (release) => {
       await unharmed(pid)
     })
 
-    it('meets us again when its scope was killed and started anew', async () => {
+    it('rediscovers us after its scope is killed and restarted', async () => {
       await startScope(erl, quoted)
       const scope = node.pg(name)
       const mine = node.spawn(idle)
@@ -137,7 +137,7 @@ describeOtp('pg', (release) => {
       }
     })
 
-    it('loses our members when we close the scope, and has those of the next one', async () => {
+    it('drops our members when we close the scope, and gets the members of the next scope', async () => {
       const pid = await startScope(erl, quoted)
       const scope = node.pg(name)
       const mine = node.spawn(idle)
@@ -203,7 +203,7 @@ describeOtp('pg', (release) => {
       const inG = '{join,g,2},{leave,g,1},{leave,g,1}'
       const [g, all] = ((await erl.eval(heard)).match(/\[[^\]]*\]/g) ?? []) as [string, string]
       expect(g).toBe(`[${inG}]`)
-      // In which order it leaves its two groups when it ends is nobody's promise.
+      // The order in which an exiting process leaves its two groups is not guaranteed.
       expect(all).toMatch(
         /^\[\{join,g,2\},\{leave,g,1\},\{join,h,1\},(\{leave,g,1\},\{leave,h,1\}|\{leave,h,1\},\{leave,g,1\})\]$/,
       )
@@ -229,7 +229,7 @@ describeOtp('pg', (release) => {
       await unharmed(pid)
     })
 
-    it('has the same groups as we, whatever terms their names are', async () => {
+    it('has the same groups on both sides, with any term as a group name', async () => {
       const pid = await startScope(erl, quoted)
       const scope = node.pg(name)
       const mine = node.spawn(idle)
@@ -265,7 +265,7 @@ describeOtp('pg', (release) => {
       const random = (below: number): number => Math.floor(Math.random() * below)
       const any = <T>(list: readonly T[]): T => list[random(list.length)] as T
       for (let round = 0; round < 8; round++) {
-        // Their side runs beside ours.
+        // The BEAM side runs concurrently with ours.
         const theirs = erl.eval(
           `
           lists:foreach(fun(_) ->
@@ -308,7 +308,7 @@ describeOtp('pg', (release) => {
           String(local),
         )
         const remote = `length(pg:get_local_members(${quoted}, ${group.name}))`
-        // Their scope may still have to hear that some of its members are dead.
+        // The BEAM scope may not have learned yet that some of its members are dead.
         await vi.waitFor(
           async () => expect(await erl.eval(remote)).toBe(String(count(scope, group, erl.name))),
           waiting,
@@ -330,7 +330,7 @@ describeOtp('pg', (release) => {
       const scope = node.pg()
       await erl.eval(`${worker()}, pg:join(before, [W, W])`)
       await until(scope, () => scope.members(atom('before')).length === 2)
-      // What a scope says that speaks it, so that we are spoken to in it.
+      // Announce version 1 as a real scope would, so that the peer uses it with us.
       const there = { name: 'pg', node: erl.name }
       const peers = `[V || M <- tuple_to_list(sys:get_state(pg)), is_map(M), {_, V, _} <- maps:values(M)]`
       expect(await erl.eval(peers)).toBe('[0]')
@@ -345,7 +345,7 @@ describeOtp('pg', (release) => {
       await left
       await erl.eval(`exit(whereis(worker), kill)`)
       await until(scope, () => scope.groups().length === 0)
-      // Our own news go on in version 0.
+      // Our own updates still use version 0.
       const mine = node.spawn(idle)
       scope.join(atom('g'), mine)
       await sees(erl, `length(pg:get_members(g))`, '1')
@@ -396,7 +396,7 @@ describeOtp('pg', (release) => {
     expect(await erl.eval('whereis(pg)')).toBe(pid)
   })
 
-  it('is found by a BEAM that dials us, and two nodes of ours know each other beside it', async () => {
+  it('is found by a BEAM node that connects to us, and two Tsunagi nodes also find each other', async () => {
     const erl = await scene.erl()
     const [a, b] = [await scene.node(), await scene.node()]
     const pid = await startScope(erl, "'Elixir.Phoenix.PubSub'")
@@ -417,7 +417,7 @@ describeOtp('pg', (release) => {
 const [oldest, newest] = [availableReleases()[0], availableReleases().at(-1)]
 
 describeForeign('libei', () => {
-  it('is told nothing of pg, which it would hand to its program', async () => {
+  it('gets no pg messages, which it would pass on to its application', async () => {
     await using scene = await Scene.open()
     const node = await scene.node()
     node.pg().join(atom('g'), node.spawn(idle))
@@ -435,13 +435,13 @@ describeForeign('libei', () => {
 })
 
 if (oldest !== newest) {
-  describe('pg between releases that do not know each other', () => {
+  describe('pg between incompatible OTP releases', () => {
     it(`serves ${oldest?.title} and ${newest?.title} at once`, async () => {
       await using scene = await Scene.open()
       const start = async (release: Release | undefined): Promise<OtpNode> => {
         if (release === undefined) throw new Error('there is no such release')
         const name = scene.name('erl')
-        // Hidden, so that no scope of one release ever meets one of the other.
+        // Hidden, so that the scopes of the two releases never meet.
         return scene.own(await startErl({ release, name, epmdPort: scene.epmdPort, hidden: true }))
       }
       const erls = await Promise.all([start(oldest), start(newest)])

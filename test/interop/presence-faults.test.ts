@@ -1,5 +1,5 @@
 /** @module-tag long */
-/** Presence when nodes stop, end, come back, or are cut off: everybody agrees again. */
+/** Presence converges after nodes are suspended, killed, restarted or partitioned. */
 
 import { once } from 'node:events'
 import { expect, it, vi } from 'vitest'
@@ -29,7 +29,7 @@ describeOtp(
     const scene = Scene.forEach(release)
 
     const startTheirs = async (name?: string): Promise<OtpNode> => {
-      // What a tracker asks a node for would otherwise bring a link back that was cut.
+      // Otherwise, a tracker's requests would restore a connection that the test has cut.
       const args = ['-kernel', 'dist_auto_connect', 'never']
       const elixir = await scene.elixir(name === undefined ? { args } : { args, name })
       await loadTracker(elixir)
@@ -49,7 +49,7 @@ describeOtp(
     const track = (elixir: OtpNode, who: string) =>
       elixir.eval(`Spy.track(${NAME}, :${who}, "${TOPIC}", "${who}", %{})`)
 
-    /** Waits until all of them list these, and nobody else. */
+    /** Waits until all nodes list exactly these keys. */
     const allList = async (whom: readonly (OtpNode | Presence)[], ...keys: string[]): Promise<void> => {
       for (const each of whom) {
         if ('list' in each) {
@@ -61,7 +61,7 @@ describeOtp(
       }
     }
 
-    it('agrees with a node that stood still, once it goes on', async () => {
+    it('converges with a suspended node once it resumes', async () => {
       const elixir = await startTheirs()
       const { presence } = await startOurs([elixir])
       await track(elixir, 'theirs')
@@ -80,7 +80,7 @@ describeOtp(
       await allList([elixir, presence], 'meanwhile', 'theirs')
     })
 
-    it('lets go of a node that was killed, forgets it, and takes its successor for another one', async () => {
+    it('hides a killed node, forgets it, and treats its successor as a new replica', async () => {
       const elixir = await startTheirs()
       const { node, pubsub, presence } = await startOurs([elixir])
       await track(elixir, 'theirs')
@@ -101,7 +101,7 @@ describeOtp(
       await allList([again, presence], 'anew', 'ours')
     })
 
-    it('agrees again after the link was cut and both went on', async () => {
+    it('converges after a partition during which both sides made changes', async () => {
       const elixir = await startTheirs()
       const { node, presence } = await startOurs([elixir])
       await track(elixir, 'stays')
@@ -122,7 +122,7 @@ describeOtp(
       await allList([elixir, presence], 'mine', 'new', 'stays')
     })
 
-    it('goes through a rolling restart of a cluster of both kinds', async () => {
+    it('survives a rolling restart of a mixed cluster', async () => {
       const [first, second] = [await startTheirs(), await startTheirs()]
       await first.eval(`Node.connect(:"${second.name}")`)
       const one = await startOurs([first, second])
@@ -131,14 +131,14 @@ describeOtp(
       one.presence.track(TOPIC, 'one')
       await allList([first, second, one.presence], 'first', 'one', 'second')
 
-      // One of ours, with the same name, who at once tracks somebody again.
+      // Restart a Tsunagi node under the same name, and immediately track a user again.
       await one.node.close()
       const two = await startOurs([first, second], one.node.name)
       two.presence.track(TOPIC, 'two')
       await two.presence.ready({ nodes: 2, timeout: 25_000 })
       await allList([first, second, two.presence], 'first', 'second', 'two')
 
-      // One of theirs.
+      // Restart a BEAM node.
       await first[Symbol.asyncDispose]()
       const third = await startTheirs(first.name)
       await third.eval(`Node.connect(:"${second.name}")`)
@@ -146,7 +146,7 @@ describeOtp(
       await track(third, 'third')
       await allList([second, third, two.presence], 'second', 'third', 'two')
 
-      // One that comes last knows everybody.
+      // A node that joins last sees all entries.
       const last = await startOurs([second, third])
       await last.node.connect(two.node.name)
       await last.presence.ready({ nodes: 3, timeout: 25_000 })

@@ -1,6 +1,4 @@
-/**
- * Presence between nodes of ours and of Elixir: what Phoenix.Tracker's own replication tests show, in both directions.
- */
+/** Presence between Tsunagi and Elixir nodes: Phoenix.Tracker's replication tests, run in both directions. */
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import type { Presence } from '../../src/pubsub/presence/presence.ts'
 import type { PresenceEvents } from '../../src/pubsub/presence/presence-reports.ts'
@@ -15,7 +13,7 @@ import { loadTracker, shards, startTracker, times } from './support/tracker.ts'
 const TOPIC = 'rööm:1'
 const waiting = { timeout: 25_000, interval: 20 }
 
-/** Who is on a topic, without the references, sorted by key. */
+/** The entries of a topic without their references, sorted by key. */
 function listed(presence: Presence, topic = TOPIC): [Term, Term][] {
   return presence
     .present(topic)
@@ -26,7 +24,7 @@ function listed(presence: Presence, topic = TOPIC): [Term, Term][] {
     .sort(([a], [b]) => (String(a) < String(b) ? -1 : 1))
 }
 
-/** Waits until these, and nobody else, are on a topic. */
+/** Waits until a topic has exactly these entries. */
 async function lists(presence: Presence, expected: readonly [Term, Term][], topic = TOPIC): Promise<void> {
   await vi.waitFor(() => expect(listed(presence, topic)).toEqual(expected), waiting)
 }
@@ -54,7 +52,7 @@ describeOtp(
     let elixir: OtpNode
     let node: TestNode
     let pubsub: PubSub
-    /** Of the pub/sub and of the tracker of this test, here and in Elixir. */
+    /** The names of this test's pub/sub and tracker, in TypeScript and in Elixir. */
     let bus: string
     let name: string
     let tests = 0
@@ -80,7 +78,7 @@ describeOtp(
       await elixir.eval('Spy.flush()')
     })
 
-    /** Starts the tracker there, which has to live to the end of the test. */
+    /** Starts the Elixir tracker, which must survive until the end of the test. */
     const start = async (poolSize = 1): Promise<void> => {
       await startTracker(elixir, name, bus, { ...times, poolSize })
       const before = await shards(elixir, name, poolSize)
@@ -89,11 +87,11 @@ describeOtp(
     const open = (options = {}): Presence => pubsub.presence({ name, ...times, anyTerms: true, ...options })
     const track = (who: string, key: string, meta = '%{}', topic = TOPIC) =>
       elixir.eval(`Spy.track(${name}, :${who}, "${topic}", ${key}, ${meta})`)
-    /** Waits until these, and nobody else, are on a topic there. */
+    /** Waits until a topic has exactly these entries on the Elixir node. */
     const listsThere = (expected: string, topic = TOPIC) =>
       sees(elixir, `Spy.list(${name}, "${topic}") == ${expected}`, 'true')
 
-    it('shows on both sides who is on a topic, with all that is said of them', async () => {
+    it('lists the entries of a topic on both sides, with all their metadata', async () => {
       await start()
       const presence = open()
       const alice =
@@ -134,7 +132,7 @@ describeOtp(
       expect(presence.topics()).toEqual([TOPIC])
     })
 
-    it('knows at once who was there before it, and is known', async () => {
+    it('exchanges existing entries immediately when it joins', async () => {
       await start()
       for (let i = 0; i < 50; i++) await track(`p${i}`, String(i), `%{n: ${i}}`)
       const presence = open()
@@ -146,7 +144,7 @@ describeOtp(
       await vi.waitFor(() => expect(presence.list(TOPIC).size).toBe(50), waiting)
     })
 
-    it('is known to a tracker that starts later, and knows it', async () => {
+    it('exchanges entries with a tracker that starts later', async () => {
       const presence = open()
       presence.track(TOPIC, 'early', {})
       await start()
@@ -158,7 +156,7 @@ describeOtp(
       ])
     })
 
-    it('tells of updates in both directions as a leave and a join that belong together', async () => {
+    it('reports updates in both directions as a matching leave and join', async () => {
       await start()
       const presence = open()
       const handle = presence.track(TOPIC, 'ours', { away: false })
@@ -189,7 +187,7 @@ describeOtp(
       ])
     })
 
-    it('lets go of who leaves, and of who ends, in both directions', async () => {
+    it('removes entries that are untracked or whose process exits, in both directions', async () => {
       await start()
       const presence = open()
       const worker = await openProcess(node)
@@ -206,7 +204,7 @@ describeOtp(
       expect(handles.map(({ closed }) => closed)).toEqual([true, false, true])
     })
 
-    it('keeps a key as often as processes have it', async () => {
+    it('keeps one entry for each process that tracks a key', async () => {
       await start()
       const presence = open()
       const phone = presence.track(TOPIC, 'ann', { device: 'phone' })
@@ -219,7 +217,7 @@ describeOtp(
       expect(presence.list(TOPIC).get('ann')).toHaveLength(2)
     })
 
-    it('spreads topics over shards as the others do', async () => {
+    it('shards topics the same way as Phoenix.Tracker', async () => {
       await start(5)
       const presence = open({ poolSize: 5 })
       for (let i = 0; i < 20; i++) {
@@ -240,7 +238,7 @@ describeOtp(
       expect(presence.topics()).toHaveLength(20)
     })
 
-    it('says so when a node has another number of shards', async () => {
+    it('warns when a node has a different number of shards', async () => {
       await start()
       const presence = open({ poolSize: 2 })
       const told = next(presence, 'mismatch')
@@ -268,7 +266,7 @@ describeOtp(
       stream.close()
     })
 
-    it('lets the others go at once when it closes with permdown, and they it', async () => {
+    it('removes entries immediately after a permdown, in both directions', async () => {
       await start()
       const presence = open({ permdownOnShutdown: true })
       presence.track(TOPIC, 'ours')
@@ -291,7 +289,7 @@ describeOtp(
       expect(again.nodes()).toEqual([])
     })
 
-    it('takes what restarts without a word for another one', async () => {
+    it('treats a tracker that restarts unannounced as a new replica', async () => {
       await start()
       const presence = open()
       presence.track(TOPIC, 'first')
@@ -318,7 +316,7 @@ describeOtp(
       await listsThere('[{"anew", %{}}, {"second", %{}}]')
     })
 
-    it('takes no harm from what is no message of a tracker, and does none', async () => {
+    it('survives invalid tracker messages, and does not crash the Elixir tracker', async () => {
       await start()
       const presence = open()
       presence.track(TOPIC, 'ours')

@@ -1,6 +1,4 @@
-/**
- * What Phoenix channels broadcast, in both directions: a browser that joined a channel gets what TypeScript broadcasts.
- */
+/** Phoenix channel broadcasts in both directions: a browser that joined a channel gets what TypeScript broadcasts. */
 import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
 import { readBroadcast } from '../../src/pubsub/channel-broadcast.ts'
 import { PHOENIX_CHANNEL } from '../../src/pubsub/delivery.ts'
@@ -40,7 +38,7 @@ describeOtp(
       await unharmed()
     })
 
-    /** What the browser of this node is sent next: version 2 of the channels' protocol. */
+    /** The next message sent to this node's browser, in version 2 of the channel protocol. */
     const text = async (): Promise<unknown> => JSON.parse((await elixir.evalBytes('Browser.text()')).toString('utf8'))
 
     it('forwards broadcasts from TypeScript to a browser', async () => {
@@ -56,7 +54,7 @@ describeOtp(
       expect(await text()).toEqual([null, null, ROOM, 'new_msg', JSON.parse(JSON.stringify(payload))])
     })
 
-    it('is sent to once for all browsers, in the order of the broadcasts', async () => {
+    it('gets one message for all browsers, in broadcast order', async () => {
       await elixir.eval(`for _ <- 1..3, do: Browser.join(${name}, "${ROOM}")`)
       for (let n = 0; n < 50; n++) pubsub.channelBroadcast(ROOM, 'tick', { n })
       for (let n = 0; n < 50; n++) {
@@ -65,7 +63,7 @@ describeOtp(
       expect(pubsub.stats.published).toBe(50)
     })
 
-    it('gets the struct itself where it intercepts the event, and so do plain subscribers', async () => {
+    it('gets the struct itself if it intercepts the event, and so do plain subscribers', async () => {
       await elixir.eval(`Browser.join(${name}, "${ROOM}", ["secret"])`)
       pubsub.channelBroadcast(ROOM, 'secret', { a: 1 })
       const struct = await received(elixir)
@@ -89,7 +87,7 @@ describeOtp(
       })
     })
 
-    it('dispatches other messages as they are, also those that come by its dispatcher', async () => {
+    it('dispatches other messages unchanged, even through the channel dispatcher', async () => {
       const subscription = pubsub.subscribe(ROOM)
       await elixir.eval(`Browser.join(${name}, "${ROOM}")`)
       pubsub.broadcast(ROOM, tuple(atom('plain'), 1), { dispatcher: PHOENIX_CHANNEL })
@@ -104,7 +102,7 @@ describeOtp(
       ['bytes', { deep: [Uint8Array.of(255)] }],
       ['a function', { call: () => 1 }],
       ['a list in place of an object', [1]],
-    ])('is not sent %s, which would end its worker', async (_what, payload) => {
+    ])('is not sent %s, which would crash its worker', async (_what, payload) => {
       const subscription = pubsub.subscribe(ROOM)
       await elixir.eval(`Browser.join(${name}, "${ROOM}")`)
       expect(() => pubsub.channelBroadcast(ROOM, 'event', payload)).toThrow(

@@ -1,5 +1,5 @@
 /** @module-tag long */
-/** Pub/sub with Elixir nodes where something goes wrong, on either side. */
+/** Pub/sub with Elixir nodes, with failures on either side. */
 
 import { once } from 'node:events'
 import { beforeAll, beforeEach, expect, it, vi } from 'vitest'
@@ -46,7 +46,7 @@ describeOtp(
 
     const open = (theirs?: PhoenixOptions) => openPubSub(elixir, node, name, theirs && { theirs })
 
-    /** Resolves when what is broadcast here arrives there. */
+    /** Resolves when a broadcast from Tsunagi reaches the Elixir node. */
     const reaches = (pubsub: PubSub) =>
       vi.waitUntil(
         async () => {
@@ -99,12 +99,12 @@ describeOtp(
         Process.exit(scope, :kill)
         receive do {:DOWN, ^ref, _, _, _} -> :ok end`)
       await down
-      // What they broadcast arrives: the new scope hears of our members.
+      // Their broadcasts arrive, because the new scope learns of our members.
       await sees(elixir, `length(:pg.get_members(Phoenix.PubSub, ${name}.Adapter))`, '1')
       await broadcast(':alive')
       expect(await next(subscription)).toBe(atom('alive'))
       expect(await received(elixir)).toBe(':alive')
-      // The worker never joins again by itself: the library's flaw, also between nodes of the BEAM.
+      // The worker never rejoins automatically. This Phoenix.PubSub limitation also applies between BEAM nodes.
       expect(pubsub.nodes()).toEqual([])
       await elixir.eval(`Process.exit(Process.whereis(${name}.Adapter), :kill)`)
       await reaches(pubsub)
@@ -140,7 +140,7 @@ describeOtp(
       await unharmed()
     })
 
-    it('keeps the order of each publisher, in both directions at once, big messages among small ones', async () => {
+    it('keeps the order of each publisher, with mixed message sizes in both directions concurrently', async () => {
       const { pubsub, unharmed } = await open({ poolSize: 4 })
       const subscription = pubsub.subscribe(TOPIC, { capacity: 10_000 })
       await elixir.eval(`
@@ -254,7 +254,7 @@ describeOtp(
       ['without a character', ''],
       ['of 64 KiB', 'ü'.repeat(32 * 1024)],
       ['of any characters', '\u0000*:\\"\u{1F600}\n'],
-    ])('takes topics %s', async (_what, topic) => {
+    ])('accepts topics %s', async (_what, topic) => {
       const { pubsub, unharmed } = await open()
       const subscription = pubsub.subscribe(topic)
       const bind = { bind: { Topic: Buffer.from(topic) } }
@@ -267,7 +267,7 @@ describeOtp(
       await unharmed()
     })
 
-    it('publishes without taking part', async () => {
+    it('publishes without joining the pub/sub', async () => {
       await startPubSub(elixir, name)
       await subscribe()
       await using pubsub = node.pubsub(name, { publishOnly: true })

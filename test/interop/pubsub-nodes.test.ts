@@ -1,6 +1,6 @@
 /**
- * The cases of Phoenix.PubSub's own tests with several nodes (`test/phoenix/distributed_pubsub_test.exs`), with nodes
- * of ours among those of Elixir.
+ * Phoenix.PubSub's multi-node test cases (`test/phoenix/distributed_pubsub_test.exs`), run on a mix of Tsunagi and
+ * Elixir nodes.
  */
 import { beforeAll, beforeEach, expect, it } from 'vitest'
 import { mesh } from '../../src/pubsub/mesh/mesh.ts'
@@ -16,8 +16,8 @@ const PING = atom('ping')
 const END = atom('end')
 
 /**
- * As in Phoenix.PubSub's tests: `three` listens on more than it broadcasts by, `four` has a pool of one. Before version
- * 2.2 nodes of the BEAM with other pools did not understand each other.
+ * As in Phoenix.PubSub's tests, `three` listens on more groups than it broadcasts to, and `four` has a pool of one.
+ * Before version 2.2, BEAM nodes with different pool sizes were incompatible.
  */
 const pools: Record<'one' | 'three' | 'four', PhoenixOptions> = {
   one: { poolSize: 4 },
@@ -30,7 +30,7 @@ describeOtp(
   (release) => {
     const scene = Scene.forAll(release)
     const elixirs = {} as Record<keyof typeof pools, OtpNode>
-    /** Of two nodes of ours: one as any node is, one with a pool of four that broadcasts by one. */
+    /** Two Tsunagi nodes: one with the defaults, and one with a pool of four and a broadcast pool of one. */
     let primary: PubSub
     let second: PubSub
     let topic: string
@@ -84,8 +84,8 @@ describeOtp(
         expect(await broadcast('one', message)).toBe(':ok')
         for (const subscription of ours) expect(await next(subscription)).toBe(atom(message.slice(1)))
         for (const elixir of [elixirs.one, elixirs.three]) expect(await received(elixir)).toBe(message)
-        // A pool of four may choose a group that a pool of one is not in: a loss between the two, which ours do not
-        // have.
+        // A pool of four may choose a group that a pool of one has not joined, so messages between those two BEAM nodes
+        // can be lost. Tsunagi nodes do not have this problem.
         await elixirs.four.eval('receive do _ -> :ok after 0 -> :ok end')
       }
       primary.broadcast(topic, END)
@@ -130,7 +130,7 @@ describeOtp(
       for (const elixir of [elixirs.one, elixirs.three]) expect(await received(elixir)).toBe(':end')
     })
 
-    it('broadcasts to one that listens on more groups than it broadcasts by', async () => {
+    it('broadcasts to a node that listens on more groups than it broadcasts to', async () => {
       await subscribe('three')
       for (const pubsub of [primary, second]) {
         pubsub.broadcast(topic, PING)
@@ -138,7 +138,9 @@ describeOtp(
       }
     })
 
-    it('hears one that broadcasts by fewer groups than it listens on, as all others do', async ({ skip }) => {
+    it('receives from a node that broadcasts to fewer groups than it listens on, like all other nodes', async ({
+      skip,
+    }) => {
       const isOlder = (await elixirs.three.eval('Application.spec(:phoenix_pubsub, :vsn) < ~c"2.2"')) === 'true'
       skip(isOlder, 'broadcast_pool_size came with 2.2')
       const ours = [primary.subscribe(topic), second.subscribe(topic)]
@@ -165,7 +167,7 @@ describeOtp(
       }
     })
 
-    it('counts the subscriptions of the nodes that can be asked', async () => {
+    it('counts the subscriptions on the nodes that support counting', async () => {
       primary.subscribe(topic)
       second.subscribe(topic)
       second.subscribe(topic)

@@ -1,6 +1,6 @@
 /**
- * The cases of Phoenix.PubSub's own adapter tests (`test/shared/pubsub_test.exs`, `test/phoenix/pubsub_test.exs`), each
- * between a node of ours and one of Elixir, in both directions.
+ * Phoenix.PubSub's adapter test cases (`test/shared/pubsub_test.exs`, `test/phoenix/pubsub_test.exs`), each run between
+ * a Tsunagi node and an Elixir node, in both directions.
  */
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import type { Recipient } from '../../src/pubsub/delivery.ts'
@@ -24,7 +24,7 @@ const dispatcher = `
     end
   end`
 
-/** The same here. */
+/** The TypeScript equivalent. */
 const dispatchers = {
   'Elixir.CustomDispatcher': (recipients: readonly Recipient[], { message }: { readonly message: Term }) => {
     for (const to of recipients) to.deliver(tuple(atom('custom'), to.metadata as Term, message))
@@ -52,7 +52,7 @@ describeOtp(
       name = `Test${++tests}.PubSub`
     })
 
-    /** Calls Phoenix.PubSub of the Elixir node, in the process whose mailbox {@link received} reads. */
+    /** Calls Phoenix.PubSub on the Elixir node, in the process whose mailbox {@link received} reads. */
     const theirs = (call: string) => elixir.eval(`Phoenix.PubSub.${call.replace('(', `(${name}, `)}`)
 
     describe.each([1, 8])('with pools of %i', (poolSize) => {
@@ -69,7 +69,7 @@ describeOtp(
         expect(await elixir.eval('Process.info(self(), :messages)')).toBe('{:messages, []}')
       })
 
-      it('says the name of the node', async () => {
+      it('returns the node name', async () => {
         expect(pubsub.nodeName()).toBe(node.name)
         expect(await elixir.eval(`Phoenix.PubSub.node_name(${name})`)).toBe(`:"${elixir.name}"`)
         expect(pubsub.nodes()).toEqual([elixir.name])
@@ -119,7 +119,7 @@ describeOtp(
         }
       })
 
-      it('broadcasts from whatever process, by whatever group that chooses', async () => {
+      it('broadcasts from any process, through whichever group that process uses', async () => {
         const subscription = pubsub.subscribe(TOPIC)
         await elixir.eval(`
           for n <- 1..200 do
@@ -132,7 +132,7 @@ describeOtp(
         expect(new Set(messages.map(([, group]) => group)).size).toBe(poolSize)
       })
 
-      it('broadcasts to nobody who subscribed to another topic', async () => {
+      it('does not broadcast to subscribers of other topics', async () => {
         const other = pubsub.subscribe('unknown')
         await theirs('subscribe("unknown")')
         const several = Array.from({ length: 10 }, () => pubsub.subscribe(TOPIC))
@@ -167,7 +167,7 @@ describeOtp(
         }
       })
 
-      it('unsubscribes from what nobody subscribed to', async () => {
+      it('unsubscribes from a topic without subscribers', async () => {
         expect(pubsub.unsubscribe(TOPIC)).toBe(0)
         expect(await theirs(`unsubscribe("${TOPIC}")`)).toBe(':ok')
         const subscription = pubsub.subscribe(TOPIC)
@@ -190,7 +190,7 @@ describeOtp(
         }
       })
 
-      it('broadcasts directly to a node that nobody knows', async () => {
+      it('broadcasts directly to an unknown node', async () => {
         const subscription = pubsub.subscribe(TOPIC)
         await theirs(`subscribe("${TOPIC}")`)
         pubsub.directBroadcast('IDONTKNOW@127.0.0.1', TOPIC, PING)
@@ -232,7 +232,7 @@ describeOtp(
         const special = pubsub.subscribe(TOPIC, { metadata: atom('special') })
         await theirs(`subscribe("${TOPIC}", metadata: :special)`)
         const custom = (metadata: Term, message: string) => tuple(atom('custom'), metadata, atom(message))
-        /** What ours and theirs get of a broadcast; `undefined`: nothing of it. */
+        /** What the Tsunagi and Elixir subscribers get from a broadcast; `undefined` means nothing. */
         const expectHere = async (message: string, from: { plain?: boolean } = {}): Promise<void> => {
           if (from.plain !== false) expect(await next(plain)).toEqual(custom(undefined, message))
           expect(await next(special)).toEqual(custom(atom('special'), message))
@@ -266,12 +266,12 @@ describeOtp(
       })
     })
 
-    describe('of a size', () => {
+    describe('pool size', () => {
       afterEach(async () => {
         await pubsub?.close()
       })
 
-      it('listens on as many groups as it was told, whatever else is partitioned there', async () => {
+      it('listens on the configured number of groups, regardless of other partitioning on the Elixir node', async () => {
         pubsub = node.pubsub(name, { engine: mesh({ poolSize: 4 }) })
         await startPubSub(elixir, name, { poolSize: 4, registrySize: 2 })
         await meet(pubsub, elixir)
@@ -280,11 +280,11 @@ describeOtp(
         expect(groups).toEqual([adapter, ...[1, 2, 3, 4].map((n) => `${adapter}_${n}`)])
       })
 
-      it('has to have a name', () => {
+      it('requires a name', () => {
         expect(() => node.pubsub('')).toThrow(expect.objectContaining({ code: 'ERR_INVALID_OPTION' }))
       })
 
-      it('does not broadcast by more groups than it listens on', () => {
+      it('does not broadcast to more groups than it listens on', () => {
         expect(() => mesh({ poolSize: 1, broadcastPoolSize: 2 })).toThrow(
           expect.objectContaining({
             code: 'ERR_INVALID_OPTION',

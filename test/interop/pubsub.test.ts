@@ -1,6 +1,6 @@
 /**
- * What does not need Phoenix: pub/sub with processes of plain Erlang in `pg` groups, several of them at once, so that
- * messages are encoded once for all of their kind.
+ * Pub/sub tests that do not need Phoenix, using plain Erlang processes in `pg` groups. They use several nodes, so that
+ * each message is encoded once for all nodes of the same kind.
  */
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
@@ -14,7 +14,8 @@ import { Scene, type TestNode } from '../support/scene.ts'
 const SCOPE = `'Elixir.Phoenix.PubSub'`
 
 /**
- * A process in the first group of a pub/sub, registered under its name, that gives away what it got when it is asked.
+ * A process in the first group of a pub/sub, registered under the group's name, that returns its received messages on
+ * request.
  */
 const startWorker = (group: string): string => `
   _ = pg:start(${SCOPE}),
@@ -37,7 +38,7 @@ describeOtp('pub/sub with plain Erlang', (release) => {
     erls = [await scene.erl(), await scene.erl()]
   })
 
-  describe.each(['hidden', 'visible'] as const)('on a node of ours that is %s', (kind) => {
+  describe.each(['hidden', 'visible'] as const)('on a Tsunagi node that is %s', (kind) => {
     let name: string
     let group: string
     let node: TestNode
@@ -65,13 +66,13 @@ describeOtp('pub/sub with plain Erlang', (release) => {
       for (const erl of erls) await erl.eval(`'${group}' ! stop, ok`)
     })
 
-    /** Whether the topics, messages and dispatchers that came to a node are these. */
+    /** Whether a node received exactly these topics, messages and dispatchers. */
     const take = (erl: OtpNode, count: number, expected: string): Promise<string> =>
       erl.eval(
         `'${group}' ! {take, self(), ${count}}, receive {got, Got} -> [{T, M, D} || {forward_to_local, T, M, D} <- Got] =:= ${expected} end`,
       )
 
-    it('brings a message to each, equal to the one that a plain send brings', async () => {
+    it('delivers the same message to each node as a plain send would', async () => {
       const messages: Term[] = [
         { celsius: 21.5, ok: true, none: null, unknown: undefined },
         new Uint8Array([104, 105]),
@@ -90,13 +91,13 @@ describeOtp('pub/sub with plain Erlang', (release) => {
       expect(lost).toEqual([])
     })
 
-    it('writes one frame for each', async () => {
+    it('writes one frame per node', async () => {
       const before = new Map(node.links().map(({ node: peer, messagesOut }) => [peer, messagesOut]))
       pubsub.broadcast('t', 'once')
       for (const { node: peer, messagesOut } of node.links()) expect(messagesOut - before.get(peer)!).toBe(1)
     })
 
-    it('counts the atoms of a message against the share of each of them, and serves those who have no share', async () => {
+    it('counts the atoms of a message against the quota of each node, and still serves nodes without a quota', async () => {
       const inbox = new Inbox(other.pubsub(name), 't')
       pubsub.broadcast('t', { a: 1, b: 2, c: 3 })
       pubsub.broadcast('t', { d: 1, e: 2, f: 3 })
@@ -111,14 +112,14 @@ describeOtp('pub/sub with plain Erlang', (release) => {
       )
     })
 
-    it('sends a retained value as any other', async () => {
+    it('sends a retained value like any other message', async () => {
       pubsub.broadcast('t', 'kept', { retain: true })
       for (const erl of erls) {
         expect(await take(erl, 1, `[{<<"t">>, <<"kept">>, 'Elixir.Phoenix.PubSub'}]`)).toBe('true')
       }
     })
 
-    it('asks before it sends a dispatcher, and loses nothing of what comes after', async () => {
+    it('checks for a dispatcher before naming it, and loses no later messages', async () => {
       pubsub.broadcast('t', 1, { dispatcher: 'Elixir.Nobody' })
       pubsub.broadcast('t', 2)
       for (const erl of erls) {
@@ -129,7 +130,7 @@ describeOtp('pub/sub with plain Erlang', (release) => {
       )
     })
 
-    it('sends what had to wait as it was when it was broadcast', async () => {
+    it('sends a held message as it was at the time of the broadcast', async () => {
       const inbox = new Inbox(other.pubsub(name), 't')
       const message: unknown[] = ['as it was']
       pubsub.broadcast('t', 1, { dispatcher: 'Elixir.Nobody' })
@@ -141,7 +142,7 @@ describeOtp('pub/sub with plain Erlang', (release) => {
       expect(await inbox.atLeast(1)).toEqual([['as it was']])
     })
 
-    it('asks also a node that sent such a dispatcher itself, which may have been for others only', async () => {
+    it('checks even a node that named the dispatcher itself, since it may not have the module', async () => {
       const unknown = new Promise<void>((resolve) => {
         pubsub.on('dropped', ({ cause, node: peer }) => {
           if (cause === 'unknown-dispatcher' && peer === erls[0]!.name) resolve()

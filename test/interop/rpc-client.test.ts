@@ -9,19 +9,19 @@ import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'
 
 async function pair(scene: Scene): Promise<{ erl: OtpNode; node: LocalNode }> {
-  // Without the mesh, which asks nodes whom they know by the same means.
+  // Disable the mesh, which also uses RPC to ask nodes for their peers.
   const [erl, node] = await scene.connected('erl', { mesh: false })
   return { erl, node }
 }
 
-/** The processes that run a call of ours. */
+/** The processes that are running our calls. */
 const RUNNING = `[P || P <- processes(), {current_function, {timer, sleep, 1}} =:= process_info(P, current_function)]`
 
-/** How a real node's own erpc fails with a call, as `{Class, Reason}`. */
+/** How a BEAM node's own erpc fails for a call, as `{Class, Reason}`. */
 const theirs = (erl: OtpNode, node: string, call: string) =>
   erl.eval(`try erpc:call('${node}', ${call}) catch Class:Reason -> {Class, Reason} end`)
 
-describeOtp('node.rpc of a function of a BEAM node', (release) => {
+describeOtp('node.rpc to a BEAM node', (release) => {
   it('resolves to the result of the function', async () => {
     await using scene = await Scene.open(release)
     const { erl, node } = await pair(scene)
@@ -65,7 +65,7 @@ describeOtp('node.rpc of a function of a BEAM node', (release) => {
     }
   })
 
-  it('says whether a process there was ended, in time, or lost', async () => {
+  it('distinguishes a killed process, a timeout and a lost connection', async () => {
     await using scene = await Scene.open(release)
     const { erl, node } = await pair(scene)
     const forever: [string, string, Term[]] = ['timer', 'sleep', [atom('infinity')]]
@@ -77,7 +77,7 @@ describeOtp('node.rpc of a function of a BEAM node', (release) => {
 
     const late = await failure(node.rpc(erl.name, ...forever, { timeout: 200 }))
     expect(late).toMatchObject({ code: 'ERR_TIMEOUT', reason: atom('timeout') })
-    // The process runs on, as with erpc, and nobody of ours watches it.
+    // The process keeps running, as with erpc, and we no longer monitor it.
     await sees(erl, `[process_info(P, monitored_by) || P <- ${RUNNING}]`, '[{monitored_by,[]}]')
     expect(node.counts.references).toBe(0)
     await erl.eval(`[exit(P, kill) || P <- ${RUNNING}]`)
@@ -117,7 +117,7 @@ describeOtp('node.rpc of a function of a BEAM node', (release) => {
     expect(node.counts.references).toBe(0)
   })
 
-  it('dials first where there is no link, and a proxy is typed calls', async () => {
+  it('connects first if necessary, and supports typed calls through a proxy', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node({ mesh: false })

@@ -19,7 +19,7 @@ async function pair(scene: Scene, options: Parameters<Scene['node']>[0] = {}): P
   return { erl, node, to: (expression) => erl.eval(expression.replaceAll('TS', `'${node.name}'`)) }
 }
 
-/** What is different in every run. */
+/** The parts that differ between runs. */
 const unique = (text: string) => text.replaceAll(/<\d+\.\d+\.\d+>/g, 'PID').replaceAll(/#Ref<[\d.]+>/g, 'REF')
 
 const math = {
@@ -41,7 +41,7 @@ const math = {
   symbol: () => ({ deep: [Symbol('x')] }),
 }
 
-/** A function that runs until the test ends it, and what it saw. */
+/** A function that runs until the test stops it, and records what it observed. */
 function held() {
   const calls: { context: CallContext; aborted: Promise<unknown>; finish: () => void }[] = []
   let woken = (): void => {}
@@ -60,7 +60,7 @@ function held() {
       await finished
       return 'held'
     },
-    /** Resolves when so many were called. */
+    /** Resolves once the function has been called the given number of times. */
     async called(count: number): Promise<void> {
       while (calls.length < count) {
         await new Promise<void>((resolve) => {
@@ -72,7 +72,7 @@ function held() {
 }
 
 describeOtp('a function that is not exposed', (release) => {
-  // Each is asked of our node and of a real one; both have no such function.
+  // Each request goes to our node and to a BEAM node; neither has the function.
   const questions = [
     `erpc:call(TS, nope, f, [1, 2])`,
     `erpc:call(TS, nope, f, [1, 2], 15000)`,
@@ -248,7 +248,7 @@ describeOtp('an exposed function', (release) => {
     expect(node.log.messages('error').join('\n')).toMatch(/TypeError: no/)
   })
 
-  it('knows who calls', async () => {
+  it('knows its caller', async () => {
     await using scene = await Scene.open(release)
     const { erl, node, to } = await pair(scene)
     node.expose('who', {
@@ -260,7 +260,7 @@ describeOtp('an exposed function', (release) => {
     expect(await to('rpc:block_call(TS, who, calls, [])')).toBe('[true,true,true]')
   })
 
-  it('gets its arguments as its exposure wants them', async () => {
+  it('gets its arguments decoded with the options of its exposure', async () => {
     await using scene = await Scene.open(release)
     const { node, to } = await pair(scene)
     const kind = (value: Term) => atom(Object.prototype.toString.call(value))
@@ -309,7 +309,7 @@ describeOtp('an exposed function', (release) => {
 })
 
 describeOtp('the process of an exposed function', (release) => {
-  it('lives while the function runs, is killed by an exit signal, and tells its monitor', async () => {
+  it('lives while the function runs, is killed by an exit signal, and notifies its monitor', async () => {
     await using scene = await Scene.open(release)
     const { node, to } = await pair(scene)
     const job = held()
@@ -338,7 +338,7 @@ describeOtp('the process of an exposed function', (release) => {
     expect(await to(`{P, M} = get(owner), receive {'DOWN', M, process, P, Why} -> Why end`)).toBe('oops')
   })
 
-  it('hears by its signal that the caller gave up, ended, or went down with its node', async () => {
+  it('has its signal aborted when the caller gives up, exits, or goes down with its node', async () => {
     await using scene = await Scene.open(release)
     const { erl, node, to } = await pair(scene, { mesh: false })
     const job = held()
@@ -388,7 +388,7 @@ describeOtp('the process of an exposed function', (release) => {
 describeOtp(
   'from Elixir',
   (release) => {
-    it('exposed functions are called, spawned and undefined as those of any module', async () => {
+    it('exposed functions are called, spawned and reported as undefined like ordinary module functions', async () => {
       await using scene = await Scene.open(release)
       const [elixir, node] = await scene.connected('elixir')
       const inbox = await openProcess(node, { name: 'inbox' })

@@ -6,8 +6,8 @@ import { Scene } from '../support/scene.ts'
 const PEER_COOKIE = `PEER${randomBytes(12).toString('hex')}`
 const TOKEN = `TOKEN${randomBytes(12).toString('hex')}`
 
-describeOtp('what a BEAM node can find out of a node', (release) => {
-  it('has no secret in it, whatever process it looks into', async () => {
+describeOtp('what a BEAM node can inspect on a Tsunagi node', (release) => {
+  it('contains no secrets, whichever process is inspected', async () => {
     await using scene = await Scene.open(release)
     const cookie = `OWN${randomBytes(12).toString('hex')}`
     const node = await scene.node({

@@ -9,14 +9,14 @@ import { seed } from '../support/seed.ts'
 import { SlowPort } from '../support/slow-network.ts'
 
 const ROUNDS = 15
-/** `TSUNAGI_ROUNDS` is for a longer search, with another `TSUNAGI_SEED`. */
+/** For a longer search, set `TSUNAGI_ROUNDS` and a different `TSUNAGI_SEED`. */
 const SLOW_ROUNDS = Number(process.env.TSUNAGI_ROUNDS ?? 12)
 
 const aliveOf = (name: string): string => name.slice(0, name.indexOf('@'))
 
-describeOtp('two nodes that dial each other', (release) => {
-  // Of two simultaneous dials the one of the greater name goes on.
-  it.each(['aa', 'zz'])('agree on one link, round after round (ours begins with %s)', async (prefix) => {
+describeOtp('two nodes that connect to each other simultaneously', (release) => {
+  // When both nodes connect simultaneously, the attempt from the greater name wins.
+  it.each(['aa', 'zz'])('agree on one connection in every round (our name starts with %s)', async (prefix) => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node({ name: scene.name(prefix) })
@@ -25,7 +25,7 @@ describeOtp('two nodes that dial each other', (release) => {
       const onUp = (name: string) => ups.push(name)
       node.on('nodeup', onUp)
       const theirs = erl.eval(`net_kernel:connect_node('${node.name}')`)
-      // A little later in each round, so that the two cross at every point.
+      // Slightly later in each round, so that the handshakes cross at every point.
       for (let turn = 0; turn < round; turn++) await new Promise((resolve) => setImmediate(resolve))
       const ours = node.connect(erl.name)
       expect(await theirs).toBe('true')
@@ -42,7 +42,7 @@ describeOtp('two nodes that dial each other', (release) => {
   })
 
   it.each(['aa', 'zz'])(
-    'at any time, over a slow network, keep the connection (ours begins with %s)',
+    'keep the connection over a slow network, whatever the timing (our name starts with %s)',
     async (prefix) => {
       await using scene = await Scene.open(release)
       const random = new Random(seed)
@@ -61,7 +61,7 @@ describeOtp('two nodes that dial each other', (release) => {
         await setTimeout(ours)
         await node.connect(`${erl.name}:${theirPort.port}`)
         expect(await connected, `seed ${seed}, round ${round}`).toBe('true')
-        // Longer than anything that is still on its way.
+        // Long enough for everything in flight to arrive.
         await setTimeout(400)
         expect(await erl.eval('nodes(connected)')).toBe(`['${node.name}']`)
         expect(events.splice(0), `seed ${seed}, round ${round}`).toEqual(['up'])
@@ -73,7 +73,7 @@ describeOtp('two nodes that dial each other', (release) => {
     },
   )
 
-  it('of which both are ours agree too', async () => {
+  it('also agree if both are Tsunagi nodes', async () => {
     await using scene = await Scene.open(release)
     const [one, two] = [await scene.node({ mesh: false }), await scene.node({ mesh: false })]
     for (let round = 0; round < ROUNDS; round++) {

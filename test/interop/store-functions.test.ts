@@ -12,7 +12,7 @@ import { Scene } from '../support/scene.ts'
 
 const reader = new FrozenValues({})
 
-/** An Erlang node that speaks the protocol of stores, as far as it takes to submit something. */
+/** An Erlang node that speaks enough of the store protocol to submit a write. */
 class Speaker {
   readonly #erl: OtpNode
   #request = 0
@@ -26,7 +26,7 @@ class Speaker {
     return new Speaker(erl)
   }
 
-  /** The next message of a kind. */
+  /** The next message of the given kind. */
   async next<M extends Message>(kind: M['kind']): Promise<M> {
     for (;;) {
       const bytes = await this.#erl.evalBytes('receive {tsunagi_store, 1, Bytes} -> Bytes end')
@@ -39,7 +39,7 @@ class Speaker {
     await this.#erl.eval(`{'tsunagi_store.mesh', '${to}'} ! {tsunagi_store, 1, Bytes}, ok`, { bind: { Bytes: bytes } })
   }
 
-  /** Takes part in the store as a Tsunagi node that has just been started. */
+  /** Joins the store as if it were a newly started Tsunagi node. */
   async greet(to: string): Promise<void> {
     const greeting = '{tsunagi_mesh, 1, hello, false, false, [<<"store-commit-if-stored">>]}'
     await this.#erl.eval(`{tsunagi_mesh, '${to}'} ! ${greeting}, ok`)
@@ -64,8 +64,8 @@ class Speaker {
   }
 }
 
-describeOtp('functions of a store, of a BEAM node that speaks its protocol', (release) => {
-  it('are refused where it is not listed, also in the name of another node', async () => {
+describeOtp('store functions from a BEAM node that speaks the store protocol', (release) => {
+  it('are rejected if the node is not listed, even if it claims to be another node', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const speaker = await Speaker.on(erl)
@@ -84,13 +84,13 @@ describeOtp('functions of a store, of a BEAM node that speaks its protocol', (re
       message: expect.stringContaining(`in the name of ${node.name}`),
     })
     expect(store.functions.list()).toEqual([])
-    // What is no message costs it its part in the store, and not the link.
+    // An invalid message removes the node from the store, but does not close the connection.
     await speaker.send(node.name, Buffer.from('garbage'))
     expect(await node.ping(erl.name)).toBe('pong')
     await store.put('k', 1, { timeout: 20_000 })
   })
 
-  it('are taken where it is listed, when they are what their hash says', async () => {
+  it('are accepted if the node is listed and their hash matches', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const speaker = await Speaker.on(erl)

@@ -58,7 +58,7 @@ describeOtp(
       expect(store.entry('k')?.expiresAt).toBeUndefined()
     })
 
-    it('says why it refuses', async () => {
+    it('reports why it rejects a request', async () => {
       await using scene = await Scene.open(release)
       const { elixir, store, there } = await open(scene)
       const codeOf = (request: string) =>
@@ -89,7 +89,7 @@ describeOtp(
       expect(await codeOf('{:unwatch, 7, 8}')).toBe('{:ERR_INVALID_OPTION, true}')
     })
 
-    it('is asked by erpc, and runs its functions', async () => {
+    it('is queried through erpc, and runs its functions', async () => {
       await using scene = await Scene.open(release)
       const { elixir, store, there } = await open(scene)
       await store.define('sum', (a: number, b: number) => a + b)
@@ -104,7 +104,7 @@ describeOtp(
       expect(await erpc('delete', '["k"]')).toBe('{:ok, true}')
     })
 
-    it('is watched, until who watches goes or the store is closed', async () => {
+    it('is watched until the watcher exits or the store closes', async () => {
       await using scene = await Scene.open(release)
       const { elixir, node, store, there } = await open(scene)
       await store.put('w', 1)
@@ -134,7 +134,7 @@ describeOtp(
       expect(await elixir.eval(next)).toBe('{:down, :normal}')
     })
 
-    it('can only be read where it says so, or not at all', async () => {
+    it('can be configured as read-only or inaccessible', async () => {
       await using scene = await Scene.open(release)
       const { elixir, node, store, there } = await open(scene, { access: 'read' })
       await store.put('k', 1)

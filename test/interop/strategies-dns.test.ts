@@ -63,7 +63,7 @@ describeTools('with a real DNS server', ['dnsmasq'], () => {
       expect((await app.refresh()).connected).toEqual([erl.name])
       await sees(erl, 'nodes(hidden)', `['${ts.name}']`)
 
-      // A name that is gone is an error, which parts nobody.
+      // A missing DNS name is an error, and disconnects no node.
       await server.kill()
       server.zone = { hosts: {} }
       await server.start()

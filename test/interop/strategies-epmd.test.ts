@@ -46,7 +46,7 @@ describeOtp('strategies over a real EPMD', (release) => {
     await sees(second, 'nodes(hidden)', `['${ts.name}']`)
   })
 
-  it('erlangHosts reads the file that net_adm reads, and finds whom net_adm finds', async () => {
+  it('erlangHosts reads the same file and finds the same nodes as net_adm', async () => {
     await using scene = await Scene.open(release)
     const peer = await scene.erl()
     const folder = mkdtempSync(join(tmpdir(), 'tsunagi-hosts-'))
@@ -54,7 +54,7 @@ describeOtp('strategies over a real EPMD', (release) => {
       const text = "% Two hosts, one twice.\n'127.0.0.1'.\n'127.0.0.1'.\n"
       const file = join(folder, '.hosts.erlang')
       writeFileSync(file, text)
-      // Its own home: releases in other root directories do not see our file.
+      // Use a separate home directory, because releases under another root directory cannot see our file.
       const path = 'filename:join(os:getenv("HOME"), ".hosts.erlang")'
       await peer.eval(`ok = file:write_file(${path}, Text)`, { bind: { Text: Buffer.from(text) } })
       const hosts = await peer.eval('net_adm:host_file()')
@@ -67,7 +67,7 @@ describeOtp('strategies over a real EPMD', (release) => {
     }
   })
 
-  it('prunes the link to an Erlang node that left the list, and leaves it alone then', async () => {
+  it('disconnects an Erlang node that left the list, and does not reconnect it', async () => {
     await using scene = await Scene.open(release)
     const peer = await scene.erl()
     const ts = await scene.node({ mesh: false })

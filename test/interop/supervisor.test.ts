@@ -10,8 +10,8 @@ import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'
 import { loadModule } from './support/modules.ts'
 
-// The same tree twice, in Erlang and in TypeScript: what one does is the oracle for the other. The children tell who
-// runs the script.
+// The same tree in Erlang and in TypeScript. The Erlang version is the test oracle. The children report to the process
+// that runs the script.
 const tree = '-module(tree). -export([init/1]). init(Tree) -> {ok, Tree}.'
 const leaf = `
   -module(leaf).
@@ -43,7 +43,7 @@ interface Tree {
 
 const three = [{ id: 'a' }, { id: 'b' }, { id: 'c' }]
 
-/** What the scripts use: `S` is the supervisor. */
+/** Helpers for the scripts. `S` is the supervisor. */
 const words = `
   Next = fun() -> receive {started, _} = E -> E; {failed, _} = E -> E; {terminated, _, _} = E -> E after 20000 -> nothing end end,
   Events = fun(N) -> [Next() || _ <- lists:seq(1, N)] end,
@@ -80,7 +80,7 @@ describeOtp('a supervisor', (release) => {
     starter = await openProcess(node, { name: 'starter' })
   })
 
-  /** A child of ours that tells `main`. */
+  /** A Tsunagi child that reports to `main`. */
   function child({ id, restart = 'permanent', fails = [] }: Leaf, main: NamedAddress): ChildSpec {
     let starts = 0
     return {
@@ -103,11 +103,11 @@ describeOtp('a supervisor', (release) => {
     }
   }
 
-  /** What a script answers for a supervisor of OTP and for ours. */
+  /** Runs a script against an OTP supervisor and a Tsunagi supervisor, and returns both results. */
   async function both({ strategy, restarts, leaves }: Tree, script: string): Promise<[string, string]> {
     const specs = specsOf(leaves)
     const flags = `#{strategy => ${strategy}, intensity => ${restarts}, period => 3600}`
-    // Each script has a process of its own, so that nothing is left to the next; the supervisor of OTP ends with it.
+    // Each script runs in its own process, so that no state leaks into the next. The OTP supervisor exits with it.
     const theirs = await erl.eval(
       `process_flag(trap_exit, true),
        {ok, S} = supervisor:start_link(tree, {${flags}, [${specs.join(',')}]}), ${words} ${script}`,
@@ -142,7 +142,7 @@ describeOtp('a supervisor', (release) => {
     expect(ours).toBe(theirs)
   })
 
-  it('ends, restarts and deletes children that a BEAM node names, as in OTP', async () => {
+  it('terminates, restarts and deletes children at the request of a BEAM node, as in OTP', async () => {
     const script = `
       Events(3),
       [
@@ -194,7 +194,7 @@ describeOtp('a supervisor', (release) => {
     ['one_for_one', 3],
     ['rest_for_one', 5],
     ['one_for_all', 11],
-  ] as const)('%s goes on as in OTP where a restart failed', async (strategy, events) => {
+  ] as const)('%s continues as in OTP when a restart failed', async (strategy, events) => {
     const leaves = [{ id: 'a' }, { id: 'b', fails: [2, 3] }, { id: 'c' }]
     const script = `Events(3), {Kill(b, ${events}), Idle(3), Children(), Counts()}`
     const [theirs, ours] = await both({ strategy, restarts: 5, leaves }, script)
@@ -211,7 +211,7 @@ describeOtp('a supervisor', (release) => {
     expect(ours).toBe(theirs)
   })
 
-  it('does not start as in OTP when a child does not', async () => {
+  it('fails to start when a child fails to start, as in OTP', async () => {
     const leaves = [{ id: 'a' }, { id: 'b', fails: [1] }, { id: 'c' }]
     const main = `main${++scripts}`
     const theirs = await erl.eval(
@@ -232,7 +232,7 @@ describeOtp('a supervisor', (release) => {
     expect(await answer).toBe(theirs)
   })
 
-  it('ends its children in order when it is stopped, as in OTP', async () => {
+  it('stops its children in order when it is stopped, as in OTP', async () => {
     const script = `
       Events(3),
       M = monitor(process, S),
@@ -253,7 +253,7 @@ describeOtp('a supervisor', (release) => {
     expect(ours).toBe(theirs)
   })
 
-  it('starts nothing a peer asks for, and outlives whatever it is asked', async () => {
+  it('starts no child at the request of a peer, and survives any request', async () => {
     const supervisor = await node.supervise({
       name: 'app',
       children: [{ id: 'text', process: (self) => self.receive() }],
@@ -283,7 +283,7 @@ describeOtp('a supervisor', (release) => {
 describeOtp(
   'a supervisor',
   (release) => {
-    it('answers the functions of Supervisor', async () => {
+    it('supports the functions of the Supervisor module', async () => {
       await using scene = await Scene.open(release)
       const [elixir, node] = await scene.connected('elixir')
       const inner = { name: 'inner', children: [] }

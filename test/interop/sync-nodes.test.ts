@@ -23,8 +23,8 @@ class ConfigFile implements Disposable {
   }
 }
 
-describeOtp('waiting for nodes at the start', (release) => {
-  it('ours waits for real ones', async () => {
+describeOtp('waiting for nodes at startup', (release) => {
+  it('a Tsunagi node waits for BEAM nodes', async () => {
     await using scene = await Scene.open(release)
     const names = [scene.name('erl'), scene.name('erl')] as const
     const waiting = scene.node({
@@ -42,7 +42,7 @@ describeOtp('waiting for nodes at the start', (release) => {
     expect((await waiting).nodes().sort()).toEqual([...names].sort())
   })
 
-  it('a real one finds ours when it is there first, hidden or not', async () => {
+  it('a BEAM node finds a Tsunagi node that started first, hidden or not', async () => {
     await using scene = await Scene.open(release)
     const [hidden, visible] = [await scene.node({ mesh: false }), await scene.node({ visible: true })]
     const kernel = `{sync_nodes_mandatory, ['${hidden.name}','${visible.name}']}, {sync_nodes_timeout, infinity}`
@@ -51,11 +51,11 @@ describeOtp('waiting for nodes at the start', (release) => {
     expect(await erl.eval('{nodes(), nodes(hidden)}')).toBe(`{['${visible.name}'],['${hidden.name}']}`)
   })
 
-  it('a real one waits for ours, which must be visible', async () => {
+  it('a BEAM node waits for a Tsunagi node, which must be visible', async () => {
     await using scene = await Scene.open(release)
     const [name, ours] = [scene.name('erl'), scene.name('ts')]
     using config = new ConfigFile(release, `{sync_nodes_mandatory, ['${ours}']}, {sync_nodes_timeout, infinity}`)
-    // Its distribution runs before it has started.
+    // Distribution is running before the node has finished starting.
     const booting = scene.erl({ name, args: ['-config', config.path] })
     const node = await scene.node({ name: ours, visible: true, connectTo: name })
     await node.ready({ timeout: 25_000 })

@@ -6,7 +6,7 @@ import { Folder } from '../config/folder.ts'
 import { describeOtp, type Release } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 
-/** A folder that a node of this release sees, too, and its path there. */
+/** A directory that a node of this release can also read, and its path as that node sees it. */
 function sharedFolder({ root = '' }: Release): { folder: Folder; seen: string } {
   const folder = new Folder({}, root === '' ? tmpdir() : join(root, 'tmp'))
   return { folder, seen: folder.path.slice(root.length) }
@@ -31,7 +31,7 @@ describeOtp('one sys.config for erl and for tsunagi start', (release) => {
     await sees(erl, 'nodes()', '[]')
   })
 
-  it('gives ours a port of the range, and a topology that connects them', async () => {
+  it('gives the Tsunagi node a port from the range, and a topology that connects them', async () => {
     await using scene = await Scene.open(release)
     using folder = new Folder()
     const erl = await scene.erl()
@@ -50,7 +50,7 @@ describeOtp('one sys.config for erl and for tsunagi start', (release) => {
     expect(port).toBeLessThanOrEqual(last)
   })
 
-  it('fails as OTP does when a mandatory node does not come, and ends at a signal while it waits', async () => {
+  it('fails like OTP if a mandatory node does not start, and exits on a signal while waiting', async () => {
     await using scene = await Scene.open(release)
     using folder = new Folder()
     const absent = scene.name('absent')

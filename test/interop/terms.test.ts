@@ -22,7 +22,7 @@ import { Oracle } from '../term/oracle.ts'
 
 const exact = { floats: 'exact', maps: 'map', binaries: 'bytes' } as const
 
-// Answers whether the term is the one the binary holds, and gives it back.
+// Replies whether the term equals the one encoded in the binary, and echoes it.
 const echo = `
   register(echo, spawn(fun E() ->
     receive {Pid, N, Term, Binary} -> Pid ! {N, Term =:= binary_to_term(Binary), Term}, E() end
@@ -30,7 +30,7 @@ const echo = `
 
 describeOtp('all terms', (release) => {
   const records = Number(release.otp) >= 29
-  // Older releases take −0.0 for 0.0, also as keys of one map.
+  // Older releases treat −0.0 as 0.0, even as map keys.
   const negativeZero = Number(release.otp) >= 27
 
   it('arrive in OTP as the same terms, and come back equal', async () => {
@@ -53,7 +53,7 @@ describeOtp('all terms', (release) => {
     }
   })
 
-  it('that some release cannot hold are refused, and the link stays; the largest arrive', async () => {
+  it('that a release cannot represent are rejected without disconnecting, and the largest valid terms arrive', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node()
@@ -92,7 +92,7 @@ describeOtp('all terms', (release) => {
     expect(node.nodes()).toContain(erl.name)
   })
 
-  it('that OTP makes arrive here equal, and come back to it the same', async () => {
+  it('created by OTP arrive equal, and round-trip unchanged', async () => {
     await using scene = await Scene.open(release)
     const oracle = scene.own(await Oracle.start(release))
     const [erl, node] = await scene.connected('erl', exact)

@@ -23,7 +23,7 @@ describeOtp('diagnose over TLS', (release) => {
     other?.[Symbol.dispose]()
   })
 
-  it('tells each thing that can be wrong, and what to do', async () => {
+  it('reports each possible problem, and how to fix it', async () => {
     await using scene = await Scene.open(release)
     const cases: [theirs: string[], ours: TlsOptions | undefined, code: string, message: RegExp, advice: RegExp][] = [
       [[], authority.options(), 'ERR_CONNECT_', /does not use TLS, but this node does/, /inet_tls/],
@@ -82,7 +82,7 @@ describeOtp('diagnose over TLS', (release) => {
     }
   }, 90_000)
 
-  it('tells version, cipher and when certificates expire, with a warning if it is soon', async () => {
+  it('reports the version, cipher and certificate expiry, and warns if expiry is near', async () => {
     await using scene = await Scene.open(release)
     const [lasting, brief] = [
       await scene.erl({ args: authority.args({}, 'long') }),

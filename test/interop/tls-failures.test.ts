@@ -12,14 +12,14 @@ const only = (version: string): OptfileTerms => {
 }
 
 interface Case {
-  /** What the real node has. */
+  /** The BEAM node's configuration. */
   readonly theirs?: { readonly cert?: string; readonly by?: 'other'; readonly terms?: OptfileTerms }
   readonly ours?: { readonly cert?: string; readonly by?: 'other'; readonly none?: true; readonly more?: TlsOptions }
   readonly code: string
   readonly reason: RegExp
 }
 
-/** We dial, and see why not. */
+/** Failures of outgoing connections, which are reported to the caller. */
 const dialled: Readonly<Record<string, Case>> = {
   'a certificate of another host': {
     theirs: { cert: 'elsewhere' },
@@ -62,7 +62,7 @@ const dialled: Readonly<Record<string, Case>> = {
   },
 }
 
-/** It dials, and our log says why not. */
+/** Failures of incoming connections, which are logged. */
 const dialling: Readonly<Record<string, Case>> = {
   'our certificate is of another host': {
     ours: { cert: 'elsewhere' },
@@ -98,17 +98,17 @@ const dialling: Readonly<Record<string, Case>> = {
   },
 }
 
-/** What is logged with that code: the peer may know before this node does. */
+/** Waits for a log entry with this code, because the peer may detect the failure before this node does. */
 async function logged(node: TestNode, code: string): Promise<string> {
   const find = () => node.log.lines.find(({ data }) => 'code' in data && data.code === code)?.message
   await vi.waitFor(() => expect(find()).toBeDefined(), { timeout: 20_000, interval: 10 })
   return find() as string
 }
 
-describeOtp('what is wrong with TLS', (release) => {
+describeOtp('a TLS problem', (release) => {
   let authority: TlsAuthority
   let other: TlsAuthority
-  /** What a node of the other authority has that knows ours. */
+  /** The configuration of a node that has a certificate from the other CA, and trusts ours. */
   let trusting: OptfileTerms
 
   beforeAll(() => {
@@ -153,7 +153,7 @@ describeOtp('what is wrong with TLS', (release) => {
     expect(await logged(node, code)).toMatch(reason)
   })
 
-  it('is told, and logged, where a real node brings no certificate', async () => {
+  it('is reported and logged if a BEAM node presents no certificate', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl({ args: authority.args({}, null) })
     const node = await scene.node({ ...mesh, tls: authority.options() })
@@ -161,7 +161,7 @@ describeOtp('what is wrong with TLS', (release) => {
     expect(await logged(node, 'ERR_CONNECT_TLS_NO_CERTIFICATE')).toMatch(/presented no certificate/)
   })
 
-  it('is told, and logged, where only one of the two speaks it', async () => {
+  it('is reported and logged if only one side uses TLS', async () => {
     await using scene = await Scene.open(release)
     const [plain, secure] = [await scene.erl(), await scene.erl({ args: authority.args() })]
     const node = await scene.node({ ...mesh, tls: authority.options(), setupTimeout: 2000 })

@@ -10,7 +10,7 @@ import { describeOtp } from '../support/releases.ts'
 const top = new URL('../../', import.meta.url).pathname
 const page = readFileSync(join(top, 'docs/tls.md'), 'utf8')
 
-/** The first block of docs/tls.md that begins so. */
+/** The first code block in docs/tls.md that starts with this text. */
 function block(language: string, start: string): string {
   const blocks = Array.from(page.matchAll(/^```(\w+)\n(.*?)^```$/gms), ([, of, text]) => ({ of, text: text as string }))
   const found = blocks.find(({ of, text }) => of === language && text.startsWith(start))
@@ -38,27 +38,33 @@ describeOtp(
       rmSync(folder, { recursive: true, force: true })
     })
 
-    it.each(['erl', 'elixir', 'command'])('can be followed: a node of ours, and one of %s', async (other) => {
-      const env = { ERL_EPMD_PORT: String(epmd.port) }
-      // Paths in the option file are relative; what runs in another root directory is told where they are.
-      const seen = folder.slice(release.root?.length ?? 0)
-      const conf = readFileSync(join(folder, 'dist.conf'), 'utf8').replace(/"(\w+\.\w+)"/g, `"${seen}/$1"`)
-      writeFileSync(join(folder, 'absolute.conf'), conf)
-      const args = ['-proto_dist', 'inet_tls', '-ssl_dist_optfile', `${seen}/absolute.conf`]
-      const options = { release, name: 'b@127.0.0.1', epmdPort: epmd.port, args }
-      await using _ =
-        other === 'command'
-          ? startCommand(['start', '--name', 'b@127.0.0.1', '--cookie', 'secret', '--ssl-dist-optfile', 'dist.conf'], {
-              cwd: folder,
-              env,
-            })
-          : await (other === 'erl' ? startErl : startElixir)(options)
-      await using a = startNodeProcess(['a.mjs'], { cwd: folder, env })
-      expect(await a.waitForOutput(/^b@127\.0\.0\.1 TLSv/)).toBe('b@127.0.0.1 TLSv1.3')
-      const guest = ['ping', 'b@127.0.0.1', '--cookie', 'secret', '--ssl-dist-optfile', 'dist.conf']
-      await using ping = startCommand(guest, { cwd: folder, env })
-      expect(await ping.exited).toMatchObject({ code: 0 })
-    })
+    it.each(['erl', 'elixir', 'command'])(
+      'can be followed to connect a Tsunagi node and a node started by %s',
+      async (other) => {
+        const env = { ERL_EPMD_PORT: String(epmd.port) }
+        // Paths in the option file are relative, so a release under another root directory needs their location.
+        const seen = folder.slice(release.root?.length ?? 0)
+        const conf = readFileSync(join(folder, 'dist.conf'), 'utf8').replace(/"(\w+\.\w+)"/g, `"${seen}/$1"`)
+        writeFileSync(join(folder, 'absolute.conf'), conf)
+        const args = ['-proto_dist', 'inet_tls', '-ssl_dist_optfile', `${seen}/absolute.conf`]
+        const options = { release, name: 'b@127.0.0.1', epmdPort: epmd.port, args }
+        await using _ =
+          other === 'command'
+            ? startCommand(
+                ['start', '--name', 'b@127.0.0.1', '--cookie', 'secret', '--ssl-dist-optfile', 'dist.conf'],
+                {
+                  cwd: folder,
+                  env,
+                },
+              )
+            : await (other === 'erl' ? startErl : startElixir)(options)
+        await using a = startNodeProcess(['a.mjs'], { cwd: folder, env })
+        expect(await a.waitForOutput(/^b@127\.0\.0\.1 TLSv/)).toBe('b@127.0.0.1 TLSv1.3')
+        const guest = ['ping', 'b@127.0.0.1', '--cookie', 'secret', '--ssl-dist-optfile', 'dist.conf']
+        await using ping = startCommand(guest, { cwd: folder, env })
+        expect(await ping.exited).toMatchObject({ code: 0 })
+      },
+    )
   },
   { elixir: true },
 )

@@ -115,7 +115,7 @@ describeOtp('TLS', (release) => {
     await using scene = await Scene.open(release)
     const args = authority.args()
     const file = args.at(-1) as string
-    // A real node of another root directory has the paths of that.
+    // A BEAM node under another root directory needs paths relative to that root.
     const link = release.root === undefined ? undefined : dirname(file)
     if (link !== undefined) symlinkSync(authority.directory, link)
     using _ = { [Symbol.dispose]: () => link !== undefined && rmSync(link) }
@@ -163,7 +163,7 @@ describeOtp('TLS', (release) => {
     expect(await erl.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
   })
 
-  it('takes up new certificates under load, and loses no link and no message', async () => {
+  it('reloads certificates under load without losing connections or messages', async () => {
     await using scene = await Scene.open(release)
     authority.write('turning', { subject: '/CN=first' })
     const [old, late] = [await scene.erl({ args: authority.args() }), await scene.erl({ args: authority.args() })]
@@ -189,7 +189,7 @@ function aliveOf(name: string): string {
   return name.split('@')[0] as string
 }
 
-/** Sends messages to a process of the real node that sends them back, and looks at each. */
+/** Sends messages to an echo process on the BEAM node, and checks each reply. */
 async function echoes(node: TestNode, erl: OtpNode, count: number, size: number): Promise<void> {
   const self = await openProcess(node)
   const name = `echo${count}`

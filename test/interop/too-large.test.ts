@@ -5,7 +5,7 @@ import { Scene } from '../support/scene.ts'
 const MiB = 1024 * 1024
 
 describeOtp('a message above limits.fragmentedBytes', (release) => {
-  it('of Erlang is refused: the call exits with the reason, and the link stays up', async () => {
+  it('from Erlang is rejected: the call exits with the reason, and the connection stays up', async () => {
     await using scene = await Scene.open(release)
     const [erl, node] = await scene.connected('erl', { limits: { fragmentedBytes: MiB } })
     await node.start({ handleCall: (request) => (request as Uint8Array).length }, { name: 'sink' })

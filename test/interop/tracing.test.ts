@@ -1,4 +1,4 @@
-/** A node whose calls are traced, beside BEAM nodes, which know nothing of it. */
+/** A node with traced calls, in a cluster with BEAM nodes that are unaware of the tracing. */
 import { beforeAll, expect, it } from 'vitest'
 import type { CallTracer } from '../../src/process/call-trace.ts'
 import { atom, tuple } from '../../src/term/index.ts'
@@ -6,7 +6,7 @@ import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
 
-/** Gives every call a context, and keeps what came with those that were answered. */
+/** Gives every outgoing call a context, and records the context of each handled call. */
 function tracing() {
   const served: unknown[] = []
   const tracer: CallTracer = {
@@ -31,7 +31,7 @@ describeOtp('a node that traces', (release) => {
     node.expose('math', { double: (n: number) => n * 2 })
   })
 
-  it('calls servers and functions of a BEAM as any other', async () => {
+  it('calls servers and functions on a BEAM node as usual', async () => {
     expect(await node.call({ name: 'net_kernel', node: erl.name }, tuple(atom('is_auth'), atom(node.name)))).toBe(
       atom('yes'),
     )
@@ -39,7 +39,7 @@ describeOtp('a node that traces', (release) => {
     expect(await erl.eval('seq_trace:get_token()')).toBe('[]')
   })
 
-  it('answers the calls of a BEAM, whose own trace tokens say nothing to it', async () => {
+  it('handles calls from a BEAM node, and ignores its trace tokens', async () => {
     traces.served.length = 0
     const traced = `
       seq_trace:set_token(label, 17),

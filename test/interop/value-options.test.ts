@@ -6,7 +6,7 @@ import { Scene } from '../support/scene.ts'
 describeOtp(
   'values: json, binaries: buffer and atoms: strings',
   (release) => {
-    it('let a program call Elixir with its own values, and read the data of Elixir without atoms', async () => {
+    it('let an application call Elixir with plain values, and read Elixir data without atoms', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node({ connectTo: elixir.name, values: 'json', binaries: 'buffer', atoms: 'strings' })

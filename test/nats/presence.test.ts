@@ -18,7 +18,7 @@ async function shows(presence: Presence, ...keys: string[]): Promise<void> {
 }
 
 describeTools('presence on NATS', ['nats-server'], () => {
-  it('is the same on all nodes, without a link between them, and through a restart of the server', async () => {
+  it('is the same on all nodes without a direct connection, and survives a server restart', async () => {
     await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
     const nodes = await Promise.all(['a', 'b'].map((alive) => cluster.start(alive)))

@@ -65,7 +65,7 @@ describe('subjects of topics', () => {
 })
 
 describe('packets', () => {
-  it('are read as they were written', () => {
+  it('round-trip', () => {
     fc.assert(
       fc.property(text, fc.nat(2 ** 32), fc.boolean(), fc.option(text, { nil: undefined }), (node, n, first, topic) => {
         const packet = header(MESSAGES, n, node, topic)
@@ -139,7 +139,7 @@ describe('a publisher', () => {
     ])
   })
 
-  it('sends nothing of a message that cannot be encoded, but the others of the same turn', () => {
+  it('skips a message that cannot be encoded, but sends the others from the same turn', () => {
     const { made, sent } = publisher()
     made.publish('a', 1, false)
     const bad = { x: [{ y: Symbol('no') }] } as unknown as Term
@@ -162,7 +162,7 @@ describe('a publisher', () => {
     expect(sent.map(({ terms }) => terms)).toEqual([['from within', { inner: 1 }]])
   })
 
-  it('starts a new packet at the limit of the server or a good size', () => {
+  it('starts a new packet at the server limit or the batch size limit', () => {
     const { made, sent } = publisher(1000)
     for (let i = 0; i < 20; i++) made.publish('a', 'x'.repeat(300), false)
     expect(() => made.publish('a', 'x'.repeat(1000), false)).toThrow(/is 10\d\d bytes.*allows 1000/)
@@ -188,7 +188,7 @@ describe('a publisher', () => {
     expect(ofA.map(({ sequence, first }) => sequences.take(stream, 1, sequence, 1, first))).toEqual([0, 0, 0])
   })
 
-  it('encodes keys of objects as the options say', () => {
+  it('encodes object keys according to the options', () => {
     const { made, sent } = publisher()
     made.publish('a', { k: 1 }, true)
     made.publish('a', { k: 1 }, false)
@@ -198,7 +198,7 @@ describe('a publisher', () => {
 })
 
 describe('sequences', () => {
-  it('recognise gaps, duplicates and restarts for each sender and subject', () => {
+  it('detect gaps, duplicates and restarts for each sender and subject', () => {
     const sequences = new Sequences((subject) => subject.toUpperCase())
     const take = (subject: string, sender: number, sequence: number, count: number, first = false): number =>
       sequences.take(sequences.of(subject), sender, sequence, count, first)

@@ -182,7 +182,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await up
     a.broadcast('sensors', 4)
     await inbox.including(4)
-    // The publisher may have reconnected first, so that nobody got the waiting messages. The order must still be right.
+    // The publisher may have reconnected first, in which case the buffered messages were lost. Order must still hold.
     expect([...inbox.messages].sort()).toEqual(inbox.messages)
     expect(lost).toEqual([])
     expect([a.nodes(), b.nodes()]).toEqual([['b@127.0.0.1'], ['a@127.0.0.1']])
@@ -423,7 +423,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(lost.reduce((sum, { count }) => sum + count, 0)).toBeGreaterThan(0)
   })
 
-  it('receives nothing after its node has announced to leave, and still sends', async () => {
+  it('receives nothing after its node announces that it is leaving, and still sends', async () => {
     await using scene = await Scene.create()
     const [node, b] = await Promise.all([scene.cluster.start('a'), scene.pubsub('b')])
     const a = node.pubsub('MyApp.PubSub', { engine: nats({ servers: scene.server.address }) })
@@ -436,7 +436,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(b.nodes()).toEqual([])
   })
 
-  it('connects to another server of the cluster when its own shuts down', async () => {
+  it('fails over to another server of the cluster when its server shuts down', async () => {
     await using other = await NatsServer.start()
     await using scene = await Scene.create('lame_duck_duration: "30s"\nlame_duck_grace_period: "1ms"')
     const servers = [scene.server.address, other.address]
@@ -515,7 +515,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(inbox.messages).toHaveLength(1000)
   })
 
-  it('is set up as docs/nats.md says', async () => {
+  it('can be set up as described in docs/nats.md', async () => {
     await using scene = await Scene.create('authorization { token: "secret" }')
     const node = await scene.cluster.start('a')
     const page = readFileSync(new URL('../../docs/nats.md', import.meta.url), 'utf8')
@@ -547,7 +547,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect([...lost.flat(), ...scene.cluster.lines('warn', 'NATS')]).toEqual([])
   })
 
-  it('sends answers to all members if it may not publish to single ones', async () => {
+  it('broadcasts replies if it may not publish to individual members', async () => {
     const root = 'tsunagi.MyApp%2EPubSub'
     const user = (name: string) => {
       const own = `"${root}.t.>", "${root}.m", "${root}.d.${name}%40127%2E0%2E0%2E1"`

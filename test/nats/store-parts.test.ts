@@ -22,7 +22,7 @@ import { describeTools } from '../support/tools.ts'
 const MINUTE = 60_000
 const wait = { timeout: 30_000 }
 
-/** A server that says which version it is, and then answers pings and nothing else. */
+/** A server that announces its version, and then replies only to pings. */
 async function fakeServer(version: string) {
   const server = createServer((socket) => {
     const info = { server_id: 'fake', version, proto: 1, headers: true, jetstream: true, max_payload: 1_048_576 }
@@ -43,7 +43,7 @@ async function fakeServer(version: string) {
   }
 }
 
-/** A bucket whose server is played by the test. */
+/** A bucket whose server is simulated by the test. */
 function played(keys: number) {
   const clock = new FakeClock()
   const requests: { batch: number }[] = []
@@ -104,7 +104,7 @@ function played(keys: number) {
 }
 
 describe('the watch of a bucket', () => {
-  it('is complete when all has come, however long the server takes for it', async () => {
+  it('completes when all keys have arrived, however slow the server is', async () => {
     await using bucket = played(3)
     await bucket.started()
     bucket.send(2)
@@ -117,7 +117,7 @@ describe('the watch of a bucket', () => {
     expect(bucket.heard).toEqual(['k1', 'k2', 'k3', 'complete'])
   })
 
-  it('is complete when what was still to come has been deleted', async () => {
+  it('completes when the outstanding keys have been deleted', async () => {
     await using bucket = played(3)
     await bucket.started()
     bucket.send(2)
@@ -126,7 +126,7 @@ describe('the watch of a bucket', () => {
     expect(bucket.heard).toEqual(['k1', 'complete'])
   })
 
-  it('asks for as much as the link can take, and ends when the server is silent', async () => {
+  it('adapts the batch size to the connection, and fails when the server is silent', async () => {
     await using bucket = played(100)
     await bucket.started()
     const answer = (ms: number): void => {
@@ -146,7 +146,7 @@ describe('the watch of a bucket', () => {
 })
 
 describe('markers of deleted keys', () => {
-  it('are taken away half an hour later, unless the key is deleted again meanwhile', async () => {
+  it('are purged after half an hour, unless the key is deleted again before then', async () => {
     const clock = new FakeClock()
     const purged: string[] = []
     const markers = new Markers(clock, async (key, revision) => void purged.push(`${key} ${revision}`))
@@ -165,7 +165,7 @@ describe('markers of deleted keys', () => {
     await pass(20)
     expect(purged).toEqual(['b 2', 'a 3'])
     expect(clock.pending).toBe(0)
-    // What is found at the start is somebody's who still lives, or is old enough that nobody does.
+    // A marker found at startup may belong to a running node, unless it is too old for that.
     markers.addOld('young', 4, 59 * MINUTE)
     markers.addOld('old', 5, 61 * MINUTE)
     await pass(35)
@@ -175,7 +175,7 @@ describe('markers of deleted keys', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('are left where they cannot be taken away, and others are taken all the same', async () => {
+  it('are skipped if they cannot be purged, and the others are still purged', async () => {
     const clock = new FakeClock()
     const tried: string[] = []
     const markers = new Markers(clock, (key) => {
@@ -191,7 +191,7 @@ describe('markers of deleted keys', () => {
   })
 })
 
-describe('what has expired in a bucket', () => {
+describe('an expired value in a bucket', () => {
   function scene() {
     const clock = new FakeClock(1_000_000)
     const wall = { offset: 0 }
@@ -229,7 +229,7 @@ describe('what has expired in a bucket', () => {
     return { clock, wall, leased, removed, state, sweep, add, pass }
   }
 
-  it('is taken away about then, and what is computed anew when that has come to nothing', async () => {
+  it('is removed promptly, or after its recomputation yields no value', async () => {
     const { clock, leased, removed, add, pass } = scene()
     add('late', clock.now() + 10_000)
     add('k', clock.now() + 2000)
@@ -247,7 +247,7 @@ describe('what has expired in a bucket', () => {
     expect(clock.pending).toBe(0)
   })
 
-  it('is taken away if the node has crashed that was computing it anew', async () => {
+  it('is removed if the node that was recomputing it has crashed', async () => {
     const { clock, leased, removed, add, pass } = scene()
     add('k', clock.now() + 1000)
     leased.set('k', clock.now())
@@ -257,7 +257,7 @@ describe('what has expired in a bucket', () => {
     expect(removed).toEqual(['k'])
   })
 
-  it('is taken away within a minute if the clock is set forward', async () => {
+  it('is removed within a minute if the clock is set forward', async () => {
     const { clock, wall, removed, add, pass } = scene()
     add('k', clock.now() + 3_600_000)
     await pass(1000)
@@ -266,7 +266,7 @@ describe('what has expired in a bucket', () => {
     expect(removed).toEqual(['k'])
   })
 
-  it('is tried again, all of it, while there is no connection', async () => {
+  it('has its removal retried while there is no connection', async () => {
     const { clock, removed, state, sweep, add, pass } = scene()
     for (const key of ['a', 'b', 'c']) add(key, clock.now() + 100)
     state.error = new Error('no connection')
@@ -282,7 +282,7 @@ describe('what has expired in a bucket', () => {
 })
 
 describeTools('the engine of a store on a real NATS server', ['nats-server'], () => {
-  it('takes markers away, and what was written since stays', async () => {
+  it('purges markers, and keeps later writes', async () => {
     await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
     const clock = new FakeClock()
     const context = {
@@ -315,13 +315,13 @@ describeTools('the engine of a store on a real NATS server', ['nats-server'], ()
   })
 })
 
-describe('the engine of a store on NATS', () => {
+describe('the NATS store engine', () => {
   afterEach(() => {
     vi.doUnmock('../../src/base/optional-package.ts')
     vi.resetModules()
   })
 
-  it.each(['2.8.4', '1.4.1', '2.8.0-beta.1'])('says that a server of version %s is too old', async (version) => {
+  it.each(['2.8.4', '1.4.1', '2.8.0-beta.1'])('reports that server version %s is too old', async (version) => {
     await using server = await fakeServer(version)
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
@@ -334,7 +334,7 @@ describe('the engine of a store on NATS', () => {
   })
 
   it.each(['@nats-io/transport-node', '@nats-io/jetstream', '@nats-io/kv'])(
-    'says that %s has to be installed',
+    'reports that %s must be installed',
     async (lacking) => {
       await using server = await fakeServer('2.12.0')
       const missing = Object.assign(new Error(`Cannot find package '${lacking}'`), { code: 'ERR_MODULE_NOT_FOUND' })
@@ -351,7 +351,7 @@ describe('the engine of a store on NATS', () => {
       const store = node.store({ engine: engine.nats({ servers: server.address }) })
       const error = { code: 'ERR_PACKAGE_MISSING', message: expect.stringContaining(`npm install ${lacking}`) }
       await expect(store.ready(wait)).rejects.toMatchObject(error)
-      // It does not come by itself.
+      // Retrying cannot fix a missing package.
       await expect(store.put('k', 1, wait)).rejects.toMatchObject(error)
     },
   )

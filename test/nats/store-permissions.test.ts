@@ -8,7 +8,7 @@ import { describeTools } from '../support/tools.ts'
 const wait = { timeout: 30_000 }
 const SETTINGS = 'jetstream: { store_dir: "js" }'
 
-/** A server with these permissions, and stores of nodes that are its users. */
+/** A server with these permissions, and stores that connect to it as its users. */
 async function scene(authorization: string) {
   const server = await NatsServer.start(`${SETTINGS}\n${authorization}`)
   const cluster = await Cluster.create()
@@ -31,11 +31,11 @@ async function scene(authorization: string) {
 }
 
 describeTools('permissions of a store on NATS', ['nats-server'], () => {
-  it('are enough as docs/nats.md gives them, and a write that they forbid is refused', async () => {
+  it('in docs/nats.md are sufficient, and a write that they forbid is rejected', async () => {
     const page = blocksOf('docs/nats.md').findLast(({ text }) => text.startsWith('authorization:'))
     await using nodes = await scene(page?.text ?? '')
     const writer = await nodes.store('writer')
-    // More than a server sends without an answer.
+    // More than the server sends without a reply from the client.
     const keys = Array.from({ length: 40 }, (_, i) => `k${i}`)
     await Promise.all(keys.map((key) => writer.store.put(key, 'x'.repeat(100_000), wait)))
     const reader = await nodes.store('reader')
@@ -53,7 +53,7 @@ describeTools('permissions of a store on NATS', ['nats-server'], () => {
     expect([...writer.failed, ...reader.failed]).toEqual([])
   })
 
-  it('are enough with flow control in place of requests for messages', async () => {
+  it('are sufficient with flow control instead of pull requests', async () => {
     await using nodes = await scene(`authorization: { users: [{ user: app, password: change-me, permissions: {
       publish: { allow: ["$KV.>", "$JS.API.>", "$JS.FC.>"], deny: "$JS.API.CONSUMER.MSG.NEXT.>" }, subscribe: "_INBOX.>" } }] }`)
     const { store } = await nodes.store('app', 'a')

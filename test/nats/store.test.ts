@@ -48,7 +48,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
   }
   const put = (key: string, value: never) => ({ kind: 'put', key, value }) as const
 
-  it('has on every node what one has written, and tells of changes in order', async () => {
+  it('replicates writes to every node, and reports changes in order', async () => {
     const changes: Change[] = []
     const [a, b] = await two({ change: (change) => void changes.push(change) })
     const values = [undefined, null, false, '', [], {}, atom('ok'), new Uint8Array([104, 105]), 'text']
@@ -65,7 +65,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect((await a.submit({ kind: 'delete', key: 'never there' }, wait)).changed).toEqual([false])
   })
 
-  it('gives a late joiner what is there, and keys of all kinds', async () => {
+  it('gives a late joiner the existing values, with all kinds of keys', async () => {
     const [a] = await two()
     const keys = ['a.b', 'ü', '\0function\0f', 'a b*>', '=', 'x'.repeat(4096), 'é'.repeat(2048)]
     await a.submit({ kind: 'batch', writes: keys.map((key) => put(key, key as never)) }, wait)
@@ -75,7 +75,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     )
   })
 
-  it('compares and sets by what the server has', async () => {
+  it('runs compare-and-set against the state on the server', async () => {
     const [a, b] = await two()
     const { version } = await a.submit({ ...put('k', 1 as never), expected: 'absent' }, wait)
     const conflict = { code: 'ERR_VERSION', key: 'k' }
@@ -93,7 +93,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect(b.read('k')?.value).toBe(3)
   })
 
-  it('takes away what has expired', async () => {
+  it('removes expired values', async () => {
     const changes: Change[] = []
     const [a, b] = await two({ change: (change) => void changes.push(change) })
     await a.submit({ ...put('k', 1 as never), ttl: 20, stale: 20 }, wait)
@@ -101,7 +101,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect(b.read('k')).toBe(undefined)
   })
 
-  it('gives one lease at a time, and its result to all who wait', async () => {
+  it('grants one lease at a time, and gives its result to all waiters', async () => {
     const [a, b] = await two()
     const outcomes = [a, b, a, b].map((engine) => engine.lease('k', wait))
     const first = await Promise.race(outcomes)
@@ -113,7 +113,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect(kinds.sort()).toEqual(['entry', 'entry', 'entry', 'lease'])
     // It aborts only if the lease is lost.
     expect(first.lease.signal.aborted).toBe(false)
-    // A stale one is computed anew, while it is still there under its version.
+    // A stale value is recomputed, and stays readable under its old version until then.
     const again = await b.lease('k', { ...wait, newerThan: entry.version })
     if (again.kind !== 'lease') throw new Error('no lease')
     expect(a.read('k')).toMatchObject({ value: 'computed', version: entry.version })
@@ -121,7 +121,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect(b.read('k')?.value).toBe('anew')
   })
 
-  it('tells those who wait of a failure, hands over what is released, and lets a put displace a lease', async () => {
+  it('reports a failure to waiters, hands over a released lease, and lets a put displace a lease', async () => {
     const [a, b] = await two()
     const lease = async (engine: StoreEngine) => {
       const outcome = await engine.lease('k', wait)
@@ -134,7 +134,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     failing.fail('it broke')
     await expect(waiting).rejects.toMatchObject({ code: 'ERR_COMPUTE', message: 'it broke', node: 'a@host' })
 
-    // This one may only be about to hear of the failure.
+    // This node may not have received the failure yet.
     const released = await lease(a).catch(() => lease(a))
     const next = lease(b)
     released.release()
@@ -144,7 +144,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect(a.read('k')?.value).toBe('by hand')
   })
 
-  it('takes the lease of a holder that has died, after some silence', async () => {
+  it('takes over the lease of a dead holder after a timeout', async () => {
     const store = `store${++stores}`
     const [dying, b] = [await node('a@host', store), await node('b@host', store)]
     expect((await dying.lease('k', wait)).kind).toBe('lease')
@@ -152,7 +152,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect((await b.lease('k', wait)).kind).toBe('lease')
   })
 
-  it('ends a lease when its time is over', async () => {
+  it('expires a lease after its hold time', async () => {
     const [a, b] = await two()
     const outcome = await a.lease('k', { ...wait, hold: 1 })
     if (outcome.kind !== 'lease') throw new Error('no lease')
@@ -160,7 +160,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
     expect(outcome.lease.signal.reason).toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
   })
 
-  it('refuses what is too large for the server, and what is no term, before anything is sent', async () => {
+  it('rejects oversized values and invalid terms before sending anything', async () => {
     const [a] = await two()
     const large = a.submit(put('k', new Uint8Array(2 ** 20) as never), wait)
     await expect(large).rejects.toMatchObject({ code: 'ERR_LIMIT' })
@@ -170,7 +170,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
 })
 
 describeTools('a store on NATS whose bucket others write into', ['nats-server'], () => {
-  it('drops and counts what is no value, tells of it, and can write over it', async () => {
+  it('drops, counts and reports invalid records, and can overwrite them', async () => {
     await using server = await NatsServer.start(SETTINGS)
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
@@ -202,7 +202,7 @@ describeTools('a store on NATS whose bucket others write into', ['nats-server'],
       await kv.purge('text')
       await expect.poll(() => store.has('text')).toBe(false)
       await kv.destroy()
-      // The server refuses it until there is a bucket again.
+      // The server rejects the write until the bucket exists again.
       await store.put('after', 1, wait)
       await expect.poll(() => [...store.keys()], wait).toEqual(['after'])
     } finally {
@@ -212,7 +212,7 @@ describeTools('a store on NATS whose bucket others write into', ['nats-server'],
 })
 
 describeTools('a store on NATS whose values go without a message', ['nats-server'], () => {
-  it('has none that are purged or have expired by the age the bucket allows, and asks for none of them', async () => {
+  it('drops entries that are purged or exceed the max_age of the bucket, without fetching them', async () => {
     await using server = await NatsServer.start(SETTINGS)
     await using cluster = await Cluster.create()
     const connection = await connect({ servers: server.address })
@@ -235,7 +235,7 @@ describeTools('a store on NATS whose values go without a message', ['nats-server
       await purged.store.put('c', 1, wait)
       const jsm = await jetstreamManager(connection)
       await jsm.streams.purge('KV_purged', { filter: `$KV.purged.${bucketKey('a.1')}` })
-      // The next request finds it, and so does every node that asks for nothing.
+      // The next request detects it, and so does every idle node.
       expect(await purged.store.delete('a.1', wait)).toBe(false)
       await jsm.streams.purge('KV_purged', { filter: `$KV.purged.${bucketKey('a.2')}` })
       await expect.poll(() => [...purged.store.keys()], wait).toEqual(['c'])
@@ -267,7 +267,7 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
     }
   }
 
-  it('says at the time limit why not, goes on trying, and is ready when the server is there', async () => {
+  it('reports the reason on timeout, keeps retrying, and becomes ready when the server starts', async () => {
     await using scene = await trouble(undefined)
     const { store, server } = scene
     const failed = new Promise((resolve) => store.once('failed', resolve))
@@ -283,7 +283,7 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
     await store.put('k', 1, wait)
   })
 
-  it('says that the server has no JetStream', async () => {
+  it('reports that the server has no JetStream', async () => {
     await using scene = await trouble('')
     await new Promise((resolve) => scene.store.once('failed', resolve))
     await expect(scene.store.ready({ timeout: 1 })).rejects.toMatchObject({
@@ -291,14 +291,14 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
     })
   })
 
-  it('takes what fits a server with a small max_payload, and refuses the rest', async () => {
+  it('accepts values that fit a small max_payload, and rejects larger values', async () => {
     await using scene = await trouble(`max_payload: 4096\n${SETTINGS}`)
     await scene.store.ready(wait)
     await scene.store.put('k', 'x'.repeat(3000), wait)
     await expect(scene.store.put('k', 'x'.repeat(4000), wait)).rejects.toMatchObject({ code: 'ERR_LIMIT' })
   })
 
-  it('refuses a bucket with a history, which is not a store', async () => {
+  it('rejects a bucket with history, which is not a store', async () => {
     await using server = await NatsServer.start(SETTINGS)
     await using cluster = await Cluster.create()
     const connection = await connect({ servers: server.address })
@@ -312,7 +312,7 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
     })
   })
 
-  it('gives up on a server that is silent when the time is over, and a write may still happen', async () => {
+  it('times out on an unresponsive server, although the write may still take effect', async () => {
     await using scene = await trouble(SETTINGS)
     const { store, server } = scene
     await store.ready(wait)
@@ -334,13 +334,13 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
     [{ servers: [''] }, 'servers'],
     [{ reconnect: false }, 'reconnect'],
     [{ pasword: 'secret' }, 'pasword'],
-  ])('refuses the options %j', (options, option) => {
+  ])('rejects the options %j', (options, option) => {
     expect(() => nats(options as NatsStoreOptions)).toThrow(
       expect.objectContaining({ code: 'ERR_INVALID_OPTION', option, message: expect.not.stringContaining('secret') }),
     )
   })
 
-  it('refuses the name of a store that is none of a bucket', async () => {
+  it('rejects a store name that is not a valid bucket name', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     expect(() => node.store({ name: 'My.Store', engine: nats() })).toThrow(
@@ -350,7 +350,7 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
 })
 
 describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
-  it('goes on when the server comes back, and with what that server has, if its disk is empty', async () => {
+  it('recovers when the server restarts, and adopts its state even if its disk is empty', async () => {
     await using server = await NatsServer.start(SETTINGS)
     const context = (observer: EngineObserver) => {
       return {
@@ -386,7 +386,7 @@ describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
     }
   })
 
-  it('writes once what is sent again because its answer was lost', async () => {
+  it('applies a write only once if it is retried after a lost reply', async () => {
     await using server = await NatsServer.start(SETTINGS)
     const connection = await connect({ servers: server.address })
     const { request } = connection
@@ -417,7 +417,7 @@ describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
     await using server = await NatsServer.start(SETTINGS)
     const connection = await connect({ servers: server.address })
     const { request, subscribe } = connection
-    // One server plays a cluster, whose consumers have only one server each.
+    // One server simulates a cluster in which each consumer lives on a single server.
     let isDead = false
     let servers = 0
     connection.subscribe = (subject, options = {}) => {
@@ -447,7 +447,7 @@ describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
     }
   })
 
-  it('finds what was deleted while it was away, and the revisions of a bucket made anew', async () => {
+  it('detects deletions made while it was disconnected, and the revisions of a recreated bucket', async () => {
     await using server = await NatsServer.start(SETTINGS)
     await using cluster = await Cluster.create()
     const [a, b] = await Promise.all([cluster.start('a'), cluster.start('b')])
@@ -477,7 +477,7 @@ describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
   })
 })
 
-it('keys of buckets tell all keys apart', () => {
+it('bucket keys are distinct for distinct store keys', () => {
   for (const key of ['a', 'A-_9', 'a.b', '=', '==', 'ü', '\0', '\u{1F600}', 'a=2eb']) {
     expect(bucketKey(key)).toMatch(/^[-\w=]+$/)
     expect(storeKey(bucketKey(key))).toBe(key)
@@ -486,7 +486,7 @@ it('keys of buckets tell all keys apart', () => {
   for (const text of ['', 'a.b', '=zz', '=2', '=61', '=ff']) expect(storeKey(text)).toBe(undefined)
 })
 
-it('records are read as they were written, and nothing else is', () => {
+it('records round-trip, and other data is rejected', () => {
   const bytes = new Uint8Array([131, 97, 1])
   const value = { bytes, staleAt: 1, expiresAt: undefined, revision: 7 }
   const lease = { id: 'i', node: 'a@host' }

@@ -4,8 +4,8 @@ import { atom, decode, EncodeError, encode, Pid, type Term, tuple } from '../../
 
 const made = (payload: unknown): Term => makeBroadcast({ topic: 't', event: 'e', payload })
 
-describe('a broadcast of Phoenix channels', () => {
-  it('is a struct with three fields and a payload with text as keys', () => {
+describe('a Phoenix channel broadcast', () => {
+  it('is a struct with three fields and a payload with string keys', () => {
     expect(decode(encode(made({ a: 1, b: { c: [{ d: null }] }, 3: true })))).toEqual({
       __struct__: atom('Elixir.Phoenix.Socket.Broadcast'),
       topic: 't',
@@ -49,7 +49,7 @@ describe('a broadcast of Phoenix channels', () => {
     }
   })
 
-  it('is recognised with any decode options', () => {
+  it('is recognized with any decode options', () => {
     const bytes = encode(made({ a: 1 }))
     for (const maps of ['auto', 'object', 'map'] as const) {
       expect(readBroadcast(decode(bytes, { maps }))).toEqual({ topic: 't', event: 'e', payload: { a: 1 } })

@@ -25,7 +25,7 @@ afterEach(async () => {
 })
 
 describe('the first broadcasts of a pub/sub', () => {
-  it('reach nodes that have long been connected, in order and as they were', async () => {
+  it('reach already connected nodes, in order and unchanged', async () => {
     const c = await cluster.start('c', { connectTo: a.name })
     await c.ready({ nodes: 2 })
     const pubsub = c.pubsub(NAME)
@@ -38,20 +38,20 @@ describe('the first broadcasts of a pub/sub', () => {
     for (const inbox of inboxes) expect(await inbox.atLeast(3)).toEqual([{ id: 1 }, { id: 2 }, { id: 3 }])
   })
 
-  it('reach the nodes behind the one that a new node connects to', async () => {
+  it('reach the peers of the node that a new node connects to', async () => {
     const c = await cluster.start('c', { connectTo: a.name })
     c.pubsub(NAME).broadcast('t', 'hello')
     for (const inbox of inboxes) expect(await inbox.atLeast(1)).toEqual(['hello'])
   })
 
-  it.each(['leave', 'close'] as const)('are sent before a node ends with %s', async (end) => {
+  it.each(['leave', 'close'] as const)('are sent before a node stops with %s', async (end) => {
     const c = await cluster.start('c', { connectTo: a.name })
     c.pubsub(NAME).broadcast('t', 'goodbye')
     await c[end]()
     for (const inbox of inboxes) expect(await inbox.atLeast(1)).toEqual(['goodbye'])
   })
 
-  it('reach no node that takes part later', async () => {
+  it('do not reach a node that joins later', async () => {
     const c = await cluster.start('c', { connectTo: a.name })
     await c.ready({ nodes: 2 })
     c.pubsub('Late.PubSub').broadcast('t', 'early')
@@ -62,7 +62,7 @@ describe('the first broadcasts of a pub/sub', () => {
     expect(await late.atLeast(1)).toEqual(['now'])
   })
 
-  it('reach subscribers once if they are retained, also those that ask for retained values', async () => {
+  it('reach subscribers only once if they are retained, even with replay', async () => {
     const replaying = new Inbox(a.pubsub(NAME), 't', { replay: true })
     const c = await cluster.start('c', { connectTo: a.name })
     c.pubsub(NAME).broadcast('t', 'kept', { retain: true })
@@ -72,13 +72,13 @@ describe('the first broadcasts of a pub/sub', () => {
 })
 
 describe('discovered', () => {
-  it('waits for the nodes of connectTo, and for those behind them', async () => {
+  it('waits for the connectTo nodes and their peers', async () => {
     const c = await cluster.start('c', { connectTo: a.name })
     expect(await c.discovered()).toBe(true)
     expect(c.nodes().sort()).toEqual([a.name, b.name])
   })
 
-  it('does not wait again for a node that is not there, and is no error for one that is alone', async () => {
+  it('does not wait again for an unreachable node, and resolves for a standalone node', async () => {
     const c = await cluster.start('c', { connectTo: 'gone@127.0.0.1' })
     const failed = event(c, 'connect-failed')
     expect(await c.discovered()).toBe(true)

@@ -3,7 +3,7 @@ import { mesh } from '../../src/pubsub/index.ts'
 import { pubsubEngineChecks } from '../../src/testing/pubsub-engine-checks.ts'
 import { Cluster } from '../node/cluster.ts'
 
-describe('the mesh engine, as an engine', () => {
+describe('the mesh engine conformance checks', () => {
   const checks = pubsubEngineChecks(async () => {
     const cluster = await Cluster.create()
     const a = await cluster.start('a')

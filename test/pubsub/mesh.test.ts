@@ -287,7 +287,7 @@ describe('a pub/sub over the mesh', () => {
     expect(lost.every(({ cause, node }) => cause === 'undecodable' && node === a!.name)).toBe(true)
   })
 
-  it('recognises topics as UTF-8, whatever the decode options are', async () => {
+  it('decodes topics as UTF-8, regardless of the decode options', async () => {
     const a = await cluster.start('a')
     const b = await cluster.start('b', { connectTo: [a.name] })
     const c = await cluster.start('c', { connectTo: [a.name] })
@@ -351,7 +351,7 @@ describe('a pub/sub over the mesh', () => {
     expect(scope.closed).toBe(false)
   })
 
-  it('receives nothing after its node has announced to leave, and can still send', async () => {
+  it('receives nothing after its node announces that it is leaving, and can still send', async () => {
     const [a, b] = await together(2)
     const [pa, pb] = [a!.pubsub(NAME), b!.pubsub(NAME)]
     const inbox = new Inbox(pb, 't')
@@ -364,7 +364,7 @@ describe('a pub/sub over the mesh', () => {
     expect(pb.nodes()).toEqual([])
   })
 
-  it('that is opened late knows who takes part after `ready({ nodes: 0 })`, and counts all subscribers at once', async () => {
+  it('that is opened late knows its members after `ready({ nodes: 0 })`, and counts all subscribers', async () => {
     const [a, b, c] = [await cluster.start('a'), await cluster.start('b'), await cluster.start('c')]
     await Promise.all([a.connect(b.name), a.connect(c.name)])
     b.pubsub(NAME).subscribe('t')
@@ -376,7 +376,7 @@ describe('a pub/sub over the mesh', () => {
     expect(again.nodes()).toEqual([b.name])
   })
 
-  it('is ready when enough nodes take part, or rejects with their number', async () => {
+  it('is ready when enough nodes have joined, or rejects with the required number', async () => {
     const a = await cluster.start('a')
     const pubsub = a.pubsub(NAME)
     await pubsub.ready({ nodes: 0 })

@@ -47,7 +47,7 @@ describe('a pattern', () => {
     )
   })
 
-  it('takes at most as many steps as its length times that of the topic', () => {
+  it('takes at most pattern length times topic length steps', () => {
     const pattern = `${'*a'.repeat(2_000)}*b`
     expect(matcher(pattern)('a'.repeat(60_000))).toBe(false)
     expect(matcher(pattern)(`${'a'.repeat(60_000)}b`)).toBe(true)

@@ -21,7 +21,7 @@ describe('the reports of a pub/sub', () => {
     reports = new PubSubReports({ name: 'P', self: 'n@h' }, emitter, logger, clock)
   })
 
-  it('emit every loss, and log fewer and fewer lines that cover all of them', () => {
+  it('emit every loss, and summarize them in rate-limited log lines', () => {
     let emitted = 0
     emitter.on('dropped', ({ count }) => {
       emitted += count

@@ -46,7 +46,7 @@ describe('node.pubsub', () => {
     expect(pubsub.nodeName()).toBe(node.name)
   })
 
-  it('rejects unknown options, and options that differ from those of the open pub/sub', async () => {
+  it('rejects unknown options, and options that conflict with the open pub/sub', async () => {
     expect(() => node.pubsub('Alone.PubSub', { capacity: 5 })).toThrow(/^capacity: expected the same options as before/)
     expect(() => node.pubsub('Other', { capacty: 5 } as never)).toThrow(/did you mean capacity/)
     expect(() => node.pubsub('')).toThrow(/non-empty/)
@@ -152,7 +152,7 @@ describe('a subscription', () => {
     expect(pubsub.stats).toMatchObject({ subscriptions: 2, topics: 1, delivered: 3 })
   })
 
-  it('gets an answer of another subscriber after the message it answers', () => {
+  it('gets a reply from another subscriber after the original message', () => {
     const got: unknown[] = []
     pubsub.subscribe('t', {
       onMessage: (n) => {
@@ -164,7 +164,7 @@ describe('a subscription', () => {
     expect(got).toEqual([1, 2])
   })
 
-  it('that answers another one endlessly does not block the event loop', async () => {
+  it('that keeps replying to another subscription does not block the event loop', async () => {
     let rounds = 0
     pubsub.subscribe('ping', { onMessage: () => pubsub.localBroadcast('pong', ++rounds) })
     const pong = pubsub.subscribe('pong', { onMessage: () => pubsub.localBroadcast('ping', 0) })
@@ -247,7 +247,7 @@ describe('a subscription', () => {
     expect(() => pubsub.broadcastFrom('x' as never, 't', 1)).toThrow(/a subscription, or a pid/)
   })
 
-  it('is closed by unsubscribe; that of a process only if the process is given', async () => {
+  it('is closed by unsubscribe, but a process subscription only if the process is given', async () => {
     const sink = node.spawn(async (self) => void (await self.receive()))
     const [a, b] = [pubsub.subscribe('t'), pubsub.subscribe('t', { onMessage: () => {} })]
     const c = pubsub.subscribe('t', { to: sink })
@@ -279,7 +279,7 @@ describe('a subscription', () => {
 })
 
 describe('a subscription of a process', () => {
-  it('puts messages into the mailbox until the process ends', async () => {
+  it('puts messages into the mailbox until the process exits', async () => {
     const got: Term[] = []
     let gotBoth = (): void => {}
     const both = new Promise<void>((resolve) => {
@@ -436,7 +436,7 @@ describe('a broadcast', () => {
     await own.close()
   })
 
-  it('that is lost does not block the event loop when listeners answer losses with further losses', async () => {
+  it('that is lost does not block the event loop when listeners cause more losses', async () => {
     const lost = losses()
     pubsub.on('dropped', ({ topic }) => void pubsub.localBroadcast(`${topic}!`, 1, { dispatcher: 'Elixir.Nobody' }))
     pubsub.subscribe('t', { onMessage: () => {} })

@@ -11,7 +11,7 @@ import { bytesOf, recordings } from './recordings.ts'
 import { Inbox } from './stage.ts'
 
 const TOPIC = 'room:1'
-/** For a busy machine. */
+/** Long enough for a busy machine. */
 const patient = { timeout: 25_000, interval: 10 }
 
 /** Reads what one tracker tells another one in a broadcast. */
@@ -39,7 +39,7 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
     await node.close()
   })
 
-  it('reaches our subscribers by each of its groups, and directly', async () => {
+  it('reaches our subscribers through each of its groups, and directly', async () => {
     const inbox = new Inbox(pubsub, TOPIC)
     for (const name of broadcasts) await phoenix.says(name)
     await phoenix.says('direct')
@@ -72,7 +72,7 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
       presence = pubsub.presence({ name: 'App.Presence', broadcastPeriod: 50 })
     })
 
-    it('shows who joins, changes and leaves', async () => {
+    it('reports joins, updates and leaves', async () => {
       await phoenix.says('heartbeat-empty')
       await phoenix.says('heartbeat-joins')
       await people('<<"alice">>', '{user,2}')
@@ -84,7 +84,7 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
       await people()
     })
 
-    it('is asked for what it has, and gets what it asks for', async () => {
+    it('exchanges transfers in both directions', async () => {
       await heardTracker('transfer-request')
       await phoenix.says('transfer-delta')
       await people('<<"alice">>')
@@ -93,7 +93,7 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
       expect(answer).toMatchObject({ state: { context: new Map([[replica, 5]]) } })
     })
 
-    it('can send all it has', async () => {
+    it('can send its full state', async () => {
       presence = pubsub.presence({ name: 'App.Small' })
       await phoenix.says('transfer-all')
       await people('<<"one">>', '<<"three">>')

@@ -35,7 +35,7 @@ export class RecordedPhoenix implements AsyncDisposable {
     for (const name of ['pg-sync', 'pg-discover']) this.#write(tuple(op.SEND, atom(''), scope), name)
   }
 
-  /** Sends a message of the recording as it was sent then. */
+  /** Replays a recorded message unchanged. */
   async says(name: string): Promise<void> {
     const { to, byName } = this.#recording.messages[name] as Recording['messages'][string]
     const member = await this.#memberOf(atom(to))
@@ -43,7 +43,7 @@ export class RecordedPhoenix implements AsyncDisposable {
     this.#write(byName ? tuple(op.REG_SEND, scope, atom(''), atom(to)) : tuple(op.SEND, atom(''), member), name)
   }
 
-  /** The first signal that `is` accepts, of all that came so far or will come. */
+  /** The first past or future signal that `is` accepts. */
   async hears(is: (signal: RawSignal) => boolean): Promise<RawSignal> {
     return await this.#peer.receive((frames) => plainSignals(frames).find(is))
   }
@@ -56,7 +56,7 @@ export class RecordedPhoenix implements AsyncDisposable {
     this.#peer.write(frame(Uint8Array.of(PASS_THROUGH), encode(control), bytesOf(this.#recording, name)))
   }
 
-  /** The process that the node has in a group, once it has told so. */
+  /** The node's process in a group, once the node has announced it. */
   async #memberOf(group: Atom): Promise<Pid> {
     const found = (payload: Term): Term => {
       if (!isTuple(payload)) return undefined

@@ -12,7 +12,7 @@ const NAME = 'Retained.PubSub'
 const limits = { topics: 3, bytes: 10_000 }
 
 describe('retained values', () => {
-  it('have the last one of each topic, encoded so that nobody can change it', () => {
+  it('keep the last value of each topic, encoded so that it cannot be mutated', () => {
     const values = new RetainedValues(limits)
     const message = { list: [1], bytes: new Uint8Array([1]) }
     expect(values.put('t', values.stamp('a'), message)).toBe(true)

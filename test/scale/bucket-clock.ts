@@ -23,7 +23,7 @@ export class BucketClock implements Clock {
     return due
   }
 
-  /** Goes on, millisecond by millisecond, until nothing is due any more; answers false when `end` came first. */
+  /** Advances one millisecond at a time until no timers remain. Returns false if `end` is reached first. */
   async run(end: number): Promise<boolean> {
     while (this.#now < this.#last) {
       if (++this.#now > end) return false

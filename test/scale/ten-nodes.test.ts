@@ -7,10 +7,10 @@ import { freePort } from '../support/otp.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/local-epmd-node.mjs', import.meta.url))
 const COUNT = 10
-/** Milliseconds. For what hangs: ten nodes start on a machine that may have one processor to spare. */
+/** A generous timeout, because ten nodes may have to start on a single free core. */
 const PATIENCE = 60_000
 
-/** Ten processes that know each other by their EPMD only, which one of them serves. */
+/** Ten processes that discover each other only through EPMD, which one of them serves. */
 class Ten implements AsyncDisposable {
   readonly nodes: OsProcess[] = []
   readonly #epmdPort: number
@@ -26,7 +26,7 @@ class Ten implements AsyncDisposable {
     return ten
   }
 
-  /** Resolves when each node has said as its last word that it is connected to all others. */
+  /** Resolves when the latest report from each node says that it is connected to all the others. */
   async meshed(): Promise<void> {
     await Promise.all(
       this.nodes.map((node) => {
@@ -65,7 +65,7 @@ class Ten implements AsyncDisposable {
 }
 
 describe('ten nodes that know only their EPMD', () => {
-  it('are all connected to each other, and are so again when one was killed and restarted, whoever serves the EPMD', async () => {
+  it('form a full mesh, and restore it after any node restarts, including the one that serves EPMD', async () => {
     await using ten = await Ten.start()
     await ten.meshed()
     const served = ten.nodes.map(({ output }) => output[0] === 'started with the EPMD')

@@ -3,16 +3,16 @@ import { describe, expect, it } from 'vitest'
 import { MAX_IN_FLIGHT, MAX_PER_SECOND } from '../../src/node/dial.ts'
 import { Network } from './simulation.ts'
 
-/** Time enough for all, in milliseconds of the simulation. */
+/** The time limit, in simulated milliseconds. */
 const LONG = 600_000
 
-/** Every node has all its links; none began more dials within any second than it may, or had more under way. */
+/** Checks that every node is fully connected, and stayed within its rate and concurrency limits for connecting. */
 function expectMeshed({ nodes }: Network): void {
   const lacking = nodes.filter(({ links }) => links !== nodes.length - 1).map(({ name, links }) => [name, links])
   expect(lacking).toEqual([])
   expect(Math.max(...nodes.map(({ mostUnderWay }) => mostUnderWay))).toBeLessThanOrEqual(MAX_IN_FLIGHT)
   const shortest = nodes.map(({ dials }) => {
-    // Each dial against the one that is as many before it as may begin within a second.
+    // Sliding window: compare each attempt with the one that is a full rate limit earlier.
     return dials.slice(MAX_PER_SECOND).reduce((least, at, i) => Math.min(least, at - (dials[i] as number)), 1000)
   })
   expect(Math.min(...shortest)).toBe(1000)
@@ -20,7 +20,7 @@ function expectMeshed({ nodes }: Network): void {
 
 const linksOf = ({ nodes: { length } }: Network): number => (length * (length - 1)) / 2
 
-describe('nodes that are restarted or lose each other at once', () => {
+describe('nodes that restart or disconnect simultaneously', () => {
   it.each([
     ['a thousand, each of which takes up to a second to start', 1000, 1000],
     ['three hundred that start within three seconds', 300, 3000],
@@ -37,7 +37,7 @@ describe('nodes that are restarted or lose each other at once', () => {
     300_000,
   )
 
-  it('mesh again without a storm of dials: a hundred whose network fails for a moment', async () => {
+  it('reconnect without a connection storm: a hundred nodes after a brief network outage', async () => {
     const network = new Network(100, { seed: 2, slow: 20 })
     network.start(0)
     expect(await network.clock.run(LONG)).toBe(true)

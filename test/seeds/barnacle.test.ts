@@ -12,7 +12,7 @@ const A = 'my_app@127.0.0.1'
 const B = 'other@127.0.0.1'
 
 describeOtp('Barnacle, strategies', (release) => {
-  it('local_epmd with a poll interval and a name tells its listener of the new nodes', async () => {
+  it('local_epmd with a poll interval and a name notifies its listener of new nodes', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
     const node = await scene.node({ topologies: { my_barnacle: { strategy: localEpmd(), interval: 15_000 } } })
@@ -46,14 +46,14 @@ describeTools('Barnacle, DNS', ['dnsmasq'], () => {
     const resolver = { servers: [server.address], search: [], ndots: 1 }
     const strategy = dns({ query: 'my_app.example.com', basename: 'other', ...resolver })
     expect((await node.topology('barnacle', { strategy }).refresh()).connected).toEqual([B])
-    // Without a basename it is the node's own: here there is nobody else of it.
+    // The basename defaults to the node's own, which no other node has here.
     const own = node.topology('own', { strategy: dns({ query: 'my_app.example.com', ...resolver }) })
     expect((await own.refresh()).found).toEqual([])
   })
 })
 
 describe('Barnacle, started', () => {
-  it('under a supervisor, opens anew with it, and closes with it', async () => {
+  it('under a supervisor, restarts with it, and closes with it', async () => {
     await using cluster = await Cluster.create()
     const b = await cluster.start('other', { mesh: false })
     const node = await cluster.start('my_app', { mesh: false })
@@ -113,7 +113,7 @@ describe('Barnacle, a custom strategy', () => {
 })
 
 describe('Barnacle, events and manual interactions', () => {
-  it('pauses, refreshes and shuts down by hand, and tells of each', async () => {
+  it('pauses, refreshes and shuts down manually, and emits an event for each', async () => {
     await using cluster = await Cluster.create()
     const clock = new FakeClock()
     const discover = vi.fn(() => [] as string[])
@@ -130,7 +130,7 @@ describe('Barnacle, events and manual interactions', () => {
     const asked = discover.mock.calls.length
     clock.advance(60_000)
     expect(discover).toHaveBeenCalledTimes(asked)
-    // Barnacle polls again after a refresh by hand, too.
+    // Barnacle also resumes polling after a manual refresh.
     await barnacle.refresh({ timeout: 10_000 })
     expect(barnacle.state).toBe('running')
     await barnacle.close()
@@ -140,7 +140,7 @@ describe('Barnacle, events and manual interactions', () => {
     await expect(barnacle.refresh()).rejects.toMatchObject({ code: 'ERR_CLOSED' })
   })
 
-  it('tells of a refresh that failed, and why', async () => {
+  it('reports a failed refresh with its reason', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('my_app')
     const failing = custom(() => Promise.reject(new Error('the registry is on fire')))

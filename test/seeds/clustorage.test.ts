@@ -41,7 +41,7 @@ it('distributed functions', async () => {
   for (const store of [app1, app2]) expect(await store.call('sum', [31, 82], () => expect.unreachable())).toBe(113)
 })
 
-it('a node that comes later has what was there before', async () => {
+it('a node that joins later gets the existing values', async () => {
   await using cluster = await Cluster.create()
   const { stores } = await demo(cluster)
   await stores[0].put('hello', 'world')

@@ -70,7 +70,7 @@ describeTools('gen_cluster, DNS', ['dnsmasq'], () => {
 })
 
 describe('gen_cluster, on its interval', () => {
-  it('looks at once, and with refresh_interval_ms infinity no more', async () => {
+  it('refreshes immediately, and never again with refresh_interval_ms infinity', async () => {
     await using cluster = await Cluster.create()
     const clock = new FakeClock()
     const discover = vi.fn(() => [])
@@ -99,7 +99,7 @@ describe('gen_cluster, on its interval', () => {
     expect((await app.refresh()).connected).toEqual([first.name])
   })
 
-  it('does not disconnect who was removed, but does not look for it once it is gone', async () => {
+  it('does not disconnect a removed node, but does not reconnect it either', async () => {
     await using cluster = await Cluster.create()
     const b = await cluster.start('b', { mesh: false })
     const names = [b.name]
@@ -115,7 +115,7 @@ describe('gen_cluster, on its interval', () => {
     expect(a.nodes('known')).toEqual([])
   })
 
-  it('joins additional clusters by hand, each with its own way to find nodes', async () => {
+  it('joins additional clusters manually, each with its own discovery strategy', async () => {
     await using cluster = await Cluster.create()
     const [b, c] = [await cluster.start('b', { mesh: false }), await cluster.start('c', { mesh: false })]
     const a = await cluster.start('a', { mesh: false, topologies: { boot: { strategy: staticNodes([b.name]) } } })
@@ -127,7 +127,7 @@ describe('gen_cluster, on its interval', () => {
   })
 })
 
-/** `gc_discover`: `init/1` answers a state, `peers/1` the nodes. */
+/** `gc_discover`: `init/1` returns a state, and `peers/1` returns the nodes. */
 class Registry implements PullStrategy {
   readonly name = 'registry'
   readonly asked: string[] = []
@@ -156,7 +156,7 @@ class Overlay {
 }
 
 describe('gen_cluster, third-party discovery and connection', () => {
-  it('connects through its own gc_dist to whom its own gc_discover finds', async () => {
+  it('connects through a custom gc_dist to the nodes that a custom gc_discover finds', async () => {
     await using cluster = await Cluster.create()
     const [registry, overlay] = [new Registry(), new Overlay()]
     const a = await cluster.start('a')

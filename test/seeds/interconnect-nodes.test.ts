@@ -1,4 +1,4 @@
-// interconnect_nodes' README, translated: node a is Elixir's, b and c are ours, by turns.
+// The interconnect_nodes README, translated: node a runs Elixir, and b and c take turns as the Tsunagi node.
 
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -27,7 +27,7 @@ class PingPong extends GenServer {
   }
 }
 
-/** The observer of the README: a GenServer that is told of nodes as by `:net_kernel.monitor_nodes(true)`. */
+/** The README's observer: a GenServer that gets node events, as with `:net_kernel.monitor_nodes(true)`. */
 class ClusterObserver extends GenServer {
   readonly lines: string[]
   readonly #node: TestNode
@@ -59,7 +59,7 @@ class ClusterObserver extends GenServer {
 describeOtp(
   'interconnect_nodes',
   (release) => {
-    it('nodes with the same cookie connect, one with another does not until it has it', async () => {
+    it('nodes with the same cookie connect, and another node connects only once it has that cookie', async () => {
       await using scene = await Scene.open(release)
       const a = await scene.elixir({ cookie: 'secret_token' })
       const b = await scene.node({ cookie: 'secret_token', visible: true, mesh: false })
@@ -109,7 +109,7 @@ describeOtp(
       expect(await elixir.eval('Node.self()')).toBe(`:"${a}"`)
     })
 
-    it('an observer says which nodes come and go', async () => {
+    it('an observer reports which nodes go up and down', async () => {
       await using scene = await Scene.open(release)
       const b = await scene.node({ mesh: false })
       const lines: string[] = []
@@ -119,7 +119,7 @@ describeOtp(
       const down = event(b, 'nodedown', a.name)
       a.kill()
       await down
-      // Its mailbox is in order: who answers this has seen what came before.
+      // The mailbox is ordered, so a reply means that all earlier messages were handled.
       expect(await b.call(observer, atom('seen'))).toBe(2)
       expect(lines).toEqual([`--- Node up: ${a.name}`, `--- Node down: ${a.name}`])
     })

@@ -57,7 +57,7 @@ describe('KantanCluster, getting started', () => {
     expect(node1.nodes()).toEqual([NODE2])
   })
 
-  it('connects on demand, and leaves alone whom it was told to disconnect from', async () => {
+  it('connects on demand, and does not reconnect a node that it was told to disconnect', async () => {
     await using cluster = await Cluster.create()
     const node1 = await cluster.start('node1')
     const nerves = await cluster.start('nerves')
@@ -144,7 +144,7 @@ describeOtp(
 describeOtp(
   'KantanCluster, getting started with a node2 of Elixir',
   (release) => {
-    it('finds it whenever Node.start is called there, also after Node.stop', async () => {
+    it('finds it whenever Node.start is called there, even after Node.stop', async () => {
       await using scene = await Scene.open(release)
       const name = scene.name('node')
       const node1 = await scene.node({ cookie: 'hello', connectTo: name, visible: true })

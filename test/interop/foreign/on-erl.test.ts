@@ -10,7 +10,7 @@ import {
   runJinterfacePing,
 } from '../support/foreign.ts'
 
-// The clients are what our nodes are tested with: here they show on real nodes that they work themselves.
+// Runs the foreign clients against BEAM nodes, to verify the clients that Tsunagi is tested with.
 describeOtp('a real node', (release) => {
   const withNode = async (body: (options: GreetingOptions) => Promise<void>) => {
     await using epmd = await startEpmd()
@@ -38,7 +38,7 @@ describeOtp('a real node', (release) => {
       })
     })
 
-    it('is refused with another cookie', async () => {
+    it('is rejected with a wrong cookie', async () => {
       await withNode(async (options) => {
         const { code, output } = await runEiClient({ ...options, cookie: 'other' })
         expect(output).toMatch(/^connecting failed/)
@@ -55,7 +55,7 @@ describeOtp('a real node', (release) => {
       })
     })
 
-    it('is refused with another cookie', async () => {
+    it('is rejected with a wrong cookie', async () => {
       await withNode(async (options) => {
         expect((await runErlCall({ ...options, cookie: 'other', apply: 'erlang node' })).code).not.toBe(0)
       })

@@ -42,7 +42,7 @@ describeForeign('libei', () => {
     })
   })
 
-  it('is refused with another cookie', async () => {
+  it('is rejected with a wrong cookie', async () => {
     await withNode(async (options, node) => {
       const { code, output } = await runEiClient({ ...options, cookie: 'other' })
       expect(output).toMatch(/^connecting failed/)
@@ -53,7 +53,7 @@ describeForeign('libei', () => {
 })
 
 describeForeign('erl_call', () => {
-  it('connects to our node and is told what it cannot call', async () => {
+  it('connects to our node and gets an error for a function that is not exposed', async () => {
     await withNode(async (options, node) => {
       const up = new Promise((resolve) => node.once('nodeup', resolve))
       const { output } = await runErlCall({ ...options, apply: 'erlang length [[a,b,c]]' })
@@ -62,7 +62,7 @@ describeForeign('erl_call', () => {
     })
   })
 
-  it('calls what our node exposes, and is told what it raises', async () => {
+  it('calls exposed functions and receives their exceptions', async () => {
     await withNode(async (options, node) => {
       node.expose('math', {
         add: (x, y) => x + y,
@@ -81,7 +81,7 @@ describeForeign('erl_call', () => {
     })
   })
 
-  it('is refused with another cookie', async () => {
+  it('is rejected with a wrong cookie', async () => {
     await withNode(async (options) => {
       expect((await runErlCall({ ...options, cookie: 'other', apply: 'erlang nodes' })).code).not.toBe(0)
     })

@@ -30,7 +30,7 @@ const OTHER = replicaKey('other@127.0.0.1', 7)
 
 type Heard = Sent & { readonly message: Tuple }
 
-/** A node that joins a pub/sub, listens, and says only what it is told to. */
+/** A node that joins a pub/sub, listens, and sends only what the script tells it to. */
 class Listener {
   readonly #peer: RawPeer
   readonly #scope = new Pid(US, 1, 0, 1)
@@ -54,7 +54,7 @@ class Listener {
     return new Listener(await RawPeer.connect(node, { name: US, flags: PLAIN, creation: 1 }))
   }
 
-  /** The next message that `is` accepts. Others are passed over. */
+  /** The next message that `is` accepts. Other messages are skipped. */
   async next(is: (message: Tuple) => boolean): Promise<Heard> {
     return await this.#peer.receive((frames) => {
       for (const { control, payload, bytes } of plainSignals(frames.slice(this.#read))) {
@@ -73,7 +73,7 @@ class Listener {
     return await this.next(([, , message]) => isTuple(message) && message[1] === atom(kind) && is(message))
   }
 
-  /** Joins all groups. Resolves to what the pg scope says to a node that asks it for the first time. */
+  /** Joins all groups. Resolves to the pg scope's reply to a node's first discovery request. */
   async join(): Promise<Record<'pg-sync' | 'pg-discover', Heard>> {
     sendPlain(this.#peer, tuple(op.REG_SEND, this.#scope, atom(''), PHOENIX_PUBSUB), discover(this.#scope))
     const synced = await this.next(([kind]) => kind === atom('$gen_cast'))
@@ -152,13 +152,13 @@ async function recordTracker(listener: Listener, elixir: OtpNode): Promise<Recor
     [OTHER, 0],
     [replica, 2],
   ])
-  // It asks a node that has seen more.
+  // The tracker requests a transfer from a node that is ahead of it.
   listener.broadcast(topic, heartbeat(us, undefined, new Map([[us, 5]]), 'plain'))
   const request = await listener.nextOfTracker('transfer_req')
   await elixir.eval('Phoenix.Tracker.graceful_permdown(App.Presence)', { apart: true })
   const permdown = await listener.nextOfTracker('graceful_permdown')
 
-  // With deltas this small, it can only send everything.
+  // With deltas this small, the tracker has to send its full state.
   await start('App.Small', '[1]')
   let last = joins
   for (const key of ['one', 'two', 'three']) {
@@ -184,7 +184,7 @@ async function recordTracker(listener: Listener, elixir: OtpNode): Promise<Recor
   }
 }
 
-/** A heartbeat of libcluster. */
+/** A libcluster heartbeat. */
 async function recordGossip(elixir: OtpNode, options = ''): Promise<string> {
   const port = await freePort()
   const socket = createSocket({ type: 'udp4', reuseAddr: true })

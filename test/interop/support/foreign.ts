@@ -9,7 +9,7 @@ import { OsProcess } from '../../support/os-process.ts'
 import { bareEnvironment } from '../../support/releases.ts'
 import { describeSkipped, hasTool } from '../../support/tools.ts'
 
-/** The node a foreign client talks to, and how it gets there. */
+/** The node that a foreign client talks to, and how to reach it. */
 export interface ForeignOptions {
   /** `alive@host`. */
   readonly node: string
@@ -22,14 +22,14 @@ export interface GreetingOptions extends ForeignOptions {
   readonly to?: string
 }
 
-/** What a client did: code 0 only when the node answered everything. */
+/** The result of a client run. The code is 0 only if the node replied to everything. */
 export interface ForeignResult {
   readonly code: number | null
   /** Standard output and error. */
   readonly output: string
 }
 
-/** `describe` for one foreign client, skipped where the machine lacks what it is made of. */
+/** `describe` for one foreign client. Skipped if the machine lacks the client's dependencies. */
 export function describeForeign(client: 'jinterface' | 'libei' | 'erl_call', body: () => void): void {
   const parts = {
     jinterface: { tools: ['erl', 'java', 'javac'], files: () => [jinterfaceJar()] },
@@ -43,8 +43,8 @@ export function describeForeign(client: 'jinterface' | 'libei' | 'erl_call', bod
 }
 
 /**
- * Runs `JinterfacePing.java` on the host OTP's jinterface. Prints `pong` or `pang`, then `received …`. It registers as
- * a node of its own with the EPMD, and accepts connections.
+ * Runs `JinterfacePing.java` on the host OTP's jinterface. Prints `pong` or `pang`, then `received …`. It registers
+ * with EPMD as a separate node, and accepts connections.
  */
 export async function runJinterfacePing(options: GreetingOptions): Promise<ForeignResult> {
   const args = ['-cp', jinterfaceJar(), foreign('JinterfacePing.java'), clientName(), options.cookie, options.node]
@@ -62,8 +62,7 @@ export async function runEiClient(options: GreetingOptions): Promise<ForeignResu
 }
 
 /**
- * Starts the same program so that it stays connected until it is ended. Prints `waiting`, then `got …` for each
- * message.
+ * Starts the same program, but keeps it connected until it is killed. Prints `waiting`, then `got …` for each message.
  */
 export function startEiClient(options: ForeignOptions): OsProcess {
   const [alive, host] = clientName().split('@') as [string, string]
@@ -110,7 +109,7 @@ function eiFile(path: string): string {
 
 const libraries = new Map<string, string>()
 
-/** Where the host's OTP keeps one of its applications; a path that does not exist where it has none. */
+/** The directory of an application in the host's OTP, or a nonexistent path if it is not installed. */
 function otpLibrary(application: string): string {
   let path = libraries.get(application)
   if (path === undefined) {
@@ -130,7 +129,7 @@ function eiClient(): string {
   const program = join(folder, `ei-client-${key}`)
   if (existsSync(program)) return program
   mkdirSync(folder, { recursive: true })
-  // Under another name until it is whole: test files run side by side.
+  // Write to a temporary name first, because test files run in parallel.
   const part = `${program}.${process.pid}`
   const flags = ['-std=c11', '-D_GNU_SOURCE', '-D_REENTRANT', '-Wall', '-Wextra', '-Werror', '-O1']
   const args = ['-I', eiFile('include'), '-o', part, source, '-L', eiFile('lib'), '-lei', '-lpthread']

@@ -4,10 +4,10 @@ import type { Pid, Term } from '../../../src/term/index.ts'
 import type { OtpNode } from '../../support/otp.ts'
 import type { Scene, TestNode } from '../../support/scene.ts'
 
-/** A machine that is very busy still gets there. */
+/** Test options with a timeout long enough for a very busy machine. */
 export const PATIENCE = { timeout: 60_000 }
 
-/** Waits for what happens on nodes without an event. */
+/** Polls for a condition that has no event. */
 export async function until(check: () => void | Promise<void>): Promise<void> {
   await vi.waitFor(check, { timeout: 45_000, interval: 50 })
 }
@@ -16,14 +16,14 @@ export function isOtp(node: OtpNode | LocalNode): node is OtpNode {
   return 'otp' in node
 }
 
-/** Whom a node is connected to, sorted. */
+/** The sorted peers of a node. */
 export async function peersOf(node: OtpNode | LocalNode): Promise<string[]> {
   if (!isOtp(node)) return node.nodes().sort()
   const text = await node.eval('lists:sort(nodes())', { apart: true })
   return [...text.matchAll(/'([^']+)'/g)].map((match) => match[1] as string)
 }
 
-/** Connects without wanting to stay connected, so that a split stays one. */
+/** Connects without automatic reconnects, so that a partition persists. */
 export async function connectOnce(from: OtpNode | LocalNode, to: { readonly name: string }): Promise<void> {
   if (isOtp(from)) expect(await from.eval(`net_kernel:connect_node('${to.name}')`, { apart: true })).toBe('true')
   else expect(await from.ping(to.name, { timeout: 20_000 })).toBe('pong')
@@ -38,7 +38,7 @@ export async function meshed(...nodes: readonly (OtpNode | LocalNode)[]): Promis
   for (const node of nodes) await synced(node)
 }
 
-/** `global:sync/0` on a node, which must come back. */
+/** Runs `global:sync/0` on a node, and expects it to return. */
 export async function synced(node: OtpNode | LocalNode): Promise<void> {
   if (isOtp(node)) expect(await node.eval('global:sync()', { apart: true })).toBe('ok')
   else await node.global.sync({ timeout: 20_000 })
@@ -60,12 +60,12 @@ export async function startCluster(
   return { otp: beams, ours: nodes }
 }
 
-/** Text by which the same pid is known to be the same on any node. */
+/** A string that identifies a pid on any node. */
 export function pidText(pid: Pid | undefined): string {
   return pid === undefined ? 'undefined' : `${pid.node} ${pid.id} ${pid.serial}`
 }
 
-/** Who has a global name to a node; an atom for BEAM nodes and us alike. */
+/** The owner of a global name as seen by a node, in the same form for BEAM and Tsunagi nodes. */
 export async function whereis(node: OtpNode | LocalNode, name: Term & { readonly name: string }): Promise<string> {
   if (!isOtp(node)) return pidText(node.global.whereisName(name))
   // NEW_PID_EXT: 131, 88, the node as an atom, then id, serial and creation.

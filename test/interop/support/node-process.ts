@@ -5,9 +5,7 @@ import type { Scene } from '../../support/scene.ts'
 
 const fixture = fileURLToPath(new URL('../fixtures/node.mjs', import.meta.url))
 
-/**
- * One of our nodes (as built) in a process of its own, with an `echo` and a `silent` server; see `fixtures/node.mjs`.
- */
+/** A built Tsunagi node in a child process, with an `echo` and a `silent` server; see `fixtures/node.mjs`. */
 export async function nodeProcess(scene: Scene, name: string, options: object = {}): Promise<OsProcess> {
   const epmd = { port: scene.epmdPort, serve: false }
   const child = scene.own(startNodeProcess([fixture, JSON.stringify({ name, cookie: 'secret', epmd, ...options })]))

@@ -16,9 +16,7 @@ export interface PhoenixOptions {
 
 const channels = new URL('../fixtures/pubsub/channels.ex', import.meta.url)
 
-/**
- * Starts Phoenix.PubSub in a node, and compiles what of channels the tests need; then pub/subs can be started in it.
- */
+/** Prepares a node for pub/subs: starts Phoenix.PubSub, and compiles the parts of channels that the tests need. */
 export async function loadPhoenix(elixir: OtpNode): Promise<void> {
   await loadLibrary(elixir, 'phoenix_pubsub')
   await elixir.eval('Code.compile_string(source); :ok', { bind: { Source: readFileSync(channels) }, timeout: 60_000 })
@@ -42,8 +40,8 @@ export async function startPubSub(elixir: OtpNode, name: string, options: Phoeni
 }
 
 /**
- * Starts a pub/sub in an Elixir node and one in ours, which know of each other then. `unharmed` checks that no process
- * there had to be started again since.
+ * Starts a pub/sub on an Elixir node and on ours, and waits until they discover each other. `unharmed` checks that no
+ * Elixir process has been restarted since.
  */
 export async function openPubSub(
   elixir: OtpNode,
@@ -58,7 +56,7 @@ export async function openPubSub(
   return { pubsub, unharmed: async () => expect(await workers(elixir, name)).toBe(before) }
 }
 
-/** Removes what earlier tests left in the mailbox of the process that evaluates there. */
+/** Clears messages from earlier tests out of the evaluator's mailbox. */
 export async function emptyMailbox(elixir: OtpNode): Promise<void> {
   await elixir.eval('Stream.repeatedly(fn -> receive do _ -> true after 0 -> false end end) |> Enum.find(&(not &1))')
 }
@@ -68,7 +66,7 @@ export async function stopPubSub(elixir: OtpNode, name: string): Promise<void> {
   await elixir.eval(`Supervisor.stop(${name}.Owner)`, { apart: true })
 }
 
-/** Waits until an Elixir node and one of ours know of each other's members: ours is in every group of theirs. */
+/** Waits until an Elixir node and our node see each other's members, and ours has joined all of its groups. */
 export async function meet(pubsub: PubSub, elixir: OtpNode): Promise<void> {
   await vi.waitUntil(() => pubsub.nodes().includes(elixir.name), { timeout: 25_000, interval: 20 })
   const [local, remote] = [`node()`, `:"${pubsub.nodeName()}"`].map((node) => membersOf(pubsub.name, node))
@@ -88,18 +86,18 @@ const membersOf = (name: string, node: string) => `(
       node(pid) == ${node},
       do: group)`
 
-/** The scope and the workers of an Elixir node: as long as they are the same, nothing we sent has hurt them. */
+/** The scope and worker pids of an Elixir node. If they are unchanged, nothing we sent has crashed them. */
 export async function workers(elixir: OtpNode, name: string): Promise<string> {
   const pids = `for(group <- ${membersOf(name, 'node()')}, do: Process.whereis(group))`
   return await elixir.eval(`[Process.whereis(Phoenix.PubSub) | ${pids}] |> Enum.sort()`)
 }
 
-/** The next message of the process that evaluates there. */
+/** The evaluator's next message. */
 export async function received(elixir: OtpNode): Promise<string> {
   return await elixir.eval('receive do message -> message after 20_000 -> :nothing end', { timeout: 25_000 })
 }
 
-/** The next message of a subscription of ours. */
+/** The next message of a Tsunagi subscription. */
 export async function next(stream: MessageStream): Promise<Term> {
   const late = deadline(20_000)
   try {

@@ -3,13 +3,13 @@ import type { TlsOptions } from '../../../src/index.ts'
 import { Authority } from '../../support/certificates.ts'
 import type { Release } from '../../support/releases.ts'
 
-/** Terms of the two roles, beside the files. */
+/** Option terms for the client and server roles, in addition to the file paths. */
 export interface OptfileTerms {
   readonly server?: readonly string[]
   readonly client?: readonly string[]
 }
 
-/** An authority whose certificates nodes of both kinds read as files. */
+/** A CA whose certificates both kinds of node read from files. */
 export class TlsAuthority extends Authority {
   readonly #release: Release
   #optfiles = 0
@@ -20,12 +20,12 @@ export class TlsAuthority extends Authority {
     this.write('node')
   }
 
-  /** Options of a node of ours, with the certificate of that name. */
+  /** Options for a Tsunagi node, with the named certificate. */
   options(name = 'node', more: TlsOptions = {}): TlsOptions {
     return { certFile: this.at(`${name}.crt`), keyFile: this.at(`${name}.key`), caFile: this.at('ca.crt'), ...more }
   }
 
-  /** Writes an option file; the terms of a role replace those that all have. */
+  /** Writes an option file. Role-specific terms override the shared terms. */
   optfile({ server = [], client = [] }: OptfileTerms = {}, name: string | null = 'node'): string {
     const file = `dist-${++this.#optfiles}.conf`
     const seen = (suffix: string): string => JSON.stringify(this.seen(suffix, this.#release))
@@ -40,7 +40,7 @@ export class TlsAuthority extends Authority {
     return file
   }
 
-  /** What `erl` is started with. */
+  /** The command-line arguments for `erl`. */
   args(terms?: OptfileTerms, name?: string | null, proto = 'inet_tls'): string[] {
     return ['-proto_dist', proto, '-ssl_dist_optfile', this.seen(this.optfile(terms, name), this.#release)]
   }

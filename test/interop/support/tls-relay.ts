@@ -4,12 +4,12 @@ import { connect, createServer, type Server, type Socket } from 'node:net'
 const HANDSHAKE = 22
 const APPLICATION_DATA = 23
 /**
- * A KeyUpdate in TLS 1.3: header of 4 bytes, 1 of its own, 1 for its type, 16 of the tag. No frame of a link is that
- * short.
+ * The size of a TLS 1.3 KeyUpdate: a 4-byte header, a 1-byte body, a 1-byte content type and a 16-byte tag. No
+ * distribution frame is that short.
  */
 const KEY_UPDATE_BYTES = 22
 
-/** Stands between two nodes and counts the records that pass, whose kind and length anybody can see. */
+/** A relay between two nodes that counts TLS records, whose type and length are not encrypted. */
 export class TlsRelay implements AsyncDisposable {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
@@ -18,7 +18,7 @@ export class TlsRelay implements AsyncDisposable {
   /** Key updates of TLS 1.3, in both directions. */
   keyUpdates = 0
 
-  /** Passes connections on to this port of loopback. */
+  /** Forwards connections to this loopback port. */
   static async open(target: number): Promise<TlsRelay> {
     const relay = new TlsRelay(target)
     await new Promise<void>((resolve) => relay.#server.listen(0, '127.0.0.1', resolve))

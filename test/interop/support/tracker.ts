@@ -12,18 +12,18 @@ export interface Times {
   readonly permdownPeriod: number
 }
 
-/** Short beats, and nobody is down however busy the machine is. */
+/** Frequent heartbeats, with a down period long enough for a busy machine. */
 export const times: Times = { broadcastPeriod: 100, maxSilentPeriods: 5, downPeriod: 60_000, permdownPeriod: 120_000 }
-/** Who is silent is soon down. */
+/** A short down period, so that silent nodes are detected quickly. */
 export const shortTimes: Times = { ...times, downPeriod: 3000, permdownPeriod: 6000 }
 
-/** Starts Phoenix.PubSub in a node, and compiles what a program has of its own; then trackers can be started in it. */
+/** Prepares a node for trackers: starts Phoenix.PubSub, and compiles the application's tracker module. */
 export async function loadTracker(elixir: OtpNode): Promise<void> {
   await loadPhoenix(elixir)
   await elixir.eval('Code.compile_string(source); :ok', { bind: { Source: readFileSync(spy) }, timeout: 60_000 })
 }
 
-/** Starts a tracker in an Elixir node. Its diffs go to the process that evaluates. */
+/** Starts a tracker in an Elixir node. Its diffs go to the evaluator process. */
 export async function startTracker(
   elixir: OtpNode,
   name: string,
@@ -40,7 +40,7 @@ export async function startTracker(
     max_silent_periods: ${maxSilentPeriods}, down_period: ${downPeriod}, permdown_period: ${permdownPeriod})`)
 }
 
-/** The processes of a tracker's shards: as long as they are the same, nothing we sent has hurt them. */
+/** The pids of a tracker's shards. If they are unchanged, nothing we sent has crashed them. */
 export async function shards(elixir: OtpNode, name: string, poolSize = 1): Promise<string> {
   return await elixir.eval(`for n <- 0..${poolSize - 1}, do: Process.whereis(:"#{${name}}_shard#{n}")`)
 }

@@ -19,7 +19,7 @@ const command = fc.oneof(
   fc.record({ do: fc.constantFrom('down' as const, 'up' as const), at: index, of: index }),
 )
 
-/** Replicas with the entries that each tracks itself, and those that its diffs add up to. */
+/** Replicas, each with the entries that it tracks and the entries that its diffs add up to. */
 class World {
   readonly states = connected(...replicas)
   readonly own: Entry[][] = replicas.map(() => [])
@@ -83,7 +83,7 @@ class World {
 
   #see(at: number, { joins, leaves }: { joins: readonly Entry[]; leaves: readonly Entry[] }): void {
     const visible = this.#visible[at] as Set<Entry>
-    for (const entry of leaves) if (!visible.delete(entry)) throw new Error(`${entry.key} left, but was not there`)
+    for (const entry of leaves) if (!visible.delete(entry)) throw new Error(`${entry.key} left without having joined`)
     for (const entry of joins) {
       if (visible.has(entry)) throw new Error(`${entry.key} joined twice`)
       visible.add(entry)

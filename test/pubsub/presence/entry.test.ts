@@ -29,7 +29,7 @@ describe('contexts', () => {
     expect(coversOwn(clock({ a: 1 }), clock({ a: 2 }))).toBe(false)
   })
 
-  it('are kept while no other one has seen as much', () => {
+  it('are kept unless another context dominates them', () => {
     const one = seen('a', { a: 1, b: 2, c: 3 })
     const two = seen('b', { b: 2, c: 3, d: 1 })
     const three = seen('c', { a: 1, b: 2 })

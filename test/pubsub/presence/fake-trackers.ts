@@ -11,14 +11,14 @@ interface Member {
   readonly name: string
   tracker: Tracker
   version: number
-  /** Milliseconds for which the node was suspended. */
+  /** How long the node was suspended, in milliseconds. */
   still: number
   own: Entry[]
   readonly events: string[]
 }
 
 export interface FakeTrackersOptions {
-  /** The share of messages that are lost, from 0 to 1. */
+  /** The fraction of messages that are lost, from 0 to 1. */
   readonly loss?: number
   readonly options?: Partial<PresenceOptions>
 }

@@ -168,7 +168,7 @@ function sorted(term: Term): Term {
 }
 
 describe('messages', () => {
-  it('are read as they were written', () => {
+  it('round-trip', () => {
     const [a, b] = connected(A, B) as [PresenceState, PresenceState]
     a.join(someone('alice', 'lobby', new Map([['k', 1]])))
     const back = (term: Term) => readMessage(decode(encode(term), LOSSLESS), MOST)
@@ -191,7 +191,7 @@ describe('messages', () => {
     }
   })
 
-  it('are refused when they are too large', () => {
+  it('are rejected when they are too large', () => {
     const state = new PresenceState(A)
     for (let i = 0; i < 50; i++) state.join(someone(i))
     const message = decode(encode(heartbeat(A, state.peekDelta(), state.context, 'plain')), LOSSLESS)
@@ -199,7 +199,7 @@ describe('messages', () => {
     expect(readMessage(message, 90)).toBeUndefined()
   })
 
-  it('are refused when any part is malformed', () => {
+  it('are rejected when any part is malformed', () => {
     const state = new PresenceState(A)
     state.join(someone('k'))
     const good = (): Map<Term, Term> =>
@@ -237,7 +237,7 @@ describe('messages', () => {
     expect(reads(delta)).toBe(false)
   })
 
-  it('are not recognised in any other term', () => {
+  it('are not recognized in any other term', () => {
     fc.assert(
       fc.property(arbitraryTerm(), fc.array(arbitraryTerm(), { maxLength: 5 }), (term, parts) => {
         expect(readMessage(term, MOST)).toBeUndefined()

@@ -84,7 +84,7 @@ describe('a presence', () => {
     expect(presence.size).toBe(0)
   })
 
-  it('removes the entries of a process when it ends', async () => {
+  it('removes the entries of a process when it exits', async () => {
     const process = await openProcess(node)
     const handles = ['x', 'y'].map((topic) => presence.track(topic, 'k', {}, { pid: process }))
     expect(() => presence.track('x', 'k', {}, { pid: process.pid })).toThrow(/does not already have/)
@@ -180,7 +180,7 @@ describe('a presence', () => {
     expect(presence.listenerCount('diff')).toBe(0)
   })
 
-  it('broadcasts diffs to subscribers of the topic on this node, with text as keys', async () => {
+  it('broadcasts diffs to local subscribers of the topic, with string keys', async () => {
     const messages: Term[] = []
     pubsub.subscribe('room', { onMessage: (message) => messages.push(message) })
     const handle = presence.track('room', 7, { n: 1 })
@@ -327,7 +327,7 @@ describe('a presence', () => {
     expect(() => small.track('room', 3)).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
   })
 
-  it('ends its handles when it, its pub/sub or its node is closed, and accepts no others', async () => {
+  it('closes its handles when it, its pub/sub or its node is closed, and tracks nothing more', async () => {
     const handle = presence.track('room', 'k')
     const closed = once(presence, 'closed')
     const waiting = presence.ready()

@@ -143,7 +143,7 @@ describe('a tracker', () => {
     expect(net.list(0)).toEqual(net.expected())
   })
 
-  it('does not count the time in which it was suspended itself as silence of others', () => {
+  it('does not count its own suspension as silence from other nodes', () => {
     const net = new FakeTrackers(['a', 'b', 'c'])
     net.join(1)
     net.join(2)
@@ -206,7 +206,7 @@ describe('a tracker', () => {
     expect(new Set(shapes())).toEqual(new Set(['versioned']))
   })
 
-  describe('refuses', () => {
+  describe('rejects', () => {
     it('messages that are malformed or name another sender', () => {
       const net = new FakeTrackers(['a', 'b'])
       const { tracker } = net.at(0)
@@ -256,7 +256,7 @@ describe('a tracker', () => {
       expect(traffic(net)).toHaveLength(1)
     })
 
-    it('no entries of other trackers, even if their topic is not text', () => {
+    it('no entries from other trackers, even if their topic is not a string', () => {
       const net = new FakeTrackers(['a', 'b'])
       net.clock.advance(1000)
       const strange = new PresenceState(ref('b', 9))
