@@ -10,9 +10,9 @@ const watch = 'net_kernel:monitor_nodes(true, [nodedown_reason, {node_type, all}
 const nextDown = 'receive {nodedown, N, Info} -> {N, proplists:get_value(nodedown_reason, Info)} end'
 
 /** The tick time on both sides, in seconds. */
-const TICK_TIME = 1
-const ticking = { args: ['-kernel', 'net_ticktime', String(TICK_TIME)] }
-const netTickTime = TICK_TIME * 1000
+const TICK_TIME_SECONDS = 1
+const ticking = { args: ['-kernel', 'net_ticktime', String(TICK_TIME_SECONDS)] }
+const netTickTime = TICK_TIME_SECONDS * 1000
 
 const registered = (erl: OtpNode) => erl.eval('register(server, spawn(fun() -> receive stop -> ok end end)), ok')
 

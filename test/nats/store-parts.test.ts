@@ -19,7 +19,7 @@ import { Cluster } from '../node/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 const wait = { timeout: 30_000 }
 
 /** A server that announces its version, and then replies only to pings. */
@@ -152,7 +152,7 @@ describe('markers of deleted keys', () => {
     const markers = new Markers(clock, async (key, revision) => void purged.push(`${key} ${revision}`))
     const pass = async (minutes: number): Promise<void> => {
       for (let i = 0; i < minutes; i++) {
-        clock.advance(MINUTE)
+        clock.advance(MINUTE_MS)
         await new Promise((resolve) => setImmediate(resolve))
       }
     }
@@ -166,8 +166,8 @@ describe('markers of deleted keys', () => {
     expect(purged).toEqual(['b 2', 'a 3'])
     expect(clock.pending).toBe(0)
     // A marker found at startup may belong to a running node, unless it is too old for that.
-    markers.addOld('young', 4, 59 * MINUTE)
-    markers.addOld('old', 5, 61 * MINUTE)
+    markers.addOld('young', 4, 59 * MINUTE_MS)
+    markers.addOld('old', 5, 61 * MINUTE_MS)
     await pass(35)
     expect(purged.slice(2)).toEqual(['old 5'])
     markers.add('c', 6, clock.now())
@@ -184,7 +184,7 @@ describe('markers of deleted keys', () => {
     })
     for (const [i, key] of ['a', 'b'].entries()) markers.add(key, i, 0)
     for (let i = 0; i < 35; i++) {
-      clock.advance(MINUTE)
+      clock.advance(MINUTE_MS)
       await new Promise((resolve) => setImmediate(resolve))
     }
     expect(tried).toEqual(['a', 'b'])
@@ -302,7 +302,7 @@ describeTools('the engine of a store on a real NATS server', ['nats-server'], ()
       const messages = async () => (await jsm.streams.info('KV_marked')).state.messages
       expect(await messages()).toBe(2)
       for (let i = 0; i < 35; i++) {
-        clock.advance(MINUTE)
+        clock.advance(MINUTE_MS)
         await new Promise((resolve) => setImmediate(resolve))
       }
       await expect.poll(messages, wait).toBe(1)

@@ -6,9 +6,9 @@ import type { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/local-epmd-node.mjs', import.meta.url))
-const COUNT = 10
+const NODE_COUNT = 10
 /** A generous timeout, because ten nodes may have to start on a single free core. */
-const PATIENCE = 60_000
+const TIMEOUT_MS = 60_000
 
 /** Ten processes that discover each other only through EPMD, which one of them serves. */
 class Ten implements AsyncDisposable {
@@ -21,8 +21,8 @@ class Ten implements AsyncDisposable {
 
   static async start(): Promise<Ten> {
     const ten = new Ten(await freePort())
-    for (let i = 0; i < COUNT; i++) ten.nodes.push(ten.#launch(i))
-    await Promise.all(ten.nodes.map((node) => node.waitForOutput(/^started/, { timeout: PATIENCE })))
+    for (let i = 0; i < NODE_COUNT; i++) ten.nodes.push(ten.#launch(i))
+    await Promise.all(ten.nodes.map((node) => node.waitForOutput(/^started/, { timeout: TIMEOUT_MS })))
     return ten
   }
 
@@ -30,8 +30,8 @@ class Ten implements AsyncDisposable {
   async meshed(): Promise<void> {
     await Promise.all(
       this.nodes.map((node) => {
-        const last = () => (node.output.at(-1) === `connected ${COUNT - 1}` ? true : undefined)
-        return node.waitUntil(last, 'to be connected to all', PATIENCE)
+        const last = () => (node.output.at(-1) === `connected ${NODE_COUNT - 1}` ? true : undefined)
+        return node.waitUntil(last, 'to be connected to all', TIMEOUT_MS)
       }),
     )
   }
@@ -43,16 +43,16 @@ class Ten implements AsyncDisposable {
     const froms = others.map(({ output }) => output.length)
     node.kill('SIGKILL')
     await node.exited
-    const lost = new RegExp(`^connected ${COUNT - 2}$`)
+    const lost = new RegExp(`^connected ${NODE_COUNT - 2}$`)
     const see = (other: OsProcess, i: number) =>
-      other.waitForOutput(lost, { from: froms[i] as number, timeout: PATIENCE })
+      other.waitForOutput(lost, { from: froms[i] as number, timeout: TIMEOUT_MS })
     await Promise.all(others.map(see))
   }
 
   async restart(index: number): Promise<void> {
     const node = this.#launch(index)
     this.nodes[index] = node
-    await node.waitForOutput(/^started/, { timeout: PATIENCE })
+    await node.waitForOutput(/^started/, { timeout: TIMEOUT_MS })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -71,7 +71,7 @@ describe('ten nodes that know only their EPMD', () => {
     const served = ten.nodes.map(({ output }) => output[0] === 'started with the EPMD')
     expect(served.filter(Boolean)).toHaveLength(1)
     const server = served.indexOf(true)
-    for (const index of [(server + 1) % COUNT, server]) {
+    for (const index of [(server + 1) % NODE_COUNT, server]) {
       await ten.kill(index)
       await ten.restart(index)
       await ten.meshed()

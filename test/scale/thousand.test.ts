@@ -4,7 +4,7 @@ import { MAX_IN_FLIGHT, MAX_PER_SECOND } from '../../src/node/dial.ts'
 import { Network } from './simulation.ts'
 
 /** The time limit, in simulated milliseconds. */
-const LONG = 600_000
+const TIME_LIMIT_MS = 600_000
 
 /** Checks that every node is fully connected, and stayed within its rate and concurrency limits for connecting. */
 function expectMeshed({ nodes }: Network): void {
@@ -30,7 +30,7 @@ describe('nodes that restart or disconnect simultaneously', () => {
     async (_, size, spread) => {
       const network = new Network(size, { seed: 1, slow: 20 })
       network.start(spread)
-      expect(await network.clock.run(LONG)).toBe(true)
+      expect(await network.clock.run(TIME_LIMIT_MS)).toBe(true)
       expectMeshed(network)
       expect(network.attempts).toBeLessThan(3 * linksOf(network))
     },
@@ -40,10 +40,10 @@ describe('nodes that restart or disconnect simultaneously', () => {
   it('reconnect without a connection storm: a hundred nodes after a brief network outage', async () => {
     const network = new Network(100, { seed: 2, slow: 20 })
     network.start(0)
-    expect(await network.clock.run(LONG)).toBe(true)
+    expect(await network.clock.run(TIME_LIMIT_MS)).toBe(true)
     const before = network.attempts
     network.cutAll()
-    expect(await network.clock.run(2 * LONG)).toBe(true)
+    expect(await network.clock.run(2 * TIME_LIMIT_MS)).toBe(true)
     expectMeshed(network)
     expect(network.attempts - before).toBeLessThan(3 * linksOf(network))
   })

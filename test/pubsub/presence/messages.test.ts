@@ -31,7 +31,7 @@ import { arbitraryTerm } from '../../support/arbitrary-term.ts'
 import { bytesOf, type Recording, recordings } from '../recordings.ts'
 import { A, B, connected, diffKeys, keys, ref, someone } from './cast.ts'
 
-const MOST = 10_000
+const MAX_ITEMS = 10_000
 
 /** What one tracker has told another one in a broadcast. */
 const termOf = (recording: Recording, name: string): Term => payloadOf(decode(bytesOf(recording, name), LOSSLESS))
@@ -41,7 +41,7 @@ function read<K extends TrackerMessage['kind']>(
   name: string,
   kind: K,
 ): TrackerMessage & { kind: K } {
-  const message = readMessage(termOf(recording, name), MOST)
+  const message = readMessage(termOf(recording, name), MAX_ITEMS)
   if (message?.kind !== kind) throw new Error(`${name} was read as ${message?.kind}`)
   return message as TrackerMessage & { kind: K }
 }
@@ -145,7 +145,7 @@ function readIfTerm(bytes: Uint8Array): void {
     throw error
   }
   const broadcast = readForward(term, () => term)
-  const message = broadcast === undefined ? undefined : readMessage(broadcast.message, MOST)
+  const message = broadcast === undefined ? undefined : readMessage(broadcast.message, MAX_ITEMS)
   const state = new PresenceState(A)
   if (message === undefined) return
   state.replicaUp(message.replica)
@@ -171,7 +171,7 @@ describe('messages', () => {
   it('round-trip', () => {
     const [a, b] = connected(A, B) as [PresenceState, PresenceState]
     a.join(someone('alice', 'lobby', new Map([['k', 1]])))
-    const back = (term: Term) => readMessage(decode(encode(term), LOSSLESS), MOST)
+    const back = (term: Term) => readMessage(decode(encode(term), LOSSLESS), MAX_ITEMS)
     const read = back(heartbeat(A, a.peekDelta(), a.context, 'plain'))
     expect(read).toMatchObject({ kind: 'heartbeat', replica: A, context: a.context, shape: 'plain' })
     b.merge((read as { delta: Parameters<PresenceState['merge']>[0] }).delta)
@@ -185,7 +185,7 @@ describe('messages', () => {
   it('name replicas by versions of any size', () => {
     for (const version of [1, 2 ** 53 - 1, 2n ** 70n, -1]) {
       const message = decode(encode(gracefulPermdown(replicaKey('a b@host', version))), LOSSLESS)
-      const read = readMessage(message, MOST)
+      const read = readMessage(message, MAX_ITEMS)
       expect(read?.replica).toBe(replicaKey('a b@host', version))
       expect(replicaName(read?.replica as string)).toBe('a b@host')
     }
@@ -206,7 +206,8 @@ describe('messages', () => {
       (decode(encode(heartbeat(A, state.peekDelta(), state.context, 'plain')), LOSSLESS) as Tuple)[3] as Map<Term, Term>
     const replica = (decode(encode(gracefulPermdown(A)), LOSSLESS) as Tuple)[2] as Term
     const reads = (delta: Term) =>
-      readMessage(tuple(atom('pub'), atom('heartbeat'), replica, delta, tuple(replica, new Map())), MOST) !== undefined
+      readMessage(tuple(atom('pub'), atom('heartbeat'), replica, delta, tuple(replica, new Map())), MAX_ITEMS) !==
+      undefined
     expect(reads(good())).toBe(true)
     const bad: [string, Term][] = [
       ['__struct__', atom('Elixir.Other')],
@@ -240,9 +241,9 @@ describe('messages', () => {
   it('are not recognized in any other term', () => {
     fc.assert(
       fc.property(arbitraryTerm(), fc.array(arbitraryTerm(), { maxLength: 5 }), (term, parts) => {
-        expect(readMessage(term, MOST)).toBeUndefined()
+        expect(readMessage(term, MAX_ITEMS)).toBeUndefined()
         for (const kind of ['heartbeat', 'transfer_req', 'transfer_ack', 'graceful_permdown']) {
-          expect(readMessage(tuple(atom('pub'), atom(kind), ...parts), MOST)).toBeUndefined()
+          expect(readMessage(tuple(atom('pub'), atom(kind), ...parts), MAX_ITEMS)).toBeUndefined()
         }
       }),
     )
