@@ -13,7 +13,7 @@ import { Scene } from '../support/scene.ts'
 const reader = new FrozenValues({})
 
 /** An Erlang node that speaks enough of the store protocol to submit a write. */
-class Speaker {
+class StorePeer {
   readonly #erl: OtpNode
   #request = 0
 
@@ -21,9 +21,9 @@ class Speaker {
     this.#erl = erl
   }
 
-  static async on(erl: OtpNode): Promise<Speaker> {
+  static async on(erl: OtpNode): Promise<StorePeer> {
     await erl.eval("register('tsunagi_store.mesh', self())")
-    return new Speaker(erl)
+    return new StorePeer(erl)
   }
 
   /** The next message of the given kind. */
@@ -68,7 +68,7 @@ describeOtp('store functions from a BEAM node that speaks the store protocol', (
   it('are rejected if the node is not listed, even if it claims to be another node', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
-    const speaker = await Speaker.on(erl)
+    const speaker = await StorePeer.on(erl)
     const node = await scene.node({ connectTo: [erl.name] })
     const store = node.store({ functions: { from: [] } })
     await store.ready({ timeout: 20_000 })
@@ -93,7 +93,7 @@ describeOtp('store functions from a BEAM node that speaks the store protocol', (
   it('are accepted if the node is listed and their hash matches', async () => {
     await using scene = await Scene.open(release)
     const erl = await scene.erl()
-    const speaker = await Speaker.on(erl)
+    const speaker = await StorePeer.on(erl)
     const node = await scene.node({ connectTo: [erl.name] })
     const store = node.store({ functions: { from: [erl.name] } })
     await store.ready({ timeout: 20_000 })

@@ -20,7 +20,7 @@ import { describeTools } from '../support/tools.ts'
 const patience = 20_000
 
 /** Nodes that are only connected to a NATS server, not to each other. */
-class Scene implements AsyncDisposable {
+class NatsFixture implements AsyncDisposable {
   readonly server: NatsServer
   readonly cluster: Cluster
   readonly #clients: NatsConnection[] = []
@@ -30,13 +30,13 @@ class Scene implements AsyncDisposable {
     this.cluster = cluster
   }
 
-  static async create(settings = ''): Promise<Scene> {
-    return new Scene(await NatsServer.start(settings), await Cluster.create())
+  static async create(settings = ''): Promise<NatsFixture> {
+    return new NatsFixture(await NatsServer.start(settings), await Cluster.create())
   }
 
-  /** Creates a scene whose server is not running yet. */
-  static async prepare(): Promise<Scene> {
-    return new Scene(await NatsServer.prepare(), await Cluster.create())
+  /** Creates a fixture whose server is not running yet. */
+  static async prepare(): Promise<NatsFixture> {
+    return new NatsFixture(await NatsServer.prepare(), await Cluster.create())
   }
 
   async pubsub(
@@ -66,7 +66,7 @@ class Scene implements AsyncDisposable {
 }
 
 /** A proxy to the server that can stop reading. */
-class Tap implements AsyncDisposable {
+class StallingProxy implements AsyncDisposable {
   #open = true
   readonly #listener: Server
   readonly #sockets = new Set<Socket>()
@@ -75,9 +75,9 @@ class Tap implements AsyncDisposable {
     this.#listener = listener
   }
 
-  static async to(port: number): Promise<Tap> {
+  static async to(port: number): Promise<StallingProxy> {
     const listener = createServer()
-    const tap = new Tap(listener)
+    const tap = new StallingProxy(listener)
     listener.on('connection', (client) => {
       const server = createConnection(port, '127.0.0.1')
       for (const socket of [client, server]) {
@@ -141,7 +141,7 @@ const sensors = 'tsunagi.MyApp%2EPubSub.t.sensors'
 
 describeTools('the NATS engine', ['nats-server'], () => {
   it('reports why it is not ready without a server, retries, and then sends the waiting messages', async () => {
-    await using scene = await Scene.prepare()
+    await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a')
     const [reason] = await event(pubsub, 'engine-down')
     expect(reason).toMatchObject({ code: 'ERR_ENGINE', reason: 'refused', server: scene.server.address })
@@ -164,7 +164,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('reconnects when the server returns, and sends the waiting messages in order', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const [a, b] = await Promise.all([scene.pubsub('a'), scene.pubsub('b')])
     const inbox = new Inbox(b, 'sensors')
     await Promise.all([a.ready({ nodes: 1, timeout: patience }), b.ready({ nodes: 1, timeout: patience })])
@@ -189,7 +189,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('buffers a limited number of bytes without a connection, and counts further messages', async () => {
-    await using scene = await Scene.prepare()
+    await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a', { buffer: 1000 })
     await event(pubsub, 'engine-down')
     const dropped = event(pubsub, 'dropped')
@@ -199,7 +199,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('reports rejected credentials, and connects when the server accepts them', async () => {
-    await using scene = await Scene.create('authorization { token: "right" }')
+    await using scene = await NatsFixture.create('authorization { token: "right" }')
     const pubsub = await scene.pubsub('a', { token: 'wrong' })
     const [reason] = await event(pubsub, 'engine-down')
     expect(reason).toMatchObject({ code: 'ERR_ENGINE', reason: 'unauthorized' })
@@ -222,7 +222,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('rejects a message that is too large for the server, with both sizes, and delivers it to nobody', async () => {
-    await using scene = await Scene.create('max_payload: 10000')
+    await using scene = await NatsFixture.create('max_payload: 10000')
     const [a, b] = await Promise.all([scene.pubsub('a'), scene.pubsub('b')])
     const [here, there] = [new Inbox(a, 'sensors'), new Inbox(b, 'sensors')]
     await Promise.all([a.ready({ nodes: 1, timeout: patience }), b.ready({ nodes: 1, timeout: patience })])
@@ -239,7 +239,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('counts waiting messages that are too large for the next server', async () => {
-    await using scene = await Scene.prepare()
+    await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a')
     await event(pubsub, 'engine-down')
     pubsub.broadcast('sensors', 'x'.repeat(2000))
@@ -250,7 +250,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('reports missing permissions, and continues with the rest', async () => {
-    await using scene = await Scene.create(`authorization {
+    await using scene = await NatsFixture.create(`authorization {
       users: [{ user: all, password: "" }, { user: some, password: "", permissions: {
         publish: { deny: "${sensors}" },
         subscribe: { allow: ["tsunagi.MyApp%2EPubSub.t.open", "tsunagi.MyApp%2EPubSub.m", "tsunagi.MyApp%2EPubSub.d.>"] } } }]
@@ -276,7 +276,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('drops and counts malformed packets, and never throws', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const pubsub = await scene.pubsub('a')
     const inbox = new Inbox(pubsub, 'sensors')
     const all = new Inbox(pubsub, '*', { pattern: true })
@@ -315,7 +315,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('counts messages that were sent and did not arrive, and delivers none twice', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const pubsub = await scene.pubsub('a')
     const inbox = new Inbox(pubsub, 'sensors')
     await pubsub.ready({ timeout: patience })
@@ -331,7 +331,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('uses an existing connection, ignores its own echo there, and leaves it open', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const connection = await scene.client()
     const [a, b] = await Promise.all([scene.pubsub('a', { connection }), scene.pubsub('b')])
     const [here, there] = [new Inbox(a, 'sensors'), new Inbox(b, 'sensors')]
@@ -346,7 +346,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('reports that an existing connection was closed', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const connection = await scene.client()
     const pubsub = await scene.pubsub('a', { connection })
     await pubsub.ready({ timeout: patience })
@@ -360,7 +360,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('reports backpressure when the server reads nothing, drops and counts above the limit, and recovers', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const limits = { linkHighWater: 100_000, linkMax: 20_000_000 }
     const a = await scene.pubsub('a', {}, {}, { limits })
     await a.ready({ timeout: patience })
@@ -386,8 +386,8 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('reconnects when the server disconnects it as a slow consumer, and counts the missed messages', async () => {
-    await using scene = await Scene.create('max_pending: 2000000\nwrite_deadline: "1s"')
-    await using tap = await Tap.to(scene.server.port)
+    await using scene = await NatsFixture.create('max_pending: 2000000\nwrite_deadline: "1s"')
+    await using tap = await StallingProxy.to(scene.server.port)
     const [a, b] = await Promise.all([scene.pubsub('a'), scene.pubsub('b', { servers: tap.address })])
     const inbox = new Inbox(b, 'sensors')
     await Promise.all([a.ready({ nodes: 1, timeout: patience }), b.ready({ nodes: 1, timeout: patience })])
@@ -412,7 +412,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('rejects pending drained() calls when it is closed', async () => {
-    await using scene = await Scene.prepare()
+    await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a', {}, {}, { limits: { linkHighWater: 1000 } })
     await event(pubsub, 'engine-down')
     while (pubsub.broadcast('sensors', 'x'.repeat(500))) await new Promise(setImmediate)
@@ -424,7 +424,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('receives nothing after its node announces that it is leaving, and still sends', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const [node, b] = await Promise.all([scene.cluster.start('a'), scene.pubsub('b')])
     const a = node.pubsub('MyApp.PubSub', { engine: nats({ servers: scene.server.address }) })
     const there = new Inbox(b, 'sensors')
@@ -438,7 +438,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
 
   it('fails over to another server of the cluster when its server shuts down', async () => {
     await using other = await NatsServer.start()
-    await using scene = await Scene.create('lame_duck_duration: "30s"\nlame_duck_grace_period: "1ms"')
+    await using scene = await NatsFixture.create('lame_duck_duration: "30s"\nlame_duck_grace_period: "1ms"')
     const servers = [scene.server.address, other.address]
     const pubsub = await scene.pubsub('a', { servers, noRandomize: true })
     await pubsub.ready({ timeout: patience })
@@ -450,7 +450,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('removes a silent member, and treats a later one of the same name as new', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const pubsub = await scene.pubsub('a', { heartbeatInterval: 50, silentHeartbeats: 2 })
     await pubsub.ready({ timeout: patience })
     const client = await scene.client()
@@ -470,7 +470,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('separates clusters and pub/subs that share a server', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const [a, b, c] = await Promise.all([
       scene.pubsub('a'),
       scene.pubsub('b', { prefix: 'other.one' }),
@@ -487,7 +487,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('closes without a server, and with one that does not answer', async () => {
-    await using scene = await Scene.prepare()
+    await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a')
     await event(pubsub, 'engine-down')
     await pubsub.close()
@@ -500,7 +500,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('sends all messages before its node has closed', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const node = await scene.cluster.start('a')
     const a = node.pubsub('MyApp.PubSub', { engine: nats({ servers: scene.server.address }) })
     const inbox = new Inbox(await scene.pubsub('b'), 'topic')
@@ -516,7 +516,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('can be set up as described in docs/nats.md', async () => {
-    await using scene = await Scene.create('authorization { token: "secret" }')
+    await using scene = await NatsFixture.create('authorization { token: "secret" }')
     const node = await scene.cluster.start('a')
     const page = readFileSync(new URL('../../docs/nats.md', import.meta.url), 'utf8')
     const [, block = ''] = /^```js\nimport \{ nats \}.*\n([\s\S]*?)^```$/m.exec(page) ?? []
@@ -532,7 +532,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
 
   it('needs only the permissions in docs/nats.md', async () => {
     const page = blocksOf('docs/nats.md').find(({ text }) => text.startsWith('authorization:'))
-    await using scene = await Scene.create(page?.text)
+    await using scene = await NatsFixture.create(page?.text)
     const as = (user: string): NatsOptions => ({ user, pass: 'change-me' })
     const publisher = await scene.pubsub('a', as('publisher'), { publishOnly: true })
     const subscriber = await scene.pubsub('b', as('subscriber'))
@@ -553,7 +553,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
       const own = `"${root}.t.>", "${root}.m", "${root}.d.${name}%40127%2E0%2E0%2E1"`
       return `{ user: ${name}, password: "", permissions: { publish: [${own}], subscribe: [${own}] } }`
     }
-    await using scene = await Scene.create(`authorization: { users: [${user('a')}, ${user('b')}, ${user('c')}] }`)
+    await using scene = await NatsFixture.create(`authorization: { users: [${user('a')}, ${user('b')}, ${user('c')}] }`)
     const a = await scene.pubsub('a', { user: 'a' })
     const lost = losses(a)
     const inbox = new Inbox(a, 'sensors')
@@ -568,7 +568,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   })
 
   it('is the same pub/sub for the same options, and rejects others', async () => {
-    await using scene = await Scene.create()
+    await using scene = await NatsFixture.create()
     const node = await scene.cluster.start('a')
     const options = { servers: [scene.server.address], user: 'u', pass: 'p' }
     const pubsub = node.pubsub('MyApp.PubSub', { engine: nats(options) })

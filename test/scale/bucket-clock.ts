@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../src/base/clock.ts'
 export class BucketClock implements Clock {
   #now = 0
   #last = 0
-  readonly #buckets = new Map<number, Set<Due>>()
+  readonly #buckets = new Map<number, Set<ScheduledTimer>>()
 
   now(): number {
     return this.#now
@@ -17,7 +17,7 @@ export class BucketClock implements Clock {
       bucket = new Set()
       this.#buckets.set(at, bucket)
     }
-    const due = new Due(callback, bucket)
+    const due = new ScheduledTimer(callback, bucket)
     bucket.add(due)
     this.#last = Math.max(this.#last, at)
     return due
@@ -37,11 +37,11 @@ export class BucketClock implements Clock {
   }
 }
 
-class Due implements Timer {
+class ScheduledTimer implements Timer {
   readonly callback: () => void
-  readonly #bucket: Set<Due>
+  readonly #bucket: Set<ScheduledTimer>
 
-  constructor(callback: () => void, bucket: Set<Due>) {
+  constructor(callback: () => void, bucket: Set<ScheduledTimer>) {
     this.callback = callback
     this.#bucket = bucket
   }

@@ -11,7 +11,7 @@ const NODE_COUNT = 10
 const TIMEOUT_MS = 60_000
 
 /** Ten processes that discover each other only through EPMD, which one of them serves. */
-class Ten implements AsyncDisposable {
+class TenNodeCluster implements AsyncDisposable {
   readonly nodes: OsProcess[] = []
   readonly #epmdPort: number
 
@@ -19,8 +19,8 @@ class Ten implements AsyncDisposable {
     this.#epmdPort = epmdPort
   }
 
-  static async start(): Promise<Ten> {
-    const ten = new Ten(await freePort())
+  static async start(): Promise<TenNodeCluster> {
+    const ten = new TenNodeCluster(await freePort())
     for (let i = 0; i < NODE_COUNT; i++) ten.nodes.push(ten.#launch(i))
     await Promise.all(ten.nodes.map((node) => node.waitForOutput(/^started/, { timeout: TIMEOUT_MS })))
     return ten
@@ -66,7 +66,7 @@ class Ten implements AsyncDisposable {
 
 describe('ten nodes that know only their EPMD', () => {
   it('form a full mesh, and restore it after any node restarts, including the one that serves EPMD', async () => {
-    await using ten = await Ten.start()
+    await using ten = await TenNodeCluster.start()
     await ten.meshed()
     const served = ten.nodes.map(({ output }) => output[0] === 'started with the EPMD')
     expect(served.filter(Boolean)).toHaveLength(1)

@@ -9,16 +9,16 @@ import { header, type Packet, type Subjects, sized } from './packet.ts'
 /** Maximum number of known nodes, and of remembered replies. */
 const MAX_MEMBERS = 10_000
 
-/** To all nodes: asks each node to reply with HERE. */
-const ASK = 1
-/** The heartbeat to all nodes, and the reply to ASK. */
-const HERE = 2
+/** To all nodes: asks each node to reply with HEARTBEAT. */
+const DISCOVER = 1
+/** The heartbeat to all nodes, and the reply to DISCOVER. */
+const HEARTBEAT = 2
 /** To all nodes: the sender is leaving the pub/sub. */
 const BYE = 3
 /** To all nodes: `[Id, Topic]` asks for the number of subscriptions to a topic. */
 const COUNT = 4
 /** To one node: `[Id, Number]` is the reply to COUNT. */
-const COUNTED = 5
+const COUNT_REPLY = 5
 
 interface Member {
   readonly sender: number
@@ -84,9 +84,9 @@ export class NatsMembers {
    * they reconnect.
    */
   open(): void {
-    if (this.#announces) this.#send(HERE)
+    if (this.#announces) this.#send(HEARTBEAT)
     if (this.#timer !== undefined) return
-    this.#send(ASK)
+    this.#send(DISCOVER)
     this.#schedule()
   }
 
@@ -94,12 +94,12 @@ export class NatsMembers {
   take(packet: Packet, term: () => Term): boolean {
     const { kind, node } = packet
     if (node === this.#context.host.name) this.#warnOfDuplicate()
-    else if (kind === HERE) this.#onHeartbeat(packet)
+    else if (kind === HEARTBEAT) this.#onHeartbeat(packet)
     else if (kind === BYE) this.#onBye(packet)
-    else if (kind === ASK) {
-      if (this.#announces) this.#send(HERE, undefined, node)
+    else if (kind === DISCOVER) {
+      if (this.#announces) this.#send(HEARTBEAT, undefined, node)
     } else if (kind === COUNT) return this.#onCountRequest(node, term())
-    else if (kind === COUNTED) return this.#onCountReply(node, term())
+    else if (kind === COUNT_REPLY) return this.#onCountReply(node, term())
     else return false
     return true
   }
@@ -163,7 +163,7 @@ export class NatsMembers {
       this.#schedule()
       const now = clock.now()
       this.#recentReplies = this.#recentReplies.filter(({ at }) => at > now - heartbeatInterval)
-      if (this.#announces) this.#send(HERE)
+      if (this.#announces) this.#send(HEARTBEAT)
       const silent = now - heartbeatInterval * silentHeartbeats
       for (const [name, { lastSeen }] of [...this.#members]) if (lastSeen <= silent) this.#remove(name)
     })
@@ -199,7 +199,7 @@ export class NatsMembers {
     if (!Array.isArray(query) || query.length !== 2) return false
     const [id, topic] = query as Term[]
     if (!Number.isSafeInteger(id) || typeof topic !== 'string') return false
-    if (this.#announces) this.#send(COUNTED, [id as number, this.#context.localCount(topic)], node)
+    if (this.#announces) this.#send(COUNT_REPLY, [id as number, this.#context.localCount(topic)], node)
     return true
   }
 

@@ -251,7 +251,7 @@ export class Sender {
     const { serviceHost } = this.#context.host
     const [first] = peers
     if (first !== undefined && peers.length === 1 && this.#isPlain(first, outgoing))
-      return this.#direct(first, outgoing)
+      return this.#sendDirect(first, outgoing)
 
     const forms = new EncodedForms(
       outgoing,
@@ -268,7 +268,7 @@ export class Sender {
     let belowHighWater = true
     for (const peer of peers) {
       const form = forms.for(serviceHost.isOurs(peer.node))
-      belowHighWater = this.#toPeer(peer, outgoing, form, forms.bytes) && belowHighWater
+      belowHighWater = this.#sendToPeer(peer, outgoing, form, forms.bytes) && belowHighWater
     }
 
     this.#reportLosses()
@@ -295,7 +295,7 @@ export class Sender {
     if (held === undefined) return
     peer.held = undefined
     // If a message needs another dispatcher check, it and all later messages are held again.
-    for (const { outgoing, form, bytes } of held.messages) this.#toPeer(peer, outgoing, form, bytes)
+    for (const { outgoing, form, bytes } of held.messages) this.#sendToPeer(peer, outgoing, form, bytes)
     this.#reportLosses()
   }
 
@@ -307,7 +307,7 @@ export class Sender {
   }
 
   /** Encodes the message directly into the buffer of a link, which uses the link's atom cache. */
-  #direct(peer: PubSubPeer, outgoing: Outgoing): boolean {
+  #sendDirect(peer: PubSubPeer, outgoing: Outgoing): boolean {
     const { topic, message, stringKeys } = outgoing
     try {
       const belowHighWater = this.#write(peer, outgoing, forward(topic, message, PHOENIX_PUBSUB, undefined))
@@ -324,7 +324,7 @@ export class Sender {
   }
 
   /** @param form the encoded message, which later changes to the original objects do not affect */
-  #toPeer(peer: PubSubPeer, outgoing: Outgoing, form: Tuple, bytes: number): boolean {
+  #sendToPeer(peer: PubSubPeer, outgoing: Outgoing, form: Tuple, bytes: number): boolean {
     if (peer.held !== undefined) return this.#hold(peer, outgoing, form, bytes)
     const { dispatcher } = outgoing
     const { serviceHost } = this.#context.host

@@ -20,7 +20,7 @@ const command = fc.oneof(
 )
 
 /** Replicas, each with the entries that it tracks and the entries that its diffs add up to. */
-class World {
+class ReplicaModel {
   readonly states = connected(...replicas)
   readonly own: Entry[][] = replicas.map(() => [])
   readonly #visible = replicas.map(() => new Set<Entry>())
@@ -95,7 +95,7 @@ describe('replicas', () => {
   it('converge to all entries that were added and not removed, whatever the order of messages', () => {
     fc.assert(
       fc.property(fc.array(command, { maxLength: 120 }), (steps) => {
-        const world = new World()
+        const world = new ReplicaModel()
         for (const step of steps) {
           world.run(step)
           world.check()
@@ -115,7 +115,7 @@ describe('replicas', () => {
   it('converge by deltas alone to the same entries as by whole states', () => {
     fc.assert(
       fc.property(fc.array(command, { maxLength: 80 }), (steps) => {
-        const [byDeltas, byStates] = [new World(), new World()]
+        const [byDeltas, byStates] = [new ReplicaModel(), new ReplicaModel()]
         for (const world of [byDeltas, byStates]) {
           for (const step of steps) if (['join', 'leave', 'update'].includes(step.do)) world.run(step)
         }
