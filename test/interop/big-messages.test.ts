@@ -39,7 +39,7 @@ describeOtp('big messages', (release) => {
     expect(damaged).toEqual([])
   }
 
-  it('of all sizes around the limits of fragments are echoed unchanged', async () => {
+  it('are echoed unchanged at every size around the fragment boundaries', async () => {
     const edges = [0, 64 * 1024, FRAGMENT_ABOVE, 2 * 64 * 1024, MiB]
     // Envelope and header take less than 160 bytes.
     const sizes = edges

@@ -186,7 +186,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     for (const node of all) await synced(node)
   })
 
-  test('global:info/0 and similar functions get a reply from the name server of Tsunagi', PATIENCE, async () => {
+  test('global:info/0 and similar functions get a reply from the Tsunagi name server', PATIENCE, async () => {
     const ask = (request: string): Promise<string> =>
       a.eval(`gen_server:call({global_name_server, '${f.name}'}, ${request})`, { apart: true })
     expect(await ask('get_protocol_version')).toBe(

@@ -26,7 +26,7 @@ const dialled: Readonly<Record<string, Case>> = {
     code: 'ERR_CONNECT_TLS_HOST',
     reason: /other hosts/,
   },
-  'an unknown authority': {
+  'an unknown CA': {
     theirs: { by: 'other' },
     code: 'ERR_CONNECT_TLS_UNTRUSTED',
     reason: /does not trust \(tls\.ca\)/,
@@ -132,7 +132,7 @@ describeOtp('a TLS problem', (release) => {
     none ? { caFile: authority.at('ca.crt') } : (by === undefined ? authority : other).options(cert, more)
 
   it.each(Object.entries(dialled))(
-    'is reported to a dialling Tsunagi node: %s',
+    'is reported to a connecting Tsunagi node: %s',
     async (_, { theirs, ours, code, reason }) => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl({ args: argsOf(theirs) })
@@ -145,13 +145,16 @@ describeOtp('a TLS problem', (release) => {
     },
   )
 
-  it.each(Object.entries(dialling))('is logged if a BEAM node dials: %s', async (_, { theirs, ours, code, reason }) => {
-    await using scene = await Scene.open(release)
-    const erl = await scene.erl({ args: argsOf(theirs) })
-    const node = await scene.node({ ...mesh, tls: optionsOf(ours) })
-    expect(await erl.eval(`net_kernel:connect_node('${node.name}')`)).toBe('false')
-    expect(await logged(node, code)).toMatch(reason)
-  })
+  it.each(Object.entries(dialling))(
+    'is logged if a BEAM node connects: %s',
+    async (_, { theirs, ours, code, reason }) => {
+      await using scene = await Scene.open(release)
+      const erl = await scene.erl({ args: argsOf(theirs) })
+      const node = await scene.node({ ...mesh, tls: optionsOf(ours) })
+      expect(await erl.eval(`net_kernel:connect_node('${node.name}')`)).toBe('false')
+      expect(await logged(node, code)).toMatch(reason)
+    },
+  )
 
   it('is reported and logged if a BEAM node presents no certificate', async () => {
     await using scene = await Scene.open(release)

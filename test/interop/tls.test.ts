@@ -26,7 +26,7 @@ describeOtp('TLS', (release) => {
   describe.each(['1.2', '1.3'])('version %s', (version) => {
     const versions = `{versions,['tlsv${version}']}`
 
-    it.each(['we dial', 'it dials'])('connects a real node, mutually verified, where %s', async (who) => {
+    it.each(['we dial', 'it dials'])('connects to a BEAM node with mutual verification when %s', async (who) => {
       await using scene = await Scene.open(release)
       const erl = await scene.erl({ args: authority.args({ server: [versions], client: [versions] }) })
       const node = await scene.node({ ...quick, tls: authority.options() })
