@@ -26,13 +26,13 @@ import { checkJobSize, splitBulk } from './request-size.ts'
 
 checkPackage('bullmq', 'tsunagi/bullmq')
 
-/** The options of BullMQ's classes that its contract does not list. */
+/** The options that BullMQ's classes pass to the factory, including those missing from its declared type. */
 type GivenOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerOptions, 'connection'>>
 
-/** What a backend is for: a `Worker` with its options, `QueueEvents`, or (undefined) anything else. */
+/** The user of a backend: a `Worker` (its options), `QueueEvents` (`'reader'`) or any other class (undefined). */
 type Role = WorkerFacts | 'reader' | undefined
 
-/** BullMQ takes this text for a lost connection, and reports no error. */
+/** BullMQ treats this message as a lost connection, and does not report it as an error. */
 const CLOSED = 'Connection is closed.'
 
 /**
@@ -42,7 +42,7 @@ const CLOSED = 'Connection is closed.'
 type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<TsunagiBackend, TsunagiConnection>
 
 /**
- * Keeps BullMQ's queues in the cluster, so that they need no Redis. Pass it once to `setDefaultBackendFactory`, or to
+ * Stores BullMQ's queues in the cluster instead of Redis. Pass this factory once to `setDefaultBackendFactory`, or to
  * each `Queue`, `Worker`, `QueueEvents` and `FlowProducer`.
  *
  * @throws OptionError
@@ -55,10 +55,7 @@ export const createTsunagiBackend = ((name, opts, kind = {}) => {
   return new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
 }) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
 
-/**
- * Operations that BullMQ does not ask for by these names, or with other arguments. All others are passed on as they
- * are.
- */
+/** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
 const CONVERTED = [
   ...(['addFlow', 'addJobs', 'finish', 'getChildren'] as const),
   ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
@@ -68,14 +65,14 @@ const Operations = EventEmitter as unknown as new () => EventEmitter & {
   [Name in PassedOn]: (...args: Arguments<Name>) => Promise<Result<Name>>
 }
 
-/** Does for BullMQ's classes what its Redis backend does, with the queues of a cluster. */
+/** A replacement for BullMQ's Redis backend that stores queues in the cluster. */
 export class TsunagiBackend extends Operations implements IQueueBackend {
-  /** In seconds. */
+  /** The shortest blocking wait, in seconds. */
   readonly minimumBlockTimeout = 0.001
   readonly maximumBlockTimeout = 10
   readonly qualifiedName: string
   readonly keys: KeysMap = {}
-  /** Resolves when the backend has closed. Undefined as long as it is open. */
+  /** Resolves when the backend has closed. Undefined until `close()` is called. */
   closing: Promise<void> | undefined
   readonly #name: string
   readonly #prefix: string
@@ -83,11 +80,11 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   readonly #ready: Promise<void>
   readonly #worker: WorkerFacts | undefined
   readonly #names = new Set<string>()
-  /** Requests that must be answered before a node that this backend owns may leave. */
+  /** In-flight requests, which must complete before a node owned by this backend leaves the cluster. */
   readonly #inFlight = new Set<Promise<unknown>>()
   #waits = new AbortController()
   #isClosed = false
-  /** Where a reader begins. */
+  /** The event id from which an event reader starts. */
   #start = '$'
 
   /** Use {@link createTsunagiBackend}. */
@@ -109,13 +106,14 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   async #prepare(role: Role): Promise<void> {
     const client = await this.#connection.client
     if (role === 'reader') {
-      // A reader gets every event from this moment on.
+      // An event reader receives every event from this point on.
       this.#start = await this.#do('lastEvent')
     } else if (role !== undefined) {
-      // A worker is ready when the queues have answered.
+      // A worker is ready once the queue server has replied to a request.
       await this.isMaxed()
       await this.setName(this.clientName(role.name === undefined ? '' : `:w:${role.name}`))
     }
+
     await client.replicated
   }
 
@@ -137,8 +135,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     if (name === 'moveToActive') await (await this.#connection.client).replicated
     const client = await this.#open()
 
-    // What a worker has to say about its jobs must not get lost.
-    const options = this.#worker && { worker: this.#worker, patience: Number.POSITIVE_INFINITY }
+    // Worker requests never time out, so that job results are not lost.
+    const options = this.#worker && { worker: this.#worker, timeoutMs: Number.POSITIVE_INFINITY }
     try {
       return await client.send(name, this.qualifiedName, args, options)
     } catch (error) {
@@ -214,7 +212,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     return [(await this.#open()).names.list]
   }
 
-  /** A backend with the same connection for another queue. */
+  /** Returns a backend for another queue that shares this backend's connection. */
   forQueue(name: string, prefix = this.#prefix): TsunagiBackend {
     return new TsunagiBackend({ client: this.#connection.client }, name, prefix)
   }
@@ -224,7 +222,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   parseNodeKey(key: string): { prefix: string; queueName: string; id: string } {
-    // A prefix can contain colons, and BullMQ allows ids of three parts. Those are recognized after our own prefix.
+    // A prefix can contain colons, and BullMQ allows three-part ids. These ids are recognized only under our own
+    // prefix.
     const parts = key.split(':')
     const afterPrefix = key.startsWith(`${this.#prefix}:`) ? key.slice(this.#prefix.length + 1) : ''
     const id = parts.splice(afterPrefix.split(':').length === 4 ? -3 : -1).join(':')
@@ -236,11 +235,12 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     return `${this.#prefix}:${Buffer.from(this.#name).toString('base64')}${suffix}`
   }
 
-  /** Checks all jobs before it adds any, and then sends them in parts, as the Redis backend's pipeline does. */
+  /** Validates all jobs before adding any, and then sends them in batches, like the Redis backend's pipeline. */
   async addJobs(entries: BulkEntry[], onJobAdded?: (index: number, id: string) => void): Promise<string[]> {
     const [normalized] = normalize('addJobs', [entries])
     const parts = splitBulk(normalized).map((part) => this.#send('addJobs', [part]))
     const added = (await Promise.all(parts)).flat()
+
     for (const [i, it] of added.entries()) if ('id' in it) onJobAdded?.(i, it.id)
     return added.map((it) => {
       if ('error' in it) throw errorOf(it)
@@ -298,7 +298,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     return this.#do('retryFinishedJob', job.id ?? '', state, opts)
   }
 
-  /** `Job.moveToFailed` returns this result, and JSON has turned it into null. */
+  /** Discards the reply, which JSON has turned into null, because `Job.moveToFailed` returns this method's result. */
   async retryJob(...args: Arguments<'retryJob'>): Promise<void> {
     await this.#do('retryJob', ...args)
   }
@@ -309,7 +309,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   async getJobData(id: string): Promise<JobJson | undefined> {
     const json = (await this.#do('getJobData', id)) as JobJson | null
-    // As with Redis, the job has the id that was asked for, even if that is a number.
+    // As with Redis, the job has the requested id, even if the caller passed a number.
     return json === null ? undefined : { ...json, id }
   }
 
@@ -330,7 +330,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     return (await this.getQueueMetaField(field)) !== null
   }
 
-  /** Only Redis ever had one. */
+  /** Does nothing, because only the Redis backend ever had this key. */
   async removeDeprecatedPriorityKey(): Promise<number> {
     return 0
   }
@@ -340,7 +340,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 }
 
-/** A worker whose node has closed goes on like one without a connection to Redis. */
+/** Maps a closed node to BullMQ's connection error, so that a worker behaves as if it had lost its Redis connection. */
 function withoutNode(error: unknown): unknown {
   return hasCode(error, 'ERR_CLOSED') ? new Error(CLOSED, { cause: error }) : error
 }

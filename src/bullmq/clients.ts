@@ -10,8 +10,8 @@ const RECONNECT_TIMEOUT_MS = 2_000
 const PROBE_BACKOFF_MS = { min: 100, max: 10_000 }
 
 /**
- * The id of a process that uses queues: its node, the port of the node, and what tells it from earlier processes of
- * that name.
+ * Creates the id of a client process: its node name, the node's port, and a random suffix that distinguishes it from
+ * earlier processes with the same name.
  */
 export function clientId(node: TsunagiNode): string {
   return `${node.name} ${node.listening?.port ?? 0} ${Math.random().toString(36).slice(2, 10)}`
@@ -33,14 +33,14 @@ export class Clients {
   readonly #signal: AbortSignal
   readonly #withJobs: () => Iterable<string>
   readonly #ended: (client: string) => void
-  /** The current process of each node. */
+  /** The current client id of each node. */
   readonly #current = new Map<string, string>()
   readonly #missed = new Set<string>()
 
   /**
-   * @param withJobs the ids of the processes that have jobs
-   * @param ended called once for each of them that has ended
-   * @param signal ends the search
+   * @param withJobs returns the ids of the clients that have active jobs
+   * @param ended called once for each such client whose process has exited
+   * @param signal stops all probing
    */
   constructor(
     node: TsunagiNode,
@@ -61,16 +61,16 @@ export class Clients {
     for (const client of this.#withJobs()) if (!connected.has(nodeOf(client))) this.#miss(client)
   }
 
-  /** A process has called. */
+  /** Records a request from a client. */
   seen(client: string): void {
     const node = nodeOf(client)
     if (this.#current.get(node) === client) return
     this.#current.set(node, client)
-    // A node has one process at a time.
+    // A node name belongs to one process at a time, so any earlier client with this name has exited.
     for (const other of this.#withJobs()) if (other !== client && nodeOf(other) === node) this.#ended(other)
   }
 
-  /** The connection to a node is lost. */
+  /** Handles the loss of the connection to a node. */
   lost(node: string): void {
     this.#current.delete(node)
     for (const client of this.#withJobs()) if (nodeOf(client) === node) this.#miss(client)

@@ -7,7 +7,7 @@ import type { StartOptions, TsunagiNode } from '../index.ts'
 import { startNode } from '../tsunagi.ts'
 import { QueueClient, type QueueStoreOptions } from './queue-client.ts'
 
-/** A node that the application has started and will stop, and how it stores the queues. */
+/** A node that the application starts and stops, plus the storage options for the queues. */
 export interface QueuesConnection extends QueueStoreOptions {
   /** Returned by `startNode`, with or without `await`. */
   readonly node: TsunagiNode | Promise<TsunagiNode>
@@ -24,7 +24,7 @@ export interface ClusterConnection extends QueueStoreOptions, StartOptions {
 /** The `connection` option of BullMQ's classes. */
 export type TsunagiConnection = TsunagiNode | Promise<TsunagiNode> | QueuesConnection | ClusterConnection
 
-/** One backend's use of a node. */
+/** A backend's handle on a node. */
 export interface Connection {
   readonly client: Promise<QueueClient>
   /** Present if the backend owns the node. Call it once. */
@@ -33,7 +33,7 @@ export interface Connection {
 
 const EXPECTED = 'a node, as `startNode()` returns it, { node, directory } or { cluster, directory }'
 const nodeName: Check<string> = (value, option) => checkNodeName(value, option).full
-const RULES = { directory: [string], members: [listOf(nodeName, 'names of nodes')], serve: [boolean] } as const
+const RULES = { directory: [string], members: [listOf(nodeName, 'node names')], serve: [boolean] } as const
 
 /** @throws OptionError */
 export function connect(given: TsunagiConnection): Connection {
@@ -65,7 +65,7 @@ interface OwnedNode {
   left?: Promise<unknown>
 }
 
-/** By the name of their cluster. */
+/** The nodes started by backends, by cluster name. */
 const ownedNodes = new Map<unknown, OwnedNode>()
 
 function borrowNode(options: StartOptions): { node: Promise<TsunagiNode>; release: () => Promise<void> } {

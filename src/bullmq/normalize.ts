@@ -9,7 +9,7 @@ import { checkName, type WorkerFacts } from './queues/operation.ts'
 import type { Arguments, OperationName } from './queues/operations.ts'
 import { type Retention, retention } from './queues/retention.ts'
 
-/** @param what names the value in errors */
+/** @param what the value's name in error messages */
 type Convert = (value: never, what: string) => unknown
 
 function isMissing(value: unknown): value is null | undefined {

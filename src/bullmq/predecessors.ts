@@ -12,8 +12,8 @@ const MAX_SERVERS = 100
 export class Predecessors {
   readonly #node: TsunagiNode
   /**
-   * The other nodes that were seen serving the queues, and were not seen to stop. A server that is known only from a
-   * directory is not among them, so ids stay sequential after a full restart.
+   * The other nodes that were seen serving the queues and were not seen to stop. This excludes a server that is known
+   * only from data on disk, so ids stay sequential after a full restart.
    */
   readonly #servers = new Map<string, Pid>()
 

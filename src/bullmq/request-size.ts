@@ -1,11 +1,11 @@
-// How large requests can be, and how they are grouped into messages.
+// Size limits for requests, and the rules for batching them into messages.
 import { TsunagiError } from '../base/errors.ts'
 import type { BulkEntry, FlowEntry } from './queues/adding.ts'
 import type { OperationName } from './queues/operations.ts'
 
 const MiB = 1024 * 1024
 
-/** The longest request, which also limits the size of a job. */
+/** The maximum length of a request, which also limits the size of a job. */
 const MAX_REQUEST_CHARACTERS = 16 * MiB
 /** A flow is atomic, so it must fit into one write to the store (64 MiB), together with other pending changes. */
 const MAX_FLOW_BYTES = 32 * MiB
@@ -13,17 +13,17 @@ const MAX_FLOW_BYTES = 32 * MiB
 /** The limits of a message, unless it has only one request. */
 const MAX_MESSAGE_REQUESTS = 1_000
 const MAX_MESSAGE_CHARACTERS = 4 * MiB
-/** Each of these replies can be as large as a job, and all replies to a message are sent together. */
+/** Each `getJobData` reply can be as large as a job, and all replies to a message are sent together. */
 const MAX_MESSAGE_JOB_READS = 64
 
-/** The most jobs in one part of `addBulk`, which bounds how long the serving node's event loop is blocked. */
+/** The maximum number of jobs per `addBulk` batch, which bounds how long the server's event loop is blocked. */
 const MAX_PART_JOBS = 500
 /** Room for the fields of a request other than its jobs. */
 const ENVELOPE_CHARACTERS = 4_096
 
 export interface SizedRequest {
   readonly name: OperationName
-  /** As JSON. */
+  /** The JSON-encoded request. */
   readonly request: string
 }
 

@@ -3,10 +3,13 @@ import type { Pid } from '../term/index.ts'
 
 const SCOPE = 'bullmq_workers'
 
-/** The names of all workers and readers of a cluster: groups, which lose the processes of a node that is gone. */
+/**
+ * Tracks the names of all workers and event readers in the cluster. Each name is a `pg` group, so a node's entries
+ * disappear when the node goes down.
+ */
 export class WorkerNames {
   readonly #scope: PgScope
-  /** A process of this node, which is in the groups. */
+  /** The local process that joins the groups. */
   readonly pid: Pid
 
   constructor(node: TsunagiNode) {
@@ -34,7 +37,7 @@ export class WorkerNames {
       .some((name) => this.#scope.members(name).some(({ node }) => node === this.pid.node))
   }
 
-  /** In the format of Redis, which BullMQ reads. */
+  /** The names in the format of Redis's `CLIENT LIST`, which BullMQ parses. */
   get list(): string {
     const members = this.#scope
       .groups()

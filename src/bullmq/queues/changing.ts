@@ -1,4 +1,4 @@
-// Changes of single jobs and of the settings of a queue.
+// Operations that modify individual jobs or a queue's settings.
 
 import type { JobProgress } from 'bullmq'
 import { getOrAdd } from '../../base/maps.ts'
@@ -20,18 +20,16 @@ export function updateProgress(at: Operation, id: string, progress?: JobProgress
   at.emit('progress', { jobId: id, data: JSON.stringify(progress ?? null) })
 }
 
-/** Rows are stored together, and what is stored has a limit. */
+/** Log rows are stored in chunks, and a chunk must stay within the store's size limit. */
 const LONGEST_ROW = 1024 * 1024
 
-/** Returns the number of rows. */
+/** Appends a row to a job's log, and returns the number of rows. */
 export function addLog(at: Operation, id: string, row: string, keep?: number): number {
   at.job(id, 'addLog')
   if (row.length > LONGEST_ROW) {
-    throw new QueueError(
-      -1,
-      `a row of ${row.length} characters is too long for the log of a job: at most ${LONGEST_ROW}`,
-    )
+    throw new QueueError(-1, `a job log row of ${row.length} characters is too long: the limit is ${LONGEST_ROW}`)
   }
+
   const { logs } = at.queue
   const log = getOrAdd(logs, id, () => new JobLog())
   const parts = log.add(row)
@@ -62,14 +60,14 @@ export function changePriority(at: Operation, id: string, priority = 0, isFirst 
   at.wake()
 }
 
-/** Lets a delayed job begin now. */
+/** Moves a delayed job to the waiting list immediately. */
 export function promote(at: Operation, id: string): void {
   const job = at.queue.jobs.get(id)
   if (job?.place !== 'delayed') throw new QueueError(-3, `Job ${id} is not in the delayed state. promote`)
   at.promote(job)
 }
 
-/** Returns 1 if there are more. */
+/** Promotes up to `count` delayed jobs. Returns 1 if more remain. */
 export function promoteJobs(at: Operation, count = 1000): number {
   const { delayed } = at.queue.lines
   for (const job of delayed.slice(0, count - 1)) {
@@ -93,7 +91,7 @@ export function getDeduplicationJobId(at: Operation, id: string): string | null 
   return liveDeduplication(at, id)?.jobId ?? null
 }
 
-// --- The queue ---
+// --- Queue settings ---
 
 export function pause(at: Operation, isPaused: boolean): void {
   const { meta } = at.queue
@@ -104,7 +102,7 @@ export function pause(at: Operation, isPaused: boolean): void {
   at.wakeAll()
 }
 
-/** Returns how many fields are new. */
+/** Sets metadata fields, and returns the number of fields that did not exist before. */
 export function setQueueMeta(at: Operation, values: Readonly<Record<string, string | number>>): number {
   const { meta } = at.queue
   const changed = Object.entries(values).filter(([name, value]) => meta[name] !== `${value}`)

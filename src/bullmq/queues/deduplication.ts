@@ -32,7 +32,7 @@ interface Candidate {
   readonly deferred: NonNullable<Deduplication['next']>
 }
 
-/** Returns the id of the job that stands in for the candidate, or undefined if the candidate must be added. */
+/** Returns the id of the existing job that the candidate duplicates, or undefined if the candidate must be added. */
 export function deduplicate(at: Operation, options: DeduplicationOptions, candidate: Candidate): string | undefined {
   const { deduplications, jobs } = at.queue
   const { extend, keepLastIfActive, replace, reschedule } = options

@@ -1,14 +1,14 @@
-/** What is stored, each with the key of its queue and further names: */
+/** The kinds of stored entries. An entry's key consists of its kind, its queue's key and the names listed below. */
 export type Kind =
   /** A {@link Job}. Name: its id. */
   | 'job'
   /**
-   * The data of a job if they are long, so that they are not written again with each change of the job. Name: its id.
+   * A job's data, if it is large. Stored separately so that it is not rewritten on every change. Name: the job's id.
    */
   | 'data'
-  /** What a worker has changed when it took a job. Name: the job's id. */
+  /** The fields that changed when a worker took a job. Name: the job's id. */
   | 'active'
-  /** Rows of its log that are stored together. Names: the job's id, the number of the part. */
+  /** A chunk of a job's log rows. Names: the job's id, the chunk number. */
   | 'log'
   /** A {@link Child}. Names: the parent's id, the child's key. */
   | 'child'
@@ -16,7 +16,7 @@ export type Kind =
   | 'deduplication'
   /** A {@link Scheduler}. Name: its id. */
   | 'scheduler'
-  /** Events that were added together. Name: their number. */
+  /** A batch of events. Name: the batch number. */
   | 'events'
   /** The rate limit. */
   | 'limiter'
@@ -25,16 +25,18 @@ export type Kind =
   /** A {@link ServerRecord}. This entry belongs to no queue, and has no names. */
   | 'server'
 
-/** The longest name in bytes of UTF-8. The key of an entry has up to four of them. */
+/** The maximum UTF-8 length of a name. An entry's key contains up to four names. */
 const LONGEST_NAME = 500
 
-/** Whether a text can be the key of a queue, or an id in it. */
+/** Whether a string is valid as a queue key or an id. */
 export function isName(text: string): boolean {
   if (text.length * 3 > LONGEST_NAME && Buffer.byteLength(text) > LONGEST_NAME) return false
   return text !== '' && text.isWellFormed() && !text.includes('\0')
 }
 
-/** Returns `job 10:bull:mails2:17` for the job 17: any text can be a name, so each has its length before it. */
+/**
+ * Builds a key such as `job 10:bull:mails2:17` for job 17. Names are arbitrary, so each is prefixed with its length.
+ */
 export function entryKey(kind: Kind, ...names: readonly string[]): string {
   return `${kind} ${names.map((name) => `${name.length}:${name}`).join('')}`
 }
@@ -51,7 +53,7 @@ export function parseEntryKey(key: string): [kind: Kind, ...names: string[]] {
   return parts
 }
 
-/** Changed entries by key. Their texts are made when they are taken, so that many changes of an entry cost one. */
+/** Changed entries by key. Values are serialized lazily, so repeated changes to an entry cost one serialization. */
 export class EntryChanges {
   #texts = new Map<string, (() => unknown) | undefined>()
 
@@ -59,12 +61,12 @@ export class EntryChanges {
     return this.#texts.size
   }
 
-  /** @param value undefined: the entry is deleted */
+  /** @param value returns the entry's value. Pass undefined to delete the entry */
   set(key: string, value: (() => unknown) | undefined): void {
     this.#texts.set(key, value)
   }
 
-  /** Returns the texts of the changed entries, and forgets them. */
+  /** Yields the changed entries as JSON, and clears the set of changes. */
   *take(): Generator<readonly [key: string, text: string | undefined], void, undefined> {
     if (this.#texts.size === 0) return
     const texts = this.#texts

@@ -1,10 +1,10 @@
-/** How many rows are stored together. */
+/** The number of rows per stored chunk. */
 const TOGETHER = 32
 
-/** Rows that are stored together, and the number of the first. */
+/** A stored chunk: the number of its first row, and its rows. */
 export type StoredRows = readonly [first: number, rows: string[]]
 
-/** The log of a job. Its rows are numbered, and stored in parts, so that a new row does not write all others again. */
+/** A job's log. Rows are numbered and stored in chunks ("parts"), so that appending does not rewrite the whole log. */
 export class JobLog {
   #first = 0
   #rows: string[] = []
@@ -22,7 +22,7 @@ export class JobLog {
       .toSorted(([a], [b]) => a - b)
       .flatMap(([first, rows]) => rows.slice(Math.max(0, this.#first - first)))
 
-    // The rows before the first of these parts are common to both copies. The others can repeat, so they are counted.
+    // Rows before the first of these chunks are common to both copies. Later rows can repeat, so compare their counts.
     const start = parts.reduce((lowest, [first]) => Math.min(lowest, first), Number.POSITIVE_INFINITY)
     const counts = new Map<string, number>()
     for (const row of this.#rows.slice(Math.max(0, start - this.#first))) counts.set(row, (counts.get(row) ?? 0) + 1)
@@ -34,13 +34,13 @@ export class JobLog {
     })
   }
 
-  /** Returns the numbers of the parts that have changed. */
+  /** Appends a row, and returns the numbers of the chunks that changed. */
   add(row: string): number[] {
     this.#rows.push(row)
     return partsOf(this.#last, this.#last)
   }
 
-  /** Removes the oldest rows but for the last `keep`. Returns the numbers of the parts that have changed. */
+  /** Removes all but the newest `keep` rows. Returns the numbers of the chunks that changed. */
   trim(keep: number): number[] {
     const removed = this.#rows.length - keep
     if (removed <= 0) return []
@@ -50,7 +50,7 @@ export class JobLog {
     return partsOf(before, this.#first)
   }
 
-  /** What is to be stored of a part; undefined if nothing is left of it. */
+  /** Returns the value to store for a chunk, or undefined if the chunk has no rows left. */
   part(number: number): StoredRows | undefined {
     const first = Math.max(this.#first, number * TOGETHER)
     const rows = this.#rows.slice(first - this.#first, Math.max(0, (number + 1) * TOGETHER - this.#first))
@@ -65,7 +65,7 @@ export class JobLog {
     return this.#first + this.#rows.length - 1
   }
 
-  /** Takes over all that was stored of a log. */
+  /** Rebuilds a log from its stored chunks. */
   static restore(parts: readonly StoredRows[]): JobLog {
     const log = new JobLog()
     const sorted = parts.toSorted(([a], [b]) => a - b)
@@ -75,7 +75,7 @@ export class JobLog {
   }
 }
 
-/** The numbers of the parts that have these rows. */
+/** Returns the numbers of the chunks that contain the rows from `first` to `last`. */
 function partsOf(first: number, last: number): number[] {
   const from = Math.floor(first / TOGETHER)
   return Array.from({ length: Math.floor(last / TOGETHER) - from + 1 }, (_, i) => from + i)

@@ -1,17 +1,17 @@
 import type { JobJson, JobsOptions, ParentKeys } from 'bullmq'
 
-/** The lines in which jobs are. */
+/** The job states. A queue has one sorted list for each state. */
 export const PLACES = ['wait', 'active', 'delayed', 'prioritized', 'waiting-children', 'completed', 'failed'] as const
 export type Place = (typeof PLACES)[number]
 
-/** A job as it is kept and stored. Its optional fields are left out while they are zero or empty. */
+/** A job as held in memory and in the store. Optional fields are omitted while they are zero or empty. */
 export interface Job {
   readonly id: string
   readonly name: string
   data: string
   readonly opts: JobsOptions
   place: Place
-  /** The first in its line has the lowest `rank`, and among equal ones the lowest `order`. */
+  /** The sort key within the job's list: ascending `rank`, with `order` breaking ties. */
   rank: number
   order: number
   readonly timestamp: number
@@ -30,19 +30,19 @@ export interface Job {
   returnvalue?: string | undefined
   failedReason?: string | undefined
   stacktrace?: string
-  /** Why the job fails as soon as a worker takes it. */
+  /** If set, the job fails with this reason as soon as a worker takes it. */
   deferredFailure?: string | undefined
   parent?: ParentKeys | undefined
   parentKey?: string | undefined
-  /** The scheduler that made it. */
+  /** The id of the scheduler that created the job. */
   repeatJobKey?: string
   deduplicationId?: string
-  /** The name of the worker that took it last. */
+  /** The name of the worker that last took the job. */
   processedBy?: string
-  /** Who runs it: the worker's token, and its process. */
+  /** The lock token of the worker that is running the job, and the client id of the worker's process. */
   token?: string | undefined
   client?: string | undefined
-  /** How long the worker's lock lasts, in milliseconds, and how often the job may stall. */
+  /** The worker's lock duration in milliseconds, and the number of times that the job may stall. */
   lock?: number | undefined
   maxStalled?: number | undefined
 }
@@ -62,7 +62,7 @@ const TAKEN = [
   'maxStalled',
 ] as const
 
-/** Fields that BullMQ gets only if a job has them. */
+/** Fields that are passed to BullMQ only if they are set. */
 const OPTIONAL = [
   'processedOn',
   'finishedOn',
@@ -83,12 +83,12 @@ function pick(job: Job, fields: readonly (keyof Job)[]): Partial<Job> {
   return picked
 }
 
-/** What is stored when a worker takes a job, since it is much less than the whole job. */
+/** Returns the fields to store when a worker takes a job, which are much smaller than the whole job. */
 export function takenFields(job: Job): Partial<Job> {
   return pick(job, TAKEN)
 }
 
-/** What BullMQ gets of a job. */
+/** Converts a job to BullMQ's JSON format. */
 export function toJson(job: Job): Partial<JobJson> {
   const { data, deduplicationId, id, name, opts, timestamp } = job
   return {
@@ -108,7 +108,7 @@ export function toJson(job: Job): Partial<JobJson> {
   } as Partial<JobJson>
 }
 
-/** Both names of the line are in use. */
+/** Maps a BullMQ state to a list name. BullMQ uses both `wait` and `waiting` for the same list. */
 export function placeOf(type: string): Place {
   return type === 'waiting' ? 'wait' : (type as Place)
 }

@@ -1,6 +1,6 @@
 import type { Job } from './job.ts'
 
-/** A part of a list. Both ends are included, and count from the end if they are negative, as in Redis. */
+/** Returns a range of a list. As in Redis, both indexes are inclusive, and negative indexes count from the end. */
 export function range<T>(list: readonly T[], start: number, end: number): T[] {
   return list.slice(start, end === -1 ? undefined : end + 1)
 }
@@ -47,7 +47,7 @@ export class Line implements Iterable<Job> {
     const index = this.#findChunk(job)
     const chunk = this.#chunks[index] ?? []
     const offset = findInChunk(chunk, job)
-    if (chunk[offset] !== job) throw new Error(`the job ${job.id} is not in its line`)
+    if (chunk[offset] !== job) throw new Error(`the job ${job.id} is not in its list`)
 
     this.#size--
     if (chunk.length === 1) this.#chunks.splice(index, 1)
@@ -63,7 +63,7 @@ export class Line implements Iterable<Job> {
     return before + findInChunk(this.#chunks[index] ?? [], position)
   }
 
-  /** Both ends are included, and count from the end if they are negative, as in Redis. */
+  /** Returns a range of jobs. As in Redis, both indexes are inclusive, and negative indexes count from the end. */
   slice(start = 0, end = -1, isAscending = true): Job[] {
     const size = this.#size
     const from = start < 0 ? Math.max(0, size + start) : start
@@ -72,7 +72,7 @@ export class Line implements Iterable<Job> {
     return isAscending ? this.#copy(from, to) : this.#copy(size - to, size - from).reverse()
   }
 
-  /** The line must not change during the iteration. To change it, iterate over a {@link Line.slice}. */
+  /** The list must not change during the iteration. To change it, iterate over a {@link Line.slice}. */
   *[Symbol.iterator](): Generator<Job, void, undefined> {
     for (const chunk of this.#chunks) yield* chunk
   }

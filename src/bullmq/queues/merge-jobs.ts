@@ -1,4 +1,4 @@
-// The steps with which a merge changes a single job.
+// The per-job steps of a merge.
 import { getOrAdd } from '../../base/maps.ts'
 import { endDeduplication } from './adding.ts'
 import type { Job } from './job.ts'

@@ -266,7 +266,7 @@ class QueueMerge {
     return own !== undefined || hasIssued(lastId, Number(job.id)) ? withReplacementId(job) : job
   }
 
-  /** Taking a job writes only an `active` entry, so the rest of that job is as this side has it. */
+  /** Taking a job writes only an `active` entry, so the job's other fields come from this side's copy. */
   #planActive(id: string, fields: Partial<Job>): void {
     const own = this.#at.queue.jobs.get(id)
     if (own === undefined || own.origin !== fields.origin || this.#other.jobs.has(id)) return
@@ -315,7 +315,7 @@ class QueueMerge {
     if (job.place === 'waiting-children') dependencies.push([key, ''])
   }
 
-  /** The other side has finished the job and removed it, or its application has removed it. */
+  /** Removes a job that the other side deleted, either after it finished or at the application's request. */
   #removeJob(id: string): void {
     const at = this.#at
     const job = at.queue.jobs.get(id)

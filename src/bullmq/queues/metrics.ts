@@ -3,26 +3,28 @@ import type { Operation } from './operation.ts'
 
 const MINUTE = 60_000
 
-/** Counts a job that has ended, if its worker wants that. */
+/** Counts a finished job, if its worker has metrics enabled. */
 export function countMetric(at: Operation, type: 'completed' | 'failed'): void {
   const { now, queue, worker } = at
   const points = worker?.metricPoints
   if (!points) return
+
   const metrics = queue.metrics[type] ?? { count: 0, time: now, counted: 0, minutes: [] }
   queue.metrics[type] = metrics
   const passed = Math.min(Math.floor(now / MINUTE) - Math.floor(metrics.time / MINUTE), points)
   if (passed > 0) {
-    // The minutes without a job come first, since the latest does.
+    // The list is newest first, so the idle minutes precede the last minute that had jobs.
     metrics.minutes.unshift(...new Array<number>(passed - 1).fill(0), metrics.count - metrics.counted)
     metrics.minutes.length = Math.min(metrics.minutes.length, points)
     metrics.counted = metrics.count
     metrics.time = now
   }
+
   metrics.count++
   at.saveQueue()
 }
 
-/** The count, time and earlier count, then the minutes, and how many these are. */
+/** Returns the metadata (count, timestamp and previous count), a range of per-minute counts, and the total length. */
 export function getMetrics(
   { queue }: Operation,
   type: 'completed' | 'failed',

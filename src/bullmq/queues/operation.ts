@@ -4,7 +4,7 @@ import { type Job, type Place, takenFields } from './job.ts'
 import { type Child, type Deduplication, JobChildren, type Marker, type Queue, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
 
-/** The options of a worker that its operations need. Times are in milliseconds. */
+/** The worker options that are sent with each of a worker's requests. Durations are in milliseconds. */
 export interface WorkerFacts {
   readonly name?: string | undefined
   readonly lock?: number | undefined
@@ -15,16 +15,16 @@ export interface WorkerFacts {
   readonly metricPoints?: number | undefined
 }
 
-/** Who asks for an operation. */
+/** Identifies the caller of an operation. */
 export interface Asker {
-  /** The time of the caller's machine. The times of jobs are relative to it, those of locks and limits are not. */
+  /** The caller's wall-clock time. Job timestamps use this clock, whereas locks and rate limits use the server's. */
   readonly now: number
-  /** The caller's process. */
+  /** The client id of the caller's process. */
   readonly client: string
   readonly worker?: WorkerFacts | undefined
 }
 
-/** A job in any queue, with the operation on that queue. */
+/** A job in any queue, paired with an operation bound to that queue. */
 export interface Located {
   readonly at: Operation
   readonly job: Job
@@ -33,7 +33,7 @@ export interface Located {
 /** The error code for a parent that cannot proceed because a child has failed. */
 export const FAILED_CHILD = -9
 
-/** An error that BullMQ knows by its code. */
+/** An error with one of BullMQ's numeric error codes. */
 export class QueueError extends Error {
   readonly code: number
 
@@ -45,21 +45,21 @@ export class QueueError extends Error {
   }
 }
 
-/** @throws QueueError if a text is no id */
+/** @throws QueueError if the string is not a valid id */
 export function checkName(text: string, what: string): string {
   if (isName(text)) return text
-  throw new QueueError(-1, `${what} "${text.slice(0, 50)}" is longer than 500 bytes, or not valid text`)
+  throw new QueueError(-1, `${what} "${text.slice(0, 50)}" is longer than 500 bytes, or is not a valid string`)
 }
 
-/** Up to this many events are kept, if the queue has no setting. */
+/** The default number of events that a queue retains. */
 const MAX_EVENTS = 10_000
 
-/** From this number of characters on, the data of a job are stored by themselves. */
+/** Job data longer than this is stored in a separate entry. */
 const LONG = 1_000
-/** The most delayed jobs that one operation lets wait for a worker. */
+/** The maximum number of delayed jobs that one operation promotes. */
 const MAX_DUE = 1_000
 
-/** One operation on a queue, with the steps that all operations consist of. */
+/** The context of one operation on a queue, and the primitives from which all operations are built. */
 export class Operation implements Asker {
   readonly queues: Queues
   readonly queue: Queue
@@ -75,18 +75,18 @@ export class Operation implements Asker {
     this.worker = worker
   }
 
-  /** The same operation in another queue. */
+  /** Returns this operation bound to another queue. */
   in(queue: Queue): Operation {
     return queue === this.queue ? this : new Operation(this.queues, queue, this)
   }
 
-  /** Finds a job by its full key, which consists of the key of its queue and its id. */
+  /** Finds a job by its full key, which is its queue's key followed by its id. */
   find(key: string): Located | undefined {
     const found = this.queues.find(key)
     return found && { at: this.in(found.queue), job: found.job }
   }
 
-  // --- What is stored ---
+  // --- Persistence ---
 
   save(job: Job): void {
     this.queues.changes.set(entryKey('job', this.queue.key, job.id), () =>
@@ -99,7 +99,7 @@ export class Operation implements Asker {
     this.queues.changes.set(entryKey('active', this.queue.key, job.id), () => takenFields(job))
   }
 
-  /** Saves the data of a job, which are new. */
+  /** Saves a job whose data is new or has changed. */
   saveData(job: Job, before = ''): void {
     this.save(job)
     const isLong = job.data.length > LONG
@@ -117,12 +117,12 @@ export class Operation implements Asker {
     this.queues.changes.set(entryKey('limiter', queue.key), () => queue.limiter)
   }
 
-  /** @param to undefined removes it */
+  /** @param to the new record, or undefined to delete it */
   setDeduplication(id: string, to: Deduplication | undefined): void {
     this.#set(this.queue.deduplications, 'deduplication', id, to)
   }
 
-  /** @param to undefined removes it */
+  /** @param to the new scheduler, or undefined to delete it */
   setScheduler(id: string, to: Scheduler | undefined): void {
     this.#set(this.queue.schedulers, 'scheduler', id, to)
   }
@@ -141,7 +141,7 @@ export class Operation implements Asker {
     }
   }
 
-  /** @param to undefined: the parent has no such child any more */
+  /** @param to the child's new state, or undefined to remove the child from its parent */
   setChild(parentId: string, childKey: string, to: Child | undefined): void {
     const { children, key } = this.queue
     const all = children.get(parentId) ?? new JobChildren()
@@ -159,7 +159,7 @@ export class Operation implements Asker {
     this.publish(list)
   }
 
-  /** @param fields their names and values in turn. Returns the event's id */
+  /** Publishes an event, given as alternating field names and values, and returns its id. */
   publish(fields: string[]): string {
     const { events, meta, readers } = this.queue
     const event: QueueEvent = events.add(this.queues.now(), fields)
@@ -171,7 +171,13 @@ export class Operation implements Asker {
 
   // --- Moving jobs ---
 
-  /** @param operation its name in BullMQ, for the error @param state in which the job has to be @throws QueueError */
+  /**
+   * Looks up a job.
+   *
+   * @param operation BullMQ's name for the operation, used in error messages
+   * @param state the state that the job must be in
+   * @throws QueueError
+   */
   job(id: string, operation: string, state?: Place): Job {
     const job = this.queue.jobs.get(id)
     if (job === undefined) throw new QueueError(-1, `Missing key for job ${id}. ${operation}`)
@@ -179,7 +185,7 @@ export class Operation implements Asker {
     throw new QueueError(-3, `Job ${id} is not in the ${state} state. ${operation}`)
   }
 
-  /** @param isFirst whether the job comes before all others of the same rank */
+  /** @param isFirst whether to insert the job ahead of other jobs with the same rank */
   place(job: Job, place: Place, rank: number, isFirst = false): void {
     const order = this.queues.nextOrder()
     job.place = place
@@ -190,7 +196,7 @@ export class Operation implements Asker {
     else this.save(job)
   }
 
-  /** Lets a job wait for a worker. */
+  /** Moves a job to the waiting or prioritized list, and wakes a worker. */
   enqueue(job: Job, isFirst = false, prev?: string): void {
     this.place(job, job.priority ? 'prioritized' : 'wait', job.priority ?? 0, isFirst)
     this.emit('waiting', { jobId: job.id, prev })
@@ -213,7 +219,7 @@ export class Operation implements Asker {
     else this.queue.nextDue = job.rank
   }
 
-  /** Takes a job out of its line, to put it into another. */
+  /** Removes a job from its list and releases its lock, before the job moves to another list. */
   take(job: Job): void {
     this.queue.lines[job.place].delete(job)
     this.queue.locks.delete(job.id)
@@ -221,7 +227,7 @@ export class Operation implements Asker {
     job.token = job.client = job.lock = job.maxStalled = undefined
   }
 
-  /** Lets the delayed jobs wait for a worker that are due. */
+  /** Promotes the delayed jobs that are due. */
   promoteDue(): void {
     const { delayed } = this.queue.lines
     for (let left = MAX_DUE; left > 0 && delayed.first !== undefined && delayed.first.rank <= this.now; left--) {
@@ -229,32 +235,33 @@ export class Operation implements Asker {
     }
   }
 
-  /** Lets a delayed job wait for a worker. */
+  /** Enqueues a delayed job. */
   promote(job: Job): void {
     this.take(job)
     job.delay = undefined
     this.enqueue(job, false, 'delayed')
   }
 
-  /** Removes a job with all that belongs to it. */
+  /** Removes a job, along with its data, logs and dependency records. */
   remove(job: Job): void {
     const { children, jobs, key, logs } = this.queue
     this.take(job)
     jobs.delete(job.id)
     this.queues.changes.set(entryKey('job', key, job.id), undefined)
     if (job.data.length > LONG) this.queues.changes.set(entryKey('data', key, job.id), undefined)
+
     const parts = logs.get(job.id)?.parts ?? []
     logs.delete(job.id)
     this.saveLog(job.id, parts)
     for (const child of children.get(job.id)?.keys ?? []) this.setChild(job.id, child, undefined)
   }
 
-  /** One more job could begin, so one more worker has to come. */
+  /** Wakes one idle worker if a job can start. */
   wake(): void {
     if (this.queue.waitingCount > 0 && this.queue.isOpen) this.#wakeOne({ member: '0', score: 0 })
   }
 
-  /** Many more jobs could begin. */
+  /** Wakes one idle worker per waiting job. */
   wakeAll(): void {
     for (let left = Math.min(this.queue.waitingCount, this.queue.workers.length); left > 0; left--) this.wake()
   }

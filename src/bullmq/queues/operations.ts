@@ -15,7 +15,7 @@ const { getRateLimitTtl, removeRateLimitKey, setRateLimit } = rateLimit
 const { isScheduled, ...ofSchedulers } = schedulers
 const { restartJobsOf, withNext, withoutNext, ...ofWorkers } = working
 
-/** All operations on queues by their names, which are those of BullMQ's `IQueueBackend` wherever it has one. */
+/** All queue operations by name. The names match BullMQ's `IQueueBackend` wherever it has an equivalent method. */
 const operations = {
   addFlow,
   addJob,
@@ -35,7 +35,7 @@ const operations = {
 export type Operations = typeof operations
 export type OperationName = keyof Operations
 export const operationNames = Object.keys(operations) as OperationName[]
-/** What an operation needs beside the queue. */
+/** An operation's arguments, without the leading context. */
 export type Arguments<Name extends OperationName> = Operations[Name] extends (
   at: Operation,
   ...args: infer A
@@ -44,7 +44,7 @@ export type Arguments<Name extends OperationName> = Operations[Name] extends (
   : never
 export type Result<Name extends OperationName> = ReturnType<Operations[Name]>
 
-/** Whether an operation changes nothing, so that it can be done again. */
+/** Whether an operation is read-only, and therefore safe to repeat. */
 export function isQuestion(name: OperationName): boolean {
   return Object.hasOwn(reading, name)
 }
@@ -58,9 +58,9 @@ export function run(
   asker: Asker,
 ): unknown {
   if (!Object.hasOwn(operations, name)) {
-    throw new QueueError(-1, `the process that serves the queues does not know ${name}: update Tsunagi there`)
+    throw new QueueError(-1, `the process that serves the queues does not support ${name}: upgrade Tsunagi on it`)
   }
   const operation = operations[name] as (at: Operation, ...args: readonly unknown[]) => unknown
-  const queue = queues.get(checkName(queueKey, 'the name of the queue'))
+  const queue = queues.get(checkName(queueKey, 'the queue name'))
   return operation(new Operation(queues, queue, asker), ...args)
 }

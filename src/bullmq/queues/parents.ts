@@ -1,14 +1,14 @@
-// A parent waits until its children have ended. Each child that ends tells it.
+// A parent job waits until its children have finished. Each child notifies its parent when it finishes.
 import { dropDeduplication } from './deduplication.ts'
 import type { Job } from './job.ts'
 import type { Located, Operation } from './operation.ts'
 
-/** The full key of a job, by which its parent knows it. */
+/** Returns a job's full key, which its parent uses to refer to it. */
 export function jobKey(at: Operation, id: string): string {
   return `${at.queue.key}:${id}`
 }
 
-/** Lets a parent go on if it waits for no child any more; with `now`, in any case. */
+/** Resumes a parent that has no pending children left. With `force`, resumes it even if it has some. */
 export function release(at: Operation, parentId: string, now = false): void {
   const parent = at.queue.jobs.get(parentId)
   if (parent?.place !== 'waiting-children') return

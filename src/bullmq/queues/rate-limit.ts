@@ -1,26 +1,26 @@
 import type { Operation } from './operation.ts'
 
-/** The limit of the queue, or else that of the worker. */
+/** Returns the queue's global rate limit, falling back to the worker's. */
 function limitOf({ queue: { meta }, worker }: Operation): { max: number; duration: number } | undefined {
   if (meta.max !== undefined) return { max: Number(meta.max), duration: Number(meta.duration) }
   return worker?.limiter
 }
 
-/** The count after `rateLimit()`, which stops even the workers that have no limit. */
+/** The count that `rateLimit()` sets. It pauses even the workers that have no limiter. */
 const CLOSED = Number.MAX_SAFE_INTEGER
 
 function remaining({ queue, queues }: Operation): number {
   return Math.max(0, queue.limiter.until - queues.now())
 }
 
-/** How long no job may begin, in milliseconds. */
+/** Returns how long the rate limit blocks new jobs, in milliseconds. */
 export function limitDelay(at: Operation): number {
   const { count } = at.queue.limiter
   const max = limitOf(at)?.max ?? CLOSED
   return count >= max ? remaining(at) : 0
 }
 
-/** A job begins. */
+/** Counts a starting job against the rate limit. */
 export function takeFromLimit(at: Operation): void {
   const limit = limitOf(at)
   if (limit === undefined) return
@@ -35,7 +35,7 @@ export function setRateLimit(at: Operation, duration: number): void {
   at.saveLimiter()
 }
 
-/** Returns whether there was one, as the number 1 or 0. */
+/** Clears the rate limit window. Returns 1 if a window was open, and 0 otherwise. */
 export function removeRateLimitKey(at: Operation): number {
   const was = remaining(at) > 0
   at.queue.limiter = { count: 0, until: 0 }

@@ -1,4 +1,4 @@
-// What programs ask of a queue and its jobs.
+// Read-only operations on a queue and its jobs.
 import type { DependenciesOpts, DependencyOpts, JobJson, JobState } from 'bullmq'
 import { placeOf, toJson } from './job.ts'
 import { range } from './line.ts'
@@ -11,7 +11,8 @@ export function getState({ queue }: Operation, id: string): JobState | 'unknown'
 }
 
 /**
- * 1: completed, 2: failed, 0: neither, -1: there is no such job. With `withResult`, the result or the reason as well.
+ * Returns 1 if the job completed, 2 if it failed, 0 if it has not finished, and -1 if it does not exist. With
+ * `withResult`, also returns the return value or failure reason.
  */
 export function isFinished({ queue }: Operation, id: string, withResult = false): number | [number, string] {
   const job = queue.jobs.get(id)
@@ -67,7 +68,7 @@ export function getCountsPerPriority({ queue }: Operation, priorities: readonly 
   )
 }
 
-/** The ids of jobs. Waiting and active ones come latest first in any case: BullMQ turns them around itself. */
+/** Returns job ids for each state. Waiting and active jobs are always newest first, because BullMQ reverses them. */
 export function getRanges(
   { queue }: Operation,
   types: readonly string[],
@@ -90,10 +91,11 @@ export function getDependencyCounts({ queue }: Operation, id: string, types: rea
 
 export type Dependencies = Partial<Record<string, unknown>>
 
-/** Without options: all children. Otherwise a page of those in each state that the options name. */
+/** Returns all children of a job or, if options are given, one page for each state that the options list. */
 export function getDependencies({ queue }: Operation, id: string, opts: DependenciesOpts = {}): Dependencies {
   const isWhole = !Object.values(opts).some(Boolean)
   const found: Dependencies = {}
+
   const add = (state: ChildState, cursorName: string, convert: (page: [string, string][]) => unknown): void => {
     const wanted: DependencyOpts | undefined = opts[state]
     if (!isWhole && !wanted) return
@@ -102,6 +104,7 @@ export function getDependencies({ queue }: Operation, id: string, opts: Dependen
     found[state] = convert(isWhole ? all : all.slice(cursor, cursor + count))
     if (!isWhole) found[cursorName] = cursor + count < all.length ? cursor + count : 0
   }
+
   const keys = (page: [string, string][]): string[] => page.map(([key]) => key)
   add('processed', 'nextProcessedCursor', (page) =>
     Object.fromEntries(page.map(([key, result]) => [key, JSON.parse(result)])),
@@ -117,7 +120,7 @@ export function getChildren({ queue }: Operation, id: string, state: ChildState)
   return Object.fromEntries(queue.children.get(id)?.in(state) ?? [])
 }
 
-/** The names of the sets that Redis has for the children in each state. */
+/** Maps the names of BullMQ's Redis sets to child states. */
 const SETS: Readonly<Record<string, ChildState>> = {
   dependencies: 'unprocessed',
   processed: 'processed',
@@ -125,7 +128,7 @@ const SETS: Readonly<Record<string, ChildState>> = {
   unsuccessful: 'failed',
 }
 
-/** A part of the children of a job. */
+/** One page of a job's children. */
 export interface Page {
   cursor: string
   items: { id: string; v?: unknown }[]
@@ -133,7 +136,7 @@ export interface Page {
   jobs: JobJson[]
 }
 
-/** @param key the key of a set: that of the queue, the id of the parent, and the name of the set */
+/** @param key the Redis key of a set: `<queue key>:<parent id>:<set name>` */
 export function paginate(
   at: Operation,
   key: string,
@@ -144,6 +147,7 @@ export function paginate(
   const state = SETS[name.slice(cut + 1)] ?? 'unprocessed'
   const all = at.queue.children.get(name.slice(0, cut))?.in(state) ?? []
   const page = range(all, start, end)
+
   const item = ([id, result]: [string, string]): { id: string; v?: unknown } => {
     if (state === 'processed') return { id, v: JSON.parse(result) }
     return state === 'ignored' ? { id, v: result } : { id }

@@ -10,7 +10,7 @@ function isList(place: Place): boolean {
   return place === 'wait' || place === 'active'
 }
 
-/** Removes the jobs that wait for a worker. */
+/** Removes all waiting jobs and, optionally, the delayed jobs. */
 export function drain(at: Operation, alsoDelayed: boolean): void {
   const places: Place[] = alsoDelayed ? ['wait', 'delayed', 'prioritized'] : ['wait', 'prioritized']
   for (const place of places) {
@@ -33,7 +33,7 @@ function lastActivity(job: Job): number {
 export function cleanJobsByState(at: Operation, type: string, timestamp: number, limit = 0): string[] {
   const place = placeOf(type)
   const hasFinished = place === 'completed' || place === 'failed'
-  // There is no line for the `paused` state: the jobs of a paused queue are waiting.
+  // There is no list for the `paused` state: the jobs of a paused queue stay in the waiting list.
   const candidates = at.queue.lines[place]?.slice(0, Math.max(limit, 0) - 1) ?? []
   if (isList(place)) candidates.reverse()
 
@@ -56,7 +56,7 @@ const OBLITERATION_ORDER: readonly Place[] = [
   'waiting-children',
 ]
 
-/** Removes the queue with all that belongs to it, `count` jobs at a time. Returns 1 if there are more. */
+/** Deletes a queue and all its data, `count` jobs at a time. Returns 1 if more jobs remain. */
 export function obliterate(
   at: Operation,
   { count, force }: { readonly count: number; readonly force: boolean },
@@ -79,12 +79,12 @@ export function obliterate(
   return 0
 }
 
-/** There are none: a job is in one line as long as it exists. */
+/** Does nothing. Jobs cannot be orphaned, because every job is always in exactly one list. */
 export function removeOrphanedJobs(): number {
   return 0
 }
 
-// --- One job ---
+// --- Individual jobs ---
 
 /** The children of a job that still exist, in any queue. */
 function childJobs(at: Operation, id: string, states: readonly ChildState[]): Located[] {
@@ -92,7 +92,7 @@ function childJobs(at: Operation, id: string, states: readonly ChildState[]): Lo
   return states.flatMap((state) => (children?.in(state) ?? []).flatMap(([key]) => at.find(key) ?? []))
 }
 
-/** Whether a worker has the job, or a job that it waits for. */
+/** Whether a worker holds the lock on the job or on one of its pending descendants. */
 function isBusy(at: Operation, job: Job): boolean {
   return isLocked(at, job) || childJobs(at, job.id, ['unprocessed']).some((child) => isBusy(child.at, child.job))
 }
@@ -119,7 +119,7 @@ function removeTree(at: Operation, job: Job, descendants: Descendants, parentKey
   at.emit('removed', { jobId: job.id, prev: job.place })
 }
 
-/** Returns 0 if a worker has the job. */
+/** Removes a job. Returns 0 if the job is locked by a worker, and 1 otherwise. */
 export function remove(at: Operation, id: string, withChildren: boolean): number {
   const job = at.queue.jobs.get(id)
   if (job === undefined) return 1

@@ -2,7 +2,7 @@
 export interface Retention {
   readonly age?: number | undefined
   readonly count?: number | undefined
-  /** The most jobs that one call removes because of their age. */
+  /** The maximum number of expired jobs that one call removes. */
   readonly limit?: number | undefined
 }
 

@@ -1,4 +1,4 @@
-// A scheduler adds a job, and the next one as soon as a worker takes the first.
+// A scheduler keeps one job pending. As soon as a worker takes that job, the scheduler adds the next one.
 import type { JobsOptions, RepeatableOptions } from 'bullmq'
 import { addFollowUp } from './adding.ts'
 import type { Job } from './job.ts'
@@ -11,20 +11,20 @@ function jobIdOf(id: string, due: number): string {
   return `repeat:${id}:${due}`
 }
 
-/** Another id than that of a job which was promoted, and runs or has run before its time. */
+/** Returns an unused job id. The regular id can belong to a job that was promoted and ran ahead of schedule. */
 function freeIdOf({ queue }: Operation, id: string, due: number): string {
   let jobId = jobIdOf(id, due)
   for (let i = 2; queue.jobs.has(jobId); i++) jobId = `${jobIdOf(id, due)}:${i}`
   return jobId
 }
 
-/** Whether a job is the next one of a scheduler. Such jobs stay when others are removed. */
+/** Whether a job is a scheduler's next job. Bulk removals skip these jobs. */
 export function isScheduled({ queue }: Operation, { id, repeatJobKey }: Job): boolean {
   const scheduler = repeatJobKey === undefined ? undefined : queue.schedulers.get(repeatJobKey)
   return id === scheduler?.jobId
 }
 
-/** The next job of a scheduler, unless a worker has it already. */
+/** Returns a scheduler's next job, unless a worker has already taken it. */
 function pendingJob({ queue }: Operation, scheduler: Scheduler | undefined): Job | undefined {
   const job = scheduler && queue.jobs.get(scheduler.jobId)
   return job !== undefined && ['delayed', 'wait', 'prioritized'].includes(job.place) ? job : undefined
@@ -77,16 +77,18 @@ export function addJobScheduler(
     offset: storedOffset,
     ic: old?.fields.ic ?? 1,
   }
+
   const fields: Record<string, string> = {}
   for (const [field, value] of Object.entries(settings)) {
     if (value !== undefined && value !== null) fields[field] = `${value}`
   }
   if (templateData && templateData !== '{}') fields.data = templateData
   if (templateOpts !== undefined && Object.keys(templateOpts).length > 0) fields.opts = JSON.stringify(templateOpts)
+
   return [addNext(at, id, { fields, origin: at.queues.origins.next() }, next, jobOpts), Math.max(0, next - now)]
 }
 
-/** The first time after `now` that lies `offset` after a multiple of `every`. */
+/** Returns the first time after `now` that is a multiple of `every` plus `offset`. */
 function alignedSlot(now: number, every: number, offset: number): number {
   const aligned = Math.floor(now / every) * every + offset
   return Math.floor(aligned > now ? aligned : aligned + every)
@@ -97,7 +99,7 @@ function firstSlot(now: number, every: number, offset: number, { startDate }: Re
   return offset > 0 ? alignedSlot(now, every, offset) : now
 }
 
-/** Slots that were missed are skipped. */
+/** Returns the slot after `previous`, skipping any missed slots. */
 function slotAfter(previous: number, now: number, every: number, offset: number): number {
   return previous + every < now ? alignedSlot(now, every, offset) : Math.floor(previous + every)
 }
@@ -159,6 +161,7 @@ export function updateJobSchedulerNextMillis(
 export function removeJobScheduler(at: Operation, id: string): number {
   const scheduler = at.queue.schedulers.get(id)
   if (scheduler === undefined) return 1
+
   const pending = pendingJob(at, scheduler)
   if (pending?.place === 'delayed') {
     drop(at, pending, false)
@@ -168,7 +171,7 @@ export function removeJobScheduler(at: Operation, id: string): number {
   return 0
 }
 
-/** The fields as Redis returns them: names and values in turn. */
+/** Returns a scheduler's fields as alternating names and values, as Redis does, and its next run time. */
 export function getJobScheduler(at: Operation, id: string): [fields: string[] | null, next: string | null] {
   const scheduler = at.queue.schedulers.get(id)
   return scheduler === undefined ? [null, null] : [Object.entries(scheduler.fields).flat(), `${scheduler.next}`]
@@ -182,7 +185,7 @@ export function getJobSchedulerData(at: Operation, id: string): Record<string, s
   return at.queue.schedulers.get(id)?.fields ?? {}
 }
 
-/** Ids and times in turn. */
+/** Returns a flat list of alternating scheduler ids and next run times. */
 export function getJobSchedulersRange(at: Operation, start: number, end: number, isAscending: boolean): string[] {
   const all = [...at.queue.schedulers].sort(([a, x], [b, y]) => x.next - y.next || (a < b ? -1 : 1))
   if (!isAscending) all.reverse()

@@ -3,7 +3,7 @@ import { monotonicNow, yieldToEventLoop } from '../../base/timers.ts'
 /** Long-running work that yields wherever it can safely be paused. */
 export type Steps<Result = void> = Generator<undefined, Result, undefined>
 
-/** How long work may run before it lets the event loop turn. */
+/** How long work may run before it yields to the event loop. */
 const SLICE_MS = 10
 
 /**

@@ -1,9 +1,9 @@
-// Workers that wait for a job, and readers that wait for an event.
+// Long polls: workers wait for a job, and event readers wait for an event.
 import type { QueueEvent } from './event-log.ts'
 import type { Operation } from './operation.ts'
 import type { Marker, Waiter } from './queue.ts'
 
-/** Events as BullMQ reads them: with the key that Redis has for them. */
+/** Events in the format of Redis's `XREAD`, which includes the stream key. */
 export type ReadEvents = [[key: string, events: QueueEvent[]]]
 
 /** Adds a waiter, and returns a function that removes it. */
@@ -15,7 +15,7 @@ function add<T>(waiters: Waiter<T>[], waiter: Waiter<T>): () => void {
   }
 }
 
-/** Calls `end` when a job may be ready. Returns how to stop waiting. */
+/** Calls `end` when a job may be ready. Returns a function that cancels the wait. */
 export function waitForJob(at: Operation, end: (marker: Marker | undefined) => void): () => void {
   const { client, queue } = at
   const { nextDue } = queue
@@ -27,16 +27,18 @@ export function waitForJob(at: Operation, end: (marker: Marker | undefined) => v
   return () => {}
 }
 
-/** Calls `end` with the events after an id, as soon as there are any. Returns how to stop waiting. */
+/** Calls `end` as soon as there are events after `id`. Returns a function that cancels the wait. */
 export function readEvents(at: Operation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
   const { events, key } = at.queue
   at.queues.reads(at.queue)
   const from = id === '$' ? events.last : id
   events.skipTo(from)
+
   const found = (): ReadEvents | undefined => {
     const list = events.after(from)
     return list.length === 0 ? undefined : [[`${key}:events`, list]]
   }
+
   const now = found()
   if (now === undefined) {
     return add(at.queue.readers, { client: at.client, end: (last) => end(last === undefined ? undefined : found()) })
@@ -45,7 +47,7 @@ export function readEvents(at: Operation, id: string, end: (events: ReadEvents |
   return () => {}
 }
 
-/** Where a reader begins that wants all events from now on. */
+/** Returns the id from which a reader starts in order to receive all future events. */
 export function lastEvent({ queue, queues }: Operation): string {
   queues.reads(queue)
   return queue.events.last
