@@ -27,13 +27,13 @@ import { checkJobSize, splitBulk } from './request-size.ts'
 checkPackage('bullmq', 'tsunagi/bullmq')
 
 /** The options that BullMQ's classes pass to the factory, including those missing from its declared type. */
-type GivenOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerOptions, 'connection'>>
+type FactoryOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerOptions, 'connection'>>
 
 /** The user of a backend: a `Worker` (its options), `QueueEvents` (`'reader'`) or any other class (undefined). */
 type Role = WorkerFacts | 'reader' | undefined
 
 /** BullMQ treats this message as a lost connection, and does not report it as an error. */
-const CLOSED = 'Connection is closed.'
+const CONNECTION_CLOSED = 'Connection is closed.'
 
 /**
  * With explicit job types, as in `new Queue<Mail>(…)`, TypeScript infers no other type arguments and BullMQ assumes its
@@ -50,7 +50,7 @@ type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<
  * const mails = new Queue<Mail>('mails', { connection: { cluster: 'shop' } }, createTsunagiBackend)
  */
 export const createTsunagiBackend = ((name, opts, kind = {}) => {
-  const given = opts as GivenOptions
+  const given = opts as FactoryOptions
   const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerFacts(given) : undefined
   return new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
 }) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
@@ -60,9 +60,9 @@ const CONVERTED = [
   ...(['addFlow', 'addJobs', 'finish', 'getChildren'] as const),
   ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
 ]
-type PassedOn = Exclude<OperationName, (typeof CONVERTED)[number]>
+type ForwardedName = Exclude<OperationName, (typeof CONVERTED)[number]>
 const Operations = EventEmitter as unknown as new () => EventEmitter & {
-  [Name in PassedOn]: (...args: Arguments<Name>) => Promise<Result<Name>>
+  [Name in ForwardedName]: (...args: Arguments<Name>) => Promise<Result<Name>>
 }
 
 /** A replacement for BullMQ's Redis backend that stores queues in the cluster. */
@@ -85,7 +85,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   #waits = new AbortController()
   #isClosed = false
   /** The event id from which an event reader starts. */
-  #start = '$'
+  #startEventId = '$'
 
   /** Use {@link createTsunagiBackend}. */
   constructor(connection: Connection, name: string, prefix: string, role?: Role) {
@@ -107,7 +107,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     const client = await this.#connection.client
     if (role === 'reader') {
       // An event reader receives every event from this point on.
-      this.#start = await this.#do('lastEvent')
+      this.#startEventId = await this.#execute('lastEvent')
     } else if (role !== undefined) {
       // A worker is ready once the queue server has replied to a request.
       await this.isMaxed()
@@ -117,7 +117,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     await client.replicated
   }
 
-  async #do<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<Result<Name>> {
+  async #execute<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<Result<Name>> {
     return await this.#send(name, normalize(name, args))
   }
 
@@ -140,22 +140,22 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     try {
       return await client.send(name, this.qualifiedName, args, options)
     } catch (error) {
-      throw withoutNode(error)
+      throw toConnectionError(error)
     }
   }
 
   static {
     for (const name of operationNames) {
       if ((CONVERTED as readonly OperationName[]).includes(name)) continue
-      const passOn = function (this: TsunagiBackend, ...args: never) {
-        return this.#do(name, ...(args as Arguments<typeof name>))
+      const forward = function (this: TsunagiBackend, ...args: never) {
+        return this.#execute(name, ...(args as Arguments<typeof name>))
       }
-      Object.defineProperty(TsunagiBackend.prototype, name, { value: passOn, configurable: true, writable: true })
+      Object.defineProperty(TsunagiBackend.prototype, name, { value: forward, configurable: true, writable: true })
     }
   }
 
   async #open(): Promise<QueueClient> {
-    if (this.#isClosed) throw new Error(CLOSED)
+    if (this.#isClosed) throw new Error(CONNECTION_CLOSED)
     return await this.#connection.client
   }
 
@@ -165,7 +165,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     try {
       return await client.wait({ queue: this.qualifiedName, timeout, after }, signal)
     } catch (error) {
-      throw signal.aborted ? new Error(CLOSED) : withoutNode(error)
+      throw signal.aborted ? new Error(CONNECTION_CLOSED) : toConnectionError(error)
     }
   }
 
@@ -243,15 +243,15 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
     for (const [i, it] of added.entries()) if ('id' in it) onJobAdded?.(i, it.id)
     return added.map((it) => {
-      if ('error' in it) throw errorOf(it)
+      if ('error' in it) throw toQueueError(it)
       return it.id
     })
   }
 
   async addFlow(entries: FlowEntry[]): Promise<[Error | null, string | number][]> {
     entries.forEach(checkJobSize)
-    const added = await this.#do('addFlow', entries)
-    return added.map((it) => ('error' in it ? [errorOf(it), it.code] : [null, it.id]))
+    const added = await this.#execute('addFlow', entries)
+    return added.map((it) => ('error' in it ? [toQueueError(it), it.code] : [null, it.id]))
   }
 
   moveToCompleted<T, R, N extends string>(
@@ -262,7 +262,15 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     fetchNext: boolean,
   ): ReturnType<IQueueBackend['moveToCompleted']> {
     const result = JSON.stringify(value) ?? 'null'
-    return this.#do('finish', job.id ?? '', 'completed', result, job.opts.removeOnComplete ?? keep, token, fetchNext)
+    return this.#execute(
+      'finish',
+      job.id ?? '',
+      'completed',
+      result,
+      job.opts.removeOnComplete ?? keep,
+      token,
+      fetchNext,
+    )
   }
 
   moveToFailed<T, R, N extends string>(
@@ -274,7 +282,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     fields?: Record<string, unknown>,
   ): ReturnType<IQueueBackend['moveToFailed']> {
     const kept = job.opts.removeOnFail ?? keep
-    return this.#do(
+    return this.#execute(
       'finish',
       job.id ?? '',
       'failed',
@@ -295,30 +303,30 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     state: FinishedStatus,
     opts?: RetryOptions,
   ): Promise<void> {
-    return this.#do('retryFinishedJob', job.id ?? '', state, opts)
+    return this.#execute('retryFinishedJob', job.id ?? '', state, opts)
   }
 
   /** Discards the reply, which JSON has turned into null, because `Job.moveToFailed` returns this method's result. */
   async retryJob(...args: Arguments<'retryJob'>): Promise<void> {
-    await this.#do('retryJob', ...args)
+    await this.#execute('retryJob', ...args)
   }
 
   async updateData<T, R, N extends string>(job: MinimalJob<T, R, N>, data: T): Promise<void> {
-    await this.#do('updateData', job.id ?? '', JSON.stringify(data))
+    await this.#execute('updateData', job.id ?? '', JSON.stringify(data))
   }
 
   async getJobData(id: string): Promise<JobJson | undefined> {
-    const json = (await this.#do('getJobData', id)) as JobJson | null
+    const json = (await this.#execute('getJobData', id)) as JobJson | null
     // As with Redis, the job has the requested id, even if the caller passed a number.
     return json === null ? undefined : { ...json, id }
   }
 
   getProcessedChildrenValues(id: string): Promise<Record<string, string>> {
-    return this.#do('getChildren', id, 'processed')
+    return this.#execute('getChildren', id, 'processed')
   }
 
   getIgnoredChildrenFailures(id: string): Promise<Record<string, string>> {
-    return this.#do('getChildren', id, 'ignored')
+    return this.#execute('getChildren', id, 'ignored')
   }
 
   async getQueueMetaField(field: string): Promise<string | null> {
@@ -336,15 +344,15 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   async readEvents(id: string, timeout: number): Promise<StreamReadRaw> {
-    return (await this.#wait(timeout, id === '$' ? this.#start : id)) as StreamReadRaw
+    return (await this.#wait(timeout, id === '$' ? this.#startEventId : id)) as StreamReadRaw
   }
 }
 
 /** Maps a closed node to BullMQ's connection error, so that a worker behaves as if it had lost its Redis connection. */
-function withoutNode(error: unknown): unknown {
-  return hasCode(error, 'ERR_CLOSED') ? new Error(CLOSED, { cause: error }) : error
+function toConnectionError(error: unknown): unknown {
+  return hasCode(error, 'ERR_CLOSED') ? new Error(CONNECTION_CLOSED, { cause: error }) : error
 }
 
-function errorOf({ code, error }: Extract<Added, { error: string }>): QueueError {
+function toQueueError({ code, error }: Extract<Added, { error: string }>): QueueError {
   return new QueueError(code, error)
 }

@@ -31,26 +31,26 @@ export function probeClient(client: string, clock: Clock, signal: AbortSignal): 
 export class Clients {
   readonly #node: TsunagiNode
   readonly #signal: AbortSignal
-  readonly #withJobs: () => Iterable<string>
-  readonly #ended: (client: string) => void
+  readonly #clientsWithJobs: () => Iterable<string>
+  readonly #onExit: (client: string) => void
   /** The current client id of each node. */
   readonly #current = new Map<string, string>()
-  readonly #missed = new Set<string>()
+  readonly #probing = new Set<string>()
 
   /**
-   * @param withJobs returns the ids of the clients that have active jobs
-   * @param ended called once for each such client whose process has exited
+   * @param clientsWithJobs returns the ids of the clients that have active jobs
+   * @param onExit called once for each such client whose process has exited
    * @param signal stops all probing
    */
   constructor(
     node: TsunagiNode,
-    withJobs: () => Iterable<string>,
-    ended: (client: string) => void,
+    clientsWithJobs: () => Iterable<string>,
+    onExit: (client: string) => void,
     signal: AbortSignal,
   ) {
     this.#node = node
-    this.#withJobs = withJobs
-    this.#ended = ended
+    this.#clientsWithJobs = clientsWithJobs
+    this.#onExit = onExit
     this.#signal = signal
     this.checkDisconnected()
   }
@@ -58,7 +58,7 @@ export class Clients {
   /** Checks each process that has jobs and is not connected. */
   checkDisconnected(): void {
     const connected = new Set([this.#node.name, ...this.#node.nodes()])
-    for (const client of this.#withJobs()) if (!connected.has(nodeOf(client))) this.#miss(client)
+    for (const client of this.#clientsWithJobs()) if (!connected.has(nodeOf(client))) this.#startProbing(client)
   }
 
   /** Records a request from a client. */
@@ -67,23 +67,23 @@ export class Clients {
     if (this.#current.get(node) === client) return
     this.#current.set(node, client)
     // A node name belongs to one process at a time, so any earlier client with this name has exited.
-    for (const other of this.#withJobs()) if (other !== client && nodeOf(other) === node) this.#ended(other)
+    for (const other of this.#clientsWithJobs()) if (other !== client && nodeOf(other) === node) this.#onExit(other)
   }
 
   /** Handles the loss of the connection to a node. */
   lost(node: string): void {
     this.#current.delete(node)
-    for (const client of this.#withJobs()) if (nodeOf(client) === node) this.#miss(client)
+    for (const client of this.#clientsWithJobs()) if (nodeOf(client) === node) this.#startProbing(client)
   }
 
-  #miss(client: string): void {
-    if (this.#missed.has(client)) return
-    this.#missed.add(client)
-    this.#hasEnded(client)
-      .then((hasEnded) => hasEnded && this.#ended(client))
+  #startProbing(client: string): void {
+    if (this.#probing.has(client)) return
+    this.#probing.add(client)
+    this.#hasExited(client)
+      .then((hasExited) => hasExited && this.#onExit(client))
       // The server has stopped or is restarting. Its successor checks the client again.
       .catch(() => {})
-      .finally(() => this.#missed.delete(client))
+      .finally(() => this.#probing.delete(client))
   }
 
   /**
@@ -93,7 +93,7 @@ export class Clients {
    * A process whose port accepts connections is only busy or suspended, so its jobs keep their locks. From then on, only
    * a refused connection proves that it has exited: its accept queue can fill up, which makes probes time out.
    */
-  async #hasEnded(client: string): Promise<boolean> {
+  async #hasExited(client: string): Promise<boolean> {
     const { clock } = this.#node
     const deadline = clock.now() + RECONNECT_TIMEOUT_MS
     const backoff = new Backoff(PROBE_BACKOFF_MS)
@@ -107,7 +107,7 @@ export class Clients {
       await pause(hasAccepted ? backoff.next() : Math.max(0, deadline - clock.now()), clock, this.#signal)
       if (this.#node.nodes().includes(nodeOf(client))) return false
       if (!hasAccepted) return true
-    } while ([...this.#withJobs()].includes(client))
+    } while ([...this.#clientsWithJobs()].includes(client))
     return false
   }
 }

@@ -11,15 +11,15 @@ export function liveDeduplication({ queue, queues }: Operation, id: string): Ded
 }
 
 /** Frees an id. A job that `keepLastIfActive` has held back stays in an expired record, and is still added later. */
-export function freeDeduplication(at: Operation, id: string): void {
-  const known = at.queue.deduplications.get(id)
-  at.setDeduplication(id, known?.next === undefined ? undefined : { ...known, until: 0 })
+export function freeDeduplication(op: Operation, id: string): void {
+  const known = op.queue.deduplications.get(id)
+  op.setDeduplication(id, known?.next === undefined ? undefined : { ...known, until: 0 })
 }
 
 /** Frees the id of a job that is being removed, even if its TTL has not expired. */
-export function dropDeduplication(at: Operation, { id, deduplicationId }: Job): void {
-  if (deduplicationId !== undefined && liveDeduplication(at, deduplicationId)?.jobId === id) {
-    at.setDeduplication(deduplicationId, undefined)
+export function dropDeduplication(op: Operation, { id, deduplicationId }: Job): void {
+  if (deduplicationId !== undefined && liveDeduplication(op, deduplicationId)?.jobId === id) {
+    op.setDeduplication(deduplicationId, undefined)
   }
 }
 
@@ -33,46 +33,46 @@ interface Candidate {
 }
 
 /** Returns the id of the existing job that the candidate duplicates, or undefined if the candidate must be added. */
-export function deduplicate(at: Operation, options: DeduplicationOptions, candidate: Candidate): string | undefined {
-  const { deduplications, jobs } = at.queue
+export function deduplicate(op: Operation, options: DeduplicationOptions, candidate: Candidate): string | undefined {
+  const { deduplications, jobs } = op.queue
   const { extend, keepLastIfActive, replace, reschedule } = options
   const id = checkName(`${options.id}`, 'the deduplication id')
   const ttl = Number(options.ttl ?? 0)
-  const until = ttl > 0 && !keepLastIfActive ? at.queues.now() + ttl : undefined
+  const until = ttl > 0 && !keepLastIfActive ? op.queues.now() + ttl : undefined
   const report = (jobId: string, deduplicatedJobId: string): void =>
-    at.emit('deduplicated', { jobId, deduplicationId: id, deduplicatedJobId })
+    op.emit('deduplicated', { jobId, deduplicationId: id, deduplicatedJobId })
 
-  const known = liveDeduplication(at, id)
+  const known = liveDeduplication(op, id)
   if (known === undefined) {
-    at.setDeduplication(id, { ...deduplications.get(id), jobId: candidate.id, until })
+    op.setDeduplication(id, { ...deduplications.get(id), jobId: candidate.id, until })
     return undefined
   }
 
   // The owner can be gone, for example after `removeOnComplete`. Only an id with a TTL outlives its job.
   const owner = jobs.get(known.jobId)
   if (owner === undefined && known.until === undefined) {
-    at.setDeduplication(id, { jobId: candidate.id, until })
+    op.setDeduplication(id, { jobId: candidate.id, until })
     return undefined
   }
 
   if (replace && owner?.place === 'delayed') {
-    at.remove(owner)
-    at.emit('removed', { jobId: owner.id, prev: 'delayed' })
+    op.remove(owner)
+    op.emit('removed', { jobId: owner.id, prev: 'delayed' })
     report(candidate.id, owner.id)
-    at.setDeduplication(id, { jobId: candidate.id, until: until === undefined || extend ? until : known.until })
+    op.setDeduplication(id, { jobId: candidate.id, until: until === undefined || extend ? until : known.until })
     return undefined
   }
 
   if (keepLastIfActive && owner?.place === 'active') {
-    at.setDeduplication(id, { jobId: owner.id, next: candidate.deferred })
+    op.setDeduplication(id, { jobId: owner.id, next: candidate.deferred })
   } else if (replace) return known.jobId
-  else if (extend && ttl > 0) at.setDeduplication(id, { ...known, until })
+  else if (extend && ttl > 0) op.setDeduplication(id, { ...known, until })
   report(known.jobId, candidate.id)
 
   if (reschedule && !replace && owner?.place === 'delayed') {
-    at.take(owner)
+    op.take(owner)
     owner.delay = candidate.delay || undefined
-    at.postpone(owner, candidate.timestamp + Math.max(0, candidate.delay))
+    op.postpone(owner, candidate.timestamp + Math.max(0, candidate.delay))
   }
   return known.jobId
 }

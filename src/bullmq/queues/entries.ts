@@ -26,11 +26,11 @@ export type Kind =
   | 'server'
 
 /** The maximum UTF-8 length of a name. An entry's key contains up to four names. */
-const LONGEST_NAME = 500
+const MAX_NAME_BYTES = 500
 
 /** Whether a string is valid as a queue key or an id. */
 export function isName(text: string): boolean {
-  if (text.length * 3 > LONGEST_NAME && Buffer.byteLength(text) > LONGEST_NAME) return false
+  if (text.length * 3 > MAX_NAME_BYTES && Buffer.byteLength(text) > MAX_NAME_BYTES) return false
   return text !== '' && text.isWellFormed() && !text.includes('\0')
 }
 
@@ -42,35 +42,35 @@ export function entryKey(kind: Kind, ...names: readonly string[]): string {
 }
 
 export function parseEntryKey(key: string): [kind: Kind, ...names: string[]] {
-  let at = key.indexOf(' ')
-  const parts: [Kind, ...string[]] = [key.slice(0, at++) as Kind]
-  while (at < key.length) {
-    const start = key.indexOf(':', at) + 1
-    const end = start + Number(key.slice(at, start - 1))
+  let offset = key.indexOf(' ')
+  const parts: [Kind, ...string[]] = [key.slice(0, offset++) as Kind]
+  while (offset < key.length) {
+    const start = key.indexOf(':', offset) + 1
+    const end = start + Number(key.slice(offset, start - 1))
     parts.push(key.slice(start, end))
-    at = end
+    offset = end
   }
   return parts
 }
 
 /** Changed entries by key. Values are serialized lazily, so repeated changes to an entry cost one serialization. */
 export class EntryChanges {
-  #texts = new Map<string, (() => unknown) | undefined>()
+  #values = new Map<string, (() => unknown) | undefined>()
 
   get size(): number {
-    return this.#texts.size
+    return this.#values.size
   }
 
   /** @param value returns the entry's value. Pass undefined to delete the entry */
   set(key: string, value: (() => unknown) | undefined): void {
-    this.#texts.set(key, value)
+    this.#values.set(key, value)
   }
 
   /** Yields the changed entries as JSON, and clears the set of changes. */
   *take(): Generator<readonly [key: string, text: string | undefined], void, undefined> {
-    if (this.#texts.size === 0) return
-    const texts = this.#texts
-    this.#texts = new Map()
-    for (const [key, value] of texts) yield [key, value && JSON.stringify(value())]
+    if (this.#values.size === 0) return
+    const values = this.#values
+    this.#values = new Map()
+    for (const [key, value] of values) yield [key, value && JSON.stringify(value())]
   }
 }

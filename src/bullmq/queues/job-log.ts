@@ -1,5 +1,5 @@
 /** The number of rows per stored chunk. */
-const TOGETHER = 32
+const ROWS_PER_CHUNK = 32
 
 /** A stored chunk: the number of its first row, and its rows. */
 export type StoredRows = readonly [first: number, rows: string[]]
@@ -37,7 +37,7 @@ export class JobLog {
   /** Appends a row, and returns the numbers of the chunks that changed. */
   add(row: string): number[] {
     this.#rows.push(row)
-    return partsOf(this.#last, this.#last)
+    return chunkNumbers(this.#last, this.#last)
   }
 
   /** Removes all but the newest `keep` rows. Returns the numbers of the chunks that changed. */
@@ -47,18 +47,18 @@ export class JobLog {
     const before = this.#first
     this.#rows.splice(0, removed)
     this.#first += removed
-    return partsOf(before, this.#first)
+    return chunkNumbers(before, this.#first)
   }
 
   /** Returns the value to store for a chunk, or undefined if the chunk has no rows left. */
   part(number: number): StoredRows | undefined {
-    const first = Math.max(this.#first, number * TOGETHER)
-    const rows = this.#rows.slice(first - this.#first, Math.max(0, (number + 1) * TOGETHER - this.#first))
+    const first = Math.max(this.#first, number * ROWS_PER_CHUNK)
+    const rows = this.#rows.slice(first - this.#first, Math.max(0, (number + 1) * ROWS_PER_CHUNK - this.#first))
     return rows.length === 0 ? undefined : [first, rows]
   }
 
   get parts(): number[] {
-    return partsOf(this.#first, this.#last)
+    return chunkNumbers(this.#first, this.#last)
   }
 
   get #last(): number {
@@ -76,7 +76,7 @@ export class JobLog {
 }
 
 /** Returns the numbers of the chunks that contain the rows from `first` to `last`. */
-function partsOf(first: number, last: number): number[] {
-  const from = Math.floor(first / TOGETHER)
-  return Array.from({ length: Math.floor(last / TOGETHER) - from + 1 }, (_, i) => from + i)
+function chunkNumbers(first: number, last: number): number[] {
+  const from = Math.floor(first / ROWS_PER_CHUNK)
+  return Array.from({ length: Math.floor(last / ROWS_PER_CHUNK) - from + 1 }, (_, i) => from + i)
 }

@@ -48,7 +48,7 @@ export interface Job {
 }
 
 /** The fields that change when a worker takes a job. */
-const TAKEN = [
+const ACTIVATION_FIELDS = [
   'origin',
   'place',
   'rank',
@@ -63,7 +63,7 @@ const TAKEN = [
 ] as const
 
 /** Fields that are passed to BullMQ only if they are set. */
-const OPTIONAL = [
+const OPTIONAL_FIELDS = [
   'processedOn',
   'finishedOn',
   'returnvalue',
@@ -85,7 +85,7 @@ function pick(job: Job, fields: readonly (keyof Job)[]): Partial<Job> {
 
 /** Returns the fields to store when a worker takes a job, which are much smaller than the whole job. */
 export function takenFields(job: Job): Partial<Job> {
-  return pick(job, TAKEN)
+  return pick(job, ACTIVATION_FIELDS)
 }
 
 /** Converts a job to BullMQ's JSON format. */
@@ -103,7 +103,7 @@ export function toJson(job: Job): Partial<JobJson> {
     attemptsStarted: job.attemptsStarted ?? 0,
     attemptsMade: job.attemptsMade ?? 0,
     stalledCounter: job.stalledCounter ?? 0,
-    ...pick(job, OPTIONAL),
+    ...pick(job, OPTIONAL_FIELDS),
     ...(deduplicationId === undefined ? {} : { debounceId: deduplicationId }),
   } as Partial<JobJson>
 }

@@ -9,30 +9,30 @@ import { childCompleted, childFailed, jobKey, release } from './parents.ts'
 import { LOCK } from './queues.ts'
 
 /** Adds a job in the state that it had on the other side, replacing `previous` if given. */
-export function putJob(at: Operation, job: Job, previous?: Job): void {
-  const { jobs, lines, locks } = at.queue
+export function putJob(op: Operation, job: Job, previous?: Job): void {
+  const { jobs, lines, locks } = op.queue
   const { id, place, rank } = job
 
-  if (previous === undefined) at.emit('added', { jobId: id, name: job.name })
-  else at.take(previous)
+  if (previous === undefined) op.emit('added', { jobId: id, name: job.name })
+  else op.take(previous)
   jobs.set(id, job)
-  at.saveData(job, previous?.data)
+  op.saveData(job, previous?.data)
 
   if (place === 'active') {
     // The worker on the other side can still finish the job, if it reconnects in time.
-    locks.set(id, at.queues.now() + (job.lock ?? LOCK))
-    at.place(job, place, rank)
+    locks.set(id, op.queues.now() + (job.lock ?? LOCK))
+    op.place(job, place, rank)
   } else if (place === previous?.place && rank === previous.rank) {
     job.order = previous.order
     lines[place].add(job)
   } else if (place === 'wait' || place === 'prioritized') {
-    at.enqueue(job)
+    op.enqueue(job)
   } else if (place === 'delayed') {
-    at.postpone(job, rank)
+    op.postpone(job, rank)
   } else {
-    at.place(job, place, rank)
-    at.emit(place, { jobId: id, returnvalue: job.returnvalue, failedReason: job.failedReason })
-    if (place !== 'waiting-children') endDeduplication(at, job)
+    op.place(job, place, rank)
+    op.emit(place, { jobId: id, returnvalue: job.returnvalue, failedReason: job.failedReason })
+    if (place !== 'waiting-children') endDeduplication(op, job)
   }
 }
 
@@ -48,36 +48,36 @@ export function withReplacementId(job: Job): Job {
 }
 
 /** Moves one of this side's jobs to its replacement id, and updates everything that refers to the job. */
-export function retireId(at: Operation, old: Job): void {
-  const { queue } = at
+export function retireId(op: Operation, old: Job): void {
+  const { queue } = op
   const job = withReplacementId(old)
   const rows = queue.logs.get(old.id)?.rows ?? []
   const children = [...(queue.children.get(old.id) ?? [])]
 
-  at.remove(old)
+  op.remove(old)
   queue.jobs.set(job.id, job)
   queue.lines[job.place].add(job)
-  at.saveData(job)
-  appendLogs(at, job.id, rows)
+  op.saveData(job)
+  appendLogs(op, job.id, rows)
 
   for (const [key, state] of children) {
-    at.setChild(job.id, key, state)
-    const child = at.find(key)
-    if (child?.job.parentKey !== jobKey(at, old.id)) continue
+    op.setChild(job.id, key, state)
+    const child = op.find(key)
+    if (child?.job.parentKey !== jobKey(op, old.id)) continue
     setParent(child.job, queue.key, job.id)
     child.at.save(child.job)
   }
 
-  const parent = job.parentKey === undefined ? undefined : at.find(job.parentKey)
-  const state = parent?.at.queue.children.get(parent.job.id)?.get(jobKey(at, old.id))
+  const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
+  const state = parent?.at.queue.children.get(parent.job.id)?.get(jobKey(op, old.id))
   if (parent !== undefined && state !== undefined) {
-    parent.at.setChild(parent.job.id, jobKey(at, old.id), undefined)
-    parent.at.setChild(parent.job.id, jobKey(at, job.id), state)
+    parent.at.setChild(parent.job.id, jobKey(op, old.id), undefined)
+    parent.at.setChild(parent.job.id, jobKey(op, job.id), state)
   }
 
   const { deduplicationId = '' } = job
   const deduplication = queue.deduplications.get(deduplicationId)
-  if (deduplication?.jobId === old.id) at.setDeduplication(deduplicationId, { ...deduplication, jobId: job.id })
+  if (deduplication?.jobId === old.id) op.setDeduplication(deduplicationId, { ...deduplication, jobId: job.id })
 }
 
 export function setParent(job: Job, queueKey: string, id: string): void {
@@ -85,21 +85,21 @@ export function setParent(job: Job, queueKey: string, id: string): void {
   job.parent = { ...job.parent, id, queueKey }
 }
 
-export function appendLogs(at: Operation, id: string, rows: readonly string[]): void {
+export function appendLogs(op: Operation, id: string, rows: readonly string[]): void {
   if (rows.length === 0) return
 
-  const log = getOrAdd(at.queue.logs, id, () => new JobLog())
-  at.saveLog(id, [...new Set(rows.flatMap((row) => log.add(row)))])
+  const log = getOrAdd(op.queue.logs, id, () => new JobLog())
+  op.saveLog(id, [...new Set(rows.flatMap((row) => log.add(row)))])
 }
 
 /** Makes sure that a parent does not wait for a child that has finished or no longer exists. */
-export function settleDependency(at: Operation, parentKey: string, childKey: string): void {
-  const parent = at.find(parentKey)
+export function settleDependency(op: Operation, parentKey: string, childKey: string): void {
+  const parent = op.find(parentKey)
   if (parent === undefined) return
 
   const { id } = parent.job
   if (parent.at.queue.children.get(id)?.stateOf(childKey) === 'unprocessed') {
-    const child = at.find(childKey)
+    const child = op.find(childKey)
     if (child?.job.parentKey !== parentKey) parent.at.setChild(id, childKey, undefined)
     else if (child.job.place === 'completed') childCompleted(child.at, child.job)
     else if (child.job.place === 'failed') childFailed(child.at, child.job)

@@ -108,7 +108,7 @@ class QueueMerge {
   }
 
   /** Looks the queue up for each step, because a sweep can replace an unused queue between two steps. */
-  get #at(): Operation {
+  get #op(): Operation {
     return operationOn(this.#context.queues, this.#key)
   }
 
@@ -118,10 +118,10 @@ class QueueMerge {
     const other = this.#other
     // Sides with a common history use separate ids. Unrelated sides have both counted from 1.
     const isUnrelated = context.vector !== undefined && context.queues.origins.isUnrelatedTo(context.vector)
-    const lastId = isUnrelated ? this.#at.queue.lastId : 0
+    const lastId = isUnrelated ? this.#op.queue.lastId : 0
 
     yield* forEach(context, [other], () => this.#mergeSettings())
-    yield* forEach(context, this.#deleted('scheduler'), (id) => this.#at.setScheduler(id, undefined))
+    yield* forEach(context, this.#deleted('scheduler'), (id) => this.#op.setScheduler(id, undefined))
     yield* forEach(context, other.schedulers, ([id, scheduler]) => this.#mergeScheduler(id, scheduler))
     yield* forEach(context, other.jobs.values(), (job) => this.#planJob(job, lastId))
     yield* forEach(context, other.active, ([id, fields]) => this.#planActive(id, fields))
@@ -137,7 +137,7 @@ class QueueMerge {
   *mergeParents(): Steps {
     const context = this.#context
 
-    yield* forEach(context, this.#deleted('deduplication'), (id) => this.#at.setDeduplication(id, undefined))
+    yield* forEach(context, this.#deleted('deduplication'), (id) => this.#op.setDeduplication(id, undefined))
     for (const [parentId, children] of this.#other.children) {
       yield* forEach(context, children, ([key, child]) => this.#mergeChild(parentId, key, child))
     }
@@ -157,13 +157,13 @@ class QueueMerge {
       if (job.place !== 'waiting-children') this.#mergeJob(job)
     })
     yield* forEach(context, this.#other.logs, ([oldId, parts]) => {
-      const at = this.#at
+      const op = this.#op
       const id = this.#finalId(oldId)
-      if (id === undefined || !at.queue.jobs.has(id)) return
-      appendLogs(at, id, (at.queue.logs.get(id) ?? new JobLog()).findMissing(parts))
+      if (id === undefined || !op.queue.jobs.has(id)) return
+      appendLogs(op, id, (op.queue.logs.get(id) ?? new JobLog()).findMissing(parts))
     })
     yield* forEach(context, this.#other.deduplications, ([id, entry]) => this.#mergeDeduplication(id, entry))
-    this.#at.wakeAll()
+    this.#op.wakeAll()
   }
 
   #deleted(kind: 'job' | 'scheduler' | 'deduplication'): Iterable<string> {
@@ -176,42 +176,42 @@ class QueueMerge {
   }
 
   #mergeSettings(): void {
-    const at = this.#at
-    const { queue } = at
+    const op = this.#op
+    const { queue } = op
     const { limiter, record } = this.#other
 
     if (record !== undefined) {
       const [, metrics, reservedIds] = record
       const wasPaused = queue.isPaused
       queue.mergeMeta(record)
-      if (queue.isPaused !== wasPaused) at.emit(wasPaused ? 'resumed' : 'paused')
+      if (queue.isPaused !== wasPaused) op.emit(wasPaused ? 'resumed' : 'paused')
 
       for (const type of ['completed', 'failed'] as const) {
         const metric = metrics[type]
         if (metric !== undefined && metric.count > (queue.metrics[type]?.count ?? 0)) queue.metrics[type] = metric
       }
       skipPast(queue, reservedIds)
-      at.saveQueue()
+      op.saveQueue()
     }
 
     // The stricter window applies.
-    if (limiter !== undefined && limiter.until > at.now) {
-      const own = queue.limiter.until > at.now ? queue.limiter : limiter
+    if (limiter !== undefined && limiter.until > op.now) {
+      const own = queue.limiter.until > op.now ? queue.limiter : limiter
       queue.limiter = { count: Math.max(own.count, limiter.count), until: Math.max(own.until, limiter.until) }
-      at.saveLimiter()
+      op.saveLimiter()
     }
   }
 
   /** A scheduler and its next job come from the same side, so that exactly one chain of jobs continues. */
   #mergeScheduler(id: string, scheduler: Scheduler): void {
-    const at = this.#at
-    const { jobs, schedulers } = at.queue
+    const op = this.#op
+    const { jobs, schedulers } = op.queue
     const { active, jobs: otherJobs } = this.#other
     const own = schedulers.get(id)
     const changed = otherJobs.get(scheduler.jobId)
     const next = changed?.data === undefined ? undefined : changed
 
-    if (!isNewerScheduler(scheduler, own, at.queues.origins, next !== undefined)) {
+    if (!isNewerScheduler(scheduler, own, op.queues.origins, next !== undefined)) {
       if (next?.attemptsStarted === undefined) this.#scheduledIds.add(scheduler.jobId)
       if (own !== undefined && own.origin !== scheduler.origin) this.#scheduledIds.add(own.jobId)
       return
@@ -219,11 +219,11 @@ class QueueMerge {
 
     // If the other side has started this side's next job, that job is merged like any other.
     const superseded = own && !otherJobs.has(own.jobId) && !active.has(own.jobId) ? jobs.get(own.jobId) : undefined
-    if (superseded !== undefined && superseded.attemptsStarted === undefined) at.remove(superseded)
+    if (superseded !== undefined && superseded.attemptsStarted === undefined) op.remove(superseded)
 
-    at.setScheduler(id, scheduler)
+    op.setScheduler(id, scheduler)
     this.#scheduledIds.add(scheduler.jobId)
-    if (next !== undefined) putJob(at, { ...next }, jobs.get(next.id))
+    if (next !== undefined) putJob(op, { ...next }, jobs.get(next.id))
   }
 
   /** @param lastId the last id that this side handed out, or 0 if the other side cannot have reused its ids */
@@ -236,17 +236,17 @@ class QueueMerge {
 
     this.#incoming.add(planned)
     if (planned.id === job.id) return
-    this.#context.renamed.set(jobKey(this.#at, job.id), { queueKey: this.#key, id: planned.id })
+    this.#context.renamed.set(jobKey(this.#op, job.id), { queueKey: this.#key, id: planned.id })
     this.#context.summary.renamed++
   }
 
   /** Returns the job with its final id, or undefined if the job is left out. */
   #resolveId(job: Job, lastId: number): Job | undefined {
-    const at = this.#at
-    const { origins } = at.queues
-    const own = at.queue.jobs.get(job.id)
+    const op = this.#op
+    const { origins } = op.queues
+    const own = op.queue.jobs.get(job.id)
     if (own !== undefined && isSameJob(own, job)) return job
-    if (at.queue.jobs.has(replacementId(job))) return withReplacementId(job)
+    if (op.queue.jobs.has(replacementId(job))) return withReplacementId(job)
 
     // This side had the job and removed it. Long data that is missing from the changes also predates the partition.
     if (job.data === undefined || (origins.hasSeen(job.origin) && job.reruns === undefined)) return undefined
@@ -254,13 +254,13 @@ class QueueMerge {
     if (!hasAutomaticId(job)) {
       // The application uses one id for both jobs, so the later job replaces the earlier one.
       if (own !== undefined && own.timestamp > job.timestamp) return undefined
-      if (own !== undefined) this.#discard(at, own)
+      if (own !== undefined) this.#discard(op, own)
       return job
     }
 
     // An id that both sides handed out is retired, so that neither side's callers get the other side's job.
     if (own !== undefined) {
-      retireId(at, own)
+      retireId(op, own)
       this.#context.summary.renamed++
     }
     return own !== undefined || hasIssued(lastId, Number(job.id)) ? withReplacementId(job) : job
@@ -268,34 +268,34 @@ class QueueMerge {
 
   /** Taking a job writes only an `active` entry, so the job's other fields come from this side's copy. */
   #planActive(id: string, fields: Partial<Job>): void {
-    const own = this.#at.queue.jobs.get(id)
+    const own = this.#op.queue.jobs.get(id)
     if (own === undefined || own.origin !== fields.origin || this.#other.jobs.has(id)) return
     if (!this.#scheduledIds.has(id)) this.#incoming.add({ ...own, ...fields })
   }
 
   #mergeChild(oldParentId: string, oldKey: string, child: Child | undefined): void {
-    const at = this.#at
+    const op = this.#op
     const parentId = this.#finalId(oldParentId)
-    if (parentId === undefined || !(this.#finalIds.has(oldParentId) || at.queue.jobs.has(parentId))) return
+    if (parentId === undefined || !(this.#finalIds.has(oldParentId) || op.queue.jobs.has(parentId))) return
 
     const renamed = this.#context.renamed.get(oldKey)
     const key = renamed === undefined ? oldKey : `${renamed.queueKey}:${renamed.id}`
-    const state = at.queue.children.get(parentId)?.stateOf(key) ?? 'unprocessed'
+    const state = op.queue.children.get(parentId)?.stateOf(key) ?? 'unprocessed'
     // A deleted dependency is only settled: if its parent survives the merge, the parent still needs the child's result.
-    if (child !== undefined && (state === 'unprocessed' || child[0] === 'processed')) at.setChild(parentId, key, child)
-    this.#context.dependencies.push([jobKey(at, parentId), key])
+    if (child !== undefined && (state === 'unprocessed' || child[0] === 'processed')) op.setChild(parentId, key, child)
+    this.#context.dependencies.push([jobKey(op, parentId), key])
   }
 
   #mergeJob(incoming: Job): void {
-    const at = this.#at
+    const op = this.#op
     const { dependencies, renamed, summary } = this.#context
-    const own = at.queue.jobs.get(incoming.id)
+    const own = op.queue.jobs.get(incoming.id)
     // A copy, because `incoming` must keep its position in `#incoming`.
     const job = { ...incoming }
 
     if (own === undefined) {
       // A job that this side knows can have been removed since it was planned.
-      if (job.data === undefined || (at.queues.origins.hasSeen(job.origin) && job.reruns === undefined)) return
+      if (job.data === undefined || (op.queues.origins.hasSeen(job.origin) && job.reruns === undefined)) return
     } else {
       const hasRunEnded = this.#other.deleted.get('active')?.has(job.id) === true
       if (!isSameJob(own, job) || !isFurtherAlong(job, own, hasRunEnded)) return
@@ -306,10 +306,10 @@ class QueueMerge {
 
     const parent = renamed.get(incoming.parentKey ?? '')
     if (parent !== undefined) setParent(job, parent.queueKey, parent.id)
-    putJob(at, job, own)
+    putJob(op, job, own)
     summary[own === undefined ? 'added' : 'updated']++
 
-    const key = jobKey(at, job.id)
+    const key = jobKey(op, job.id)
     if (job.parentKey !== undefined) dependencies.push([job.parentKey, key])
     // The last of the children may have finished on this side.
     if (job.place === 'waiting-children') dependencies.push([key, ''])
@@ -317,62 +317,62 @@ class QueueMerge {
 
   /** Removes a job that the other side deleted, either after it finished or at the application's request. */
   #removeJob(id: string): void {
-    const at = this.#at
-    const job = at.queue.jobs.get(id)
+    const op = this.#op
+    const job = op.queue.jobs.get(id)
     if (job === undefined || this.#scheduledIds.has(id)) return
 
     // A custom id may have been reused since the deletion was recorded, and a separate run on this side may finish.
-    if (!hasAutomaticId(job) && !at.queues.origins.wasShared(job.origin, this.#context.vector)) return
+    if (!hasAutomaticId(job) && !op.queues.origins.wasShared(job.origin, this.#context.vector)) return
     if (job.place === 'active' && !this.#other.deleted.get('active')?.has(id)) return
-    if (this.#isResultNeeded(at, job)) return
+    if (this.#isResultNeeded(op, job)) return
 
-    this.#discard(at, job)
+    this.#discard(op, job)
     this.#context.summary.removed++
 
     // Callers on this side may be waiting for the result.
     const event = isFinished(job) ? undefined : this.#finalEvents.get(id)
-    if (event === undefined) at.emit('removed', { jobId: id, prev: job.place })
-    else at.publish(event)
+    if (event === undefined) op.emit('removed', { jobId: id, prev: job.place })
+    else op.publish(event)
   }
 
   /**
    * Whether a job must run again because its parent will. That happens if the other side finished and removed the whole
    * flow, results included, while this side changed the parent.
    */
-  #isResultNeeded(at: Operation, job: Job): boolean {
-    const parent = job.parentKey === undefined ? undefined : at.find(job.parentKey)
-    if (parent?.at.queue.children.get(parent.job.id)?.stateOf(jobKey(at, job.id)) !== 'unprocessed') return false
+  #isResultNeeded(op: Operation, job: Job): boolean {
+    const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
+    if (parent?.at.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id)) !== 'unprocessed') return false
 
     const other = this.#context.others.get(parent.at.queue.key)
     return !other?.jobs.has(parent.job.id) && !other?.deleted.get('job')?.has(parent.job.id)
   }
 
-  #discard(at: Operation, job: Job): void {
-    endDeduplication(at, job)
-    at.remove(job)
-    if (job.parentKey !== undefined) this.#context.dependencies.push([job.parentKey, jobKey(at, job.id)])
+  #discard(op: Operation, job: Job): void {
+    endDeduplication(op, job)
+    op.remove(job)
+    if (job.parentKey !== undefined) this.#context.dependencies.push([job.parentKey, jobKey(op, job.id)])
   }
 
   /** If both sides added a job with one deduplication id, both jobs stay, and this side's job keeps the id. */
   #mergeDeduplication(id: string, entry: Deduplication): void {
-    const at = this.#at
-    const { deduplications, jobs } = at.queue
+    const op = this.#op
+    const { deduplications, jobs } = op.queue
     const jobId = this.#finalId(entry.jobId) ?? entry.jobId
     const own = deduplications.get(id)
 
     const job = jobs.get(jobId)
-    const isLive = entry.until === undefined ? job !== undefined && !isFinished(job) : entry.until > at.now
-    const isFree = own === undefined || isExpired(own, at.now)
+    const isLive = entry.until === undefined ? job !== undefined && !isFinished(job) : entry.until > op.now
+    const isFree = own === undefined || isExpired(own, op.now)
     const isNewer = own?.jobId === jobId && (entry.next !== undefined || (entry.until ?? 0) > (own.until ?? 0))
 
     if (isLive && (isFree || isNewer)) {
-      at.setDeduplication(id, { ...entry, jobId })
+      op.setDeduplication(id, { ...entry, jobId })
     } else if (entry.next !== undefined) {
       // A job that `keepLastIfActive` held back has been acknowledged, so it is added now unless it already exists.
       const { job: held, jobId: heldId } = entry.next
       const existing = jobs.get(heldId ?? '')
       if (existing?.deduplicationId === id) return
-      addFollowUp(at, heldId === undefined || existing !== undefined ? at.queues.nextId(at.queue) : heldId, held)
+      addFollowUp(op, heldId === undefined || existing !== undefined ? op.queues.nextId(op.queue) : heldId, held)
     }
   }
 }

@@ -1,27 +1,27 @@
 import { range } from './line.ts'
 import type { Operation } from './operation.ts'
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 
 /** Counts a finished job, if its worker has metrics enabled. */
-export function countMetric(at: Operation, type: 'completed' | 'failed'): void {
-  const { now, queue, worker } = at
+export function countMetric(op: Operation, type: 'completed' | 'failed'): void {
+  const { now, queue, worker } = op
   const points = worker?.metricPoints
   if (!points) return
 
   const metrics = queue.metrics[type] ?? { count: 0, time: now, counted: 0, minutes: [] }
   queue.metrics[type] = metrics
-  const passed = Math.min(Math.floor(now / MINUTE) - Math.floor(metrics.time / MINUTE), points)
-  if (passed > 0) {
+  const elapsedMinutes = Math.min(Math.floor(now / MINUTE_MS) - Math.floor(metrics.time / MINUTE_MS), points)
+  if (elapsedMinutes > 0) {
     // The list is newest first, so the idle minutes precede the last minute that had jobs.
-    metrics.minutes.unshift(...new Array<number>(passed - 1).fill(0), metrics.count - metrics.counted)
+    metrics.minutes.unshift(...new Array<number>(elapsedMinutes - 1).fill(0), metrics.count - metrics.counted)
     metrics.minutes.length = Math.min(metrics.minutes.length, points)
     metrics.counted = metrics.count
     metrics.time = now
   }
 
   metrics.count++
-  at.saveQueue()
+  op.saveQueue()
 }
 
 /** Returns the metadata (count, timestamp and previous count), a range of per-minute counts, and the total length. */

@@ -55,9 +55,9 @@ export function checkName(text: string, what: string): string {
 const MAX_EVENTS = 10_000
 
 /** Job data longer than this is stored in a separate entry. */
-const LONG = 1_000
+const MAX_INLINE_DATA_CHARS = 1_000
 /** The maximum number of delayed jobs that one operation promotes. */
-const MAX_DUE = 1_000
+const MAX_PROMOTIONS = 1_000
 
 /** The context of one operation on a queue, and the primitives from which all operations are built. */
 export class Operation implements Asker {
@@ -90,7 +90,7 @@ export class Operation implements Asker {
 
   save(job: Job): void {
     this.queues.changes.set(entryKey('job', this.queue.key, job.id), () =>
-      job.data.length > LONG ? { ...job, data: undefined } : job,
+      job.data.length > MAX_INLINE_DATA_CHARS ? { ...job, data: undefined } : job,
     )
   }
 
@@ -102,8 +102,8 @@ export class Operation implements Asker {
   /** Saves a job whose data is new or has changed. */
   saveData(job: Job, before = ''): void {
     this.save(job)
-    const isLong = job.data.length > LONG
-    if (isLong || before.length > LONG) {
+    const isLong = job.data.length > MAX_INLINE_DATA_CHARS
+    if (isLong || before.length > MAX_INLINE_DATA_CHARS) {
       this.queues.changes.set(entryKey('data', this.queue.key, job.id), isLong ? () => job.data : undefined)
     }
   }
@@ -230,7 +230,7 @@ export class Operation implements Asker {
   /** Promotes the delayed jobs that are due. */
   promoteDue(): void {
     const { delayed } = this.queue.lines
-    for (let left = MAX_DUE; left > 0 && delayed.first !== undefined && delayed.first.rank <= this.now; left--) {
+    for (let left = MAX_PROMOTIONS; left > 0 && delayed.first !== undefined && delayed.first.rank <= this.now; left--) {
       this.promote(delayed.first)
     }
   }
@@ -248,7 +248,7 @@ export class Operation implements Asker {
     this.take(job)
     jobs.delete(job.id)
     this.queues.changes.set(entryKey('job', key, job.id), undefined)
-    if (job.data.length > LONG) this.queues.changes.set(entryKey('data', key, job.id), undefined)
+    if (job.data.length > MAX_INLINE_DATA_CHARS) this.queues.changes.set(entryKey('data', key, job.id), undefined)
 
     const parts = logs.get(job.id)?.parts ?? []
     logs.delete(job.id)

@@ -12,8 +12,8 @@ import * as working from './working.ts'
 
 const { addFlow, addJob, addJobs } = adding
 const { getRateLimitTtl, removeRateLimitKey, setRateLimit } = rateLimit
-const { isScheduled, ...ofSchedulers } = schedulers
-const { restartJobsOf, withNext, withoutNext, ...ofWorkers } = working
+const { isScheduled, ...schedulerOperations } = schedulers
+const { restartJobsOf, withNext, withoutNext, ...workerOperations } = working
 
 /** All queue operations by name. The names match BullMQ's `IQueueBackend` wherever it has an equivalent method. */
 const operations = {
@@ -28,8 +28,8 @@ const operations = {
   ...changing,
   ...reading,
   ...removing,
-  ...ofSchedulers,
-  ...ofWorkers,
+  ...schedulerOperations,
+  ...workerOperations,
 }
 
 export type Operations = typeof operations
@@ -37,7 +37,7 @@ export type OperationName = keyof Operations
 export const operationNames = Object.keys(operations) as OperationName[]
 /** An operation's arguments, without the leading context. */
 export type Arguments<Name extends OperationName> = Operations[Name] extends (
-  at: Operation,
+  op: Operation,
   ...args: infer A
 ) => unknown
   ? A
@@ -55,12 +55,12 @@ export function run(
   queueKey: string,
   name: OperationName,
   args: readonly unknown[],
-  asker: Asker,
+  context: Asker,
 ): unknown {
   if (!Object.hasOwn(operations, name)) {
     throw new QueueError(-1, `the process that serves the queues does not support ${name}: upgrade Tsunagi on it`)
   }
-  const operation = operations[name] as (at: Operation, ...args: readonly unknown[]) => unknown
+  const operation = operations[name] as (op: Operation, ...args: readonly unknown[]) => unknown
   const queue = queues.get(checkName(queueKey, 'the queue name'))
-  return operation(new Operation(queues, queue, asker), ...args)
+  return operation(new Operation(queues, queue, context), ...args)
 }

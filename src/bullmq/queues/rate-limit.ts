@@ -1,55 +1,55 @@
 import type { Operation } from './operation.ts'
 
 /** Returns the queue's global rate limit, falling back to the worker's. */
-function limitOf({ queue: { meta }, worker }: Operation): { max: number; duration: number } | undefined {
+function effectiveLimit({ queue: { meta }, worker }: Operation): { max: number; duration: number } | undefined {
   if (meta.max !== undefined) return { max: Number(meta.max), duration: Number(meta.duration) }
   return worker?.limiter
 }
 
 /** The count that `rateLimit()` sets. It pauses even the workers that have no limiter. */
-const CLOSED = Number.MAX_SAFE_INTEGER
+const EXHAUSTED_COUNT = Number.MAX_SAFE_INTEGER
 
 function remaining({ queue, queues }: Operation): number {
   return Math.max(0, queue.limiter.until - queues.now())
 }
 
 /** Returns how long the rate limit blocks new jobs, in milliseconds. */
-export function limitDelay(at: Operation): number {
-  const { count } = at.queue.limiter
-  const max = limitOf(at)?.max ?? CLOSED
-  return count >= max ? remaining(at) : 0
+export function limitDelay(op: Operation): number {
+  const { count } = op.queue.limiter
+  const max = effectiveLimit(op)?.max ?? EXHAUSTED_COUNT
+  return count >= max ? remaining(op) : 0
 }
 
 /** Counts a starting job against the rate limit. */
-export function takeFromLimit(at: Operation): void {
-  const limit = limitOf(at)
+export function takeFromLimit(op: Operation): void {
+  const limit = effectiveLimit(op)
   if (limit === undefined) return
-  const { queue, queues } = at
-  if (remaining(at) === 0) queue.limiter = { count: 0, until: queues.now() + limit.duration }
+  const { queue, queues } = op
+  if (remaining(op) === 0) queue.limiter = { count: 0, until: queues.now() + limit.duration }
   queue.limiter.count++
-  at.saveLimiter()
+  op.saveLimiter()
 }
 
-export function setRateLimit(at: Operation, duration: number): void {
-  at.queue.limiter = { count: CLOSED, until: at.queues.now() + duration }
-  at.saveLimiter()
+export function setRateLimit(op: Operation, duration: number): void {
+  op.queue.limiter = { count: EXHAUSTED_COUNT, until: op.queues.now() + duration }
+  op.saveLimiter()
 }
 
 /** Clears the rate limit window. Returns 1 if a window was open, and 0 otherwise. */
-export function removeRateLimitKey(at: Operation): number {
-  const was = remaining(at) > 0
-  at.queue.limiter = { count: 0, until: 0 }
-  at.saveLimiter()
-  return was ? 1 : 0
+export function removeRateLimitKey(op: Operation): number {
+  const wasOpen = remaining(op) > 0
+  op.queue.limiter = { count: 0, until: 0 }
+  op.saveLimiter()
+  return wasOpen ? 1 : 0
 }
 
 /**
  * Returns the time left in the current window, or -2 if there is none. With `max` or a global limit, returns 0 unless
  * that many jobs have started.
  */
-export function getRateLimitTtl(at: Operation, max?: number): number {
-  const { limiter, meta } = at.queue
-  const left = remaining(at)
+export function getRateLimitTtl(op: Operation, max?: number): number {
+  const { limiter, meta } = op.queue
+  const left = remaining(op)
   const limit = max || meta.max
   if (limit !== undefined) return limiter.count >= Number(limit) ? left : 0
   return left > 0 ? left : -2

@@ -93,16 +93,16 @@ export type Dependencies = Partial<Record<string, unknown>>
 
 /** Returns all children of a job or, if options are given, one page for each state that the options list. */
 export function getDependencies({ queue }: Operation, id: string, opts: DependenciesOpts = {}): Dependencies {
-  const isWhole = !Object.values(opts).some(Boolean)
+  const isUnpaged = !Object.values(opts).some(Boolean)
   const found: Dependencies = {}
 
   const add = (state: ChildState, cursorName: string, convert: (page: [string, string][]) => unknown): void => {
     const wanted: DependencyOpts | undefined = opts[state]
-    if (!isWhole && !wanted) return
+    if (!isUnpaged && !wanted) return
     const all = queue.children.get(id)?.in(state) ?? []
     const { cursor = 0, count = 20 } = wanted || {}
-    found[state] = convert(isWhole ? all : all.slice(cursor, cursor + count))
-    if (!isWhole) found[cursorName] = cursor + count < all.length ? cursor + count : 0
+    found[state] = convert(isUnpaged ? all : all.slice(cursor, cursor + count))
+    if (!isUnpaged) found[cursorName] = cursor + count < all.length ? cursor + count : 0
   }
 
   const keys = (page: [string, string][]): string[] => page.map(([key]) => key)
@@ -121,7 +121,7 @@ export function getChildren({ queue }: Operation, id: string, state: ChildState)
 }
 
 /** Maps the names of BullMQ's Redis sets to child states. */
-const SETS: Readonly<Record<string, ChildState>> = {
+const STATES_BY_SET_NAME: Readonly<Record<string, ChildState>> = {
   dependencies: 'unprocessed',
   processed: 'processed',
   failed: 'ignored',
@@ -138,20 +138,20 @@ export interface Page {
 
 /** @param key the Redis key of a set: `<queue key>:<parent id>:<set name>` */
 export function paginate(
-  at: Operation,
+  op: Operation,
   key: string,
   { end, fetchJobs, start }: { readonly start: number; readonly end: number; readonly fetchJobs?: boolean },
 ): Page {
-  const name = key.slice(at.queue.key.length + 1)
-  const cut = name.lastIndexOf(':')
-  const state = SETS[name.slice(cut + 1)] ?? 'unprocessed'
-  const all = at.queue.children.get(name.slice(0, cut))?.in(state) ?? []
+  const name = key.slice(op.queue.key.length + 1)
+  const separator = name.lastIndexOf(':')
+  const state = STATES_BY_SET_NAME[name.slice(separator + 1)] ?? 'unprocessed'
+  const all = op.queue.children.get(name.slice(0, separator))?.in(state) ?? []
   const page = range(all, start, end)
 
   const item = ([id, result]: [string, string]): { id: string; v?: unknown } => {
     if (state === 'processed') return { id, v: JSON.parse(result) }
     return state === 'ignored' ? { id, v: result } : { id }
   }
-  const jobs = fetchJobs ? page.flatMap(([id]) => at.find(id)?.job ?? []).map((job) => toJson(job) as JobJson) : []
+  const jobs = fetchJobs ? page.flatMap(([id]) => op.find(id)?.job ?? []).map((job) => toJson(job) as JobJson) : []
   return { cursor: '0', items: page.map(item), total: all.length, jobs }
 }

@@ -7,14 +7,14 @@ import { checkName, type Operation, QueueError } from './operation.ts'
 import { drop } from './parents.ts'
 import type { Scheduler } from './queue.ts'
 
-function jobIdOf(id: string, due: number): string {
+function scheduledJobId(id: string, due: number): string {
   return `repeat:${id}:${due}`
 }
 
 /** Returns an unused job id. The regular id can belong to a job that was promoted and ran ahead of schedule. */
-function freeIdOf({ queue }: Operation, id: string, due: number): string {
-  let jobId = jobIdOf(id, due)
-  for (let i = 2; queue.jobs.has(jobId); i++) jobId = `${jobIdOf(id, due)}:${i}`
+function findFreeJobId({ queue }: Operation, id: string, due: number): string {
+  let jobId = scheduledJobId(id, due)
+  for (let i = 2; queue.jobs.has(jobId); i++) jobId = `${scheduledJobId(id, due)}:${i}`
   return jobId
 }
 
@@ -35,7 +35,7 @@ const MAX_SLOT_SCANS = 32
 
 /** Adds or changes a scheduler. Returns the id of its next job, and that job's delay. */
 export function addJobScheduler(
-  at: Operation,
+  op: Operation,
   id: string,
   nextMillis: number,
   templateData: string,
@@ -43,16 +43,16 @@ export function addJobScheduler(
   repeat: RepeatableOptions,
   jobOpts: JobsOptions,
 ): [jobId: string, delay: number] {
-  const { now, queue } = at
+  const { now, queue } = op
   const old = queue.schedulers.get(checkName(id, 'the scheduler id'))
   const every = Number(repeat.every) || undefined
-  const pending = pendingJob(at, old)
+  const pending = pendingJob(op, old)
   const isReplaced = pending !== undefined && !(pending.place === 'wait' && queue.isPaused)
 
   let next = nextMillis
   let offset = Number(repeat.offset ?? 0)
   if (every === undefined) {
-    if (old === undefined && queue.jobs.has(jobIdOf(id, next))) {
+    if (old === undefined && queue.jobs.has(scheduledJobId(id, next))) {
       throw new QueueError(-10, 'Cannot create job scheduler iteration - job ID already exists. addJobScheduler')
     }
   } else {
@@ -60,9 +60,9 @@ export function addJobScheduler(
     const computed =
       previous === undefined ? firstSlot(now, every, offset, repeat) : slotAfter(previous, now, every, offset)
     offset ||= computed % every
-    next = freeSlot(at, id, isReplaced ? (previous ?? computed) : computed, every, isReplaced ? pending : undefined)
+    next = freeSlot(op, id, isReplaced ? (previous ?? computed) : computed, every, isReplaced ? pending : undefined)
   }
-  if (isReplaced) drop(at, pending, true)
+  if (isReplaced) drop(op, pending, true)
 
   const { endDate, limit, name, pattern, startDate, tz } = repeat
   const storedOffset = isReplaced ? (repeat.offset ?? old?.fields.offset) : offset
@@ -85,7 +85,7 @@ export function addJobScheduler(
   if (templateData && templateData !== '{}') fields.data = templateData
   if (templateOpts !== undefined && Object.keys(templateOpts).length > 0) fields.opts = JSON.stringify(templateOpts)
 
-  return [addNext(at, id, { fields, origin: at.queues.origins.next() }, next, jobOpts), Math.max(0, next - now)]
+  return [addNext(op, id, { fields, origin: op.queues.origins.next() }, next, jobOpts), Math.max(0, next - now)]
 }
 
 /** Returns the first time after `now` that is a multiple of `every` plus `offset`. */
@@ -107,7 +107,7 @@ function slotAfter(previous: number, now: number, every: number, offset: number)
 /** Skips the slots whose job is running or has run. @throws QueueError */
 function freeSlot({ queue }: Operation, id: string, from: number, every: number, replaced: Job | undefined): number {
   for (let scans = 0; scans <= MAX_SLOT_SCANS; scans++) {
-    const job = queue.jobs.get(jobIdOf(id, from + scans * every))
+    const job = queue.jobs.get(scheduledJobId(id, from + scans * every))
     if (job === undefined || job === replaced) return from + scans * every
   }
   const reason = 'current and next time slots already have jobs'
@@ -116,82 +116,82 @@ function freeSlot({ queue }: Operation, id: string, from: number, every: number,
 
 /** Adds the next job of a scheduler, and returns its id. */
 function addNext(
-  at: Operation,
+  op: Operation,
   id: string,
   { fields, origin }: Pick<Scheduler, 'fields' | 'origin'>,
   due: number,
   jobOpts: JobsOptions,
 ): string {
   const { data = '{}', name = '' } = fields
-  const jobId = freeIdOf(at, id, due)
-  addFollowUp(at, jobId, {
+  const jobId = findFreeJobId(op, id, due)
+  addFollowUp(op, jobId, {
     name,
     data,
-    opts: { ...jobOpts, jobId, delay: Math.max(0, due - at.now) },
+    opts: { ...jobOpts, jobId, delay: Math.max(0, due - op.now) },
     repeatJobKey: id,
   })
-  at.setScheduler(id, { fields, next: due, jobId, origin })
+  op.setScheduler(id, { fields, next: due, jobId, origin })
   return jobId
 }
 
 /** Adds the next job after a worker has taken the job `producerId`. Returns the new id, or null if there is none. */
 export function updateJobSchedulerNextMillis(
-  at: Operation,
+  op: Operation,
   id: string,
   nextMillis: number,
   _producerData: string,
   jobOpts: JobsOptions,
   producerId?: string,
 ): string | null {
-  const scheduler = at.queue.schedulers.get(id)
+  const scheduler = op.queue.schedulers.get(id)
   if (scheduler === undefined || (producerId !== undefined && producerId !== scheduler.jobId)) return null
 
   const { fields } = scheduler
   const every = Number(fields.every)
-  const next = every ? slotAfter(scheduler.next, at.now, every, Number(fields.offset ?? 0)) : nextMillis
-  if (at.queue.jobs.has(jobIdOf(id, next))) {
-    at.emit('duplicated', { jobId: jobIdOf(id, next) })
+  const next = every ? slotAfter(scheduler.next, op.now, every, Number(fields.offset ?? 0)) : nextMillis
+  if (op.queue.jobs.has(scheduledJobId(id, next))) {
+    op.emit('duplicated', { jobId: scheduledJobId(id, next) })
     return null
   }
   fields.ic = `${Number(fields.ic ?? 1) + 1}`
-  return addNext(at, id, scheduler, next, jobOpts)
+  return addNext(op, id, scheduler, next, jobOpts)
 }
 
 /** Returns 1 if there is no such scheduler. */
-export function removeJobScheduler(at: Operation, id: string): number {
-  const scheduler = at.queue.schedulers.get(id)
+export function removeJobScheduler(op: Operation, id: string): number {
+  const scheduler = op.queue.schedulers.get(id)
   if (scheduler === undefined) return 1
 
-  const pending = pendingJob(at, scheduler)
+  const pending = pendingJob(op, scheduler)
   if (pending?.place === 'delayed') {
-    drop(at, pending, false)
-    at.emit('removed', { jobId: pending.id, prev: 'delayed' })
+    drop(op, pending, false)
+    op.emit('removed', { jobId: pending.id, prev: 'delayed' })
   }
-  at.setScheduler(id, undefined)
+  op.setScheduler(id, undefined)
   return 0
 }
 
 /** Returns a scheduler's fields as alternating names and values, as Redis does, and its next run time. */
-export function getJobScheduler(at: Operation, id: string): [fields: string[] | null, next: string | null] {
-  const scheduler = at.queue.schedulers.get(id)
+export function getJobScheduler(op: Operation, id: string): [fields: string[] | null, next: string | null] {
+  const scheduler = op.queue.schedulers.get(id)
   return scheduler === undefined ? [null, null] : [Object.entries(scheduler.fields).flat(), `${scheduler.next}`]
 }
 
-export function isJobScheduler(at: Operation, id: string): boolean {
-  return at.queue.schedulers.has(id)
+export function isJobScheduler(op: Operation, id: string): boolean {
+  return op.queue.schedulers.has(id)
 }
 
-export function getJobSchedulerData(at: Operation, id: string): Record<string, string> {
-  return at.queue.schedulers.get(id)?.fields ?? {}
+export function getJobSchedulerData(op: Operation, id: string): Record<string, string> {
+  return op.queue.schedulers.get(id)?.fields ?? {}
 }
 
 /** Returns a flat list of alternating scheduler ids and next run times. */
-export function getJobSchedulersRange(at: Operation, start: number, end: number, isAscending: boolean): string[] {
-  const all = [...at.queue.schedulers].sort(([a, x], [b, y]) => x.next - y.next || (a < b ? -1 : 1))
+export function getJobSchedulersRange(op: Operation, start: number, end: number, isAscending: boolean): string[] {
+  const all = [...op.queue.schedulers].sort(([a, x], [b, y]) => x.next - y.next || (a < b ? -1 : 1))
   if (!isAscending) all.reverse()
   return range(all, start, end).flatMap(([id, { next }]) => [id, `${next}`])
 }
 
-export function getJobSchedulersCount(at: Operation): number {
-  return at.queue.schedulers.size
+export function getJobSchedulersCount(op: Operation): number {
+  return op.queue.schedulers.size
 }

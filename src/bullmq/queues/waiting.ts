@@ -16,8 +16,8 @@ function add<T>(waiters: Waiter<T>[], waiter: Waiter<T>): () => void {
 }
 
 /** Calls `end` when a job may be ready. Returns a function that cancels the wait. */
-export function waitForJob(at: Operation, end: (marker: Marker | undefined) => void): () => void {
-  const { client, queue } = at
+export function waitForJob(op: Operation, end: (marker: Marker | undefined) => void): () => void {
+  const { client, queue } = op
   const { nextDue } = queue
   if (queue.waitingCount > 0 && queue.isOpen) end({ member: '0', score: 0 })
   else if (nextDue !== undefined) {
@@ -28,22 +28,25 @@ export function waitForJob(at: Operation, end: (marker: Marker | undefined) => v
 }
 
 /** Calls `end` as soon as there are events after `id`. Returns a function that cancels the wait. */
-export function readEvents(at: Operation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
-  const { events, key } = at.queue
-  at.queues.reads(at.queue)
+export function readEvents(op: Operation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
+  const { events, key } = op.queue
+  op.queues.reads(op.queue)
   const from = id === '$' ? events.last : id
   events.skipTo(from)
 
-  const found = (): ReadEvents | undefined => {
+  const findEvents = (): ReadEvents | undefined => {
     const list = events.after(from)
     return list.length === 0 ? undefined : [[`${key}:events`, list]]
   }
 
-  const now = found()
-  if (now === undefined) {
-    return add(at.queue.readers, { client: at.client, end: (last) => end(last === undefined ? undefined : found()) })
+  const available = findEvents()
+  if (available === undefined) {
+    return add(op.queue.readers, {
+      client: op.client,
+      end: (last) => end(last === undefined ? undefined : findEvents()),
+    })
   }
-  end(now)
+  end(available)
   return () => {}
 }
 
