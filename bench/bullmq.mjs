@@ -1,11 +1,17 @@
 /**
- * `node bench/bullmq.mjs [--rounds 3] [--jobs 10000] [--only memory,copies,disks,killed] [--workers 1,2]`: BullMQ on `tsunagi/bullmq` beside
- * BullMQ on `redis-server`, in turns. Needs `npm run build` in the root and `npm ci` here first.
+ * `node bench/bullmq.mjs [--rounds 3] [--jobs 10000] [--only memory,copies,disks,killed] [--workers 1,2]`
  *
- * One process adds jobs of 200 bytes, 50 at a time; others work on 50 at a time. `memory`: one process keeps the queues, and Redis
- * stores nothing. `copies`: three processes keep them. `disks`: three members with a `directory`, and Redis with
- * `appendfsync always`. CPU time is that of all processes together. `killed`: how long after a worker was killed another one begins with
- * its job, also if the killed process served the queues. With Redis, that takes a minute.
+ * Compares BullMQ on `tsunagi/bullmq` with BullMQ on `redis-server`, in interleaved rounds. Run `npm run build` in the
+ * root and `npm ci` here first.
+ *
+ * One process adds 200-byte jobs, 50 at a time, and workers process them with a concurrency of 50. CPU time is summed
+ * over all processes.
+ *
+ * - `memory`: one process holds the queues, and Redis has no persistence.
+ * - `copies`: three processes hold replicas.
+ * - `disks`: three members with a `directory`, and Redis with `appendfsync always`.
+ * - `killed`: the time until a killed worker's job is retried, even if that process served the queues. With Redis, this
+ * takes a minute.
  */
 import { fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -18,7 +24,7 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 
 const TEXT = 'x'.repeat(170)
-/** A port below those that the system gives to connections. */
+/** A port below the ephemeral range. */
 const port = () => 15_000 + Math.floor(Math.random() * 17_000)
 /** Milliseconds on a clock that all processes of the machine share. */
 const now = () => Number(process.hrtime.bigint()) / 1e6
@@ -210,14 +216,19 @@ async function round(kind, mode, workers, jobs) {
   return result
 }
 
-/** Kills a worker that has a job. Returns the milliseconds until another one has it. @param {'redis' | 'tsunagi'} kind @param {boolean} serves */
+/**
+ * Kills a busy worker, and returns the milliseconds until its job is retried.
+ *
+ * @param {'redis' | 'tsunagi'} kind
+ * @param {boolean} serves
+ */
 async function killed(kind, serves) {
   const directory = mkdtempSync(join(tmpdir(), 'bench-bullmq-'))
   const redis = kind === 'redis' ? await startRedis(directory, false) : undefined
   const names = ['work0', 'add', 'work1'].map((name) => `${name}@127.0.0.1`)
   const common = { names, epmd: port(), redis: redis?.port }
   const start = async (/** @type {string} */ name) => {
-    // The first process that can serve the queues does.
+    // The first process that can serve the queues becomes the server.
     const part = { ...common, name: `${name}@127.0.0.1`, serve: serves || name === 'add' }
     const child = fork(fileURLToPath(import.meta.url), [JSON.stringify(part)])
     await once(child, 'message')

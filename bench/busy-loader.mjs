@@ -1,6 +1,7 @@
 /**
- * `node bench/busy-loader.mjs`: how long a `put` takes while the loader computes for 200 ms in each second, before and after it
- * has handed over to another process. Three processes; takes two minutes. Needs `npm run build` first.
+ * `node bench/busy-loader.mjs`: measures `put` latency while the loader blocks its event loop for 200 ms every second,
+ * before and after it hands over to another process. Uses three processes and takes two minutes. Run `npm run build`
+ * first.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,7 +15,7 @@ const [, , name, port] = process.argv
 if (name === undefined) await measure()
 else await run(name, Number(port))
 
-/** @param {string} name @param {number} port the EPMD's */
+/** @param {string} name @param {number} port the EPMD port */
 async function run(name, port) {
   const node = await startNode({ name: `${name}@127.0.0.1`, cookie: 'bench', epmd: { port }, connectTo: 'a@127.0.0.1' })
   const store = node.store()

@@ -1,5 +1,5 @@
 /**
- * `node bench/consistent-reads.mjs [--seconds 2] [--rounds 3]`: what it costs that sessions and Keyv read consistently,
+ * `node bench/consistent-reads.mjs [--seconds 2] [--rounds 3]`: the cost of consistent reads for sessions and Keyv,
  * compared with local reads and with Redis. Needs `npm run build` in the root and `npm ci` here first.
  *
  * One of three processes reads a value of 200 bytes through Keyv, alone or 20 at a time. CPU time is the sum over all

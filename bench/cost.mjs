@@ -1,13 +1,17 @@
 /**
- * `node bench/cost.mjs [--rounds 5] [--only writes,idle,messages,memory,requests] [--build FOLDER …]`: what a store costs, beside
- * `redis-server`, in turns. Needs `npm run build` in the root and `npm ci` here first. More `--build` options compare other builds.
+ * `node bench/cost.mjs [--rounds 5] [--only writes,idle,messages,memory,requests] [--build FOLDER …]`
  *
- * `writes`: CPU time of a `put` of 200 bytes, one after the other, with all nodes in one process, which depends least on what else the
- * machine does. `requests`: HTTP requests to four processes, 32 at once, each of which reads and writes a session of Keyv, or counts in a rate limit. `idle`: four processes with three
- * stores each. `messages`: CPU time of a small message from one process to another, for the sender and the receiver. `memory`: 100,000
- * values of 1,000 characters on two nodes.
+ * Compares the resource usage of a store with `redis-server`, in interleaved rounds. Run `npm run build` in the root
+ * and `npm ci` here first. Repeat `--build` to compare other builds.
  *
- * CPU time is that of all processes together, `redis-server` included.
+ * - `writes`: CPU time of sequential 200-byte `put`s. All nodes share one process, which minimizes noise.
+ * - `requests`: 32 concurrent HTTP requests to four processes. Each reads and writes a Keyv session, or counts toward a
+ * rate limit.
+ * - `idle`: four processes with three stores each.
+ * - `messages`: CPU time of a small message between two processes, for the sender and the receiver.
+ * - `memory`: 100,000 values of 1,000 characters on two nodes.
+ *
+ * CPU time is summed over all processes, including `redis-server`.
  */
 import { fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -20,7 +24,7 @@ import { parseArgs } from 'node:util'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const SIZES = [2, 4, 8, 16, 32]
 const [FLOOD, VALUES, KEYS] = [400_000, 100_000, 200]
-/** Ports below those that the system gives to connections. */
+/** Ports below the ephemeral range. */
 const port = () => 15_000 + Math.floor(Math.random() * 17_000)
 
 /** @typedef {{ build?: string, redis?: number, lag?: number, stores?: number, nodes: number, first: number, epmd: number, tag: string }} Part */
@@ -135,7 +139,7 @@ async function nodeOf({ build, lag, stores = 1, epmd, tag }, i) {
       }
       await Promise.all(Array.from({ length: 256 }, write))
     },
-    /** The memory of the process, when V8 has returned what it does not need. */
+    /** The process's memory usage after V8 has released unused memory. */
     async heap() {
       for (let i = 0; i < 4; i++) {
         globalThis.gc?.()
@@ -146,7 +150,7 @@ async function nodeOf({ build, lag, stores = 1, epmd, tag }, i) {
   }
 }
 
-/** What a request with a session does. @param {any} sessions @param {number} i */
+/** Simulates a request with a session. @param {any} sessions @param {number} i */
 async function visit(sessions, i) {
   const session = (await sessions.get(`s${i}`)) ?? { user: 'ada@example.com', visits: 0, csrf: 'x'.repeat(64) }
   await sessions.set(`s${i}`, { ...session, visits: session.visits + 1 })
@@ -169,7 +173,7 @@ async function measure() {
   const exact = [...builds, { label: 'redis', redis }]
   const withLag = [...builds, { label: 'tsunagi, lag: 10', build: values.build[0], lag: 10 }, { label: 'redis', redis }]
   /**
-   * Measures the sides in turns, and returns the median of each number.
+   * Measures the sides in interleaved rounds, and returns the median of each figure.
    *
    * @param {Side[]} sides
    * @param {Partial<Part> & { processes: number }} shape
@@ -298,7 +302,7 @@ class Group {
     return new Group(children, ports, side.redis === undefined ? undefined : server)
   }
 
-  /** How often its processes have written to sockets and files. */
+  /** The number of writes that the processes have made to sockets and files. */
   get written() {
     let sum = 0
     for (const { pid } of this.children)
@@ -323,7 +327,7 @@ class Group {
     return (await once(child, 'message'))[0]
   }
 
-  /** All processes do the same. @param {object} question */
+  /** Sends the same command to all processes. @param {object} question */
   async ask(question) {
     const before = this.#server
     const answers = await Promise.all(this.children.map((_, i) => this.one(i, question)))
@@ -335,7 +339,7 @@ class Group {
     return sum
   }
 
-  /** Sends requests, 32 at once, and returns how many were answered in a second. @param {string} path @param {number} seconds */
+  /** Sends requests, 32 at a time, and returns requests per second. @param {string} path @param {number} seconds */
   async visit(path, seconds) {
     const agent = new Agent({ keepAlive: true })
     const end = performance.now() + seconds * 1000

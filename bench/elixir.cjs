@@ -1,8 +1,8 @@
-// What bench/elixir.exs calls. CommonJS, which both pools load in the same way.
+// The functions that bench/elixir.exs calls. This file is CommonJS, which both pools load in the same way.
 const { createHash } = require('node:crypto')
 
 const block = Buffer.alloc(16_384, 7)
-/** A fixed amount of work: this many hashes. */
+/** A fixed amount of CPU work, given as a number of hashes. */
 const compute = (value, hashes) => {
   for (let i = 0; i < hashes; i++) createHash('sha256').update(block).digest()
   return value
@@ -18,11 +18,11 @@ module.exports = {
   async *count(to) {
     for (let i = 1; i <= to; i++) yield i
   },
-  /** A chunk of 16 KB at a time, as a renderer or a file has them. */
+  /** Streams 16 KB chunks, as a renderer or a file would. */
   async *chunks(count) {
     for (let i = 0; i < count; i++) yield block
   },
-  /** The median time of so many calls of a handler of Elixir, in ms. */
+  /** The median latency of repeated calls to an Elixir handler, in ms. */
   callBackTime: async (calls) => {
     const times = []
     for (let i = 0; i < calls; i++) {
@@ -32,14 +32,14 @@ module.exports = {
     }
     return times.sort((a, b) => a - b)[calls >> 1]
   },
-  /** Calls a handler, so many at once. */
+  /** Calls a handler with the given concurrency. */
   callBack: async (calls, atOnce) => {
     for (let i = 0; i < calls; i += atOnce) await Promise.all(Array.from({ length: atOnce }, () => elixir.echo(i)))
   },
   hang: () => {
     for (;;);
   },
-  /** How many hashes take 5 ms of processor time. */
+  /** The number of hashes that take 5 ms of CPU time. */
   hashes: () => {
     compute(0, 500)
     const before = process.cpuUsage()

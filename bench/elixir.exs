@@ -1,4 +1,4 @@
-# Measures Tsunagi.JS beside elixir-nodejs, in turns and in one BEAM, and prints a table of medians:
+# Compares Tsunagi.JS with elixir-nodejs, in interleaved rounds on one BEAM, and prints a table of medians:
 #
 #     elixir bench/elixir.exs [ROUNDS]
 unless Code.ensure_loaded?(NodeJS) and Code.ensure_loaded?(Tsunagi.JS) do
@@ -31,7 +31,7 @@ defmodule Bench do
       {"50 ms of waiting, 100 callers", "calls/s", turns(rounds, &rate(&1, 600, :wait, [50]))},
       {"5 ms of computing, 100 callers", "calls/s", turns(rounds, &rate(&1, 600, :compute, [hashes]))},
       {"1 MB of text", "ms", turns(rounds, &p50(&1, 20, :text, [1_000_000]))},
-      # elixir-nodejs takes seconds for each.
+      # elixir-nodejs takes seconds per call here.
       {"1 MB of bytes", "ms", turns(rounds, &p50(&1, if(&1 == NodeJS, do: 1, else: 20), :bytes, [1_000_000]))},
       {"13,000 objects", "ms", turns(rounds, &p50(&1, 10, :objects, [13_000]))},
       {"first item of a stream", "ms",
@@ -47,7 +47,7 @@ defmodule Bench do
       {"one of four hangs: failures of the next 60 calls", "", turns(1, &failures_after_hang/1)}
     ]
 
-    # elixir-nodejs leaves processes that hang behind.
+    # elixir-nodejs leaves hung processes behind.
     for port <- Port.list(),
         {:os_pid, pid} when is_integer(pid) <- [Port.info(port, :os_pid)],
         do: System.cmd("kill", ["-KILL", "#{pid}"])
@@ -56,7 +56,7 @@ defmodule Bench do
     for {title, unit, results} <- cold ++ warm, do: IO.puts("| #{title} | #{unit} | #{Enum.join(results, " | ")} |")
   end
 
-  # Medians of each pool; who begins changes with each round.
+  # The medians for each pool. The pools alternate in going first.
   defp turns(rounds, measure) do
     results =
       for round <- 1..rounds, pool <- if(rem(round, 2) == 0, do: @pools, else: Enum.reverse(@pools)) do
@@ -66,7 +66,7 @@ defmodule Bench do
     for pool <- @pools, do: for({^pool, result} <- results, do: result) |> median() |> short()
   end
 
-  # For what elixir-nodejs does not have.
+  # For features that elixir-nodejs lacks.
   defp alone(rounds, measure), do: [for(_ <- 1..rounds, do: measure.()) |> median() |> short(), "–"]
 
   defp stream(function, args), do: Tsunagi.JS.stream!({"elixir.cjs", function}, args)
@@ -93,7 +93,7 @@ defmodule Bench do
         pid
       end)
 
-    # Let all processes start before they end, so that they cost the next turn nothing.
+    # Let all processes finish starting before they are stopped, so that they do not slow down the next round.
     Process.sleep(1500)
     if pool == NodeJS, do: Supervisor.stop(pid), else: GenServer.stop(pid)
     Process.sleep(500)

@@ -1,7 +1,7 @@
 /**
- * `node bench/observe.mjs`: what a dashboard costs the node that has it, in a cluster of twenty: processor time of its whole
- * process, without a dashboard, with one that nobody looks at, and with five viewers. The other nodes, and the viewers,
- * are in a process of their own. Needs `npm run build` first.
+ * `node bench/observe.mjs`: measures the cost of a dashboard to its node, in a cluster of twenty. Reports the process's
+ * CPU time without a dashboard, with an unwatched one, and with five viewers. The other nodes and the viewers run in a
+ * separate process. Run `npm run build` first.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -17,7 +17,7 @@ const SECTIONS = process.argv[3]
 if (process.argv[2] === 'crowd') await crowd(Number(process.argv[3]))
 else await measure()
 
-/** @param {number} port the EPMD's */
+/** @param {number} port the EPMD port */
 async function crowd(port) {
   const nodes = []
   for (let i = 0; i < OTHERS; i++) {
@@ -36,7 +36,7 @@ async function crowd(port) {
   process.send?.('ready')
 }
 
-/** Reads a dashboard's stream until the process ends. @param {string} url */
+/** Reads a dashboard's stream until the process exits. @param {string} url */
 async function view(url) {
   const response = await fetch(url)
   if (!response.ok || response.body === null) throw new Error(`${url}: ${response.status}`)
@@ -70,7 +70,7 @@ async function measure() {
   }
 }
 
-/** Percent of one processor that this process takes. */
+/** This process's CPU usage, as a percentage of one core. */
 async function share() {
   const begun = performance.now()
   const before = process.cpuUsage()

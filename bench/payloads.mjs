@@ -1,6 +1,6 @@
 /**
- * What the one-way sends carry. Every participant carries the same information; how it is written is the participant's
- * own way (Erlang terms, JSON, bytes as they are, base64 where only JSON goes).
+ * The payloads of the one-way sends. Every participant carries the same information in its native encoding: Erlang
+ * terms, JSON, raw bytes, or base64 where only JSON is supported.
  *
  * @typedef {object} Payload
  * @property {string} title
@@ -27,7 +27,7 @@ export function payloadOf(name = '') {
 }
 
 /**
- * Bytes that are no text in any encoding, as pictures and compressed data are.
+ * Bytes that are not valid text in any encoding, like images or compressed data.
  *
  * @param {number} length
  */

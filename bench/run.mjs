@@ -1,4 +1,4 @@
-/** `npm run bench`: everybody in one run on one machine, round after round, and what came of it. */
+/** `npm run bench`: runs all participants on one machine in interleaved rounds, and reports the results. */
 import { existsSync } from 'node:fs'
 import { loadavg } from 'node:os'
 import { describeMachine, describeVersions } from './harness/machine.mjs'
@@ -48,7 +48,7 @@ const notes = new Set()
 let latest = ''
 
 /**
- * Says what is going on: in one line of a terminal, else in a line for each step.
+ * Reports progress: on a single updating line in a terminal, and otherwise on one line per step.
  *
  * @param {string} step
  * @param {string} [detail]
@@ -60,7 +60,7 @@ function progress(step, detail) {
 }
 
 /**
- * One measurement that fails is a note in the report, and the run goes on.
+ * A failed measurement becomes a note in the report, and the run continues.
  *
  * @template T
  * @param {string} what
@@ -85,7 +85,7 @@ function isHere({ title, needs }) {
 
 /** @param {Stage} stage @param {string} round */
 async function runPairs(stage, round) {
-  // The many callers first: what else a process has done costs a bare socket a fifth of its speed.
+  // Run the concurrent callers first, because earlier work in the process costs a raw socket a fifth of its speed.
   const works = [crowd, ...calls, ...sends].filter(({ group }) => options.works.includes(group))
   if (works.length === 0) return
   for (const participant of present) {
@@ -163,7 +163,7 @@ async function runLocals(stage, round, last) {
   }
   if (options.works.includes('mesh')) {
     progress(`${round}: mesh`)
-    // Idling is measured once, for as long as it takes until all links have ticked.
+    // Idle cost is measured once, for long enough that every connection sends a tick.
     const values = await attempt('mesh', () => runMesh(stage, last ? options.ms * 50 : 0))
     if (values !== undefined) results.add('many', 'mesh', values)
     const large = await attempt('large mesh', () => runLargeMesh(stage))
@@ -232,7 +232,7 @@ function report(record) {
   if (options.markdown !== undefined) writeMarkdown(options.markdown, asMarkdown(all, record))
 }
 
-// Ends the children too: each lives only as long as its standard input, and `exit` ends the servers.
+// This also stops the children: each exits when its standard input closes, and the `exit` handler stops the servers.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1))
 
 const wanted = [...options.works, ...options.participants]

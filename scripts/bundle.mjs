@@ -1,9 +1,9 @@
-// Puts the JavaScript of the package together in few files, after `tsc` has written the declarations: Node.js loads a
-// dozen files in a third of the time it needs for four hundred. What is loaded by `import()` stays apart from the rest.
-// Nothing is minified, and names stay as they are.
+// Bundles the package into a few files, after `tsc` has written the declarations. Node.js loads a dozen files in a
+// third of the time that it needs for four hundred. Modules loaded with `import()` get separate chunks. Nothing is
+// minified or renamed.
 //
-// There is one build, of CommonJS modules, so that `import`, `require` and Jest get the same classes. Beside each entry
-// stands an ES module that exports the same names.
+// There is a single CommonJS build, so that `import`, `require` and Jest get the same classes. Each entry point also
+// has an ES module wrapper that exports the same names.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join, relative, sep } from 'node:path'
@@ -13,18 +13,18 @@ import { build } from 'vite'
 const top = fileURLToPath(new URL('..', import.meta.url))
 const manifest = JSON.parse(readFileSync(`${top}package.json`, 'utf8'))
 
-/** The entries of the package, such as `store/index`. */
+/** The package's entry points, such as `store/index`. */
 const entries = Object.values(manifest.exports)
   .filter((it) => typeof it === 'object')
   .map((it) => /^\.\/dist\/(.*)\.js$/.exec(it.default.default)[1])
 
-/** The command. */
+/** The CLI. */
 const programs = ['cli/main']
 
-/** Programs of threads, each one file, by the names that `src/base/thread-programs.ts` gives them. */
+/** Worker thread scripts, each bundled into one file, keyed by their names in `src/base/thread-programs.ts`. */
 const threads = { epmd: 'epmd/worker', functions: 'store/functions/worker' }
 
-// The program of `Tsunagi.JS`. It is committed with the Elixir package, so that no one needs npm for it.
+// The script behind `Tsunagi.JS`. It is committed with the Elixir package, so that Elixir users do not need npm.
 await bundle({ 'elixir/worker': 'serve/worker' }, { codeSplitting: false, entryFileNames: '[name].cjs' })
 
 const texts = {}
@@ -33,7 +33,7 @@ for (const [name, program] of Object.entries(threads)) {
   texts[name] = output[0].code
 }
 await bundle(Object.fromEntries([...entries, ...programs].map((name) => [name, name])), {}, [
-  // What a module reads from the package's folder when it runs from source is in the build itself.
+  // Files that a module reads from the package directory when run from source are inlined into the build.
   replace('base/thread-programs.ts', `export const threadPrograms = ${JSON.stringify(texts)}`),
   replace('observe/version.ts', `export const version = ${JSON.stringify(manifest.version)}`),
   replace('observe/http/page-files.ts', `export const pageFiles = ${JSON.stringify(pageFiles())}`),
@@ -53,12 +53,12 @@ function write(name, text) {
 }
 
 /**
- * Makes CommonJS that every bundler takes, whatever it makes of it:
+ * Emits CommonJS that any bundler accepts, whatever its output format:
  *
- * - Modules of Node.js come from `getBuiltinModule`: esbuild lets ES modules `require` nothing.
+ * - Node.js built-ins come from `getBuiltinModule`, because esbuild's ESM output cannot call `require`.
  * - Our own packages are required, since Jest has no `import()`.
- * - Optional packages are imported within `try`, by which bundlers see that they may be missing.
- * - Packages whose classes an adapter extends are required by the `require` of CommonJS, which bundlers follow.
+ * - Optional packages are imported inside `try`, which tells bundlers that they may be missing.
+ * - Packages whose classes an adapter extends are loaded with the native `require`, which bundlers follow.
  *
  * @returns {import('vite').Plugin}
  */
@@ -97,13 +97,13 @@ async function bundle(names, output, plugins = []) {
       rolldownOptions: {
         input: Object.fromEntries(Object.entries(names).map(([file, name]) => [file, `${top}src/${name}.ts`])),
         treeshake: false,
-        // An entry exports its own names and nothing that other parts need of it.
+        // An entry point exports only its public names, not internals that other chunks import from it.
         preserveEntrySignatures: 'strict',
         output: {
           format: 'cjs',
           entryFileNames: '[name].js',
           chunkFileNames: 'chunks/[name]-[hash].js',
-          // They are in the declarations and the sources, and would have to be read each time.
+          // Strip comments, which would slow down every load. The declarations and sources still have them.
           comments: { legal: true, annotation: false, jsdoc: false },
           ...output,
         },
@@ -123,7 +123,7 @@ function replace(file, code) {
   }
 }
 
-/** The files of the dashboard's page by their names, in base64. */
+/** The dashboard's static files by name, base64-encoded. */
 function pageFiles() {
   const folder = join(top, 'dist', 'web')
   const files = readdirSync(folder, { recursive: true, withFileTypes: true }).filter((it) => it.isFile())

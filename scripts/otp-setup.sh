@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs what the interop tests need on a Debian machine: Erlang/OTP of the distribution itself, the foreign clients'
-# compilers and libraries, and two more OTP releases in directories of their own, entered by chroot. What is there
-# already is left alone, so that a second run takes a second.
+# Installs the interop tests' dependencies on Debian: the distribution's Erlang/OTP, compilers and libraries for the
+# third-party clients, and two more OTP releases in chroots. Anything already installed is skipped, so a second run
+# takes about a second.
 #
 #   TSUNAGI_OTP_DIR   where the other releases live (default /var/cache/tsunagi-otp)
 #   TSUNAGI_MIRROR    Debian mirror (default: the one the machine's own apt uses)
@@ -29,7 +29,7 @@ is_installed() {
   [ "$(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
 
-# A Java compiler of any make will do.
+# Any Java compiler will do.
 has_what_it_brings() {
   [ "$1" = default-jdk-headless ] && command -v javac >/dev/null
 }
@@ -40,7 +40,7 @@ for package in "${packages[@]}"; do
 done
 if [ "${#missing[@]}" -gt 0 ]; then
   echo "Installing ${missing[*]}"
-  # Services start with their package: none of them is wanted, tests run their own.
+  # Keep packages from starting their services. Tests run their own servers.
   policy=/usr/sbin/policy-rc.d
   if [ ! -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' >"$policy"
@@ -55,7 +55,7 @@ otp_release() {
   "$@" erl -noshell -eval 'io:put_chars(erlang:system_info(otp_release)), halt(0, [{flush, true}]).' 2>/dev/null </dev/null
 }
 
-# The first mirror of the machine's own apt.
+# The first mirror in the machine's apt configuration.
 mirror() {
   if [ -n "${TSUNAGI_MIRROR:-}" ]; then
     echo "$TSUNAGI_MIRROR"
@@ -73,7 +73,7 @@ bootstrap() {
   if [ -z "$release" ]; then
     echo "Bootstrapping Debian $suite into $root"
     mkdir -p "$directory"
-    # Under another name until it is whole, so that a run that was cut short is never taken for one.
+    # Use a temporary name until done, so that an interrupted run is never mistaken for a complete one.
     local part="$root.part"
     rm -rf "$part"
     debootstrap --variant=minbase --include=erlang-base,erlang-ssl,elixir "$suite" "$part" "$(mirror)" >"$part.log" 2>&1 || {

@@ -1,5 +1,5 @@
-// Prints the changelog's section of this version, as the notes of a release. Fails if something names another version.
-// Usage: node scripts/release-notes.mjs [TAG]. Without a tag, the section can still be that of what is not released.
+// Prints this version's changelog section as release notes. Fails if any file specifies a different version.
+// Usage: node scripts/release-notes.mjs [TAG]. Without a tag, the section may still be marked as unreleased.
 import { readFileSync } from 'node:fs'
 
 const read = (path) => readFileSync(new URL(`../${path}`, import.meta.url), 'utf8')
@@ -18,7 +18,7 @@ const sections = new Map(
 const notes = sections.get(version) ?? (tag === undefined ? sections.get('Unreleased') : undefined)
 if (!notes) throw new Error(`CHANGELOG.md has no section [${version}]`)
 
-// The notes stand on a page of their own, where relative links lead nowhere.
+// Release notes appear on a separate page, where relative links would break.
 const { GITHUB_SERVER_URL: server, GITHUB_REPOSITORY: repository } = process.env
 const files = repository === undefined ? '' : `${server}/${repository}/blob/v${version}/`
 console.log(notes.replaceAll(/\]\((?![a-z]+:|#)/g, `](${files}`))

@@ -10,7 +10,7 @@ commit=32c0c58
 directory=${TSUNAGI_RELEASED_DIR:-/var/cache/tsunagi-released}
 
 if [ "$(cat "$directory/.commit" 2>/dev/null)" != "$commit" ]; then
-  # A container's superuser is not the owner of what is mounted.
+  # In a container, root does not own the mounted repository.
   history=(git -c "safe.directory=$PWD")
   if ! "${history[@]}" cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "Commit $commit is not in this clone: run git fetch --unshallow" >&2
@@ -18,7 +18,7 @@ if [ "$(cat "$directory/.commit" 2>/dev/null)" != "$commit" ]; then
   fi
   echo "Building $commit into $directory"
   mkdir -p "$(dirname "$directory")"
-  # Under another name until it is whole, so that a run that was cut short is never taken for one.
+  # Use a temporary name until done, so that an interrupted run is never mistaken for a complete one.
   part=$(mktemp -d "$directory.XXXXXX")
   trap 'rm -rf "$part"' EXIT
   "${history[@]}" archive "$commit" | tar -x -C "$part"

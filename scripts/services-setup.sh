@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs the servers that strategies are tested against, and what test/days needs, on a Debian machine. What is there already
-# is left alone, so that a second run takes no time. No server is started: tests run their own, at ports and in directories of
-# their own.
+# Installs, on Debian, the servers that strategies are tested against and the dependencies of test/days. Anything
+# already installed is skipped, so a second run is fast. No server is started: tests run their own servers, with
+# separate ports and directories.
 set -euo pipefail
 
 packages=(
@@ -39,14 +39,14 @@ if [ "${#missing[@]}" -gt 0 ]; then
     exit 1
   fi
   echo "Installing ${missing[*]}"
-  # Services start with their package: none of them is wanted.
+  # Keep packages from starting their services.
   policy=/usr/sbin/policy-rc.d
   if [ ! -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' >"$policy"
     chmod 755 "$policy"
     trap 'rm -f "$policy"' EXIT
   fi
-  # Nor is the database that PostgreSQL makes.
+  # Also keep PostgreSQL from creating its default database.
   cluster=/etc/postgresql-common/createcluster.conf
   if [ ! -e "$cluster" ]; then
     mkdir -p "${cluster%/*}"
@@ -55,7 +55,7 @@ if [ "${#missing[@]}" -gt 0 ]; then
   apt-get update -qq
   apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null
 fi
-# Debian has no package of Gleam's compiler. Without it, its tests are left out.
+# Debian does not package the Gleam compiler. The Gleam tests are skipped if it is missing.
 if ! command -v gleam >/dev/null && command -v micromamba >/dev/null; then
   micromamba create -y -q -p /opt/gleam -c conda-forge gleam >/dev/null && ln -sf /opt/gleam/bin/gleam /usr/local/bin/gleam
 fi

@@ -20,12 +20,12 @@ jobs:
     timeout-minutes: 60
     container:
       image: node:20-bookworm
-      # For chroot, and for the network namespaces of the fault tests.
+      # Needed for chroot and for the fault tests' network namespaces.
       options: --privileged
     steps:
       - uses: actions/checkout@v4
         with:
-          # The released build is made from it.
+          # The last release is built from the Git history.
           fetch-depth: 0
       - uses: actions/cache@v4
         with:
@@ -86,7 +86,7 @@ jobs:
           PHOENIX_PUBSUB: ~> ${{ matrix.phoenix }}.0
       - run: npm ci
       - run: npx vitest run --tags-filter phoenix test/{cli,docs,interop,seeds}
-      # With Jason and telemetry, which an application can have.
+      # Run again with the optional Jason and telemetry dependencies.
       - run: mix test
         working-directory: elixir
         env:

@@ -15,17 +15,17 @@ jobs:
     timeout-minutes: 310
     container:
       image: node:20-bookworm
-      # For chroot, and for the network namespaces of the days.
+      # Needed for chroot and for the scenarios' network namespaces.
       options: --privileged
     steps:
       - uses: actions/checkout@v4
         with:
-          # The released build is made from it.
+          # The last release is built from the Git history.
           fetch-depth: 0
       - run: .ci/long
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs-of-the-days
+          name: scenario-logs
           path: test/days/.cache/*.log
           include-hidden-files: true

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 15
     permissions:
       contents: write
-      # For the provenance: npm shows from which commit the package was built.
+      # Needed for npm provenance, which shows the commit that the package was built from.
       id-token: write
     steps:
       - uses: actions/checkout@v4

@@ -1,5 +1,5 @@
-%% An Erlang node that obeys lines on its standard input as the other endpoints do (harness/obey.mjs): by this module's
-%% commands, or by those of the one that is named.
+%% An Erlang node that reads commands from standard input, like the other endpoints (harness/obey.mjs). The commands
+%% come from this module, or from the module given as an argument.
 -module(bench_node).
 -behaviour(gen_server).
 -export([main/1, command/1]).
@@ -43,7 +43,7 @@ command(["collect"]) ->
             io_lib:format("{\"received\":~w,\"sum\":~w,\"ms\":~w}", [Received, Sum, Ns / 1.0e6])
     end;
 command(["flood", Payload, Count]) ->
-    %% A process of its own, as code that sends has.
+    %% Use a separate process, as real sending code would.
     done = in_process(fun(Peer) -> flood({bench_sink, Peer}, payload(Payload), list_to_integer(Count)) end),
     "{}";
 command(["calls", Count]) ->
@@ -122,7 +122,7 @@ repeat(To, Left) ->
 percentile(Sorted, Part) ->
     element(max(1, ceil(tuple_size(Sorted) * Part)), Sorted).
 
-%% Whole rounds of 64 until the time is up, per second.
+%% Runs full rounds of 64 until the time is up, and returns operations per second.
 rate(Round, Ms) ->
     Begin = erlang:monotonic_time(nanosecond),
     rate(Round, Begin, Begin + Ms * 1000000, 0).
@@ -144,6 +144,6 @@ payload("8MiB") -> noise(8388608).
 reading(Id) ->
     #{id => Id, name => <<"sensor-17">>, temperature => 21.5, unit => <<"celsius">>, ok => true}.
 
-%% Bytes that are no text.
+%% Bytes that are not valid text.
 noise(Length) ->
     <<255, (rand:bytes(Length - 1))/binary>>.

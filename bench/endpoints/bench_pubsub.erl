@@ -1,5 +1,5 @@
-%% Publish and subscribe as Phoenix.PubSub does it, without Elixir: a worker of each node in a group of pg's, a table of
-%% subscribed processes by topic, and no broker.
+%% Phoenix.PubSub's design without Elixir: one worker per node in a pg group, a table of subscribers by topic, and no
+%% broker.
 -module(bench_pubsub).
 -export([command/1]).
 
@@ -100,7 +100,7 @@ flood(Left) ->
     broadcast(?TOPIC, {temperature, 42, 0}),
     flood(Left - 1).
 
-%% So many a second, as a timer wakes it every millisecond.
+%% Publishes at a fixed rate, driven by a 1 ms timer.
 pace(Count, _Rate, _Begin, Count) -> done;
 pace(Count, Rate, Begin, Sent) ->
     receive after 1 -> ok end,
@@ -108,7 +108,7 @@ pace(Count, Rate, Begin, Sent) ->
     [broadcast(?TOPIC, {temperature, 42, microseconds()}) || _ <- lists:seq(Sent + 1, Due)],
     pace(Count, Rate, Begin, Due).
 
-%% What all processes of a machine have in common.
+%% A clock that all processes on a machine share.
 microseconds() ->
     os:perf_counter(microsecond) rem ?WRAP.
 

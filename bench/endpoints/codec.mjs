@@ -1,6 +1,6 @@
 /**
- * One codec in a process of its own, so that no other shapes what the compiler makes of it. The five-key map comes in
- * 64 variants, and whole rounds of them run until the time is up.
+ * Runs one codec in a separate process, so that other codecs cannot affect JIT optimization. The five-key map has 64
+ * variants, which run in full rounds until the time is up.
  */
 import { deserialize, serialize } from 'node:v8'
 import { obey } from '../harness/obey.mjs'

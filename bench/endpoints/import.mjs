@@ -1,4 +1,4 @@
-/** Imports a module, and starts a first node with it, in a process that has done nothing else. */
+/** Imports a module and starts a first node with it, in a fresh process. */
 import { pathToFileURL } from 'node:url'
 import { obey } from '../harness/obey.mjs'
 

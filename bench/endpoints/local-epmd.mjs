@@ -1,4 +1,4 @@
-/** A node that finds the others by their EPMD, in a process of its own. */
+/** A process with one node, which discovers its peers through EPMD. */
 import { once } from 'node:events'
 import { localEpmd } from '../../dist/cluster/index.js'
 import { startNode } from '../../dist/index.js'
@@ -18,12 +18,12 @@ await obey({
     })
   },
 
-  /** Resolves when at least so many are connected. */
+  /** Resolves when at least the given number of peers are connected. */
   async reach(count) {
     await node.ready({ nodes: Number(count), timeout: 50_000 })
   },
 
-  /** Resolves when no more than so many are. */
+  /** Resolves when at most the given number of peers are connected. */
   async shrink(count) {
     while (node.nodes().length > Number(count)) await once(node, 'nodedown')
   },

@@ -4,7 +4,7 @@ import { setTimeout as after } from 'node:timers/promises'
 import { startNode } from '../../dist/index.js'
 import { obey } from '../harness/obey.mjs'
 
-/** What follows the last link: the nodes tell each other of it once more. */
+/** Time for the nodes to announce the last connection to each other. */
 const settling = 2_000
 
 /**
@@ -24,7 +24,7 @@ function countDials(epmdPort) {
 }
 
 await obey({
-  /** Resolves when each is connected with all others. */
+  /** Resolves when the mesh is fully connected. */
   async form(words, cookie, epmdPort) {
     const size = Number(words)
     const seed = 'mesh0@127.0.0.1'
@@ -44,7 +44,7 @@ await obey({
     return { ms: performance.now() - begin, dials: dials() }
   },
 
-  /** Share of one processor, of all threads of the process. */
+  /** CPU usage as a fraction of one core, across all threads of the process. */
   async idle(ms) {
     await after(settling)
     const before = process.cpuUsage()

@@ -40,7 +40,7 @@ async function flood(payload, count) {
   for (let left = count; left > 0; left--) {
     batch.push(broker.emit(`bench.${payload}`, write()))
     if (batch.length < turn && left > 1) continue
-    // It has no back-pressure of its own: one batch may be on its way while the next is written.
+    // Moleculer has no backpressure, so allow one batch in flight while the next is written.
     await written
     written = Promise.all(batch).then(() => {})
     batch = []

@@ -26,7 +26,8 @@ async function flood(payload, count) {
   let flushed = Promise.resolve()
   for (let sent = 1; sent <= count; sent++) {
     nats.publish(`bench.${payload}`, write())
-    // A loop that never yields would write nothing until its end; the server's pong, a window late, bounds what waits.
+    // A loop that never yields would flush only when it finishes. Awaiting the previous window's pong bounds the
+    // backlog.
     if (sent % turn === 0) await new Promise(setImmediate)
     if (sent % window === 0) {
       await flushed

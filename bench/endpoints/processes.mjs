@@ -1,4 +1,4 @@
-/** What a process costs beside the least an async function needs to wait for messages. Run with `--expose-gc`. */
+/** Compares the cost of a process with a minimal async function that awaits messages. Run with `--expose-gc`. */
 import { getHeapStatistics } from 'node:v8'
 import { atom, GenServer, startNode } from '../../dist/index.js'
 import { obey } from '../harness/obey.mjs'
@@ -7,7 +7,7 @@ const node = await startNode({ name: 'bench@127.0.0.1', cookie: 'bench', listen:
 const go = atom('go')
 const more = atom('more')
 
-/** The least that `for await` can wait with: an object that keeps how to settle the promise it gave. */
+/** The minimal iterator for `for await`: an object that stores the resolver of its pending promise. */
 class BareIterator {
   /** @type {(result: IteratorResult<unknown, undefined>) => void} */
   resolve = () => {};
@@ -33,13 +33,13 @@ class Idle extends GenServer {
   }
 }
 
-/** What runs in a process, and waits on a bare iterator just so. @param {AsyncIterable<unknown>} messages */
+/** The receive loop, for both a process and a bare iterator. @param {AsyncIterable<unknown>} messages */
 async function body(messages) {
   for await (const message of messages) if (message === more) return
 }
 
 /**
- * `start` starts one that waits for messages and gives what keeps or names it; `end` ends it.
+ * `start` starts a receiver and returns a handle to it, and `end` stops it.
  *
  * @type {Record<string, { start: () => any, end: (started: any) => void }>}
  */
@@ -59,7 +59,7 @@ const kinds = {
   },
 }
 
-/** What is left after all garbage is gone. */
+/** Heap usage after a full garbage collection. */
 async function heapBytes() {
   await new Promise((resolve) => setImmediate(resolve))
   globalThis.gc?.()
@@ -70,7 +70,7 @@ async function heapBytes() {
 const burst = 1_000
 
 /**
- * Starts as many as `kept` has room for, and waits until each waits for messages.
+ * Fills `kept` with new receivers, and waits until all of them are waiting for messages.
  *
  * @param {() => any} start
  * @param {any[]} kept
@@ -85,7 +85,7 @@ async function startAll(start, kept) {
 }
 
 /**
- * Has a producer send in batches, each of which it sends when the one before was taken.
+ * Runs a producer that sends each batch after the previous batch has been consumed.
  *
  * @param {number} batches
  * @param {number} size
@@ -107,7 +107,7 @@ function exchange(batches, size) {
 }
 
 await obey({
-  /** Bytes of heap each takes, and the time to start as many once more, when the code is warm. */
+  /** Heap bytes per receiver, and the time to start the same number again with warm code. */
   async start(name = '', count = '') {
     const kind = kinds[name]
     if (kind === undefined) throw new Error(`there is no kind "${name}"`)

@@ -1,4 +1,4 @@
-/** One process and its own emitter: what a call of a function costs, and nothing else. */
+/** A local event emitter, as a baseline that measures only the cost of a function call. */
 import { EventEmitter } from 'node:events'
 import { broadcaster } from '../harness/broadcaster.mjs'
 

@@ -2,9 +2,9 @@
 import { connect } from '@nats-io/transport-node'
 import { broadcaster } from '../harness/broadcaster.mjs'
 
-/** Messages after which a loop has to let what it wrote leave. */
+/** The number of messages after which the loop yields, so that its writes are flushed. */
 const turn = 2048
-/** Messages after which the server is asked whether it has read what was sent before. */
+/** The number of messages after which the publisher waits for the server to catch up. */
 const window = turn * 16
 
 /** @type {import('@nats-io/transport-node').NatsConnection} */

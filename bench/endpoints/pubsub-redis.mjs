@@ -2,9 +2,9 @@
 import { Redis } from 'ioredis'
 import { broadcaster } from '../harness/broadcaster.mjs'
 
-/** Messages after which a loop has to let what it wrote leave. */
+/** The number of messages after which the loop yields, so that its writes are flushed. */
 const turn = 2048
-/** Answers waited for at most so many messages later. */
+/** The maximum number of messages sent before a reply is awaited. */
 const window = turn * 4
 
 /** @type {Redis} */

@@ -1,4 +1,4 @@
-/** Publish and subscribe of a Tsunagi node: over its links, or over NATS where it gets the port of a server. */
+/** Pub/sub on a Tsunagi node: over the mesh, or over NATS if a server port is given. */
 import { atom, startNode, tuple } from '../../dist/index.js'
 import { nats } from '../../dist/nats/pubsub/index.js'
 import { broadcaster } from '../harness/broadcaster.mjs'

@@ -1,6 +1,6 @@
 /**
- * The ceiling: `node:net` with four-byte lengths and nothing else. Small frames are gathered into one write per 64 KiB, the
- * receiver hands each frame over whole.
+ * The upper bound: plain `node:net` with four-byte length prefixes. Small frames are coalesced into one write per 64
+ * KiB, and the receiver delivers complete frames.
  */
 import { connect, createServer } from 'node:net'
 import { callers } from '../harness/callers.mjs'
@@ -13,7 +13,7 @@ const tally = new Tally()
 let expected = payloadOf('tuple')
 
 /**
- * Calls `each` with every whole frame: a view of the chunk it lies in, or a copy where it came in several.
+ * Calls `each` with every complete frame: a view into its chunk, or a copy if the frame spans several chunks.
  *
  * @param {(frame: Buffer) => void} each
  */
@@ -73,7 +73,7 @@ async function dial(port) {
   return socket
 }
 
-/** Frames written in one turn leave as one write. @param {import('node:net').Socket} socket */
+/** Coalesces the frames of one turn into one write. @param {import('node:net').Socket} socket */
 function frameWriter(socket) {
   /** @type {Buffer[]} */
   let pending = []
@@ -92,7 +92,7 @@ function frameWriter(socket) {
 let sink
 /** @type {() => void} */
 let write
-/** Answers come in the order of the questions. @type {(() => void)[]} */
+/** Replies arrive in request order. @type {(() => void)[]} */
 const waiting = []
 
 /** @param {import('node:net').Socket} socket @param {number} count @param {number} length */

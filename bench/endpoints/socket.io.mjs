@@ -1,4 +1,4 @@
-/** Broadcasts of Socket.IO servers, connected by a Tsunagi node or, where it gets only a port, by the adapter for Redis. */
+/** Socket.IO broadcasts, through a Tsunagi node or, if only a port is given, through the Redis adapter. */
 import { createAdapter as redisAdapter } from '@socket.io/redis-adapter'
 import { Redis } from 'ioredis'
 import { Server } from 'socket.io'
@@ -6,7 +6,7 @@ import { createAdapter } from '../../dist/adapters/socket.io.js'
 import { startNode } from '../../dist/index.js'
 import { broadcaster } from '../harness/broadcaster.mjs'
 
-/** Messages after which a loop has to let what it wrote leave. */
+/** The number of messages after which the loop yields, so that its writes are flushed. */
 const turn = 2048
 
 /** @type {Server} */
@@ -23,7 +23,7 @@ await broadcaster({
     if (cookie === undefined) {
       const publisher = new Redis({ host: '127.0.0.1', port: Number(name), enableAutoPipelining: true })
       io = new Server({ adapter: redisAdapter(publisher, publisher.duplicate()) })
-      // Answered when the server has read what was published before.
+      // The reply arrives once the server has read all earlier publications.
       drained = () => publisher.ping()
     } else {
       node = await startNode({ name, cookie, epmd: { port: Number(epmdPort) } })

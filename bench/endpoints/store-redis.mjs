@@ -40,7 +40,7 @@ await obey({
   put: (ms) => writes(Number(ms), put),
   cache: (ms) => cached(Number(ms), cache),
   increment: (ms, key) => sharedAdditions(Number(ms), () => redis.incr(key)),
-  /** As Redis' documentation has it: with a random value, which the release compares in a script. */
+  /** The lock from the Redis documentation: a random value, which a script compares on release. */
   lock: (ms) =>
     locks(Number(ms), async (i) => {
       const [key, token] = [`lock ${i % 100}`, randomUUID()]
@@ -48,7 +48,7 @@ await obey({
       if ((await redis.release?.(key, token)) !== 1) throw new Error(`${key} is lost`)
     }),
   async update(ms) {
-    // The server keeps the sum of the round before.
+    // The server still has the previous round's sum.
     await redis.del('sum')
     return await additions(Number(ms), () => redis.incr('sum'))
   },

@@ -1,4 +1,4 @@
-/** A store of a Tsunagi node: on the mesh, with a disk or without, or on NATS where it gets the port of a server. */
+/** A Tsunagi store: on the mesh, with or without a disk, or on NATS if a server port is given. */
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Keyv } from 'keyv'
 import { KeyvTsunagi } from '../../dist/adapters/keyv.js'
@@ -49,12 +49,12 @@ await obey({
     })
     await store.ready({ ...wait, ...(natsPort === '-' ? { nodes: Number(nodes) } : {}) })
     const { loader = '' } = store.status
-    // The others have the store, too.
+    // Wait until the peers have also opened the store.
     if (names !== undefined)
       cache = new Keyv({ store: new KeyvTsunagi(node, { loader, consistent: false }), serialization: false })
     return { loader }
   },
-  /** Reads of keys that are there. */
+  /** Reads of existing keys. */
   async read(ms) {
     await fill(keysInTable, (key, value) => store.put(key, value, wait))
     const peek = rateOf(Number(ms), (i) => store.peek(keyOf(i)))
@@ -73,7 +73,7 @@ await obey({
   },
   increment: (ms, key) => sharedAdditions(Number(ms), () => store.increment(key, 1, wait)),
   lock: (ms) => locks(Number(ms), (i) => store.lock(`lock ${i % 100}`, () => i, wait)),
-  /** Values that nobody has yet, one after the other. */
+  /** Sequentially computes values that are not cached yet. */
   async compute(ms) {
     const end = performance.now() + Number(ms)
     /** @type {number[]} */
@@ -98,7 +98,7 @@ await obey({
     await fill(Number(count), (key, value) => store.put(key, value, wait))
     return { size: store.status.size }
   },
-  /** Writes one key after the other until it is told to stop, and notes how long each took. */
+  /** Writes keys sequentially until it is told to stop, and records the latency of each write. */
   disturb() {
     const delay = monitorEventLoopDelay({ resolution: 5 })
     delay.enable()

@@ -1,4 +1,4 @@
-/** A node that is told the names of the others, in a process of its own. */
+/** A process with one node, which has a static list of peers. */
 import { once } from 'node:events'
 import { staticNodes } from '../../dist/cluster/index.js'
 import { silentLogger, startNode } from '../../dist/index.js'
@@ -19,12 +19,12 @@ await obey({
     })
   },
 
-  /** Resolves when at least so many are connected. */
+  /** Resolves when at least the given number of peers are connected. */
   async reach(count) {
     await node.ready({ nodes: Number(count), timeout: 50_000 })
   },
 
-  /** Resolves when no more than so many are. */
+  /** Resolves when at most the given number of peers are connected. */
   async shrink(count) {
     while (node.nodes().length > Number(count)) await once(node, 'nodedown')
   },

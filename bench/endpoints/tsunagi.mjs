@@ -86,7 +86,7 @@ await obey({
   flood: (payload, count) => flood(payload, Number(count)),
   async monitor(count) {
     await monitor(Number(count))
-    // Signals arrive in order: once this is answered, the peer has all monitors.
+    // Signals arrive in order, so the reply proves that the peer has registered all monitors.
     await node.call(echo, tsunagi.atom('ping'), { timeout: 20_000 })
   },
   async cut() {

@@ -3,26 +3,26 @@ import { obey } from './obey.mjs'
 import { Tally } from './tally.mjs'
 
 /**
- * What a participant's endpoint does in its own way.
+ * The participant-specific part of an endpoint.
  *
  * @typedef {object} Bus
- * @property {(...words: string[]) => Promise<string | number>} open answers the address that others `join`
+ * @property {(...words: string[]) => Promise<string | number>} open returns the address that peers `join`
  * @property {(address: string) => Promise<void>} [join]
- * @property {(peers: number) => Promise<unknown>} [ready] all subscriptions count everywhere, `peers` of them are known
+ * @property {(peers: number) => Promise<unknown>} [ready] resolves once subscriptions have propagated and `peers` peers are known
  * @property {(take: (value: number, stamp: number) => void) => unknown} subscribe one more callback
  * @property {(value: number, stamp: number) => boolean} publish `{temperature, Value, Stamp}`; false: wait for `room`
  * @property {() => Promise<unknown>} room
  */
 
-/** Microseconds that all processes of a machine have in common; begins anew before it needs more than an integer. */
+/** Microseconds on a machine-wide clock. Wraps around, so that the value stays a small integer. */
 const wrap = 2 ** 30
 const microseconds = () => Number(process.hrtime.bigint() / 1000n) % wrap
 
-/** Messages of one value; what is behind it is their time. */
+/** The value that each message carries before its timestamp. */
 const value = 42
 
 /**
- * Obeys, as a publisher or a subscriber: the same loops for every participant.
+ * Serves the publisher and subscriber commands, with the same loops for every participant.
  *
  * @param {Bus} bus
  */
@@ -35,7 +35,7 @@ export async function broadcaster(bus) {
     join: (address) => bus.join?.(address),
     ready: async (peers) => void (await bus.ready?.(Number(peers))),
 
-    /** The first of them tells how long messages took. @param {string} count */
+    /** The first subscriber measures latency. @param {string} count */
     async subscribe(count) {
       for (let index = 0; index < Number(count); index++) {
         await bus.subscribe((check, stamp) => {
@@ -48,13 +48,13 @@ export async function broadcaster(bus) {
     arm: (deliveries) => tally.arm(Number(deliveries)),
     collect: () => tally.collect(),
 
-    /** As fast as it goes. @param {string} count */
+    /** Publishes as fast as possible. @param {string} count */
     async flood(count) {
       for (let left = Number(count); left > 0; left--) if (!bus.publish(value, 0)) await bus.room()
       await bus.room()
     },
 
-    /** So many a second, as a timer wakes it every millisecond. @param {string} count @param {string} rate */
+    /** Publishes at a fixed rate, driven by a 1 ms timer. @param {string} count @param {string} rate */
     async pace(count, rate) {
       const begin = performance.now()
       for (let sent = 0; sent < Number(count); ) {

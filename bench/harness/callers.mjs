@@ -20,7 +20,7 @@ export function callers(call) {
       return { ms, p50: histogram.percentile(50), p99: histogram.percentile(99) }
     },
 
-    /** Several callers at once, each of which waits for its answer before it asks again. @param {string[]} words */
+    /** Concurrent callers, each of which awaits a reply before its next call. @param {string[]} words */
     async crowd(...words) {
       const [count = 0, size = 1] = words.map(Number)
       const begin = performance.now()

@@ -3,8 +3,8 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /**
- * One certificate of an authority for all nodes of a run, and Erlang's options to go with it: both sides verify each other.
- * OTP chooses version and cipher as it does where nothing is said.
+ * Creates one CA-signed certificate for all nodes of a run, and the matching Erlang options for mutual TLS. OTP uses
+ * its default protocol version and cipher.
  *
  * @param {string} folder
  */

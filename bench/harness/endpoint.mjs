@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 
 /**
- * A child process that obeys lines and answers lines: a command is words on its standard input, an answer is `= ` and
- * JSON on its standard output, in the order of the commands. What it prints besides is kept for error messages.
- * It ends when its standard input does, so none outlives a killed run.
+ * A child process with a line-based protocol. A command is a line of words on its standard input, and a reply is `= `
+ * followed by JSON on its standard output, in command order. Any other output is kept for error messages. The child
+ * exits when its standard input closes, so it cannot outlive a killed run.
  */
 export class Endpoint {
   #child

@@ -1,11 +1,11 @@
-/** Keys that are there when reads are measured: few enough to stay in the caches of the processor. */
+/** The number of keys in the read benchmarks: few enough to fit in the CPU caches. */
 export const keysInTable = 1000
 /** Keys that are written over and over. */
 const keysWritten = 10_000
-/** Writes that are under way at once: as many as a busy program has, and all participants the same. */
+/** The number of concurrent writes, typical of a busy application and equal for all participants. */
 const window = 1000
 
-/** Milliseconds of writes until they are measured: three processes have to compile what they do. */
+/** Warm-up time before writes are measured, in milliseconds. Three processes need to JIT-compile their code. */
 const warming = 3000
 
 const texts = Array.from({ length: keysWritten }, (_, i) => `key ${i}`)
@@ -15,11 +15,11 @@ export function keyOf(i) {
   return /** @type {string} */ (texts[i % keysInTable])
 }
 
-/** What came of reads, so that none of them is left out. */
+/** Holds the results of reads, so that the compiler cannot optimize them away. */
 export let sink = /** @type {unknown} */ (undefined)
 
 /**
- * Calls a second of something that answers at once.
+ * Measures calls per second of a synchronous function.
  *
  * @param {number} ms
  * @param {(i: number) => unknown} work
@@ -41,7 +41,7 @@ export function rateOf(ms, work) {
 }
 
 /**
- * Calls a second of something that answers with a promise, so many of them in a turn.
+ * Measures calls per second of an async function, with `turn` calls per event loop turn.
  *
  * @param {number} ms
  * @param {number} turn
@@ -68,20 +68,20 @@ export async function spread(ms, turn, work) {
 }
 
 /**
- * Reads a second and the time of a write, each alone, as a program has them that waits for its cache.
+ * Measures reads per second and write latency without concurrency, as an application that awaits its cache sees them.
  *
  * @param {number} ms
  * @param {import('keyv').Keyv} cache
  */
 export async function cached(ms, cache) {
-  // More than are read, so that the processes have compiled what they do.
+  // Write more keys than are read, to warm up the JIT in all processes.
   await fill(20 * keysInTable, (key, id) => cache.set(key, { id, name: key }))
   const reads = await spread(ms, 1, (i) => cache.get(keyOf(i)))
   return { 'get/s': reads, 'set p50 ns': await alone(ms, (i) => cache.set('alone', { id: i, name: 'alone' })) }
 }
 
 /**
- * The median time of a write that is alone, in nanoseconds.
+ * Measures the median latency of sequential writes, in nanoseconds.
  *
  * @param {number} ms
  * @param {(i: number) => Promise<unknown>} write
@@ -118,10 +118,10 @@ export async function fill(count, put) {
 }
 
 /**
- * Additions a second to one key, with 64 under way. None may be lost.
+ * Measures increments per second on one key, with 64 in flight. No increment may be lost.
  *
  * @param {number} ms
- * @param {() => Promise<number>} add answers with the sum
+ * @param {() => Promise<number>} add returns the new sum
  */
 export async function additions(ms, add) {
   const { most, added, ...rate } = await sharedAdditions(ms, add)
@@ -130,7 +130,8 @@ export async function additions(ms, add) {
 }
 
 /**
- * The same for a key to which other processes add, too. All `added` together must be the highest `most`.
+ * Measures increments on a key that other processes also increment. The sum of all `added` must equal the highest
+ * `most`.
  *
  * @param {number} ms
  * @param {() => Promise<number>} add
@@ -151,7 +152,7 @@ export async function sharedAdditions(ms, add) {
 }
 
 /**
- * The time of a lock that nobody else wants: taken, and given back, one after the other.
+ * Measures the time to acquire and release an uncontended lock, sequentially.
  *
  * @param {number} ms
  * @param {(i: number) => Promise<unknown>} lock
@@ -171,7 +172,7 @@ export async function locks(ms, lock) {
 }
 
 /**
- * Writes a second, with many under way, and the time of one that is alone.
+ * Measures concurrent write throughput, and the latency of a single write.
  *
  * @param {number} ms
  * @param {(key: string, value: number) => Promise<unknown>} put

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import os from 'node:os'
 
-/** What the numbers depend on. */
+/** Describes the machine that the results depend on. */
 export function describeMachine() {
   const cpus = os.cpus()
   return {
@@ -13,7 +13,7 @@ export function describeMachine() {
   }
 }
 
-/** @returns {Record<string, string>} what took part → its version, without what is not installed */
+/** @returns {Record<string, string>} the version of each installed participant */
 export function describeVersions() {
   const versions = {
     'Node.js': process.version.slice(1),

@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 /** @type {readonly Side[]} */
 export const sides = ['left', 'right']
 
-/** Two network namespaces with a cable between them that can be pulled. It takes iproute2 and the superuser. */
+/** Two network namespaces joined by a link that can be cut. Requires iproute2 and root. */
 export class Networks {
   #prefix = `tsunagi-bench-${process.pid}`
 
@@ -20,7 +20,7 @@ export class Networks {
         for (let i = 0; i < hosts; i++) ip(...on, 'addr', 'add', `${this.address(side, i)}/24`, 'dev', 'cable')
         for (const device of ['lo', 'cable']) ip(...on, 'link', 'set', device, 'up')
       }
-      // Until then programs do not see the addresses.
+      // Programs do not see the addresses until then.
       for (const side of sides) while (!ip('-n', this.#name(side), '-o', 'link', 'show', 'cable').includes('state UP'));
     } catch (error) {
       this.close()
@@ -33,7 +33,7 @@ export class Networks {
     return `10.83.0.${(side === 'left' ? 1 : 101) + host}`
   }
 
-  /** What a command has to begin with to run there. @param {Side} side */
+  /** The prefix that runs a command on a side. @param {Side} side */
   inside(side) {
     return ['ip', 'netns', 'exec', this.#name(side)]
   }
@@ -51,7 +51,7 @@ export class Networks {
       try {
         ip('netns', 'del', this.#name(side))
       } catch {
-        // It was not made, or is gone.
+        // The namespace was never created, or has already been deleted.
       }
     }
   }

@@ -6,9 +6,9 @@ if (process.env.BENCH_HEAP !== undefined) {
 }
 
 /**
- * The child's side of `Endpoint`: runs one command after the other and answers each with a line.
+ * The child's side of `Endpoint`: runs commands sequentially, and replies to each with one line.
  *
- * @param {Record<string, (...words: string[]) => unknown>} commands each returns, or resolves to, what to answer
+ * @param {Record<string, (...words: string[]) => unknown>} commands each returns, or resolves to, the reply
  */
 export async function obey(commands) {
   for await (const line of createInterface({ input: process.stdin })) {

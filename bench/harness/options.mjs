@@ -9,7 +9,7 @@ export const help = `Usage: npm run bench [-- OPTIONS]
                   pubsub: tsunagi, tsunagi-nats, nats, redis, erlang, events; of store: tsunagi, tsunagi-disk, tsunagi-nats, nats,
                   redis)
   --quick         three short rounds of the first table, without TLS and brokers, in about two minutes
-  --rounds N      rounds of every participant one after the other (5)
+  --rounds N      rounds of every participant in sequence (5)
   --ms N          length of one measurement in ms (600)
   --markdown FILE write the report into FILE too, between its lines <!-- bench --> and <!-- /bench -->
   --report        measure nothing: print results/latest.json again
@@ -52,7 +52,7 @@ export function readOptions(args, participants) {
     participants: chosen(participants),
     rounds: positive('rounds', values.rounds) ?? (values.quick ? 3 : 5),
     ms: positive('ms', values.ms) ?? (values.quick ? 250 : 600),
-    /** What shaped the measurement, as it was typed. */
+    /** The options that affected the measurement, as they were typed. */
     told: [
       ...(values.quick ? ['--quick'] : []),
       ...Object.entries({ only: values.only, rounds: values.rounds, ms: values.ms }).flatMap(([name, value]) =>

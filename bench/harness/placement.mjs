@@ -4,12 +4,12 @@ import { onPath } from './stage.mjs'
 
 const processors = availableParallelism()
 
-/** Whether processes can be told which processor to run on. */
+/** Whether processes can be pinned to a CPU. */
 export const canPlace = process.platform === 'linux' && processors > 1 && onPath('taskset')
 
 /**
- * Says where both ends run. Left alone, the system puts two processes that wake each other in turn on one processor or
- * on two, and keeps to it; waking a process on another, idle processor takes longer than all the rest of a round trip.
+ * Pins both ends to CPUs. Otherwise, the scheduler puts two processes that wake each other on either one core or two,
+ * and keeps them there. Waking a process on another, idle core takes longer than the rest of a round trip.
  *
  * @param {import('../participants/participant.mjs').Pair} pair
  * @param {'apart' | 'together' | 'free'} how
@@ -21,7 +21,7 @@ export function place({ sender, receiver }, how) {
   pin(receiver.pid, how === 'free' ? all : how === 'apart' ? '1' : '0')
 }
 
-/** All threads of a process. @param {number | undefined} pid @param {string} list of processors */
+/** Pins all threads of a process. @param {number | undefined} pid @param {string} list of processors */
 function pin(pid, list) {
   execFileSync('taskset', ['--all-tasks', '--cpu-list', '--pid', list, String(pid)], { stdio: 'ignore' })
 }

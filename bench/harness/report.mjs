@@ -158,7 +158,7 @@ export function tables(results, participants) {
 }
 
 /**
- * How fast Tsunagi is for each column of the first table, as a multiple of others in the same run.
+ * Tsunagi's speed in each column of the first table, relative to other participants in the same run.
  *
  * @param {Results} results
  * @returns {Table}
@@ -172,7 +172,7 @@ function comparison(results) {
   const rows = others.map(({ name, title }) => {
     const cells = used.map(([, work, metric]) => {
       const [ours, theirs] = ['tsunagi', name].map((it) => results.median(work, it, metric) ?? Number.NaN)
-      // Of times, less is faster.
+      // For times, lower is faster.
       const speed = metric.endsWith('/s') ? Number(ours) / Number(theirs) : Number(theirs) / Number(ours)
       return Number.isNaN(speed) ? '–' : ratio(speed)
     })

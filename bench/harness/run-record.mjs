@@ -33,13 +33,13 @@ const begin = '<!-- bench -->'
 const end = '<!-- /bench -->'
 
 /**
- * Puts `markdown` between the two marks of the file `name`, or makes the file of it.
+ * Writes `markdown` between the two markers in the file `name`, or creates the file.
  *
  * @param {string} name
  * @param {string} markdown
  */
 export function writeMarkdown(name, markdown) {
-  // npm runs a script where its package is; a path is meant from where the command was typed.
+  // npm runs scripts in the package directory, but paths are relative to where the command was typed.
   const file = resolve(process.env.INIT_CWD ?? '', name)
   const block = `${begin}\n\n${markdown}\n\n${end}`
   const text = existsSync(file) ? readFileSync(file, 'utf8') : `${block}\n`

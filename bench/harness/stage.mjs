@@ -11,8 +11,8 @@ import { Networks } from './networks.mjs'
 const endpoints = fileURLToPath(new URL('../endpoints/', import.meta.url))
 
 /**
- * Where one run takes place: a temporary directory, the servers all participants share (an EPMD on a port of its own, a
- * nats-server), and every process it started, so that nothing is left behind however the run ends.
+ * The environment of one run: a temporary directory, the shared servers (a private EPMD and a nats-server), and every
+ * process that the run started, so that nothing is left behind however it exits.
  */
 export class Stage {
   #timeout
@@ -30,8 +30,8 @@ export class Stage {
   #certificates
   #names = 0
   /**
-   * Whether Node.js programs that start have as much on their heap as an application. Without it V8 collects the whole heap for
-   * every few big messages, whoever receives them.
+   * Whether new Node.js processes get heap ballast the size of a typical application. Without it, V8 runs a full
+   * collection every few large messages, for any participant.
    */
   filledHeaps = false
 
@@ -46,7 +46,7 @@ export class Stage {
     return `${prefix}${++this.#names}@127.0.0.1`
   }
 
-  /** A folder that is gone after the run. @param {string} name */
+  /** A folder that is deleted after the run. @param {string} name */
   folder(name) {
     return join(this.#directory, name)
   }
@@ -56,10 +56,10 @@ export class Stage {
   }
 
   /**
-   * A program of `endpoints/` in a process of its own.
+   * Runs a script from `endpoints/` in a separate process.
    *
    * @param {string} program
-   * @param {...string} flags of Node.js
+   * @param {...string} flags Node.js flags
    */
   node(program, ...flags) {
     const env = this.filledHeaps ? { BENCH_HEAP: 'filled' } : {}
@@ -67,7 +67,7 @@ export class Stage {
   }
 
   /**
-   * A program of `endpoints/` that another command runs, such as `ip netns exec`.
+   * Runs a script from `endpoints/` through a wrapper command, such as `ip netns exec`.
    *
    * @param {readonly string[]} within that command with its arguments
    * @param {string} program
@@ -77,7 +77,7 @@ export class Stage {
     return this.#endpoint(/** @type {string} */ (command), args, { label: program })
   }
 
-  /** Two networks that can be parted; gone with the stage. @param {number} hosts on each side */
+  /** Two networks that can be partitioned, deleted with the stage. @param {number} hosts on each side */
   networks(hosts) {
     const networks = new Networks(hosts)
     this.#networks.add(networks)
@@ -119,7 +119,7 @@ export class Stage {
     })
   }
 
-  /** A folder with `node.crt`, `node.key`, `ca.crt` and the `dist.conf` of an Erlang node, made when first asked for. */
+  /** A folder with `node.crt`, `node.key`, `ca.crt` and the `dist.conf` of an Erlang node, created on first use. */
   certificates() {
     this.#certificates ??= makeCertificates(join(this.#directory, 'certificates'))
     return this.#certificates
@@ -142,7 +142,7 @@ export class Stage {
     })
   }
 
-  /** The port of a redis-server that keeps nothing and waits for slow readers instead of cutting them off. */
+  /** The port of a redis-server without persistence that waits for slow readers instead of cutting them off. */
   redisServer() {
     const patient = ['--client-output-buffer-limit', 'pubsub 0 0 0', '--save', '']
     return this.#server('redis-server', (port) => [
@@ -201,7 +201,7 @@ export class Stage {
   }
 }
 
-/** @param {string} program or a file by its whole path */
+/** @param {string} program or a file by its absolute path */
 export function onPath(program) {
   if (program.startsWith('/')) return existsSync(program)
   try {

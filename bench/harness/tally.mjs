@@ -1,4 +1,4 @@
-/** Counts what arrives, and takes the time from the first message to the last. */
+/** Counts incoming messages, and measures the time from the first to the last. */
 export class Tally {
   #expected = 0
   #received = 0

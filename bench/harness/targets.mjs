@@ -1,8 +1,8 @@
 import { bytes, count, milliseconds, nanoseconds, percent, perSecond, ratio } from './units.mjs'
 
 /**
- * The speeds Tsunagi sets itself: where there is somebody to be compared with, as a ratio within one run, so that it
- * holds on any machine.
+ * Tsunagi's performance targets. Where there is a competitor, a target is a ratio within one run, so that it holds on
+ * any machine.
  *
  * @typedef {object} Target
  * @property {string} title
@@ -272,11 +272,11 @@ function codecTargets(metric, title) {
 }
 
 /**
- * Those of the targets this run can tell something about.
+ * Evaluates the targets that this run has results for.
  *
  * @param {import('./results.mjs').Results} results
  * @returns {{ title: string, measured: string, bound: string, reached: boolean, ceiling: string | undefined }[]}
- *   `ceiling`, of times, is the ratio the raw socket has in our place: no program between two sockets does better
+ *   `ceiling` (for times only) is the ratio that the raw socket achieves, which no socket-based program can beat
  */
 export function judge(results) {
   return targets.flatMap(({ title, ours, theirs, atLeast = 0, atMost = Number.POSITIVE_INFINITY, unit = ratio }) => {
@@ -298,7 +298,7 @@ export function judge(results) {
   })
 }
 
-/** A bound has no decimals to lose. @param {number} bound @param {import('./units.mjs').Unit} unit */
+/** Formats a bound without trailing zeros. @param {number} bound @param {import('./units.mjs').Unit} unit */
 function short(bound, unit) {
   return unit === ratio ? String(bound) : unit(bound).replace(/\.0+(?= )/, '')
 }

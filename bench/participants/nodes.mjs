@@ -4,7 +4,7 @@ import { pathToFileURL } from 'node:url'
 /** The four pairings of Erlang and Tsunagi nodes. @typedef {import('./participant.mjs').Participant} Participant */
 
 export const today = new URL('../../dist/index.mjs', import.meta.url).href
-/** Its entry. */
+/** The entry point of the released build. */
 export const released = join(process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released', 'dist/index.js')
 
 /** @param {import('../harness/stage.mjs').Stage} stage */

@@ -9,13 +9,13 @@
  * @typedef {object} Participant
  * @property {string} name for `--only`
  * @property {string} title for tables
- * @property {readonly string[]} needs programs on the path, and files by their whole path
+ * @property {readonly string[]} needs programs on the path, and files by their absolute path
  * @property {(stage: Stage) => Promise<Pair>} open
  * @property {number} [largest] bytes of its largest message
  */
 
 /**
- * Starts the receiver, then has the sender connect to the address it answers with.
+ * Starts the receiver, and connects the sender to the address that the receiver returns.
  *
  * @param {Pair} pair
  * @param {readonly (string | number)[]} [listen] words of the receiver's `listen`

@@ -2,12 +2,12 @@
  * @typedef {import('../harness/endpoint.mjs').Endpoint} Endpoint
  * @typedef {import('../harness/stage.mjs').Stage} Stage
  *
- * @typedef {object} Bus who publishes and subscribes
+ * @typedef {object} Bus a pub/sub implementation
  * @property {string} name for `--only`
  * @property {string} title for tables
  * @property {readonly string[]} needs programs on the path
- * @property {readonly ('one' | 'fan' | 'local')[]} works what can be measured of it
- * @property {(stage: Stage) => Promise<{ endpoint: Endpoint, address: string }>} open a process that takes part
+ * @property {readonly ('one' | 'fan' | 'local')[]} works the supported benchmarks
+ * @property {(stage: Stage) => Promise<{ endpoint: Endpoint, address: string }>} open starts one participating process
  */
 
 /** @param {Stage} stage @param {(string | number)[]} words */

@@ -2,12 +2,12 @@
  * @typedef {import('../harness/endpoint.mjs').Endpoint} Endpoint
  * @typedef {import('../harness/stage.mjs').Stage} Stage
  *
- * @typedef {object} Keeper who keeps values
+ * @typedef {object} Keeper a key-value store implementation
  * @property {string} name for `--only`
  * @property {string} title for tables
  * @property {readonly string[]} needs programs on the path
- * @property {readonly ('read' | 'put' | 'cache' | 'update' | 'lock' | 'compute' | 'functions' | 'increment' | 'join')[]} works what can be measured of it
- * @property {number} nodes that take part
+ * @property {readonly ('read' | 'put' | 'cache' | 'update' | 'lock' | 'compute' | 'functions' | 'increment' | 'join')[]} works the supported benchmarks
+ * @property {number} nodes the number of nodes
  * @property {(stage: Stage, processes?: number) => Promise<Endpoint[]>} open processes that share a store
  */
 
@@ -27,7 +27,7 @@ async function mesh(stage, onDisk, processes = members) {
       return endpoint.ask('open', voters, onDisk ? stage.folder(names[i] ?? '') : '-', '-', processes - 1)
     }),
   )
-  // Writes are asked of one that is not the loader, as most are.
+  // Send writes to a follower, which is the common case.
   const first = opened.findIndex(({ loader }, i) => loader !== names[i])
   return [...endpoints.splice(first, 1), ...endpoints]
 }

@@ -2,7 +2,7 @@ import { canPlace, place } from '../harness/placement.mjs'
 
 const callers = 64
 
-/** Round trips one after the other, both ends where they are put. @type {readonly import('./work.mjs').PairWork[]} */
+/** Sequential round trips, for each CPU placement. @type {readonly import('./work.mjs').PairWork[]} */
 export const calls = canPlace
   ? [
       oneAtATime('call', 'calls one at a time, a processor for each end', 'apart'),
@@ -34,14 +34,14 @@ function oneAtATime(name, title, how) {
   }
 }
 
-/** Callers that each wait for their own answer. @type {import('./work.mjs').PairWork} */
+/** Concurrent callers that each await their reply. @type {import('./work.mjs').PairWork} */
 export const crowd = {
   name: 'crowd',
   group: 'call',
   title: `calls, ${callers} callers at once`,
   async run({ sender }, ms) {
     const count = await howMany(ms, (warm) => sender.ask('crowd', warm, callers))
-    // The compiler needs some 100,000 calls, a second of them, until it has done its best for a bare socket.
+    // The JIT needs about 100,000 calls, or one second, to fully optimize the raw socket.
     await sender.ask('crowd', round((count * 1000) / ms), callers)
     const answer = await sender.ask('crowd', count, callers)
     return { 'calls/s': (count * 1000) / answer.ms }
@@ -49,7 +49,7 @@ export const crowd = {
 }
 
 /**
- * Warms up, and tells how many calls fill `ms`.
+ * Warms up, and returns the number of calls that take `ms`.
  *
  * @param {number} ms
  * @param {(count: number) => Promise<{ ms: number }>} run
@@ -62,7 +62,7 @@ async function howMany(ms, run) {
   return round((again / second.ms) * ms)
 }
 
-/** To whole shares per caller. @param {number} count */
+/** Rounds to a multiple of the number of callers. @param {number} count */
 function round(count) {
   return Math.max(10, Math.round(count / callers)) * callers
 }

@@ -1,9 +1,8 @@
-/** Processes of one node each, that only their EPMD knows. */
+/** The number of single-node processes, which discover each other through EPMD. */
 export const clusterSize = 10
 
 /**
- * How long it takes from the last start until all are connected with all, and from the restart of one that was killed until
- * they are so again.
+ * Measures the time to a full mesh, both after the last node starts and after a killed node restarts.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @returns {Promise<{ name: string, values: Record<string, number> }[]>}

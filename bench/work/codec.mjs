@@ -1,5 +1,5 @@
 /**
- * Who turns the five-key map into bytes and back.
+ * The codecs that encode and decode the five-key map.
  *
  * @type {readonly { name: string, title: string, needs: readonly string[] }[]}
  */

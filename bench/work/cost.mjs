@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { released, today } from '../participants/nodes.mjs'
 
 /**
- * What is imported, in a fresh process each time; `node`: a first node is started, too.
+ * The modules to import, each in a fresh process. With `node`, a first node is also started.
  *
  * @typedef {{ name: string, title: string, needs: readonly string[], module: string, node?: boolean }} Imported
  * @type {readonly Imported[]}
@@ -35,7 +35,7 @@ export async function runImport(stage, { module, node }) {
   }
 }
 
-/** How long `tsunagi --help` takes, from its start to its end: what a person waits for. The median of nine, in a warm cache. */
+/** The wall time of `tsunagi --help`: the median of nine runs with a warm cache. */
 export function runHelp() {
   const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
   const times = Array.from({ length: 9 }, () => {
@@ -50,8 +50,8 @@ export function runHelp() {
 export const canMeasureIdle = process.platform === 'linux'
 
 /**
- * What the sender of each pair costs while it is connected and has nothing to do. All pairs idle at once: what is taken
- * is their own memory and processor time.
+ * Measures the idle cost of each pair's connected sender. All pairs idle concurrently, because memory and CPU time are
+ * measured per process.
  *
  * @param {readonly { name: string, pair: import('../participants/participant.mjs').Pair }[]} pairs
  * @param {number} ms
@@ -75,11 +75,11 @@ function residentBytes(pid) {
   return Number(/VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1024
 }
 
-/** Time on the processor, of all threads. @param {number} pid */
+/** CPU time across all threads. @param {number} pid */
 function processorMs(pid) {
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ')
-  // proc_pid_stat(5): utime and stime, in ticks of which Linux has 100 per second.
+  // proc_pid_stat(5): utime and stime, in clock ticks (100 per second on Linux).
   return (Number(fields[11]) + Number(fields[12])) * 10
 }

@@ -1,10 +1,10 @@
-/** Nodes in one process, each told of no other but the first. */
+/** The number of nodes in one process. Each node knows only the first. */
 export const meshSize = 50
-/** The same, to see how the number of dials grows. */
+/** A larger mesh, to show how the number of connection attempts grows. */
 export const largeMeshSize = 100
 
 /**
- * How long it takes until each is connected with all others, and what the process does afterwards.
+ * Measures the time to a full mesh, and the process's idle load afterward.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @param {number} ms how long it is watched; 0: not at all
@@ -23,7 +23,7 @@ export async function runMesh(stage, ms) {
 }
 
 /**
- * How long a large one takes, and how many connections are tried for it.
+ * Measures the time that a large mesh takes to form, and the number of connection attempts.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @returns {Promise<Record<string, number>>}

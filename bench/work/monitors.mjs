@@ -1,10 +1,10 @@
 import { tsunagi } from '../participants/nodes.mjs'
 
-/** Monitors of one process on another node's. */
+/** The number of monitors from one process to a remote process. */
 export const monitorCount = 100_000
 
 /**
- * From the moment the link is cut until the last of the monitors over it has fired and its message was received.
+ * Measures the time from cutting the connection until the last monitor's message has been received.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @returns {Promise<Record<string, number>>}

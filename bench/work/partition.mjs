@@ -1,13 +1,13 @@
 import { sides } from '../harness/networks.mjs'
 import { freePort } from '../harness/stage.mjs'
 
-/** Processes of one node each, on each of two sides. */
+/** The number of single-node processes on each side. */
 export const sideSize = 5
-/** Milliseconds. The partition outlasts it. */
+/** In milliseconds. The partition lasts longer than this. */
 const netTickTime = 2_000
 
 /**
- * How long it takes from the moment two networks are joined again until all nodes of both are connected with all.
+ * Measures the time from healing a partition until the mesh is fully connected.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @returns {Promise<Record<string, number>>}

@@ -1,9 +1,9 @@
-/** How many of a kind wait for messages at once. */
+/** The number of concurrent receivers of each type. */
 export const processCount = 100_000
-/** Messages a producer sends before it waits until they were taken. */
+/** The number of messages that a producer sends before it waits for them to be consumed. */
 const batch = 1_000
 
-/** Who waits for messages. */
+/** The types of receiver. */
 export const kinds = [
   { name: 'bare', title: 'bare async iterator' },
   { name: 'process', title: 'process' },
@@ -11,7 +11,7 @@ export const kinds = [
 ]
 
 /**
- * Memory and time of each kind, each in a process of its own, and what it takes more than the bare iterator.
+ * Measures each type's memory and start time in a separate process, and its overhead over the bare iterator.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @returns {Promise<{ name: string, values: Record<string, number> }[]>}
@@ -33,7 +33,7 @@ export async function runProcesses(stage) {
 }
 
 /**
- * Messages between two processes of one node: in batches, and one at a time, where each waits for the other's.
+ * Measures messaging between two local processes, in batches and as ping-pong.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @param {number} ms

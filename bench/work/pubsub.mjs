@@ -3,19 +3,19 @@
  * @typedef {import('../participants/pubsub.mjs').Bus} Bus
  */
 
-/** Nodes of the fan, and subscribers on each. */
+/** The number of nodes in the fan-out, and of subscribers on each. */
 export const fanNodes = 10
 export const fanSubscribers = 100
 /** Subscribers in the publisher's own process. */
 export const localSubscribers = 1000
-/** Messages a second whose times are taken: few, and many. */
+/** The low and high message rates, per second, at which latency is measured. */
 export const pacedRates = [10_000, 100_000]
 
 /** What every message adds to a receiver's sum. */
 const check = 42
 
 /**
- * Everything that can be measured of one bus, each in processes of its own.
+ * Runs every benchmark that a bus supports, each in fresh processes.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @param {Bus} bus
@@ -50,7 +50,8 @@ export async function runPubSub(stage, bus, ms) {
  */
 
 /**
- * A publisher and `nodes` others with subscribers, all connected; without others they are the publisher's own.
+ * Starts a publisher and `nodes` connected subscriber nodes. If `nodes` is 0, the subscribers are local to the
+ * publisher.
  *
  * @template T
  * @param {import('../harness/stage.mjs').Stage} stage
@@ -96,8 +97,8 @@ async function one(crew, ms) {
 }
 
 /**
- * Messages a second, at the slowest subscriber; one whose messages did not all come fails. Floods grow until one takes half
- * of the time: by then all code is compiled, however fast it is.
+ * Measures messages per second at the slowest subscriber, and fails if any message is lost. Bursts grow until one takes
+ * half of `ms`, by which time all code is JIT-compiled.
  *
  * @param {Crew} crew
  * @param {number} each subscribers of a process
@@ -117,7 +118,7 @@ async function rate(crew, each, ms, least) {
 /** @param {Crew} crew @param {number} each @param {number} count */
 async function flood({ publisher, subscribers }, each, count) {
   await Promise.all(subscribers.map((subscriber) => subscriber.ask('arm', count * each)))
-  // The publisher may itself be the one that collects: then it is asked when it has published.
+  // The publisher may also be the collector, in which case it is queried after it has finished publishing.
   const flooded = publisher.ask('flood', count)
   const collected = await Promise.all(subscribers.map((subscriber) => subscriber.ask('collect')))
   await flooded

@@ -1,8 +1,8 @@
 import { payloadOf, payloads } from '../payloads.mjs'
 
 /**
- * Floods the receiver's registered process; the receiver takes the time from the first message to the last and
- * answers how many came and what they add up to.
+ * Floods the receiver's registered process. The receiver measures the time from the first message to the last, and
+ * replies with their count and checksum.
  *
  * @param {import('../participants/participant.mjs').Pair} pair
  * @param {string} payload
@@ -18,14 +18,14 @@ async function flood({ sender, receiver }, payload, count) {
   return (count * 1000) / ms
 }
 
-/** One-way sends, a work per payload. @type {readonly import('./work.mjs').PairWork[]} */
+/** One-way sends, one benchmark per payload. @type {readonly import('./work.mjs').PairWork[]} */
 export const sends = Object.entries(payloads).map(([payload, { title, bytes, warm }]) => ({
   name: `send ${payload}`,
   group: 'send',
   title: `one-way sends, ${title}`,
   bytes,
   async run(pair, ms) {
-    // The second flood runs compiled code, and tells how many messages fill the time asked for.
+    // The second burst runs compiled code, and determines how many messages fill the requested time.
     const first = await flood(pair, payload, warm)
     const second = await flood(pair, payload, clamp(first * 0.25 * (ms / 1000), warm))
     const rate = await flood(pair, payload, clamp(second * (ms / 1000), warm))

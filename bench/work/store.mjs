@@ -3,16 +3,16 @@
  * @typedef {import('../participants/store.mjs').Keeper} Keeper
  */
 
-/** Small keys that a node which comes later has to get. */
+/** The number of small keys that a joining node has to sync. */
 export const joinerKeys = 1_000_000
 
 /**
- * Everything that can be measured of one keeper of values.
+ * Runs every benchmark that a store supports.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @param {Keeper} keeper
  * @param {number} ms
- * @param {boolean} last whether this is the last round: what takes long is done once
+ * @param {boolean} last whether this is the last round. Slow benchmarks run only then
  * @returns {Promise<{ name: string, values: Record<string, number> }[]>}
  */
 export async function runStore(stage, keeper, ms, last) {
@@ -36,7 +36,7 @@ export async function runStore(stage, keeper, ms, last) {
 const counters = 4
 
 /**
- * Increments of one key a second, of one process and of four at once.
+ * Measures increments per second on one key, from one process and from four concurrently.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  * @param {Keeper} keeper
@@ -48,7 +48,7 @@ async function increment(stage, keeper, ms) {
     /** @type {Record<string, number>} */
     const rates = {}
     for (const processes of [1, counters]) {
-      // The server of Redis keeps the keys of the rounds before.
+      // The Redis server still has the keys from earlier rounds.
       const key = stage.nodeName(`count-${processes}`)
       const counted = await Promise.all(endpoints.slice(0, processes).map((each) => each.ask('increment', ms, key)))
       const added = counted.reduce((sum, each) => sum + each.added, 0)
@@ -63,7 +63,7 @@ async function increment(stage, keeper, ms) {
 }
 
 /**
- * How long a node takes until it has all keys of another, and what a writer on a third one notices of it.
+ * Measures how long a joining node takes to sync all keys, and the effect on a writer on a third node.
  *
  * @param {import('../harness/stage.mjs').Stage} stage
  */
@@ -79,7 +79,7 @@ async function join(stage) {
     await loader.ask('open', '-', '-', '-', 0)
     await loader.ask('fill', joinerKeys)
     await writer.ask('open', '-', '-', '-', 1)
-    // One after the other: the second one is the one that is measured.
+    // Join sequentially. Only the second join is measured.
     await writer.ask('disturb')
     const begin = performance.now()
     await joiner.ask('open', '-', '-', '-', 2)

@@ -17,7 +17,7 @@ declare module 'express-session' {
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
 
-/** A shop in which one can sign in and out. */
+/** A shop with login and logout routes. */
 async function serve(store: session.Store, options: Partial<SessionOptions> = {}) {
   const app = express()
   app.use(session({ store, secret: 'example', resave: false, saveUninitialized: false, ...options }))
@@ -77,8 +77,8 @@ async function open(options?: StoreOptions) {
 const data = (maxAge?: number, more: object = {}): SessionData =>
   ({ ...more, cookie: { originalMaxAge: maxAge ?? null, path: '/', httpOnly: true } }) as SessionData
 
-describe('the store of express-session', () => {
-  it('knows on each node who has signed in and out', async () => {
+describe('the express-session store', () => {
+  it('sees logins and logouts on every node', async () => {
     await using scene = await open()
     const b = await scene.cluster.start('b', { connectTo: [scene.a.name] })
     await using one = await serve(scene.sessions)
@@ -115,11 +115,11 @@ describe('the store of express-session', () => {
 
     expect(await writesOfTouch(0)).toBe(0)
     expect(await writesOfTouch(seldom + 1000)).toBe(1)
-    // A clock that is set back does not end the sessions of active users.
+    // Setting the clock back does not expire the sessions of active users.
     expect(await writesOfTouch(-3 * seldom)).toBe(1)
   })
 
-  it('keeps a session without a lifetime for a day, or as long as the program says', async () => {
+  it('keeps a session without maxAge for a day, or for the configured ttl', async () => {
     await using scene = await open()
     await scene.sessions.set('ada', data())
     expect(scene.lifetime()).toBe(24 * 60 + 1)
@@ -129,7 +129,7 @@ describe('the store of express-session', () => {
     expect(other.lifetime()).toBe(61)
   })
 
-  it('takes a new lifetime from a request that changes nothing else', async () => {
+  it('saves a new lifetime from a request that changes nothing else', async () => {
     await using scene = await open()
     await using shop = await serve(scene.sessions, { cookie: { maxAge: HOUR } })
     const { cookie } = await shop.get('/in')
@@ -141,7 +141,7 @@ describe('the store of express-session', () => {
     expect((saved?.cookie.expires?.getTime() ?? 0) - Date.now()).toBeGreaterThan(47 * HOUR)
   })
 
-  it('does not undo with a touch what another request has done', async () => {
+  it('does not let a touch undo changes by another request', async () => {
     await using scene = await open()
     const { sessions } = scene
     await sessions.set('ada', data(HOUR, { user: 'Ada' }))
@@ -189,7 +189,7 @@ describe('the store of express-session', () => {
     expect(await scene.sessions.get('ada')).toMatchObject({ user: 'Ada' })
   })
 
-  it('ends a session whose cookie has expired', async () => {
+  it('deletes a session whose cookie has expired', async () => {
     await using scene = await open()
     await scene.sessions.set('ada', data(HOUR))
     await scene.sessions.set('ada', data(0))
@@ -210,7 +210,7 @@ describe('the store of express-session', () => {
     expect([await sessions.all(), await sessions.ids(), await sessions.length()]).toEqual([[], [], 0])
   })
 
-  it('gives its errors to the application, and logs those of calls without a callback', async () => {
+  it('passes errors to the application, and logs them for calls without a callback', async () => {
     await using scene = await open()
     await using shop = await serve(scene.sessions)
     const { cookie } = await shop.get('/in')

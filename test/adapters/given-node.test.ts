@@ -26,7 +26,7 @@ import { startNode, type TsunagiNode } from '../../src/index.ts'
 import { mountDashboard, openDashboard, openObservatory } from '../../src/observe/index.ts'
 import { Cluster } from '../node/cluster.ts'
 
-/** Two nodes: one that runs, and one that starts when `begin` is called. */
+/** Two nodes: one is running, and the other starts when `begin` is called. */
 async function scene() {
   const cluster = await Cluster.create()
   const other = await cluster.start('other')
@@ -35,7 +35,7 @@ async function scene() {
   return { cluster, other, node: given.promise, begin, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() }
 }
 
-it('lets the calls of all adapters wait for a node that starts, in their order', async () => {
+it('queues adapter calls in order while the node is starting', async () => {
   await using it = await scene()
   const { node, other } = it
   const cache = new Keyv({ store: new KeyvTsunagi(node) })
@@ -57,7 +57,7 @@ it('lets the calls of all adapters wait for a node that starts, in their order',
   expect(await new Keyv({ store: new KeyvTsunagi(other) }).get('rates')).toBe(2)
 })
 
-it('lets a microservice of Nest listen when its node has started', async () => {
+it('starts a Nest microservice once its node has started', async () => {
   await using it = await scene()
   class Sums {
     sum(numbers: number[]): number {
@@ -82,7 +82,7 @@ it('lets a microservice of Nest listen when its node has started', async () => {
   await app.close()
 })
 
-it('lets a Socket.IO server work alone until its node has started, and then sends what the others have missed', async () => {
+it('runs a Socket.IO server standalone until its node has started, and then sends the buffered messages', async () => {
   await using it = await scene()
   const open = async (node: TsunagiNode | Promise<TsunagiNode>) => {
     const http = createServer().listen(0, '127.0.0.1')
@@ -135,7 +135,7 @@ it('rejects each call with the reason if the node does not start, and logs it on
   expect(errors).toMatchObject([reason, reason])
   const limit = new TsunagiRateLimitStore(node)
   await expect(limit.increment('ada')).rejects.toMatchObject(reason)
-  // express-rate-limit does not wait for it.
+  // express-rate-limit does not await `decrement`.
   await limit.decrement('ada')
   await expect(createRunCoordinator(node).shouldRun('report', 1)).rejects.toMatchObject(reason)
   await expect(new TsunagiSessionStore(node).get('ada')).rejects.toMatchObject(reason)
@@ -159,7 +159,7 @@ it('rejects each call with the reason if the node does not start, and logs it on
   await expect(io.fetchSockets()).rejects.toMatchObject(reason)
   await expect(io.serverSideEmitWithAck('size')).rejects.toMatchObject(reason)
   await io.close()
-  // A program need not wait for its dashboard.
+  // An application does not have to await its dashboard.
   void openDashboard(node)
   await expect(mountDashboard(node, { token: false })).rejects.toMatchObject(reason)
   await expect(openObservatory(node)).rejects.toMatchObject(reason)
@@ -171,7 +171,7 @@ it('rejects each call with the reason if the node does not start, and logs it on
   ])
 })
 
-it('rejects each call if an option is wrong, and logs that with the logger of the node', async () => {
+it("rejects each call if an option is invalid, and logs the error to the node's logger", async () => {
   await using cluster = await Cluster.create()
   const limit = new TsunagiRateLimitStore(cluster.start('a'), { nmae: 'limits' } as never)
   const hint = 'nmae: there is no such option (did you mean name?)'
@@ -180,7 +180,7 @@ it('rejects each call if an option is wrong, and logs that with the logger of th
   expect(cluster.lines('error', hint)).toHaveLength(1)
 })
 
-it('refuses what is neither a node nor the promise of one', async () => {
+it('rejects an argument that is neither a node nor a promise of a node', async () => {
   const name = 'a@127.0.0.1' as never
   const expected = 'node: expected a node, as returned by `startNode()`, got a string'
   expect(() => new KeyvTsunagi(name)).toThrow(expected)
@@ -190,7 +190,7 @@ it('refuses what is neither a node nor the promise of one', async () => {
   write.mockRestore()
 })
 
-it('lets calls fail at once after the first has waited for the values of the others, until they are there', async () => {
+it('fails calls immediately after the initial sync times out, until the sync completes', async () => {
   const late = new Error('the store was not ready')
   const [first, second] = [deferred(), deferred()]
   const waits = [first.promise, second.promise]

@@ -11,7 +11,7 @@ import { describeTools } from '../support/tools.ts'
 import { twoNodes } from './two-nodes.ts'
 
 describe('the pub/sub for GraphQL subscriptions', () => {
-  it('carries payloads to all nodes as JSON does, and shares them among the subscribers of a node', async () => {
+  it('delivers payloads to all nodes as JSON, and shares them among local subscribers', async () => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
     const payload = { at: new Date(0), photo: Buffer.from('text'), text: 'Ünï\ud800', none: undefined }
@@ -25,7 +25,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     }
   })
 
-  it('takes any trigger', async () => {
+  it('accepts any trigger', async () => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
     for (const trigger of [4711, '', '\ud83c', 'x'.repeat(5000)] as string[]) {
@@ -36,7 +36,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     }
   })
 
-  it('ends iterators, and keeps nothing of them', async () => {
+  it('closes iterators without leaking subscriptions', async () => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
     const events = there.asyncIterableIterator<number>(['one', 'two'])
@@ -52,7 +52,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     there.unsubscribe(4711)
   })
 
-  it('serves a subscription of a schema with a filter, from a mutation on another node', async () => {
+  it('delivers a mutation on another node to a filtered schema subscription', async () => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
     const schema = buildSchema('type Query { ok: Boolean } type Subscription { posted(room: Int): String }')
@@ -70,7 +70,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     await results.return(undefined)
   })
 
-  it('reaches all nodes with the first event of a new one, which knows only one of them', async () => {
+  it("delivers a new node's first event to all nodes, even if it knows only one peer", async () => {
     await using scene = await twoNodes()
     const received = [scene.a, scene.b].map(async (node) => {
       const event = deferred<unknown>()
@@ -83,7 +83,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     expect(await Promise.all(received)).toEqual([1, 1])
   })
 
-  it('reaches the nodes that the first lookup finds with the first event', async () => {
+  it('delivers the first event to the nodes that initial discovery finds', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const received = deferred<unknown>()

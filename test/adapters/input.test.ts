@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { milliseconds, numeric, storeKey } from '../../src/adapters/input.ts'
 import { Cluster } from '../node/cluster.ts'
 
-it('makes a key of its own from anything', async () => {
+it('derives a distinct, valid key from any input', async () => {
   await using cluster = await Cluster.create()
   const store = (await cluster.start('a')).store()
   const long = 'x'.repeat(5000)
@@ -15,7 +15,7 @@ it('makes a key of its own from anything', async () => {
   expect(await store.getMany(given.map((it) => storeKey(store, it)))).toEqual(given.map((_, i) => i))
 })
 
-it('reads times as text, and refuses what is none', () => {
+it('parses durations from strings, and rejects invalid ones', () => {
   expect([60_000, '60000', '', 0, undefined].map((it) => milliseconds(it, 'ttl'))).toEqual([
     ...[60_000, 60_000],
     ...[undefined, undefined, undefined],

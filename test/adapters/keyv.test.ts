@@ -33,7 +33,7 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
     return { a, b, on, errors, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() }
   }
 
-  it('reads on every node what one has written', async () => {
+  it('reads a value on every node after one node writes it', async () => {
     await using scene = await open()
     const [here, there] = [scene.on(scene.a), scene.on(scene.b)]
     const user = { name: 'Ada', born: new Date(0), photo: Buffer.from('text') }
@@ -86,7 +86,7 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
     expect(await there.get('ada')).toBe(read)
   })
 
-  it('takes keys that are long or cut inside an emoji, as Redis does', async () => {
+  it('accepts long keys and keys with lone surrogates, as Redis does', async () => {
     await using scene = await open()
     const [here, there] = [scene.on(scene.a), scene.on(scene.b)]
     const long = 'x'.repeat(5000)
@@ -112,7 +112,7 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
   })
 })
 
-it('serves several Keyvs with namespaces of their own', async () => {
+it('serves several Keyv instances with separate namespaces', async () => {
   await using cluster = await Cluster.create()
   const a = await cluster.start('a')
   const b = await cluster.start('b', { connectTo: [a.name] })
@@ -128,7 +128,7 @@ it('serves several Keyvs with namespaces of their own', async () => {
     ['1', 'orders'],
     ['2', 'second'],
   ])
-  // A cache that shares no adapter has the same values.
+  // A cache with a dedicated adapter sees the same values.
   const elsewhere = new Keyv({ store: new KeyvTsunagi(b), namespace: 'orders' })
   expect(await elsewhere.get('1')).toBe('orders')
   await orders.clear()
@@ -137,7 +137,7 @@ it('serves several Keyvs with namespaces of their own', async () => {
   expect([await users.get('1'), await carts.get('1')]).toEqual([undefined, 'carts'])
 })
 
-it('lets Keyv 5 throw errors if it has that option', async () => {
+it('lets Keyv 5 throw errors if throwOnErrors is set', async () => {
   await using cluster = await Cluster.create()
   const a = await cluster.start('a')
   const errors: unknown[] = []
@@ -161,7 +161,7 @@ it('lets Keyv 5 throw errors if it has that option', async () => {
   expect(errors).toMatchObject(new Array(6).fill(closed))
 })
 
-it('warns when a Keyv 5 empties the cache of another, which has the same adapter', async () => {
+it('warns when a Keyv 5 instance clears another cache that shares its adapter', async () => {
   await using cluster = await Cluster.create()
   const store = new KeyvTsunagi(await cluster.start('a'))
   const [users, orders] = ['users', 'orders'].map((namespace) => new Keyv5({ store, namespace })) as [Keyv5, Keyv5]
@@ -172,7 +172,7 @@ it('warns when a Keyv 5 empties the cache of another, which has the same adapter
   expect(cluster.lines('warn', 'clear() empties users, orders')).toHaveLength(1)
 })
 
-it('waits with its first read for the nodes that the first lookup finds', async () => {
+it('delays the first read until initial discovery has completed', async () => {
   await using cluster = await Cluster.create()
   const a = await cluster.start('a')
   await new Keyv({ store: new KeyvTsunagi(a) }).set('k', 1)

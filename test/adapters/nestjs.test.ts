@@ -16,7 +16,7 @@ import type { TsunagiNode } from '../../src/index.ts'
 import { Cluster, event } from '../node/cluster.ts'
 
 /**
- * Starts a microservice with these handlers. TypeScript's own decorators are another kind, so Nest's are called here.
+ * Starts a microservice. Nest's legacy decorators are called directly, because TypeScript's standard ones differ.
  */
 async function serve(
   node: TsunagiNode,
@@ -61,8 +61,8 @@ async function threeNodes() {
   return { cluster, a, b, c, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() }
 }
 
-describe('microservices of Nest', () => {
-  it('answer a request on one node, with all values of a stream, and the context of the sender', async () => {
+describe('Nest microservices', () => {
+  it("handle a request on one node, with every value of a stream and the sender's context", async () => {
     await using scene = await threeNodes()
     const { a, b, c } = scene
     const asked: string[] = []
@@ -82,7 +82,7 @@ describe('microservices of Nest', () => {
     expect(await firstValueFrom(client.send({ cmd: 'sum' }, [1, 2, 3]))).toBe(6)
     expect(asked).toEqual([`${a.name} {"cmd":"sum"}`])
     expect(await lastValueFrom(client.send({ cmd: 'count' }, 3).pipe(toArray()))).toEqual([0, 1, 2])
-    // As over Redis, values are what JSON makes of them.
+    // As with the Redis transport, values are serialized as JSON.
     const value = { at: new Date(0), 'Ünï\ud800': Buffer.from('text') }
     expect(await firstValueFrom(client.send({ cmd: 'echo' }, value))).toEqual(JSON.parse(JSON.stringify(value)))
     client.close()
@@ -100,7 +100,7 @@ describe('microservices of Nest', () => {
     await lastValueFrom(client.emit({ cmd: 'nobody' }, 7))
   })
 
-  it('get the first request and event of a new process, which knows only one node', async () => {
+  it('receive the first request and event from a new process that knows only one peer', async () => {
     await using scene = await threeNodes()
     const [created, sum] = [deferred<string>(), (numbers: number[]) => numbers.length]
     await serve(scene.c, { requests: { sum }, events: { created: created.resolve } })
@@ -111,7 +111,7 @@ describe('microservices of Nest', () => {
     expect(await created.promise).toBe('first')
   })
 
-  it('reply with the error of an RpcException, and hide others', async () => {
+  it('reply with the error from an RpcException, and hide other errors', async () => {
     await using scene = await threeNodes()
     const fail = (error: Error) => () => {
       throw error
@@ -126,7 +126,7 @@ describe('microservices of Nest', () => {
     await expect(firstValueFrom(client.send('none', 1))).rejects.toMatchObject({ code: 'ERR_NOPROC' })
   })
 
-  it('answer with an error if a result cannot be sent, and log an event that cannot be', async () => {
+  it('reply with an error if a result cannot be sent, and log events that cannot be sent', async () => {
     await using scene = await threeNodes()
     await serve(scene.b, { requests: { count: () => 10n ** 20n }, events: { created: () => expect.unreachable() } })
     const client = new TsunagiClient({ node: scene.a })
@@ -160,7 +160,7 @@ describe('microservices of Nest', () => {
     expect(await firstValueFrom(client.send('reset Symbol(tsunagi)', 1))).toBe('Symbol(tsunagi)')
   })
 
-  it('that are lost let their requests fail at once, and others take over', async () => {
+  it('fail pending requests immediately when they go down, and fail over', async () => {
     await using scene = await threeNodes()
     const { a, b, c } = scene
     await serve(b, { requests: { wait: () => NEVER } })
@@ -181,7 +181,7 @@ describe('microservices of Nest', () => {
     expect(client.unwrap()).toBe(a)
   })
 
-  it('that close gracefully get no new requests, and finish those that they have', async () => {
+  it('finish in-flight requests and accept no new ones during a graceful shutdown', async () => {
     await using scene = await threeNodes()
     const [asked, answer] = [deferred(), deferred<string>()]
     const handler = () => {

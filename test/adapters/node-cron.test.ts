@@ -6,8 +6,8 @@ import { Cluster, event } from '../node/cluster.ts'
 
 const LEASE = 60_000
 
-describe('the run coordinator of node-cron', () => {
-  it('lets one node run a task each time, also when another has just been lost', async () => {
+describe('the node-cron run coordinator', () => {
+  it('runs each task on exactly one node, even right after a node goes down', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const b = await cluster.start('b', { connectTo: [a.name] })
@@ -28,7 +28,7 @@ describe('the run coordinator of node-cron', () => {
     expect(await elected('report:1')).toBe(0)
   })
 
-  it('takes any name, and a lease from the environment', async () => {
+  it('accepts any name, and a lease from an environment variable', async () => {
     await using cluster = await Cluster.create()
     const { shouldRun } = createRunCoordinator(await cluster.start('a'))
     for (const run of ['report \ud83c:1', `${'x'.repeat(5000)}:1`, `${'x'.repeat(5000)}:2`]) {
@@ -36,7 +36,7 @@ describe('the run coordinator of node-cron', () => {
     }
   })
 
-  it('does not run a task before the first lookup has found the others', async () => {
+  it('does not run a task before initial discovery has completed', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     expect(await createRunCoordinator(a).shouldRun('report:1', LEASE)).toBe(true)

@@ -21,8 +21,8 @@ async function serve(store: Store, options: Partial<Options> = {}) {
   }
 }
 
-describe('the store of express-rate-limit', () => {
-  it('counts the requests of all nodes, and tells them the same end of the window', async () => {
+describe('the express-rate-limit store', () => {
+  it('counts requests across nodes, and reports the same reset time on each', async () => {
     await using scene = await twoNodes()
     await using one = await serve(new TsunagiRateLimitStore(scene.a))
     await using two = await serve(new TsunagiRateLimitStore(scene.b))
@@ -32,7 +32,7 @@ describe('the store of express-rate-limit', () => {
     expect(rest).toEqual(['2', '1', '0', '0'])
   })
 
-  it('counts, takes back and resets hits, each limiter its own', async () => {
+  it('increments, decrements and resets hits separately for each limiter', async () => {
     await using scene = await twoNodes()
     const [here, there] = [scene.a, scene.b].map((node) => new TsunagiRateLimitStore(node)) as [
       TsunagiRateLimitStore,
@@ -71,7 +71,7 @@ describe('the store of express-rate-limit', () => {
     }
   })
 
-  it('takes back no more hits than there are, also when slow requests end at the same time', async () => {
+  it('never decrements below zero, even when slow requests finish concurrently', async () => {
     await using scene = await twoNodes()
     const stores = [scene.a, scene.b].map((node) => new TsunagiRateLimitStore(node))
     await stores[0]?.increment('ada')
@@ -80,7 +80,7 @@ describe('the store of express-rate-limit', () => {
     expect(await stores[0]?.increment('ada')).toMatchObject({ totalHits: 1 })
   })
 
-  it('without a loader, refuses requests or lets them through, as the limiter is configured', async () => {
+  it('rejects or allows requests without a loader, depending on passOnStoreError', async () => {
     await using scene = await twoNodes()
     const options: StoreOptions = { loader: scene.b.name }
     new TsunagiRateLimitStore(scene.b, options)

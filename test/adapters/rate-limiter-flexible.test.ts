@@ -10,7 +10,7 @@ async function open() {
   return { ...nodes, limiter }
 }
 
-/** What a limiter rejects with when it refuses. */
+/** Returns the value that a limiter rejects with when the limit is exceeded. */
 const refusal = (action: Promise<unknown>): Promise<RateLimiterRes> =>
   action.then(
     () => expect.unreachable(),
@@ -20,8 +20,8 @@ const refusal = (action: Promise<unknown>): Promise<RateLimiterRes> =>
     },
   )
 
-describe('a limiter of rate-limiter-flexible', () => {
-  it('counts over all nodes, and refuses what is too much', async () => {
+describe('a rate-limiter-flexible limiter', () => {
+  it('counts across nodes, and rejects requests over the limit', async () => {
     await using scene = await open()
     const [here, there] = [scene.limiter(scene.a), scene.limiter(scene.b)]
     expect(await here.consume('ada')).toMatchObject({ consumedPoints: 1, remainingPoints: 1, isFirstInDuration: true })
@@ -35,7 +35,7 @@ describe('a limiter of rate-limiter-flexible', () => {
     expect((await here.consume('bob', 2)).remainingPoints).toBe(0)
   })
 
-  it('fines, rewards, sets, reads and deletes', async () => {
+  it('supports penalty, reward, set, get and delete', async () => {
     await using scene = await open()
     const limiter = scene.limiter()
     expect(await limiter.get('ada')).toBeNull()
@@ -49,7 +49,7 @@ describe('a limiter of rate-limiter-flexible', () => {
     expect((await limiter.consume('ada')).consumedPoints).toBe(1)
   })
 
-  it('blocks for blockDuration, or without an end', async () => {
+  it('blocks for blockDuration, or indefinitely', async () => {
     await using scene = await open()
     const limiter = scene.limiter(scene.a, { blockDuration: 3600 })
     expect((await refusal(limiter.consume('ada', 3))).msBeforeNext).toBe(3_600_000)
@@ -68,7 +68,7 @@ describe('a limiter of rate-limiter-flexible', () => {
     expect(performance.now() - start).toBeGreaterThan(49)
   })
 
-  it('forgets a key when its duration is over', async () => {
+  it('expires a key after its duration', async () => {
     await using scene = await open()
     const limiter = scene.limiter(scene.a, { duration: 0.2 })
     await limiter.consume('ada', 2)
@@ -76,7 +76,7 @@ describe('a limiter of rate-limiter-flexible', () => {
     expect(await limiter.consume('ada')).toMatchObject({ consumedPoints: 1, isFirstInDuration: true })
   })
 
-  it('rejects with the error of the store, or lets the insurance limiter decide', async () => {
+  it('rejects with the store error, or falls back to the insurance limiter', async () => {
     await using scene = await open()
     const limiter = scene.limiter()
     const insured = scene.limiter(scene.a, { insuranceLimiter: new RateLimiterMemory({ points: 1, duration: 60 }) })

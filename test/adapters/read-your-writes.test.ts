@@ -46,7 +46,7 @@ it.for([
     let cookie: string | undefined
 
     for (let round = 0; round < ROUNDS; round++) {
-      // Every kind of write meets every pair of processes.
+      // Cover every kind of write with every pair of processes.
       const pair = Math.floor(round / 3)
       const write = servers[pair % 3] as (typeof servers)[number]
       const read = servers[(pair + 1 + (Math.floor(pair / 3) % 2)) % 3] as typeof write

@@ -74,7 +74,7 @@ describe('the Socket.IO servers of three nodes', () => {
     nodes = [a, b, c]
   })
 
-  /** A server with a client on each node. The tests do not hear each other. */
+  /** Starts a server with a client on each node, isolated from other tests. */
   async function three(stage: Stage, options: Partial<ServerOptions> = {}, path = '/', client: ClientOptions = {}) {
     const name = `socket.io ${++names}`
     const servers = await Promise.all(nodes.map((node) => stage.serve(node, options, { name })))
@@ -132,7 +132,7 @@ describe('the Socket.IO servers of three nodes', () => {
     },
   )
 
-  it('send any payload as JSON would, with bytes kept', async () => {
+  it('send payloads as JSON, but preserve binary data', async () => {
     await using stage = new Stage()
     const { a, clients } = await three(stage)
     class Money {
@@ -165,7 +165,7 @@ describe('the Socket.IO servers of three nodes', () => {
     }
   })
 
-  it('deliver what is emitted at once in its order, with bytes and answers between', async () => {
+  it('deliver a burst of events in order, interleaved with binary events and replies', async () => {
     await using stage = new Stage()
     const { a, clients } = await three(stage)
     const [, client] = clients
@@ -178,7 +178,7 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(received.map(Number).slice(0, 1000)).toEqual(Array.from({ length: 1000 }, (_, i) => i))
   })
 
-  it('collect acknowledgements, also after a timeout', async () => {
+  it('collect acknowledgments, even after a timeout', async () => {
     await using stage = new Stage()
     const { a, clients } = await three(stage)
     for (const [i, client] of clients.entries()) {
@@ -215,7 +215,7 @@ describe('the Socket.IO servers of three nodes', () => {
     await expect.poll(async () => (await a.fetchSockets()).length).toBe(2)
   })
 
-  it('send events to each other, and answers', async () => {
+  it('exchange server-side events and replies', async () => {
     await using stage = new Stage()
     const { a, b, c } = await three(stage)
     b.on('size', (unit, answer) => answer(`1 ${unit}`))
@@ -225,7 +225,7 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(answers).toEqual(expect.arrayContaining(['1 MB', Buffer.from('2')]))
   })
 
-  it('keep namespaces apart, also those that are made on demand', async () => {
+  it('isolate namespaces, including dynamic ones', async () => {
     await using stage = new Stage()
     const { servers, clients } = await three(stage)
     for (const { io } of servers) io.of(/^\/shop-\d+$/)
@@ -246,7 +246,7 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(heard).not.toContain('sale')
   })
 
-  it('work with another parser', async () => {
+  it('work with a custom parser', async () => {
     await using stage = new Stage()
     const { a, clients } = await three(stage, { parser: customParser }, '/', { parser: customParser })
     const received = Promise.all(clients.map((client) => next(client, 'data')))
@@ -254,7 +254,7 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(await received).toEqual(clients.map(() => [{ at: '1970-01-01T00:00:00.000Z' }]))
   })
 
-  it('can be two on one node', async () => {
+  it('can share a node', async () => {
     await using stage = new Stage()
     const recovery = { connectionStateRecovery: {} }
     const { name, a, clients } = await three(stage, recovery)
@@ -265,7 +265,7 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(await a.fetchSockets()).toHaveLength(4)
   })
 
-  it('find sockets with data that belongs to their process, and leave that out', async () => {
+  it('fetch sockets whose data is not serializable, and omit those values', async () => {
     await using stage = new Stage()
     const { a, b, clients } = await three(stage)
     const own = b.of('/').sockets.get(clients[1].id as string) as ServerSocket
@@ -283,7 +283,7 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(nodes[1]?.log.messages('error').join()).toMatch(/was sent with a value omitted: .*contains itself/)
   })
 
-  it('throw and log what they cannot send', async () => {
+  it('throw and log when an event cannot be sent', async () => {
     await using stage = new Stage()
     const { a, clients } = await three(stage)
     const loop: unknown[] = []
@@ -323,7 +323,7 @@ describe('the Socket.IO servers of three nodes', () => {
 describe('a Socket.IO server', () => {
   const fixture = fileURLToPath(new URL('fixtures/socket.io-server.mjs', import.meta.url))
 
-  /** Starts a server in a process of its own, with a client. Its node finds `node`. */
+  /** Starts a server in a separate process, with a client. Its node connects to `node`. */
   async function startProcess(scene: Scene, stage: Stage, node: TestNode) {
     const options = {
       name: scene.name('other'),
@@ -336,7 +336,7 @@ describe('a Socket.IO server', () => {
     return { other, client: await stage.connect(port) }
   }
 
-  it('knows all sockets from its first question on, and reaches all clients with its first broadcast', async () => {
+  it('sees all sockets in its first query, and reaches all clients with its first broadcast', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const a = await scene.node()
@@ -351,7 +351,7 @@ describe('a Socket.IO server', () => {
     expect(await io.of('/late').adapter.serverCount()).toBe(1)
   })
 
-  it('reaches all clients with its first broadcast, also if its node knows only one other', async () => {
+  it('reaches all clients with its first broadcast, even if its node knows only one peer', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const [a, b] = [await scene.node(), await scene.node()]
@@ -364,7 +364,7 @@ describe('a Socket.IO server', () => {
     expect(await io.fetchSockets()).toHaveLength(2)
   })
 
-  it('of version 4.8.1 knows the others in namespaces that are opened later, too', async () => {
+  it('discovers its peers in namespaces that are opened later, with Socket.IO 4.8.1', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const [a, b] = [await scene.node(), await scene.node()]
@@ -378,7 +378,7 @@ describe('a Socket.IO server', () => {
     await expect.poll(() => here?.of('/chat').fetchSockets()).toHaveLength(1)
   })
 
-  it('can emit and close at once, without clients of its own', async () => {
+  it('can emit and close immediately, without local clients', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const a = await scene.node()
@@ -392,7 +392,7 @@ describe('a Socket.IO server', () => {
     expect(await received).toEqual(['from a script'])
   })
 
-  it('lets a script end that emits an event and leaves', async () => {
+  it('lets a script exit after it emits an event and leaves', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const node = await scene.node()
@@ -423,7 +423,7 @@ describe('a Socket.IO server', () => {
     expect(await received).toEqual([1])
   })
 
-  it('knows at once that another process was killed, and rejects while one is stopped', async () => {
+  it('detects a killed process immediately, and rejects while a process is suspended', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const node = await scene.node()
@@ -433,7 +433,7 @@ describe('a Socket.IO server', () => {
     await expect.poll(sockets, { timeout: 20_000 }).toHaveLength(1)
     other.kill('SIGSTOP')
     await expect(io.timeout(100).fetchSockets()).rejects.toThrow('timeout reached')
-    // After `heartbeatTimeout`, the others go on without it. When it runs again, it counts again.
+    // After `heartbeatTimeout`, its peers continue without it. Once it resumes, it is counted again.
     await expect.poll(sockets, { timeout: 20_000 }).toHaveLength(0)
     other.kill('SIGCONT')
     await expect.poll(sockets, { timeout: 20_000 }).toHaveLength(1)
@@ -443,7 +443,7 @@ describe('a Socket.IO server', () => {
     expect(await io.fetchSockets()).toEqual([])
   })
 
-  it('continues when a link is full, and reaches the other server again when it reads', async () => {
+  it('survives a full send buffer, and reaches the other server again once it resumes reading', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const node = await scene.node({ limits: { linkMax: 2 ** 23 } })
@@ -474,7 +474,7 @@ describe('a Socket.IO server', () => {
     expect(await io.fetchSockets()).toHaveLength(1)
   })
 
-  it('refuses arguments that cannot work', async () => {
+  it('rejects invalid arguments', async () => {
     await using scene = await Scene.open()
     const node = await scene.node()
     expect(() => createAdapter(node.name as never)).toThrow('node: expected a node, as returned by `startNode()`')
@@ -485,7 +485,7 @@ describe('a Socket.IO server', () => {
 describe('connection state recovery', () => {
   const connectionStateRecovery = { maxDisconnectionDuration: 60_000 }
 
-  /** Servers on two nodes, and a client of the first that is in the room `blue` and has got one event. */
+  /** Servers on two nodes, and a client on the first server that has joined `blue` and received one event. */
   async function begin(stage: Stage, scene: Scene) {
     const [a, b] = [await scene.node(), await scene.node()]
     await a.connect(b.name)
@@ -512,7 +512,7 @@ describe('connection state recovery', () => {
     return heard
   }
 
-  it('gives a client on another server its session, and what it has missed of all servers', async () => {
+  it('restores a session on another server, with the missed events from all servers', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const { one, two, client, id } = await begin(stage, scene)
@@ -538,7 +538,7 @@ describe('connection state recovery', () => {
     const socket = two.io.of('/').sockets.get(id as string)
     expect(socket?.data).toEqual({ user: 'ada' })
     expect([...(socket?.rooms ?? [])].sort()).toEqual(['blue', id].sort())
-    // It gets nothing twice.
+    // No event is delivered twice.
     client.offAny()
     const again = next(client, 'disconnect')
     client.io.engine.close()
@@ -548,7 +548,7 @@ describe('connection state recovery', () => {
     expect(client.recovered).toBe(true)
   })
 
-  it('asks the other servers for what a client has missed before this one started', async () => {
+  it('asks its peers for events that a client missed before this server started', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
     const { a, b, one, two, client, id } = await begin(stage, scene)

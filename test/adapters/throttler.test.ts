@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { TsunagiThrottlerStorage } from '../../src/adapters/throttler.ts'
 import { twoNodes } from './two-nodes.ts'
 
-it('counts over all nodes, and writes nothing for a client that is blocked', async () => {
+it('counts across nodes, and writes nothing for a blocked client', async () => {
   await using scene = await twoNodes()
   const [here, there] = [new TsunagiThrottlerStorage(scene.a), new TsunagiThrottlerStorage(scene.b)]
   const hit = (storage: ThrottlerStorage, name = 'default') => storage.increment('ada', 10_000, 2, 3_600_000, name)
@@ -23,7 +23,7 @@ it('counts over all nodes, and writes nothing for a client that is blocked', asy
   expect((await hit(here, 'other')).totalHits).toBe(1)
 })
 
-it('blocks until the window ends without a blockDuration, and then counts anew', async () => {
+it('blocks until the window expires if there is no blockDuration, and then resets the count', async () => {
   await using scene = await twoNodes()
   const storage = new TsunagiThrottlerStorage(scene.a)
   const hit = () => storage.increment('ada', 300, 1, 0, 'default')

@@ -8,7 +8,7 @@ import { Cluster } from '../node/cluster.ts'
 
 let cluster: Cluster
 let node: TsunagiNode
-/** Of another process, which has no copy of the queues. */
+/** Belongs to another node, which has no replica of the queues. */
 let caller: TsunagiNode
 const opened: { close(): Promise<unknown> }[] = []
 let names = 0
@@ -28,7 +28,7 @@ function keep<T extends { close(): Promise<unknown> }>(it: T): T {
   return it
 }
 
-/** A queue, and what makes workers and readers for it. */
+/** Creates a queue, and factories for its workers and event readers. */
 async function scene() {
   const name = `queue${++names}`
   const connection = { node: caller, serve: false }
@@ -432,7 +432,7 @@ const members: Record<string, (scene: Scene) => Promise<unknown>> = {
   },
 }
 
-describe('the backend of BullMQ', () => {
+describe('the BullMQ backend', () => {
   it('has a case for each member of the contract', () => {
     const own = Object.getOwnPropertyNames(TsunagiBackend.prototype).filter((name) => name !== 'constructor')
     expect(Object.keys(members).sort()).toEqual(own.sort())

@@ -105,7 +105,7 @@ describe('a busy queue server', { tags: ['long'], timeout: 120_000 }, () => {
     expect(waiting.map(({ id }) => id).sort()).toEqual(orders.map(({ id }) => id).sort())
   })
 
-  it('keeps its jobs when a new process starts beside it', async () => {
+  it('keeps its jobs when a new process joins', async () => {
     await using nodes = await QueueNodes.create()
     await using child = await startChild(nodes, [])
     await child.run('add', 100)

@@ -4,7 +4,7 @@ import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import { describeSkipped } from '../support/tools.ts'
 import { Trouble } from './trouble.ts'
 
-/** How many processes are killed or frozen. For an hour of trouble: 500. */
+/** The number of processes to kill or freeze. 500 takes about an hour. */
 const TIMES = Number(process.env.TSUNAGI_KILLS ?? 6)
 
 it.each([
@@ -18,7 +18,7 @@ it.each([
     for (let i = 0; i < TIMES; i++) {
       await trouble.progress()
       const names = trouble.names
-      // Each second time, it is the process that serves the queues.
+      // Every other round targets the process that serves the queues.
       const victim = i % 2 === 0 ? await trouble.server() : (names[Math.floor(Math.random() * names.length)] as string)
       if (i % 3 === 2) await trouble.freeze(victim, 1000 + Math.random() * 8000)
       else await trouble.kill(victim)

@@ -6,7 +6,7 @@ import { createTsunagiBackend } from '../../src/bullmq/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
 import { Cluster } from '../node/cluster.ts'
 
-/** Two nodes with copies of the queues, of which the first serves them, and one that only uses them. */
+/** Two replicas, of which the first serves the queues, and one client-only node. */
 async function scene() {
   const cluster = await Cluster.create()
   const opened: { close(force?: boolean): Promise<unknown> }[] = []
@@ -39,7 +39,7 @@ async function scene() {
   }
 }
 
-/** On a busy machine. */
+/** A timeout that is long enough for a busy machine. */
 const SOON = { timeout: 20_000 }
 
 function closing<T extends { close(): Promise<unknown> }>(it: T) {
@@ -70,7 +70,7 @@ describe('the queues of several nodes', () => {
     expect(await all.jobs.getJobCounts('completed')).toEqual({ completed: 2 })
   })
 
-  it('leave a job to its worker when the connection breaks for a moment', async () => {
+  it('leave a job with its worker during a brief disconnect', async () => {
     await using all = await scene()
     const starts: string[] = []
     const gate = deferred()
@@ -89,7 +89,7 @@ describe('the queues of several nodes', () => {
     expect([starts, (await all.jobs.getJob('1'))?.stalledCounter]).toEqual([['1'], 0])
   })
 
-  it('begin again with the job of a process that has ended', async () => {
+  it('retry the job of a process that has exited', async () => {
     await using all = await scene()
     const taken = deferred()
     const worker = all.work(async () => {
@@ -108,7 +108,7 @@ describe('the queues of several nodes', () => {
     expect([performance.now() - time < 5_000, errors]).toEqual([true, []])
   })
 
-  it('run jobs in processes of their own', async () => {
+  it('run jobs in sandboxed processes', async () => {
     await using all = await scene()
     const events = all.read()
     await events.waitUntilReady()
@@ -118,7 +118,7 @@ describe('the queues of several nodes', () => {
     expect([(await all.jobs.getJob('1'))?.progress, (await all.jobs.getJobLogs('1')).logs]).toEqual([50, ['half']])
   })
 
-  it('are used by a process that does not say which members keep them', async () => {
+  it('can be used by a process that does not set `members`', async () => {
     await using cluster = await Cluster.create()
     const member = await cluster.start('member')
     const members = { node: member, members: [member.name] }
@@ -129,7 +129,7 @@ describe('the queues of several nodes', () => {
     expect([await two.it.getWaitingCount(), other.stores()]).toEqual([1, []])
   })
 
-  it('are given up by a process that has served others before the members came', async () => {
+  it('stop being served by a process without `members` once the members join', async () => {
     await using cluster = await Cluster.create()
     const other = await cluster.start('other')
     await using one = closing(new Queue('jobs', { connection: other }, createTsunagiBackend))
@@ -143,14 +143,14 @@ describe('the queues of several nodes', () => {
     expect((await one.it.getWaiting()).map(({ name }) => name)).toEqual(['kept'])
   })
 
-  it('refuse other options than those with which they are open, and data that are too large', async () => {
+  it('reject conflicting options and oversized data', async () => {
     await using all = await scene()
     const open = () => new Queue('jobs', { connection: { node: all.first, directory: 'x' } }, createTsunagiBackend)
     expect(open).toThrow('the same options as for the other queues of this node')
     await expect(all.jobs.add('large', 'x'.repeat(17_000_000))).rejects.toThrow('keep large data elsewhere')
   })
 
-  it('name the mistake in a connection', async () => {
+  it('report what is wrong with an invalid connection', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     const open = (connection: unknown) => () => new Queue('q', { connection } as never, createTsunagiBackend)
@@ -163,7 +163,7 @@ describe('the queues of several nodes', () => {
     expect(open({ node, serve: 'no' })).toThrow('connection.serve')
   })
 
-  it('say that a process cannot keep them, and do not end it', async () => {
+  it('log an error instead of crashing if a process cannot host them', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     node.store({ name: 'bullmq', ttl: 1000 })

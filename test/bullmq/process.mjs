@@ -1,4 +1,4 @@
-// A process of trouble.ts: node process.mjs '{"name", "epmd", "names", "members", "directory"}'. Prints what it does, one line each.
+// A process of fault-cluster.ts: node process.mjs '{"name", "epmd", "names", "members", "directory"}'. Prints what it does, one line each.
 import { Queue, Worker } from 'bullmq'
 import { createTsunagiBackend } from '../../dist/bullmq/index.js'
 import { startNode } from '../../dist/index.js'

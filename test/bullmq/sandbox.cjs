@@ -1,4 +1,4 @@
-// A processor that runs in a process of its own.
+// A sandboxed processor.
 module.exports = async (job) => {
   await job.updateProgress(50)
   await job.log('half')

@@ -11,29 +11,29 @@ import { freePort } from '../support/otp.ts'
 const PROGRAM = fileURLToPath(new URL('process.mjs', import.meta.url))
 const SERVERS = ['serve1', 'serve2', 'serve3']
 const OTHERS = ['work1', 'work2', 'add']
-/** With networks, these are in the right one, and the others in the left one. */
+/** With network namespaces, these nodes are on the right side, and the rest are on the left. */
 const RIGHT = ['serve3', 'work2']
 
 /** One run of a process. */
 interface Run {
   readonly process: OsProcess
-  /** It was killed or frozen, so that its jobs may run a second time. */
+  /** Whether the process was killed or frozen, in which case its jobs may run twice. */
   isTroubled: boolean
   /** How many lines were read. */
   read: number
 }
 
-/** What has become of the jobs. */
+/** The outcome of the jobs. */
 export interface Outcome {
   readonly added: number
-  /** Acknowledged, and never done. */
+  /** Jobs that were acknowledged but never ran. */
   readonly lost: readonly string[]
-  /** Run again although the worker had no trouble. */
+  /** Jobs that ran twice although their worker had no fault. */
   readonly repeated: readonly string[]
   readonly errors: readonly string[]
 }
 
-/** Processes that add and do jobs while they are killed, frozen and started again. */
+/** Processes that add and run jobs while they are killed, frozen and restarted. */
 export class Trouble implements AsyncDisposable {
   readonly #runs = new Map<string, Run>()
   readonly #added = new Set<string>()
@@ -122,7 +122,7 @@ export class Trouble implements AsyncDisposable {
     if (name === 'add') this.#tell(name, 'add')
   }
 
-  /** Marks those whose jobs can run again: they were cut off. */
+  /** Marks the processes that were partitioned, whose jobs may therefore run twice. */
   cutOff(): void {
     for (const name of RIGHT) (this.#runs.get(name) as Run).isTroubled = true
   }
@@ -135,7 +135,7 @@ export class Trouble implements AsyncDisposable {
     run.process.kill('SIGCONT')
   }
 
-  /** Resolves when many more jobs are done. */
+  /** Resolves after many more jobs have completed. */
   async progress(): Promise<void> {
     this.#read()
     const before = this.#done.size

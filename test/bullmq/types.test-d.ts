@@ -21,7 +21,7 @@ it('accepts job types with every kind of connection', () => {
   }
 })
 
-it('knows the backend without job types, or through withBackend', () => {
+it('infers the backend without job types, or through withBackend', () => {
   const untyped = new Queue('mails', { connection: node }, createTsunagiBackend)
   expectTypeOf(untyped.getBackend()).toEqualTypeOf<TsunagiBackend>()
 

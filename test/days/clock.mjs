@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Milliseconds on a clock that all processes of a machine share, and that nobody can set. */
+/** Milliseconds on a monotonic clock that all processes on a machine share. */
 export const now = () => Number(process.hrtime.bigint()) / 1e6
 
 /** Waits for a condition. Returns whether it came true in time. */

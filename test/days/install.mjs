@@ -1,4 +1,4 @@
-// Installs a build of Tsunagi beside the shop, once: each build has a folder in .cache.
+// Installs a Tsunagi build together with the shop. Each build is installed once, into a folder in .cache.
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
@@ -26,13 +26,13 @@ const npm = (cwd, ...args) =>
 
 const changed = (file) => statSync(join(here, file), { throwIfNoEntry: false })?.mtimeMs ?? 0
 
-/** Installs the packages that the shop uses, unless they are there. */
+/** Installs the shop's dependencies if they are missing or outdated. */
 export function installHosts() {
   if (changed('node_modules/.package-lock.json') < changed('package-lock.json')) npm(here, 'ci')
   mkdirSync(cache, { recursive: true })
 }
 
-/** @param path a packed package, or a checkout that is built. Returns the folder of the shop with this build */
+/** Installs a tarball or a built checkout, and returns the folder that contains the shop with that build. */
 export function install(path) {
   const work = mkdtempSync(join(cache, 'new-'))
   try {

@@ -1,4 +1,4 @@
-// Runs one failure scenario of the shop for days.mjs, prints the verdict, and exits with 1 if users noticed anything.
+// Runs one failure scenario of the shop for run.mjs, prints the verdict, and exits with 1 if users noticed anything.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { days } from './calendar.mjs'
 import { until } from './clock.mjs'
@@ -19,10 +19,10 @@ await days[name](shop, async () => {
   users = new Users(shop)
   world = new World(shop)
   await users.shop()
-  shop.log('the day begins')
+  shop.log('the scenario starts')
   return users
 })
-shop.log('the day is over')
+shop.log('the scenario has finished')
 const over = Date.now()
 await users.shop()
 
@@ -41,10 +41,10 @@ if (!(await until(() => world.hasReminders, 10_000))) shop.notice('singleton doe
 await users.leave()
 world.check(over)
 for (const { child, isRunning, isTouched, warnings } of shop.servers) {
-  if (!isTouched && !isRunning) shop.notice('server ended by itself', child.pid)
+  if (!isTouched && !isRunning) shop.notice('server exited unexpectedly', child.pid)
   if (!isTouched && warnings > 5) shop.notice('log had more than 5 warnings', `${child.pid}: ${warnings}`)
 }
-if (!isFine) shop.notice('status was not fine', status.text.split(/ {3}|\n/)[0])
+if (!isFine) shop.notice('status was not healthy', status.text.split(/ {3}|\n/)[0])
 
 const lost = await ledger.audit()
 const noticed = shop.noticed()

@@ -1,4 +1,4 @@
-// Two machines with a link that can be cut: this process and its children run on the first one.
+// Simulates two machines with a network link that can be cut. This process and its children run on the first.
 import { execFileSync } from 'node:child_process'
 import { until } from './clock.mjs'
 import { launch } from './servers.mjs'
@@ -6,9 +6,9 @@ import { launch } from './servers.mjs'
 export const [first, second] = ['10.0.0.1', '10.0.0.2']
 const shell = (command) => execFileSync('sh', ['-ec', command], { stdio: ['ignore', 'pipe', 'inherit'] }).toString()
 
-/** To be called in a network namespace of its own (`unshare --net`). All of it disappears with the processes. */
+/** Must be called in a new network namespace (`unshare --net`). The setup disappears when the processes exit. */
 export async function connectMachines() {
-  const { pid } = launch(['unshare', '--net', 'cat'], { stdio: ['pipe', 'ignore', 'inherit'] }) // ends with this process
+  const { pid } = launch(['unshare', '--net', 'cat'], { stdio: ['pipe', 'ignore', 'inherit'] }) // exits with this process
   const network = (process) => shell(`readlink /proc/${process}/ns/net`)
   await until(() => network(pid) !== network('self'))
   const there = ['nsenter', `--net=/proc/${pid}/ns/net`]
@@ -22,7 +22,7 @@ export async function connectMachines() {
   return {
     /** Starts a command on the second machine. */
     there,
-    /** Nothing gets through, except for the users of the web server with this port on the second machine. */
+    /** Blocks all traffic, except user requests to the web server on this port of the second machine. */
     cut(port) {
       onBoth(
         (_self, other) => `

@@ -1,4 +1,4 @@
-// Runs one deploy scenario for days.mjs, prints the verdict, and exits with 1 if anything was lost.
+// Runs one deploy scenario for run.mjs, prints the verdict, and exits with 1 if anything was lost.
 import { join } from 'node:path'
 import { deploys } from './deploys.mjs'
 import { Ledger } from './ledger.mjs'

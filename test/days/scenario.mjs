@@ -1,4 +1,4 @@
-// The setup and verdict that all scenarios share. days.mjs runs each scenario in its own process, with its settings as JSON.
+// The setup and verdict that all scenarios share. run.mjs runs each scenario in its own process, with its settings as JSON.
 import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,7 +8,7 @@ export async function openScenario({ timeoutMs = 240_000 } = {}) {
   const settings = JSON.parse(process.argv[2])
   const { logFile, title } = settings
 
-  const home = mkdtempSync(join(tmpdir(), 'day-'))
+  const home = mkdtempSync(join(tmpdir(), 'scenario-'))
   // Killed processes may still be writing to the directory.
   process.on('exit', () => rmSync(home, { recursive: true, force: true, maxRetries: 10 }))
   writeFileSync(logFile, '')
@@ -29,7 +29,7 @@ export async function openScenario({ timeoutMs = 240_000 } = {}) {
     log(error.stack)
     finish([error.message])
   })
-  process.once('disconnect', () => process.exit(1)) // days.mjs has exited
+  process.once('disconnect', () => process.exit(1)) // run.mjs has exited
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
   setTimeout(() => finish([`timed out after ${timeoutMs / 1000} s`]), timeoutMs)
 

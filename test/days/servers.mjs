@@ -26,7 +26,7 @@ export async function freePort() {
   }
 }
 
-/** Starts a process that is killed when this one ends. */
+/** Starts a child process that is killed when this process exits. */
 export function launch(command, options) {
   const child = spawn(command[0], command.slice(1), options)
   children.add(child.once('exit', () => children.delete(child)))
@@ -42,11 +42,11 @@ class Server {
   /** Whether the load balancer sends users here. */
   isUp = false
   users = new Set()
-  /** Whether the day has done anything to this process. */
+  /** Whether the scenario has stopped or disturbed this process. */
   isTouched = false
-  /** When the day explains what this process does wrong: `[from, to]`. */
+  /** The periods, as `[from, to]`, in which an injected fault excuses errors by this process. */
   troubles = []
-  /** When it was asked to end. */
+  /** When the process was told to stop. */
   stoppedAt = Infinity
   warnings = 0
 
@@ -80,9 +80,9 @@ class Server {
 export class Shop {
   /** All processes that ever ran. */
   servers = []
-  /** What they did to the world outside: `{ server, what, which, at }`. */
+  /** The side effects that the processes reported: `{ server, what, which, at }`. */
   deeds = []
-  /** When no process was up, by the clock on the wall: `[from, to]`. */
+  /** The periods in which no process was up, in wall-clock time: `[from, to]`. */
   closed = []
   /** When the link between the machines was cut: `[from, to]`. */
   apart = [Infinity, Infinity]
@@ -96,7 +96,7 @@ export class Shop {
     this.log = log
   }
 
-  /** @param what begins with a noun that gets an s */
+  /** @param what starts with a noun, which is pluralized by appending "s" */
   notice(what, why, { times = 1, by } = {}) {
     this.#notices.push({ what, why: String(why), times, by })
     this.log(`NOTICED: ${what}: ${why}`)
@@ -127,7 +127,7 @@ export class Shop {
     return to > this.apart[0] && from < this.apart[1]
   }
 
-  /** The stores without exactly one loader that all processes name, each with what they say. */
+  /** Returns the stores whose processes do not agree on exactly one loader, with each process's view. */
   async storesWithoutLoader() {
     const { up } = this
     const opinions = new Map()
@@ -143,7 +143,7 @@ export class Shop {
     })
   }
 
-  /** Starts a process, again if it ends, as a process manager does. Resolves when users are sent there. */
+  /** Starts a process, and restarts it if it exits during startup. Resolves once it receives traffic. */
   async start({ build = this.build, env = {}, host = '127.0.0.1', within = [] } = {}) {
     let server = await this.#launch(build, env, host, within)
     const isUp = await until(async () => {
@@ -169,20 +169,20 @@ export class Shop {
     const server = new Server(child, host, PORT)
     this.servers.push(server)
     this.log(`process ${child.pid} starts`)
-    child.once('exit', (code, signal) => this.log(`process ${child.pid} has ended: ${signal ?? code}`))
+    child.once('exit', (code, signal) => this.log(`process ${child.pid} has exited: ${signal ?? code}`))
     createInterface(child.stdout).on('line', (line) => {
       const [what, which, at] = line.split(' ')
       if (/^\d+$/.test(at)) this.deeds.push({ server, what, which, at: Number(at) / 1e6 })
       if (which !== 'invoice') this.log(`${child.pid}: ${line}`)
     })
     createInterface(child.stderr).on('line', (line) => {
-      if (/^[^\s}]/.test(line)) server.warnings++ // not the rest of an error
+      if (/^[^\s}]/.test(line)) server.warnings++ // skip the continuation lines of an error
       this.log(`${child.pid}: ${line}`)
     })
     return server
   }
 
-  /** A load balancer wants two good answers before it sends users to a process. */
+  /** Like a load balancer, requires two successful health checks before routing users to a process. */
   async #letIn(server) {
     if (!(await server.isHealthy())) return false
     await sleep(500)
@@ -193,8 +193,8 @@ export class Shop {
   }
 
   /**
-   * The users of a process go to others, after what they are doing there. Then the job has just run: nobody promises that it is
-   * repeated if its process ends meanwhile.
+   * Drains a process: its users finish their requests and move elsewhere. Then waits until the cron job has just run,
+   * because a run is not guaranteed to be retried if its process exits midway.
    */
   async #takeOut(server) {
     server.isTouched = true
@@ -206,13 +206,13 @@ export class Shop {
     await sleep(300)
   }
 
-  /** Asks a process to end, and waits for it. */
+  /** Signals a process to stop, and waits for it to exit. */
   async stop(server, signal = 'SIGTERM') {
     await this.#takeOut(server)
     server.stoppedAt = now()
     server.child.kill(signal)
     if (await until(() => !server.isRunning, 30_000)) return
-    this.notice('server did not end', `30 s after ${signal}`)
+    this.notice('server did not exit', `30 s after ${signal}`)
     server.child.kill('SIGKILL')
   }
 
@@ -221,19 +221,19 @@ export class Shop {
     await this.stop(server, 'SIGKILL')
   }
 
-  /** Something happens to a process. Its users come back when it is healthy again. */
+  /** Injects a fault into a process. Its users return once it is healthy again. */
   async disturb(server, happen) {
     await this.#takeOut(server)
     const trouble = [now(), Infinity]
     server.troubles.push(trouble)
-    this.log(`trouble for process ${server.child.pid}`)
+    this.log(`injecting a fault into process ${server.child.pid}`)
     await happen(server.child)
     if (!(await until(() => this.#letIn(server)))) this.notice('server did not recover', 'not healthy after 30 s')
     this.log(`process ${server.child.pid} is back`)
     trouble[1] = now()
   }
 
-  /** Runs another program until it ends. Returns its exit code, or null if it was still running after `patience`. */
+  /** Runs a script to completion. The returned exit code is null if the script was killed after `timeoutMs`. */
   async run(args, patience = 20_000) {
     const child = launch([process.execPath, ...args], {
       cwd: this.build,
@@ -246,7 +246,7 @@ export class Shop {
     const timer = setTimeout(() => child.kill('SIGKILL'), patience)
     const [code] = await once(child, 'close')
     clearTimeout(timer)
-    this.log(`a program ended after ${Math.round(now() - began)} ms with ${code}: ${text.trim()}`)
+    this.log(`a script exited after ${Math.round(now() - began)} ms with ${code}: ${text.trim()}`)
     return { code, text: text.trim() }
   }
 }

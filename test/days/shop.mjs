@@ -1,5 +1,5 @@
-// One process of a web shop, written as the pages in docs/ tell a newcomer: change it only when they change.
-// What it does to the world outside, it prints: `tell(what, which)`.
+// One process of a web shop, written exactly as docs/ instructs. Change it only when those pages change.
+// It reports its side effects on stdout with `tell(what, which)`.
 import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createCache } from 'cache-manager'

@@ -1,4 +1,4 @@
-// The users of the shop. They keep score of what they notice.
+// Simulated users of the shop, which record every failure that they observe.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { io } from 'socket.io-client'
 import { now, until } from './clock.mjs'
@@ -6,16 +6,16 @@ import { now, until } from './clock.mjs'
 const PATIENCE = 7000
 
 class User {
-  /** The process that the load balancer sends this user to, and all that there were. */
+  /** The process that the load balancer currently routes this user to. `homes` lists all such processes so far. */
   server = undefined
   homes = []
   socket = undefined
-  /** When this user could hear others: `{ server, from, to }`. */
+  /** The periods in which this user's socket was connected: `{ server, from, to }`. */
   connections = []
   heard = new Set()
   cookie = ''
   visits = 0
-  /** How often this user has been through the shop. */
+  /** The number of rounds that this user has completed. */
   rounds = 0
 
   constructor(number) {
@@ -51,7 +51,7 @@ export class Users {
     }
   }
 
-  /** What a user does besides visiting pages: each round says something, and does one more thing. */
+  /** In addition to visiting pages, a user sends a message and performs one other action in each round. */
   async #runErrand(user) {
     if (user.server === undefined) return
     await this.#say(user)
@@ -59,13 +59,13 @@ export class Users {
     await errands[(user.rounds + user.number) % errands.length].call(this, user)
   }
 
-  /** Waits until each user has done everything that one can do in the shop. */
+  /** Waits until every user has performed every action. */
   async shop() {
     const before = this.#users.map(({ rounds }) => rounds)
     await until(() => this.#users.every(({ rounds }, i) => rounds > before[i] + 4))
   }
 
-  /** The load balancer keeps a user on one process: the first one that he had and that is up. */
+  /** Sticky sessions: routes a user to the earliest of its previous processes that is still up. */
   async #go(user) {
     const { up } = this.#shop
     const server = user.homes.find(({ isUp }) => isUp) ?? up.sort((a, b) => a.users.size - b.users.size)[0]
@@ -134,7 +134,7 @@ export class Users {
     }
   }
 
-  /** Somebody else says something now: all who are connected should hear it. */
+  /** Expects a message sent by an outside script to reach all connected users. */
   expect(text) {
     this.#messages.push({ text, at: now() })
   }
@@ -145,7 +145,7 @@ export class Users {
     const other = this.#orders.get(answer)
     this.#orders.set(answer, now())
     if (other === undefined || this.#shop.wasApart(other)) return
-    this.#notice('order had the number of another one', user, answer)
+    this.#notice('order had a duplicate number', user, answer)
   }
 
   async #charge(user) {
@@ -156,21 +156,21 @@ export class Users {
     await this.#ask(user, 'rates')
   }
 
-  /** All processes that are up should answer each other. */
+  /** Checks that all running processes can call each other. */
   async #tills(user) {
     const began = now()
     const { up } = this.#shop
     const { answer } = await this.#ask(user, 'tills')
     if (answer === undefined || this.#shop.wasApart(began, now())) return
     for (const { child, isUp } of up) {
-      if (isUp && !answer.includes(child.pid)) this.#notice('call without an answer', user, child.pid)
+      if (isUp && !answer.includes(child.pid)) this.#notice('call without a reply', user, child.pid)
     }
   }
 
   #missed() {
     return this.#messages.flatMap((message) => {
       const { at, server, text } = message
-      // What was said in the last moment of a connection may have come too late for it.
+      // A message sent just before a disconnect may not have arrived in time.
       const end = at + 2000
       if (server?.hadTrouble(at, end)) return []
       return this.#users.flatMap((user) => {
@@ -182,7 +182,7 @@ export class Users {
     })
   }
 
-  /** The day is over. Waits for what is still on its way, and closes the sockets. */
+  /** Stops the users, waits for in-flight messages, and closes the sockets. */
   async leave() {
     this.#isOver = true
     await Promise.all(this.#lives)

@@ -1,4 +1,4 @@
-/** Every block of code of every page is checked; see `pages.ts` for what comments can say, and CONTRIBUTING.md. */
+/** Checks every code block on every page. See `pages.ts` and CONTRIBUTING.md for the comment directives. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,11 +23,11 @@ const known = [...scripts, 'json', 'yaml', 'sh', 'elixir', 'erlang', 'text']
 /** Pages whose blocks need other nodes to run, and have a test that starts them. */
 const apart = new Set(['docs/phoenix.md'])
 
-/** What is not checked, and why; a new reason is written down here. */
+/** The allowed reasons for skipping a block. Add new reasons here. */
 const skipped = /^(quoted from \S|for another tool: \S|\S+ is not a dependency$)/
 
-describe('the blocks of all pages', () => {
-  it('name a language that is checked, or say why they are not', () => {
+describe('the code blocks on all pages', () => {
+  it('use a language that is checked, or give a reason for being skipped', () => {
     const strange = blocks.filter(({ language, skip }) => skip === undefined && !known.includes(language))
     expect(strange.map(({ page, line, language }) => `${page}:${line}: ${language}`)).toEqual([])
     const unexplained = blocks.filter(({ skip }) => skip !== undefined && !skipped.test(skip))
@@ -41,17 +41,17 @@ describe('the blocks of all pages', () => {
     expect(of(...scripts).length).toBeGreaterThan(50)
   })
 
-  it('are JSON and YAML where they say so', () => {
+  it('are valid JSON or YAML if they are labeled as such', () => {
     for (const { text } of of('json')) expect(() => JSON.parse(text), text).not.toThrow()
     for (const { text } of of('yaml')) expect(kubernetes.loadAllYaml(text), text).not.toEqual([])
   })
 
-  it('give the command options that it has, and start programs that are there', () => {
+  it('use only CLI options and scripts that exist', () => {
     const problems = of('sh').flatMap((block) => {
       const files = checked.filter(({ page, file }) => page === block.page && file !== undefined)
       return problemsOf(block, new Set(files.map(({ file }) => file as string)))
     })
-    // What is shown with what it prints.
+    // Commands that are shown together with their output.
     const shown = of('text').flatMap((block) => {
       const text = Array.from(block.text.matchAll(/^\$ .*$/gm), ([line]) => line).join('\n')
       return problemsOf({ ...block, text }, new Set())

@@ -1,4 +1,4 @@
-/** docs/data-types.md: how Elixir's structs and dates travel, between the page's own functions and a real node. */
+/** Tests docs/data-types.md: the page's functions exchange structs and dates with a real Elixir node. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { Programs, programOf } from './type-script.ts'
 
 const page = 'docs/data-types.md'
 
-/** Follows the page's functions for dates. */
+/** Code to append after the page's date functions. */
 const asking = `
 import { atom, startNode, type Term, tuple } from 'tsunagi'
 const [, , app = ''] = process.argv
@@ -30,7 +30,7 @@ await node.close()`
 describeOtp(
   page,
   (release) => {
-    it('sends and reads structs and dates as Elixir has them', async () => {
+    it("sends and receives structs and dates in Elixir's format", async () => {
       const folder = mkdtempSync(join(tmpdir(), 'tsunagi-terms-'))
       try {
         await using scene = await Scene.open(release)

@@ -3,8 +3,9 @@ import { bareEnvironment, commandOf, type Release } from '../support/releases.ts
 import { type Block, read } from './pages.ts'
 
 /**
- * Compiles what comes on standard input, as Elixir terms in base64, a page at a time. Modules are compiled as they are;
- * all else is the body of one function, for each page, which is not called. Erlang is read, as expressions or terms.
+ * Compiles the base64-encoded Elixir terms on standard input, one page at a time. Modules are compiled as they are. A
+ * page's remaining code becomes the body of one function, which is never called. Erlang code is only parsed, as
+ * expressions or terms.
  */
 const compiler = String.raw`
 Code.compiler_options(ignore_module_conflict: true)
@@ -60,7 +61,7 @@ end)
 IO.puts("DONE")
 `
 
-/** What a release of Elixir says of blocks in Elixir and Erlang, by page. */
+/** Returns an Elixir release's diagnostics for Elixir and Erlang blocks, by page. */
 export function elixirProblems(release: Release, blocks: readonly Block[]): string[] {
   const fixtures = read('test/interop/fixtures/pubsub/channels.ex')
   const items = blocks.map(({ page, line, language, text }) => [page, line, language, text].join('\0'))

@@ -37,7 +37,7 @@ const PRIMITIVES = [
 ] as const
 const METHODS = [...PRIMITIVES, 'epoch', 'list', 'maybe', 'part'] as const
 
-/** The types of the fields that are written for a message, without those inside of others. */
+/** The types of a message's top-level fields, as they are encoded. */
 function written(pack: () => void): string[] {
   const types: string[] = []
   let outer: Packer | undefined
@@ -72,7 +72,7 @@ it('docs/internals/formats.md has the fields of each message between stores', ()
       type === 'epoch' ? 'integer' : type === 'view' ? 'bytes' : type,
     )
     const expected = (kinds.get(message.kind) as string[]).map((type) => methodOf(type.replace(',', '')))
-    // The last field of an append is there only with a flag.
+    // The last field of an append is present only if a flag is set.
     if (message.kind === 'append' && message.commitIfStored === undefined) expected.pop()
     expect(types, title).toEqual(expected)
   }

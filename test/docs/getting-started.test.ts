@@ -1,7 +1,4 @@
-/**
- * docs/getting-started.md and the start of README.md, followed to the letter: their files, their commands, and what they
- * print.
- */
+/** Follows docs/getting-started.md and the start of README.md to the letter: their files, commands and output. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -28,7 +25,7 @@ class Project implements Disposable {
     for (const { file, text } of blocksOf(page)) if (file !== undefined) writeFileSync(join(this.folder, file), text)
   }
 
-  /** Runs a command of the page: `node FILE …` or `npx tsunagi …`. It must be there as it is given. */
+  /** Runs a command that must appear verbatim on the page: `node FILE …` or `npx tsunagi …`. */
   run(command: string): OsProcess {
     const [words = []] = commandsOf(command)
     const commands = blocksOf(this.#page).flatMap(({ language, text }) => (language === 'sh' ? commandsOf(text) : []))
@@ -43,11 +40,11 @@ class Project implements Disposable {
   }
 }
 
-/** What the page says is printed, in one block. */
+/** The expected output, from one block on the page. */
 const shown = (text: string) => expect(read(steps)).toContain(`\`\`\`text\n${text}\n\`\`\``)
 
 describe(steps, () => {
-  it('opens a shop that answers, crashes, and is found again', async () => {
+  it('starts a shop that replies, crashes and is rediscovered', async () => {
     using project = new Project(steps, await freePort())
     const open = 'shop@127.0.0.1 is open'
     const up = 'shop@127.0.0.1 is up'

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { slug } from '../../docs/.vitepress/slug.ts'
 import { pages, read, top } from './pages.ts'
 
-/** The anchors of a page, as GitHub and the site make them of its headings. */
+/** The anchors that GitHub and the site generate from a page's headings. */
 function anchorsOf(page: string): Set<string> {
   const [, included] = /^<!--@include: \.\.\/(\S+)-->$/m.exec(read(page)) ?? []
   const headings = prose(included ?? page).matchAll(/^#{1,6} (.*)$/gm)
@@ -13,13 +13,13 @@ function anchorsOf(page: string): Set<string> {
   )
 }
 
-/** A page without its blocks of code. */
+/** A page without its code blocks. */
 function prose(page: string): string {
   return read(page).replace(/^(\s*)```[\s\S]*?^\1```$/gm, '')
 }
 
 describe('the pages', () => {
-  it('link only to what is there', () => {
+  it('have no broken links', () => {
     const dead: string[] = []
     for (const page of [...pages, 'CHANGELOG.md']) {
       for (const [, href = ''] of prose(page)
@@ -28,7 +28,7 @@ describe('the pages', () => {
         if (/^https?:/.test(href)) continue
         const [path = '', anchor] = href.split('#')
         const target = path === '' ? page : normalize(join(dirname(page), path))
-        // Made with the site.
+        // Generated when the site is built.
         if (target.startsWith('docs/api/')) continue
         if (!existsSync(join(top, target))) dead.push(`${page}: ${href}`)
         else if (anchor !== undefined && target.endsWith('.md') && !anchorsOf(target).has(anchor))

@@ -2,39 +2,39 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-/** The top of the repository. */
+/** The repository root. */
 export const top = fileURLToPath(new URL('../../', import.meta.url))
 
-/** A file by its path from the top. */
+/** Reads a file, given its path from the repository root. */
 export const read = (path: string): string => readFileSync(join(top, path), 'utf8')
 
 /**
- * A fenced block of a page, or what stands in for what a page leaves to its reader. Comments, which readers do not see,
- * say what is done with blocks; see CONTRIBUTING.md:
+ * A fenced code block, or hidden code that supplies what a page leaves out. HTML comments control how blocks are
+ * checked (see CONTRIBUTING.md):
  *
  *     <!-- check: run -->          the next block is run
- *     <!-- check: skip REASON -->  the next block is not looked at
+ *     <!-- check: skip REASON -->  the next block is skipped
  *     <!-- check ts                code the page needs here and does not show
  *     declare const url: string
  *     -->
  */
 export interface Block {
-  /** The page, by its path from the top. */
+  /** The page's path from the repository root. */
   readonly page: string
-  /** The line of its first line of text. */
+  /** The line number of the block's first line. */
   readonly line: number
-  /** As the fence names it; empty where it names none. */
+  /** The fence's language, or an empty string if it has none. */
   readonly language: string
   readonly text: string
   readonly hidden: boolean
   readonly run: boolean
   /** Why it is not checked. */
   readonly skip: string | undefined
-  /** `a.mjs`, when the block says in its first line that it is a file of its own: `// a.mjs`, `# a.exs`. */
+  /** The file name, if the block's first line marks it as a separate file: `// a.mjs`, `# a.exs`. */
   readonly file: string | undefined
 }
 
-/** All pages that have code: those at the top, those of `docs/`, and what lies beside the examples. */
+/** All pages with code: in the repository root, in `docs/` and in the examples. */
 export const pages: readonly string[] = [
   'README.md',
   'CONTRIBUTING.md',
@@ -50,7 +50,7 @@ export const pages: readonly string[] = [
 
 const fileName = /^(?:\/\/|#) ([\w./-]+\.\w+)$/m
 
-/** The blocks of a page in their order. An unknown directive, or one that nothing follows, throws. */
+/** Returns a page's blocks in order. Throws on an unknown directive, or one that is not followed by a block. */
 export function blocksOf(page: string, text: string = read(page)): Block[] {
   const lines = text.split('\n')
   const blocks: Block[] = []
@@ -109,12 +109,12 @@ export function blocksOf(page: string, text: string = read(page)): Block[] {
   return blocks
 }
 
-/** What a change leads to, line by line. */
+/** Returns the lines that result from applying a diff. */
 function patched(diff: string): string {
   return diff.replace(/^(-.*|[+ ])/gm, '')
 }
 
-/** Lines without the space that the line above them begins with: that of a list. */
+/** Removes the indentation that lines have inside a list item. */
 function outdented(lines: readonly string[], above: string): string {
   const indent = /^\s*/.exec(above)?.[0].length ?? 0
   return lines.map((line) => line.slice(Math.min(indent, line.length))).join('\n')

@@ -1,4 +1,4 @@
-/** docs/phoenix.md: the service beside a node of Elixir, and what the page does with both, in its order. */
+/** Tests docs/phoenix.md: runs the service against an Elixir node, and follows the page's steps in order. */
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -21,7 +21,7 @@ const elixirBlock = (start: string): string => {
 describeOtp(
   page,
   (release) => {
-    it('holds what it says', async () => {
+    it('works as documented', async () => {
       const folder = mkdtempSync(join(tmpdir(), 'tsunagi-phoenix-'))
       try {
         await using scene = await Scene.open(release)
@@ -68,7 +68,7 @@ describeOtp(
         const [erpc] = elixirBlock('service =').split('#=>')
         expect(await elixir.eval((erpc ?? '').replace(/:"service@127\.0\.0\.1"/, other))).toBe('4.5')
 
-        // What LiveDashboard calls for its Home page, and what it reads of the answers.
+        // The calls that LiveDashboard makes for its Home page, and the fields that it reads from the replies.
         const home = `
           node = :"${NAME}"
           info = Phoenix.LiveDashboard.SystemInfo

@@ -1,6 +1,4 @@
-/**
- * The blocks of docs/pubsub.md, as they are written and in their order, TypeScript here and Elixir in a node of Elixir.
- */
+/** Runs the blocks of docs/pubsub.md verbatim and in order: TypeScript locally, and Elixir on an Elixir node. */
 import { inspect } from 'node:util'
 import { expect, it, vi } from 'vitest'
 import { readBroadcast } from '../../src/pubsub/channel-broadcast.ts'
@@ -19,7 +17,7 @@ const AsyncFunction = (async () => {}).constructor as new (...args: string[]) =>
 describeOtp(
   'docs/pubsub.md',
   (release) => {
-    it('holds what it says, block by block', async () => {
+    it('works as documented, block by block', async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       await loadPhoenix(elixir)

@@ -1,4 +1,4 @@
-/** The tables of the pages have a row for each thing there is, and for nothing else. */
+/** Checks that the reference tables list everything that exists, and nothing else. */
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command, Option } from 'commander'
@@ -9,11 +9,11 @@ import { createProgram } from '../../src/cli/program.ts'
 import { TERM_OPTIONS } from '../../src/term/term.ts'
 import { membersOf, read, top } from './pages.ts'
 
-/** What is code in the first cells of the rows of a page. */
+/** The inline code in the first column of a page's tables. */
 const firstCells = (page: string): string[] =>
   Array.from(read(page).matchAll(/^\| `([^`]+)` \|/gm), ([, cell]) => cell as string)
 
-/** Every source of the package. */
+/** All source files of the package. */
 const sources = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' }).filter((file) =>
   file.endsWith('.ts'),
 )

@@ -4,17 +4,14 @@ import type { Command } from 'commander'
 import { createProgram } from '../../src/cli/program.ts'
 import { type Block, read, top } from './pages.ts'
 
-/** Programs that pages start and that are none of ours. */
+/** Third-party programs that pages may run. */
 const foreign = new Set(
   'cat cd chmod curl docker echo elixir epmd erl eval find fly gleam iex kill kubectl mix mkdir openssl printf sleep sudo tar'.split(
     ' ',
   ),
 )
 
-/**
- * What is wrong with the commands of a block: a program nobody knows, a flag that ours do not have, a file that is not
- * there.
- */
+/** Returns the problems in a block's commands: unknown programs, unknown flags and missing files. */
 export function problemsOf(block: Block, files: ReadonlySet<string>): string[] {
   const problems: string[] = []
   for (const words of commandsOf(block.text)) {
@@ -35,7 +32,7 @@ function problemOf([program = '', ...args]: readonly string[], files: ReadonlySe
       return npmProblem(args)
     case 'node': {
       const [file] = args.filter((it) => !it.startsWith('-'))
-      // The page compiles the other one to it.
+      // The page compiles this file from its TypeScript source.
       const source = file?.replace(/\.mjs$/, '.mts') ?? ''
       if (file === undefined || files.has(file) || files.has(source) || existsSync(join(top, file))) return undefined
       return 'there is no such file, in the repository or on the page'
@@ -55,7 +52,7 @@ function npmProblem([command = '', name = '']: readonly string[]): string | unde
   return name in scripts ? undefined : 'there is no such script'
 }
 
-/** What the command would refuse of arguments: the words, not what they mean. */
+/** Returns the arguments that the CLI would reject. Only their syntax is checked. */
 function misuse(command: Command, args: readonly string[]): string | undefined {
   const [first] = args
   const inner = command.commands.find((it) => it.name() === first || it.aliases().includes(first ?? ''))
@@ -80,7 +77,7 @@ function misuse(command: Command, args: readonly string[]): string | undefined {
   return undefined
 }
 
-/** The simple commands of a script, in words: no quotes, comments, variables set before it, or redirections. */
+/** Splits a script into simple commands and words, without quotes, comments, variable assignments or redirections. */
 export function commandsOf(script: string): string[][] {
   const commands: string[][] = []
   for (const line of script.replace(/\\\n/g, ' ').split('\n')) {

@@ -3,22 +3,20 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type Block, top } from './pages.ts'
 
-/** One line of a program: the text, and where a reader finds it. */
+/** One line of a generated program, and its location in the docs. */
 interface Line {
   readonly text: string
   readonly from: string
-  /** Whether it is JavaScript, where nobody says what a parameter is. */
+  /** Whether the line is JavaScript, whose parameters have no type annotations. */
   readonly untyped?: boolean
 }
 
-/**
- * "Parameter 'it' implicitly has an 'any' type" and its like; and `unknown`, of which JavaScript cannot say what it is.
- */
+/** Errors that JavaScript cannot avoid: implicit `any` types, and values of type `unknown`. */
 const UNTYPED = /^TS70(05|06|31|34):|'unknown'/
 
 /**
- * The blocks of a page as one program, as they are read: from top to bottom, each sees what is above it, and may use
- * its names anew. What is imported is for all.
+ * Joins a page's blocks into one program, in reading order. Each block sees the names declared above it, and may shadow
+ * them. Imports apply to the whole page.
  */
 export function programOf(blocks: readonly Block[]): Line[] {
   const imports = new Map<string, Line>()
@@ -33,7 +31,7 @@ export function programOf(blocks: readonly Block[]): Line[] {
     for (let at = 0; at < lines.length; at++) {
       const statement = importAt(lines, at)
       if (statement === undefined) {
-        // Declarations are not exported from within a block, and what a file exports is its last expression.
+        // A nested block cannot export, so drop `export` and turn a default export into an expression.
         const text = (lines[at] as string).replace(/^export (?!default\b)/, '').replace(/^export default /, 'void ')
         body.push({ text, from: from(at), untyped })
         continue
@@ -41,7 +39,7 @@ export function programOf(blocks: readonly Block[]): Line[] {
       for (const [name, text] of statement.names) imports.set(name, { text, from: from(at) })
       at += statement.lines - 1
     }
-    // What is declared only, and where it is said before there is any other block, is there for the whole page.
+    // Ambient declarations that precede all other blocks apply to the whole page.
     const globals = block.hidden && (depth === 0 || /^declare /m.test(block.text))
     if (globals) outer.push(...body)
     else {
@@ -55,7 +53,7 @@ export function programOf(blocks: readonly Block[]): Line[] {
 
 const isUntyped = ({ language }: Block): boolean => ['js', 'mjs'].includes(language)
 
-/** The import that begins at a line, as one import for each name. */
+/** Splits the import that starts at a line into one import per name. */
 function importAt(lines: readonly string[], at: number): { lines: number; names: Map<string, string> } | undefined {
   if (!/^import\b(?!\()/.test(lines[at] as string)) return undefined
   let text = ''
@@ -79,7 +77,7 @@ function importAt(lines: readonly string[], at: number): { lines: number; names:
   return undefined
 }
 
-/** TypeScript modules in a folder in which `tsunagi` is installed, as it is built. */
+/** TypeScript modules in a folder where the built `tsunagi` package is installed. */
 export class Programs {
   readonly #lines = new Map<string, readonly Line[]>()
   readonly folder: string
@@ -120,7 +118,7 @@ export class Programs {
       strict: true,
       noUncheckedIndexedAccess: true,
       noImplicitOverride: true,
-      // Pages show what ends a process, and go on.
+      // Pages continue after statements that exit the process, so allow unreachable code.
       allowUnreachableCode: true,
       allowUnusedLabels: true,
       skipLibCheck: true,
@@ -131,7 +129,7 @@ export class Programs {
     writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, include: ['**/*.mts'] }))
   }
 
-  /** Adds a module, named without its ending. */
+  /** Adds a module, given its name without an extension. */
   add(name: string, lines: readonly Line[]): void {
     const file = `${name}.mts`
     if (this.#lines.has(file)) throw new Error(`there are two of ${file}`)
@@ -140,7 +138,7 @@ export class Programs {
     writeFileSync(join(this.folder, file), lines.map(({ text }) => text).join('\n'))
   }
 
-  /** A block that is a file of its own. */
+  /** Adds a block that is a separate file. */
   addFile(name: string, block: Block): void {
     this.add(
       name,
@@ -152,7 +150,7 @@ export class Programs {
     )
   }
 
-  /** What the compiler says of them, by page and line. */
+  /** Returns the compiler's diagnostics, by page and line. */
   async errors(): Promise<string[]> {
     const compiler = join(top, 'node_modules/typescript/bin/tsc')
     const output = await new Promise<string>((resolve) => {
@@ -163,7 +161,7 @@ export class Programs {
         (_error, text) => resolve(text),
       )
     })
-    // What follows an error, indented, explains it.
+    // Indented lines continue the previous error.
     const errors = output.split(/\n(?! )/).filter((text) => text !== '')
     return errors.flatMap((text) => {
       const [, file = '', number = '', message = ''] = /^(\S+)\((\d+),\d+\): error ([\s\S]*)$/.exec(text) ?? []
@@ -173,7 +171,7 @@ export class Programs {
     })
   }
 
-  /** Where the compiled module of a name is. */
+  /** Returns the path of a compiled module. */
   compiled(name: string): string {
     return join(this.folder, 'out', `${name}.mjs`)
   }

@@ -1,5 +1,5 @@
 /** @module-tag long */
-// The package as its users have it: packed, installed from the tarball, and used by a small program in each
+// Tests the package as users get it: packed, installed from the tarball, and run by a small program in each
 // environment.
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,7 +15,7 @@ const programs = fileURLToPath(new URL('./programs/', import.meta.url))
 interface Environment {
   readonly files?: Readonly<Record<string, string>>
   readonly build?: string
-  /** Runs as `server` and as `client`; or alone, with `once`. */
+  /** Runs as both `server` and `client`, or standalone if `once` is set. */
   readonly run: string
   readonly once?: boolean
   readonly env?: Readonly<Record<string, string>>
@@ -23,7 +23,7 @@ interface Environment {
   readonly bundled?: string
 }
 
-/** What the environments need. */
+/** The packages that the environments need. */
 const packages = [
   'typescript@5',
   '@types/node@20',
@@ -120,7 +120,7 @@ const environments: Readonly<Record<string, Environment>> = {
 }
 
 const work = mkdtempSync(join(tmpdir(), 'tsunagi-environments-'))
-/** Where no package is installed. */
+/** A directory without any installed packages. */
 const bundles = mkdtempSync(join(tmpdir(), 'tsunagi-bundles-'))
 
 /** Runs a command line as a user's shell would, without what Vitest puts into the environment. */

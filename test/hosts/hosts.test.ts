@@ -1,6 +1,6 @@
 /** @module-tag long */
-// The software that Tsunagi works with, in the oldest and the newest version that the pages name. Each program runs
-// with the package as its users have it: packed, and installed beside the others.
+// Tests the supported libraries, in the oldest and newest documented versions. Each program uses the package as users
+// get it: packed, and installed alongside the library.
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -16,7 +16,7 @@ import { describeTools } from '../support/tools.ts'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 const programs = fileURLToPath(new URL('programs/', import.meta.url))
-const work = mkdtempSync(join(tmpdir(), 'tsunagi-hosts-'))
+const work = mkdtempSync(join(tmpdir(), 'tsunagi-libraries-'))
 
 const supported = Object.entries(OPTIONAL_PACKAGES)
 const nest = ['common', 'core', 'platform-express', 'platform-socket.io', 'websockets']
@@ -35,7 +35,7 @@ const newest = [
 /** Some of the newest versions need a newer Node.js than Tsunagi. */
 const [age, packages] = process.version.startsWith('v20.') ? ['oldest', oldest] : ['newest', newest]
 
-/** The entries of the package that belong to another one. */
+/** The package's entry points that depend on another library. */
 const adapters = {
   bullmq: 'bullmq',
   'express-session': 'express-session',
@@ -89,7 +89,7 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
     rmSync(work, { recursive: true, force: true })
   })
 
-  it.each(['0.0.1', '99.0.0-beta.1'])('is installed beside version %s of everything', async (version) => {
+  it.each(['0.0.1', '99.0.0-beta.1'])('installs alongside version %s of every library', async (version) => {
     const project = join(work, version)
     const dependencies: Record<string, string> = {}
     for (const name of Object.keys(OPTIONAL_PACKAGES)) {
@@ -107,7 +107,7 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
     writeFileSync(join(project, 'adapters.cjs'), script)
     const refusals = Object.entries(adapters).flatMap(([adapter, name]) => {
       const { newest, oldest, uses } = OPTIONAL_PACKAGES[name] ?? {}
-      // Later versions are refused only if they lack what the adapter extends.
+      // Later versions are rejected only if they lack the class that the adapter extends.
       if (version !== '0.0.1' && uses === undefined) return []
       const needed = version === '0.0.1' ? `${oldest} or newer` : newest
       return `tsunagi/${adapter} needs ${name} ${needed}, but ${version} is installed: npm install ${name}@${newest}`

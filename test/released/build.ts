@@ -10,13 +10,13 @@ export const releasedDirectory = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache
 /** What `tsunagi` exports. */
 type Build = typeof import('../../src/index.ts')
 
-/** Loads a module as the released build would: one of its own entry points, or one of its dependencies. */
+/** Loads a module as the released build would: either an entry point or a dependency. */
 export const requireReleased = createRequire(join(releasedDirectory, 'package.json'))
 
-/** `describe` with the released build, loaded beside today's; skipped where the machine has none. */
+/** A `describe` that loads the released build alongside the current one. Skipped if that build is not installed. */
 export function describeReleased(title: string, body: (released: Build) => void): void {
   const entry = join(releasedDirectory, 'dist/index.js')
-  // Vitest would transform what it imports.
+  // Use `require`, because Vitest would transform an imported module.
   if (existsSync(entry)) describe(title, () => body(requireReleased(entry) as Build))
   else describeSkipped(title, ['the released build'], () => body({} as Build))
 }

@@ -9,11 +9,11 @@ import { Cluster } from '../node/cluster.ts'
 import { Visits } from '../store/mesh/visits.ts'
 import { describeReleased } from './build.ts'
 
-/** For what other nodes come to know, of which the two builds need not emit the same events. */
+/** Polling options for state that propagates between nodes, since the two builds may emit different events. */
 const seen = (check: () => void | Promise<void>) => vi.waitFor(check, { timeout: 25_000, interval: 20 })
 
-describeReleased('a node of the released build and one of today', (released) => {
-  it('leave the same names to programs', async () => {
+describeReleased('a released node and a current node', (released) => {
+  it('register the same process names', async () => {
     await using cluster = await Cluster.create()
     const names = async (build: typeof today) => {
       const node = await cluster.start('names', { visible: true }, build.startNode)
@@ -31,7 +31,7 @@ describeReleased('a node of the released build and one of today', (released) => 
     { title: 'the released one first', first: released, second: today },
     { title: "today's first", first: today, second: released },
   ])('find each other by `cluster`: $title', async ({ first, second }) => {
-    // As outside of this test run.
+    // Match the behavior outside the test runner.
     vi.stubEnv('TSUNAGI_APART', 'false')
     try {
       await using cluster = await Cluster.create()
@@ -87,7 +87,7 @@ describeReleased('a node of the released build and one of today', (released) => 
       await expect(here.rpc(there.name, 'math', 'raise')).rejects.toMatchObject({ reason: atom('badarith') })
     })
 
-    it('the context of a trace, also with a long baggage', async () => {
+    it('trace context, including long baggage', async () => {
       await using cluster = await Cluster.create()
       const carrier = { traceparent: 'x', baggage: 'y'.repeat(8192) }
       const heard: (string | undefined)[] = []
@@ -153,7 +153,7 @@ describeReleased('a node of the released build and one of today', (released) => 
       await there.start({ handleCall: () => 'ok' }, { name: 'shown' })
       const open = (path: string) => fetch(new URL(path, here.dashboard?.url))
       const ask = async (path: string) => (await open(path)).json()
-      // The cluster is looked at as long as somebody follows.
+      // The cluster is sampled only while a client is subscribed.
       const viewer = await open('/api/events')
       await seen(async () => expect(JSON.stringify(await ask('/api/nodes'))).toContain(there.name))
       await seen(async () => {
@@ -266,7 +266,7 @@ describeReleased('a node of the released build and one of today', (released) => 
     await seen(() => expect(b.store.peek('n')).toBe(400))
   })
 
-  it('have locks, fences and ephemeral values, also when the next loader is of the other build', async () => {
+  it('support locks, fencing tokens and ephemeral values, even when the next loader runs the other build', async () => {
     await using cluster = await Cluster.create()
     const members = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
     const open = async (name: string, build: typeof today) => {
@@ -309,7 +309,7 @@ describeReleased('a node of the released build and one of today', (released) => 
     expect(b.store.peek('dropped')).toBe(long)
   })
 
-  it('pass on whose an ephemeral value is', async () => {
+  it('replicate the owner of an ephemeral value', async () => {
     await using cluster = await Cluster.create()
     const members = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
     const open = async (name: string, build: typeof today) => {
@@ -339,7 +339,7 @@ describeReleased('a node of the released build and one of today', (released) => 
     await seen(() => expect([...again.store.keys()]).toEqual(['kept']))
   })
 
-  it('a rolling upgrade under calls and writes loses none', async () => {
+  it('a rolling upgrade under load loses no calls or writes', async () => {
     using folder = new Folder()
     await using cluster = await Cluster.create()
     const names = ['a', 'b', 'c']
@@ -357,7 +357,7 @@ describeReleased('a node of the released build and one of today', (released) => 
 
     let over = false
     const written = new Map<string, number>()
-    /** Writes and calls one after the other until it is over, each until it is done. */
+    /** Writes and calls sequentially until the upgrade is over, retrying each until it succeeds. */
     const load = async (name: string, build: typeof today) => {
       const node = await cluster.start(name, { connectTo: members }, build.startNode)
       const store = node.store(options)
@@ -365,7 +365,7 @@ describeReleased('a node of the released build and one of today', (released) => 
       for (let i = 0; !over; i++) {
         await done(() => store.put(`${name}.${i}`, i))
         written.set(`${name}.${i}`, i)
-        // A released node that leaves is still in its groups while it refuses calls: the next one answers.
+        // A released node that is leaving rejects calls while it is still in its groups, so try the next member.
         expect(await done((tries) => node.call(node.pg().members('servers')[tries % 3] as today.Pid, i))).toBe(i)
       }
     }
@@ -387,7 +387,7 @@ describeReleased('a node of the released build and one of today', (released) => 
   })
 })
 
-/** Tries until it works, as a client does while nodes come and go. */
+/** Retries until it succeeds, as a client would while nodes join and leave. */
 async function done<T>(attempt: (tries: number) => Promise<T>): Promise<T> {
   for (let tries = 0; ; tries++) {
     try {

@@ -8,13 +8,12 @@ import {
   type Symbol as TypeSymbol,
 } from 'typescript/unstable/sync'
 
-/** Whether programs get values of a type from the package, or give them to it. */
+/** Whether applications receive values of a type from the package, or pass them to it. */
 type Way = 'got' | 'given'
 
 /**
- * Finds what would keep programs that were written against one set of types from compiling against another. A type of
- * which programs get values may gain members, one of which they give values may gain optional ones, neither may lose
- * any.
+ * Finds the changes that would stop code written against one set of types from compiling against another. An output
+ * type may gain members, an input type may gain optional members, and neither may lose any.
  */
 export class Compatibility {
   readonly #met = new Set<string>()
@@ -24,8 +23,8 @@ export class Compatibility {
   readonly #found = new Map<string, ReadonlySet<string>>()
 
   /**
-   * `made`: types of which programs make no values; they give back what they got. `internal`: types that can be
-   * reached, but are not part of the interface.
+   * `made`: opaque types, whose values applications only receive and pass back. `internal`: types that are reachable
+   * but not part of the public API.
    */
   constructor(checker: Checker, made: readonly string[], internal: readonly string[]) {
     this.#checker = checker
@@ -33,7 +32,7 @@ export class Compatibility {
     this.#internal = new Set(internal)
   }
 
-  /** What is wrong with what a module exports: first its values, then the types that none of them has. */
+  /** Checks a module's exports: first its values, then the types that no value refers to. */
   ofModules(then: TypeSymbol, now: TypeSymbol, name: string): string[] {
     const [a, b] = [then, now].map((it) => this.#checker.getTypeOfSymbol(it) as Type) as [Type, Type]
     const found = [...this.problems(a, b, 'got', name)]
@@ -50,19 +49,19 @@ export class Compatibility {
           string[],
           string[],
         ]
-        // Nothing says which of the two programs do with it.
+        // The type could be used as an input or as an output.
         if (given.length > 0) found.push(...got)
       }
     }
     return [...new Set(found)]
   }
 
-  /** What is wrong, each with the type and the member where it is. */
+  /** Returns the incompatibilities, each with its type and member. */
   problems(then: Type, now: Type, way: Way, where: string): ReadonlySet<string> {
     const key = `${then.id} ${now.id} ${way}`
     let found = this.#found.get(key)
     if (found === undefined) {
-      // Types contain themselves.
+      // Types can be recursive.
       this.#found.set(key, new Set())
       found = new Set(this.#compare(then, now, way, where))
       this.#found.set(key, found)
@@ -73,7 +72,7 @@ export class Compatibility {
   *#compare(then: Type, now: Type, way: Way, where: string): Iterable<string> {
     const changed = `${where}: was ${this.#checker.typeToString(then)}, is ${this.#checker.typeToString(now)}`
     if (then.isUnionType() || now.isUnionType()) {
-      // Each part of what comes has to be a part of what is expected.
+      // Each member of the provided union must match a member of the expected union.
       const [parts, others] = way === 'got' ? [partsOf(now), partsOf(then)] : [partsOf(then), partsOf(now)]
       for (const part of parts) {
         const tried = others.map((other) =>
@@ -82,7 +81,7 @@ export class Compatibility {
         if (tried.some(({ size }) => size === 0)) continue
         const kind = this.#kindOf(part)
         const alike = others.findIndex((other) => isStructured(other) && this.#kindOf(other) === kind)
-        // There may be new codes, and new kinds of events.
+        // New error codes and event kinds are allowed.
         const isNewKind =
           kind !== undefined && alike === -1 && others.some((other) => this.#kindOf(other) !== undefined)
         if (way === 'given' || !isNewKind) yield* tried[alike] ?? [changed]
@@ -99,7 +98,7 @@ export class Compatibility {
       const name = nameOf(then) ?? where
       this.#met.add(name)
       if (this.#internal.has(name)) return
-      // Programs that get options, from `loadConfig`, pass them on.
+      // Applications that get options from `loadConfig` only pass them on.
       if (way === 'got' && name.endsWith('Options')) return yield* this.problems(then, now, 'given', where)
       const isClass = ((then.getSymbol()?.flags ?? 0) & SymbolFlags.Class) !== 0
       if (way === 'given' && (isClass || this.#made.has(name))) return
@@ -143,7 +142,7 @@ export class Compatibility {
         i < it.parameters.length ? this.#checker.getParameterType(it, i) : undefined,
       )
       if (a !== undefined && b !== undefined) yield* this.problems(a, b, way === 'got' ? 'given' : 'got', where)
-      // What a function is called with that it does not take is an error in calls, not in callbacks.
+      // An extra argument is an error in a call, but not in a callback.
       else if (way === 'got' ? b === undefined : a === undefined) {
         if (way === 'got') yield `${where}: is gone`
       } else if (!this.#checker.isTypeAssignableTo(this.#checker.getUndefinedType(), (a ?? b) as Type)) {
@@ -163,7 +162,7 @@ export class Compatibility {
     return members.filter(({ name }) => !name.includes('#')).map((it) => [it.name.replace(/@\d+$/, ''), it])
   }
 
-  /** What tells the parts of a union apart: their text, their member `type` or `kind`, or their name. */
+  /** Returns what distinguishes the members of a union: their text, their `type` or `kind` field, or their name. */
   #kindOf(type: Type): string | undefined {
     if (type.isStringLiteralType()) return type.value
     if (!isStructured(type)) return undefined

@@ -11,7 +11,7 @@ import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
 import { releasedDirectory } from './build.ts'
 
-/** Schedules here; more by hand. */
+/** The number of random schedules. Raise it for manual runs. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 60)
 const FAULTS = 60_000
 
@@ -20,7 +20,7 @@ const describeMixed = existsSync(source)
   ? describe
   : (title: string, body: () => void) => describeSkipped(title, ['the released build'], body)
 
-/** What their loaders undo cannot be helped, but there must be one loader. */
+/** The released build's loaders may roll back writes, but there must be exactly one loader. */
 describeMixed('stores of today and of the last release', async () => {
   const { OpenReplica } = await import(/* @vite-ignore */ join(source, 'replication/open-replica.ts'))
   const { packMessage: packAsReleased, unpackMessage: unpackAsReleased } = await import(

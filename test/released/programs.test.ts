@@ -14,7 +14,7 @@ import { describeTools } from '../support/tools.ts'
 const source = fileURLToPath(new URL('programs/', import.meta.url))
 const names = readdirSync(source).flatMap((file) => (file.endsWith('.mts') ? [file.slice(0, -4)] : []))
 
-/** Programs as users of released versions wrote them: between them they use all of the interface. */
+/** Programs written against released versions. Together they use the whole public API. */
 describe('programs written for released versions', () => {
   const folder = new Folder()
   const programs = new Programs(folder.path)

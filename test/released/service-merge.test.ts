@@ -24,7 +24,7 @@ describeReleased('a service that is partitioned between the released build and t
     await write(current, { current: 1, b: null })
     await heal(old, current)
 
-    // Changes wait in the store until a node of today runs the service.
+    // Changes stay in the store until a node with the current build runs the service.
     await oldService.close()
     await expect.poll(() => write(old), POLL).toEqual({ old: 1, current: 1 })
   })

@@ -6,7 +6,7 @@ import { Cluster } from '../node/cluster.ts'
 
 const keeper = 'keeper@127.0.0.1'
 
-/** What all folders hold, in Erlang's syntax. */
+/** The contents of every fixture directory, in Erlang syntax. */
 const values = {
   text: '<<"grüße 繋ぎ"/utf8>>',
   n: '42',
@@ -38,7 +38,7 @@ const stores = ['0.1.0', '0.2.0', '0.3.0'].flatMap((version) => [
 ])
 
 describe.each(stores)('the disk of a store of version $version $title', ({ version, folder, options }) => {
-  it('opens whole, can be written, and opens again', async () => {
+  it('opens with all its data, accepts writes, and reopens', async () => {
     using copy = new Folder()
     const directory = copy.path
     cpSync(new URL(`fixtures/${version}/${folder}`, import.meta.url), directory, { recursive: true })

@@ -10,7 +10,7 @@ import { Compatibility } from './compatible.ts'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
-/** What programs get from the package and give back, but do not make themselves. */
+/** Opaque types, which applications receive and pass back but never construct. */
 const made = [
   'Atom',
   'EngineContext',
@@ -32,7 +32,7 @@ const made = [
   'Values',
 ]
 
-/** What a node hands to its own services. */
+/** Internal types that a node passes to its own services. */
 const internal = ['DiscoveryHost', 'Foundation', 'ServiceHost']
 
 describeReleased('types', () => {

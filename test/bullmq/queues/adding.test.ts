@@ -2,13 +2,13 @@ import { describe, expect, it } from 'vitest'
 import { World } from './world.ts'
 
 describe('adding a job', () => {
-  it('gives it the next number as its id, or the given id', () => {
+  it('assigns the next sequential id, or the given id', () => {
     const world = new World()
     expect([world.add(), world.add({ jobId: 'mine' }), world.add()]).toEqual(['1', 'mine', '3'])
     expect(world.events().slice(0, 2)).toEqual(['added', 'waiting'])
   })
 
-  it('keeps the job that has the id already', () => {
+  it('keeps the existing job if the id is taken', () => {
     const world = new World()
     world.add({ jobId: 'mine' }, 'first')
     world.add({ jobId: 'mine' }, 'second')
@@ -16,20 +16,20 @@ describe('adding a job', () => {
     expect(world.events()).toContain('duplicated')
   })
 
-  it('puts it where its options say', () => {
+  it('puts it in the state that its options specify', () => {
     const world = new World()
     const ids = [world.add(), world.add({ delay: 100 }), world.add({ priority: 3 }), world.add({ lifo: true })]
     expect(ids.map((id) => world.state(id))).toEqual(['waiting', 'delayed', 'prioritized', 'waiting'])
     expect(world.take()).toBe('4')
   })
 
-  it('refuses an id that is too long for a key', () => {
+  it('rejects an id that is too long for a key', () => {
     const world = new World()
     expect(() => world.add({ jobId: 'ä'.repeat(251) })).toThrow('longer than 500 bytes')
     expect(world.add({ jobId: 'ä'.repeat(250) })).toHaveLength(250)
   })
 
-  it('takes any text as an id and as the name of a queue', () => {
+  it('accepts any string as an id or a queue name', () => {
     const world = new World()
     const key = 'bull:12:a|b 5:c'
     expect(world.on(key, {}, 'addJob', { name: 'n', data: '{}', opts: {}, timestamp: 1 }, '3:x y')).toBe('3:x y')
@@ -37,7 +37,7 @@ describe('adding a job', () => {
     expect(world.on(key, {}, 'getJobData', '3:x y')).toMatchObject({ name: 'n' })
   })
 
-  it('reports for each of several jobs whether it was added', () => {
+  it('reports the result of each job in a bulk', () => {
     const world = new World()
     const job = { name: 'n', data: '{}', opts: {}, timestamp: 1 }
     const entries = [{ job }, { job, parentKeyOpts: { parentKey: 'bull:mails:gone' } }]
@@ -52,14 +52,14 @@ describe('deduplication', () => {
   const add = (world: World, deduplication: Record<string, unknown>, opts: Record<string, unknown> = {}) =>
     world.add({ deduplication: { id: 'd', ...deduplication }, ...opts })
 
-  it('refuses others until the job has ended', () => {
+  it('drops duplicates until the job has finished', () => {
     const world = new World()
     expect([add(world, {}), add(world, {})]).toEqual(['1', '1'])
     world.complete(world.take() as string)
     expect(add(world, {})).toBe('3')
   })
 
-  it('refuses others for a time, which each of them can extend', () => {
+  it('drops duplicates for a TTL, which each duplicate can extend', () => {
     const world = new World()
     add(world, { ttl: 100 })
     world.now += 80
@@ -77,7 +77,7 @@ describe('deduplication', () => {
     expect([world.state('1'), world.state('2')]).toEqual(['unknown', 'delayed'])
   })
 
-  it('puts a delayed job off', () => {
+  it('reschedules a delayed job', () => {
     const world = new World()
     add(world, { reschedule: true }, { delay: 100 })
     world.now += 90
@@ -88,7 +88,7 @@ describe('deduplication', () => {
     expect(world.take()).toBe('1')
   })
 
-  it('keeps the last one for when the active job has ended, also for another process', () => {
+  it('holds back the last duplicate until the active job finishes, even across a failover', () => {
     const world = new World()
     add(world, { keepLastIfActive: true })
     world.take()
@@ -99,7 +99,7 @@ describe('deduplication', () => {
     expect(world.do('getCountsPerPriority', [3])).toEqual([1])
   })
 
-  it('can be ended by hand, for one job or for any', () => {
+  it('can be cleared manually, for a specific job or unconditionally', () => {
     const world = new World()
     add(world, {})
     expect(world.do('getDeduplicationJobId', 'd')).toBe('1')

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { World } from './world.ts'
 
 describe('a job', () => {
-  it('gets other data, progress, delay and priority', () => {
+  it('can change its data, progress, delay and priority', () => {
     const world = new World()
     const id = world.add({ delay: 100 })
     world.do('updateData', id, '{"a":1}')
@@ -26,7 +26,7 @@ describe('a job', () => {
     expect(() => world.do('promote', ids[0] as string)).toThrow('not in the delayed state')
   })
 
-  it('has a log that grows, is cut and cleared, also by another process', () => {
+  it('has a log that can be appended to, trimmed and cleared, even after a failover', () => {
     const world = new World()
     const id = world.add()
     for (let i = 0; i < 100; i++) world.do('addLog', id, `${i}`)
@@ -52,7 +52,7 @@ describe('a queue', () => {
     expect([world.do('removeQueueMetaFields', ['a', 'c']), world.do('getQueueMeta')]).toEqual([1, { b: 'x' }])
   })
 
-  it('is drained of what waits', () => {
+  it('can be drained of waiting jobs', () => {
     const world = new World()
     for (const opts of [{}, { priority: 1 }, { delay: 100 }]) world.add(opts)
     world.do('drain', false)
@@ -61,7 +61,7 @@ describe('a queue', () => {
     expect(world.do('getCounts', ['delayed'])).toEqual([0])
   })
 
-  it('is cleaned of old jobs, and says of which', () => {
+  it('can be cleaned of old jobs, and returns their ids', () => {
     const world = new World()
     const end = () => {
       const id = world.add()
@@ -80,7 +80,7 @@ describe('a queue', () => {
     expect(world.do('cleanJobsByState', 'active', world.now)).toEqual(['5'])
   })
 
-  it('leaves nothing when it is obliterated, part by part', () => {
+  it('leaves nothing behind when it is obliterated in batches', () => {
     const world = new World()
     for (let i = 0; i < 3; i++) world.add({ deduplication: { id: `${i}` } })
     world.do('addLog', '1', 'row')
@@ -93,7 +93,7 @@ describe('a queue', () => {
     expect(world.do('removeOrphanedJobs')).toBe(0)
   })
 
-  it('lists jobs with the latest first where BullMQ turns them around itself', () => {
+  it('lists jobs newest first where BullMQ reverses them', () => {
     const world = new World()
     for (let i = 0; i < 3; i++) world.add()
     for (const delay of [1, 2, 3]) world.add({ delay })
@@ -108,7 +108,7 @@ describe('a queue', () => {
     expect(world.do('getCounts', ['delayed'], world.now + 2)).toEqual([1])
   })
 
-  it('says whether a job has ended, and how', () => {
+  it('reports whether a job has finished, and its outcome', () => {
     const world = new World()
     for (let i = 0; i < 3; i++) world.add()
     world.complete(world.take() as string, '{"a":1}')

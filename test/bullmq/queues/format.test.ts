@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { World } from './world.ts'
 
-/** What a queue has stored in the format of version 0.3. It must open in every later version. */
+/** A queue stored in the format of version 0.3. Every later version must be able to open it. */
 const STORED = {
   'queue 10:bull:mails': '[{"concurrency":"9"},{"completed":{"count":3,"time":60000,"counted":1,"minutes":[2]}},1000]',
   'deduplication 10:bull:mails1:d': '{"jobId":"1"}',
@@ -20,7 +20,7 @@ const STORED = {
   'events 10:bull:mails1:1': '[["1000000-0",["event","added","jobId","1","name","mail"]]]',
 }
 
-it('what a queue has stored opens in later versions', () => {
+it('a stored queue opens in later versions', () => {
   const world = new World()
   for (const [key, text] of Object.entries(STORED)) world.stored.set(key, text)
   world.takeOver()

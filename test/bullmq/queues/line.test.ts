@@ -4,7 +4,7 @@ import { Line, range } from '../../../src/bullmq/queues/line.ts'
 import { Random } from '../../support/random.ts'
 import { seed } from '../../support/seed.ts'
 
-it('a line of many chunks behaves like a sorted array', () => {
+it('a job list with many chunks behaves like a sorted array', () => {
   const random = new Random(seed)
   const line = new Line()
   let jobs: Job[] = []

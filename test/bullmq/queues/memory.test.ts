@@ -13,7 +13,7 @@ const storedKinds = ({ stored }: World) => [...new Set(Array.from(stored.keys(),
 const hasQueue = ({ queues }: World) => [...queues.all].some(({ key }) => key === 'bull:mails')
 
 describe('memory is released', () => {
-  it('for the events of an obliterated queue at once, and for the queue when its readers are gone', () => {
+  it('for the events of an obliterated queue immediately, and for the queue when its readers are gone', () => {
     const world = new World()
     world.do('lastEvent')
     world.add()

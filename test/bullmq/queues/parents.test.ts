@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { World } from './world.ts'
 
-/** A parent with two children in another queue. `rule` says what the failure of one means. */
+/** A parent with two children in another queue. `rule` sets how a child's failure affects the parent. */
 function family(rule: Record<string, boolean> = {}) {
   const world = new World()
   const job = (name: string, more: object = {}) => ({ name, data: '{}', opts: {}, timestamp: world.now, ...more })
@@ -64,7 +64,7 @@ describe('a parent', () => {
     expect(world.do('getJobData', 'parent')?.deferredFailure).toBe(reason)
   })
 
-  it('cannot end before its children', () => {
+  it('cannot complete before its children', () => {
     const { world } = family()
     const job = { name: 'n', data: '{}', opts: {}, timestamp: 1 }
     world.add({ jobId: 'active' })
@@ -78,7 +78,7 @@ describe('a parent', () => {
     expect(world.do('moveToWaitingChildren', 'active', 'token')).toBe(false)
   })
 
-  it('goes on without a child that is removed from it', () => {
+  it('resumes when a child dependency is removed', () => {
     const { onParts, parentKey, world } = family()
     expect(onParts('removeChildDependency', 'a', parentKey)).toBe(true)
     expect(onParts('removeChildDependency', 'a', parentKey)).toBe(false)
@@ -87,7 +87,7 @@ describe('a parent', () => {
     expect([onParts('getState', 'a'), onParts('getState', 'b')]).toEqual(['waiting', 'unknown'])
   })
 
-  it('is removed with its children, unless a worker has one of them', () => {
+  it('is removed with its children, unless one of them is locked', () => {
     const { onParts, world } = family()
     onParts('moveToActive', 'token')
     expect(world.do('remove', 'parent', true)).toBe(0)
@@ -97,7 +97,7 @@ describe('a parent', () => {
     expect([world.do('remove', 'parent', true), onParts('getState', 'a')]).toEqual([1, 'unknown'])
   })
 
-  it('has its children in pages', () => {
+  it('paginates its children', () => {
     const { end, world } = family()
     end('completed', '7')
     expect(world.do('getDependencies', 'parent', { unprocessed: { count: 1 } })).toEqual({
@@ -111,7 +111,7 @@ describe('a parent', () => {
     ])
   })
 
-  it('takes over a job that exists, but not one of another parent', () => {
+  it('adopts an existing job, unless the job has another parent', () => {
     const { end, world } = family()
     const job = { name: 'n', data: '{}', opts: {}, timestamp: 1 }
     end('completed', '1')

@@ -17,25 +17,25 @@ function upsert(world: World, repeat: Record<string, unknown> = {}, nextMillis =
 }
 
 describe('a scheduler', () => {
-  it('adds its first job, and the next one when a worker has taken that', () => {
+  it('adds its first job, and adds the next when a worker takes the first', () => {
     const world = new World()
     const [first, delay] = upsert(world)
     expect([first, delay, world.take()]).toEqual([`repeat:s:${world.now}`, 0, first])
     const next = world.do('updateJobSchedulerNextMillis', 's', 0, '{}', {}, first)
     expect(next).toBe(`repeat:s:${world.now + 1000}`)
-    // Another worker that has the same job adds no other one.
+    // A second worker with the same job does not add a duplicate.
     expect(world.do('updateJobSchedulerNextMillis', 's', 0, '{}', {}, first)).toBeNull()
     expect(world.do('getJobData', next as string)).toMatchObject({ name: 'tick', data: '{"n":1}', delay: 1000 })
   })
 
-  it('skips the times that were missed', () => {
+  it('skips missed slots', () => {
     const world = new World()
     const [first] = upsert(world)
     world.now += 3500
     expect(world.do('updateJobSchedulerNextMillis', 's', 0, '{}', {}, first)).toBe('repeat:s:1004000')
   })
 
-  it('has one job when it is changed, also while the last one runs', () => {
+  it('has exactly one pending job after an upsert, even while the previous job runs', () => {
     const world = new World()
     upsert(world)
     world.take()
@@ -44,7 +44,7 @@ describe('a scheduler', () => {
     expect(world.do('getCounts', ['active', 'wait', 'delayed'])).toEqual([1, 0, 1])
   })
 
-  it('has another job at its time when the one for it was promoted', () => {
+  it('adds another job for a slot whose job was promoted', () => {
     const world = new World()
     const pattern = { pattern: '*/10 * * * * *', every: undefined }
     const [first] = upsert(world, pattern, world.now + 10_000)
@@ -54,7 +54,7 @@ describe('a scheduler', () => {
     expect([next, delay, world.state(next)]).toEqual([`${first}:2`, 10_000, 'delayed'])
   })
 
-  it('can be listed and read, also by another process', () => {
+  it('can be listed and read, even after a failover', () => {
     const world = new World()
     upsert(world)
     world.takeOver()
@@ -65,7 +65,7 @@ describe('a scheduler', () => {
     expect(world.do('getJobScheduler', 'other')).toEqual([null, null])
   })
 
-  it('takes its next job with it when it is removed, and keeps it when others are', () => {
+  it('removes its next job when it is removed, and protects that job from bulk removal', () => {
     const world = new World()
     upsert(world, { startDate: world.now + 1000 })
     const id = `repeat:s:${world.now + 1000}`

@@ -13,8 +13,8 @@ function read(world: World, after: string): string[] {
   return names
 }
 
-describe('a process that takes over', () => {
-  it('has the jobs in their order', () => {
+describe('a server after a failover', () => {
+  it('preserves the order of jobs', () => {
     const world = new World()
     for (const opts of [{}, { lifo: true }, { priority: 2 }, { priority: 1 }, {}]) world.add(opts)
     world.takeOver()
@@ -22,7 +22,7 @@ describe('a process that takes over', () => {
     expect(Array.from({ length: 6 }, () => world.take())).toEqual(['1001', '2', '1', '5', '4', '3'])
   })
 
-  it('has long data, which are stored by themselves', () => {
+  it('restores large data, which is stored separately', () => {
     const world = new World()
     const data = JSON.stringify('x'.repeat(5000))
     const id = world.do('addJob', { name: 'n', data, opts: {}, timestamp: 1 })
@@ -41,7 +41,7 @@ describe('a process that takes over', () => {
     expect([world.do('getJobData', id)?.data, sizes().length]).toEqual(['1', 3])
   })
 
-  it('never gives an id twice', () => {
+  it('never reuses an id', () => {
     const world = new World()
     const ids = new Set<string>()
     for (let i = 0; i < 2500; i++) {
@@ -52,7 +52,7 @@ describe('a process that takes over', () => {
     expect(ids.size).toBe(2500)
   })
 
-  it('has the events that a reader has not read yet, and only while somebody reads', () => {
+  it('restores unread events, but only while the queue has a reader', () => {
     const world = new World()
     world.add()
     expect([...world.stored.keys()].filter((key) => key.startsWith('events'))).toEqual([])
@@ -66,7 +66,7 @@ describe('a process that takes over', () => {
     expect([...world.stored.keys()].filter((key) => key.startsWith('events'))).toEqual([])
   })
 
-  it('adds events after those that readers know, also if its clock is behind', () => {
+  it('keeps event ids increasing, even if its clock is behind', () => {
     const world = new World()
     world.do('lastEvent')
     world.add()
@@ -92,7 +92,7 @@ describe('a process that takes over', () => {
     ])
   })
 
-  it('knows who has a job, and gives its worker the whole time to extend the lock', () => {
+  it('restores the owner of each lock, and renews the lock for its full duration', () => {
     const world = new World()
     const id = world.add()
     world.take('token', { lock: 100, maxStalled: 5 })
@@ -109,7 +109,7 @@ describe('a process that takes over', () => {
     expect(() => world.complete(id)).toThrow('Missing lock')
   })
 
-  it('goes on with the rate limit', () => {
+  it('continues the rate limit window', () => {
     const world = new World()
     for (let i = 0; i < 2; i++) world.add()
     const worker = { limiter: { max: 1, duration: 100 } }

@@ -21,7 +21,7 @@ describe('a worker', () => {
     expect(world.take()).toBe('1')
   })
 
-  it('gets the next job with the end of the last one', () => {
+  it('fetches the next job when it finishes the previous one', () => {
     const world = new World()
     world.add()
     world.add()
@@ -32,14 +32,14 @@ describe('a worker', () => {
     expect(world.events().at(-1)).toBe('drained')
   })
 
-  it('can only end a job that it has', () => {
+  it('can only finish a job whose lock it holds', () => {
     const world = new World()
     const id = world.add()
     expect(() => world.complete(id)).toThrow('Missing lock')
     world.take('mine')
     expect(() => world.complete(id)).toThrow('Lock mismatch')
     expect(() => world.complete('7')).toThrow('Missing key')
-    // BullMQ ends jobs with this token from outside of a worker.
+    // BullMQ uses this token to finish jobs outside a worker.
     world.complete(id, '1', '0')
     expect(() => world.complete(id, '1', '0')).toThrow('not in the active state')
   })
@@ -48,7 +48,7 @@ describe('a worker', () => {
     const world = new World()
     const id = world.add()
     world.take()
-    // The time is that of the call, not the one at which the job is due.
+    // The timestamp is the time of the call, not the job's due time.
     world.do('moveToDelayed', id, world.now, 50, 'token', {})
     expect(world.do('getJobData', id)).toMatchObject({ delay: 50, attemptsMade: 1 })
     world.now += 50
@@ -57,7 +57,7 @@ describe('a worker', () => {
     expect(world.do('getJobData', id)).toMatchObject({ delay: 0, attemptsMade: 1, attemptsStarted: 2 })
   })
 
-  it('tries a job again, first or last, with the reason of the failure', () => {
+  it('retries a job at the front or back of the queue, and records the failure reason', () => {
     const world = new World()
     world.add()
     world.add()
@@ -67,7 +67,7 @@ describe('a worker', () => {
     expect(world.take()).toBe('2')
   })
 
-  it('gives a job back that the limit does not allow yet', () => {
+  it('requeues a job that is rate limited', () => {
     const world = new World()
     world.add()
     world.take('token', { limiter: { max: 1, duration: 100 } })
@@ -76,13 +76,13 @@ describe('a worker', () => {
   })
 })
 
-describe('the answer to a worker that has not got it', () => {
+describe('a reply that is replayed to a worker', () => {
   const again = (world: World, name: OperationName, note: unknown, args: readonly unknown[]) => {
     const at = new Operation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: 'client' })
     return JSON.parse(JSON.stringify(withNext(at, name, note, args)))
   }
 
-  it('has the job of the first one, of which only the id was stored', () => {
+  it('includes the original job, although only its id was stored', () => {
     const world = new World()
     for (let i = 0; i < 3; i++) world.add()
     const taken = world.do('moveToActive', 'token')
@@ -97,7 +97,7 @@ describe('the answer to a worker that has not got it', () => {
     expect(again(world, 'moveToDelayed', withoutNext('moveToDelayed', delayed), ['2', 1, 9, 'token'])).toEqual(delayed)
   })
 
-  it('has no job if another worker has it by now', () => {
+  it('includes no job if another worker has since taken it', () => {
     const world = new World()
     world.add()
     const note = withoutNext('moveToActive', world.do('moveToActive', 'token', undefined))
@@ -110,8 +110,8 @@ describe('the answer to a worker that has not got it', () => {
   })
 })
 
-describe('a job that has ended', () => {
-  it('stays, or leaves as the worker or the job wants', () => {
+describe('a finished job', () => {
+  it('is kept or removed according to the worker or job options', () => {
     const world = new World()
     const end = (keep: unknown) => {
       const id = world.add()
@@ -125,7 +125,7 @@ describe('a job that has ended', () => {
     ])
   })
 
-  it('begins again', () => {
+  it('can be retried', () => {
     const world = new World()
     const id = world.add()
     world.take()
@@ -141,7 +141,7 @@ describe('a job that has ended', () => {
 })
 
 describe('a lock', () => {
-  it('lets the job begin again when it is not extended, and fail when that happens too often', () => {
+  it('requeues the job when it expires, and fails the job after too many stalls', () => {
     const world = new World()
     const id = world.add()
     world.take('token', { lock: 100 })
@@ -163,7 +163,7 @@ describe('a lock', () => {
 })
 
 describe('a rate limit', () => {
-  it('of the worker, or of the queue instead, lets so many jobs begin in a time', () => {
+  it('caps the jobs started per window, and the queue limit overrides the worker limit', () => {
     const world = new World()
     for (let i = 0; i < 5; i++) world.add()
     const worker = { limiter: { max: 1, duration: 100 } }
@@ -176,7 +176,7 @@ describe('a rate limit', () => {
     expect([world.do('getRateLimitTtl'), world.take()]).toEqual([0, '3'])
   })
 
-  it('that was set by hand stops all, until it is over or removed', () => {
+  it('that was set manually blocks all workers until it expires or is removed', () => {
     const world = new World()
     world.add()
     world.do('setRateLimit', 100)
@@ -186,7 +186,7 @@ describe('a rate limit', () => {
 })
 
 describe('waiting for a job', () => {
-  it('ends at once if there is one, and otherwise when one is added or due', () => {
+  it('returns immediately if a job is ready, and otherwise when one is added or due', () => {
     const world = new World()
     const waiting = world.wait()
     expect(waiting).toEqual([])
@@ -197,7 +197,7 @@ describe('waiting for a job', () => {
     expect(world.wait()).toEqual([{ member: '1', score: world.now + 100 }])
   })
 
-  it('lasts while the queue is paused or has enough active jobs', () => {
+  it('continues while the queue is paused or at its concurrency limit', () => {
     const world = new World()
     world.do('pause', true)
     world.add()
@@ -212,7 +212,7 @@ describe('waiting for a job', () => {
 })
 
 describe('metrics', () => {
-  it('count what has ended in each minute', () => {
+  it('count finished jobs per minute', () => {
     const world = new World()
     const end = () => {
       const id = world.add()

@@ -5,18 +5,18 @@ import { waitForJob } from '../../../src/bullmq/queues/waiting.ts'
 
 const QUEUE = 'bull:mails'
 
-/** Queues in memory, with what they store, and a clock that stands still. */
+/** In-memory queues, their stored entries, and a manual clock. */
 export class World {
   now = 1_000_000
   readonly stored = new Map<string, string>()
   queues = new Queues(() => this.now)
 
-  /** Runs an operation, and stores what it has changed. */
+  /** Runs an operation, and stores its changes. */
   do<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Result<Name> {
     return this.as({}, name, ...args)
   }
 
-  /** The same for a worker with these options. */
+  /** Runs an operation as a worker with the given options. */
   as<Name extends OperationName>(worker: WorkerFacts, name: Name, ...args: Arguments<Name>): Result<Name> {
     return this.on(QUEUE, worker, name, ...args)
   }
@@ -28,7 +28,7 @@ export class World {
     ...args: Arguments<Name>
   ): Result<Name> {
     try {
-      // What travels is JSON.
+      // Round-trip through JSON, as on the wire.
       const given = JSON.parse(JSON.stringify(args)).map((it: unknown) => it ?? undefined)
       const result = run(this.queues, queue, name, given, { now: this.now, client: 'client', worker })
       return JSON.parse(JSON.stringify(result ?? null))
@@ -45,7 +45,7 @@ export class World {
     }
   }
 
-  /** Another process goes on with what is stored. */
+  /** Simulates a failover: a new server restores the stored entries. */
   takeOver(): void {
     this.queues = new Queues(() => this.now)
     for (const _ of this.queues.restore(this.stored));
@@ -73,7 +73,7 @@ export class World {
     return this.do('getState', id)
   }
 
-  /** The markers that waiting workers have got. */
+  /** The markers that waiting workers have received. */
   wait(queue = QUEUE): unknown[] {
     const markers: unknown[] = []
     waitForJob(new Operation(this.queues, this.queues.get(queue), { now: this.now, client: 'c' }), (it) =>
@@ -82,7 +82,7 @@ export class World {
     return markers
   }
 
-  /** The names of the events that are known. */
+  /** The names of the events in the log. */
   events(): string[] {
     return this.queues
       .get(QUEUE)

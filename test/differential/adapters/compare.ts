@@ -122,7 +122,7 @@ async function outcomeOf<Client>(operation: Operation<Client>, client: Client): 
   try {
     return { result: await operation.run(client) }
   } catch (error) {
-    // Each side has its own classes for the errors of its server. Those of JavaScript must match.
+    // Each backend has its own classes for server errors, but built-in JavaScript errors must match.
     if (error instanceof Error) return { error: error.name === 'TypeError' ? 'TypeError' : 'Error' }
     throw error
   }

@@ -52,7 +52,7 @@ const validTtl = mostly(
 )
 const lenientTtl = fc.constantFrom(HOUR + 0.5, Number.POSITIVE_INFINITY, -1)
 
-/** What has the same effect on Redis as a TTL that Redis rejects has on Tsunagi. */
+/** Maps a TTL that Redis rejects to one that has the same effect on Redis as the original has on Tsunagi. */
 const setLeniently = deliberate('keyvLenientTtl', async (keyv: Keyv, key: string, ttl: number): Promise<unknown> => {
   if (ttl < 0) return keyv.delete(key).then(() => true)
   return keyv.set(key, 'text', Number.isFinite(ttl) ? Math.round(ttl) : 0)
