@@ -9,7 +9,7 @@ import { setTimeout as after } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { startNode } from '../dist/index.js'
 
-const LIMIT = 110_000
+const TIME_LIMIT_MS = 110_000
 
 const [, , name, port] = process.argv
 if (name === undefined) await measure()
@@ -29,7 +29,7 @@ async function run(name, port) {
   }
   if (name !== 'c') return
   const times = { busy: /** @type {number[]} */ ([]), calm: /** @type {number[]} */ ([]) }
-  for (const end = performance.now() + LIMIT; performance.now() < end; await after(10)) {
+  for (const end = performance.now() + TIME_LIMIT_MS; performance.now() < end; await after(10)) {
     const isBusy = store.status.loader === 'a@127.0.0.1'
     const began = performance.now()
     await store.put('key', began)

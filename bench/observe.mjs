@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url'
 import { startNode } from '../dist/index.js'
 import { openDashboard } from '../dist/observe/index.js'
 
-const OTHERS = 19
+const OTHER_NODES = 19
 const SECONDS = Number(process.argv[2] ?? 20)
 const SECTIONS = process.argv[3]
 
@@ -20,12 +20,12 @@ else await measure()
 /** @param {number} port the EPMD port */
 async function crowd(port) {
   const nodes = []
-  for (let i = 0; i < OTHERS; i++) {
+  for (let i = 0; i < OTHER_NODES; i++) {
     nodes.push(
       await startNode({ name: `crowd${i}@127.0.0.1`, cookie: 'bench', epmd: { port }, connectTo: 'seen@127.0.0.1' }),
     )
   }
-  await Promise.all(nodes.map((node) => node.ready({ nodes: OTHERS, timeout: 60_000 })))
+  await Promise.all(nodes.map((node) => node.ready({ nodes: OTHER_NODES, timeout: 60_000 })))
   const [first, second] = nodes
   for (const node of [first, second]) node?.pubsub('bench').subscribe('ticks', { onMessage() {} })
   setInterval(() => first?.pubsub('bench').broadcast('ticks', Date.now()), 20)

@@ -5,7 +5,7 @@ import { startNode } from '../../dist/index.js'
 import { obey } from '../harness/obey.mjs'
 
 /** Time for the nodes to announce the last connection to each other. */
-const settling = 2_000
+const settleMs = 2_000
 
 /**
  * Counts the connections this process tries, except those to the EPMD.
@@ -46,7 +46,7 @@ await obey({
 
   /** CPU usage as a fraction of one core, across all threads of the process. */
   async idle(ms) {
-    await after(settling)
+    await after(settleMs)
     const before = process.cpuUsage()
     const begin = performance.now()
     await after(Number(ms))

@@ -13,38 +13,39 @@ const shop = new Shop({ build, old, env, log })
 const ledger = new Ledger({ targets: () => shop.up.map(({ url }) => url), size, jobLog, hasFaults: true })
 
 let users
-let world
+let sideEffects
 await days[name](shop, async () => {
   await ledger.start()
   users = new Users(shop)
-  world = new World(shop)
+  sideEffects = new World(shop)
   await users.shop()
   shop.log('the scenario starts')
   return users
 })
 shop.log('the scenario has finished')
-const over = Date.now()
+const finishedAt = Date.now()
 await users.shop()
 
 let status
-const isFine = await until(async () => {
+const isHealthy = await until(async () => {
   status = await shop.run(['node_modules/tsunagi/dist/cli/main.js', 'status'])
   return status.code === 0 || sleep(1000, false)
 }, 20_000)
-let unled
+let leaderless
 await until(async () => {
-  unled = await shop.storesWithoutLoader()
-  return unled.length === 0
+  leaderless = await shop.storesWithoutLoader()
+  return leaderless.length === 0
 }, 10_000)
-for (const [store, said] of unled) shop.notice('store without exactly one loader', `${store}: ${JSON.stringify(said)}`)
-if (!(await until(() => world.hasReminders, 10_000))) shop.notice('singleton does not run once', 'the reminders')
+for (const [store, reports] of leaderless)
+  shop.notice('store without exactly one loader', `${store}: ${JSON.stringify(reports)}`)
+if (!(await until(() => sideEffects.hasReminders, 10_000))) shop.notice('singleton does not run once', 'the reminders')
 await users.leave()
-world.check(over)
+sideEffects.check(finishedAt)
 for (const { child, isRunning, isTouched, warnings } of shop.servers) {
   if (!isTouched && !isRunning) shop.notice('server exited unexpectedly', child.pid)
   if (!isTouched && warnings > 5) shop.notice('log had more than 5 warnings', `${child.pid}: ${warnings}`)
 }
-if (!isFine) shop.notice('status was not healthy', status.text.split(/ {3}|\n/)[0])
+if (!isHealthy) shop.notice('status was not healthy', status.text.split(/ {3}|\n/)[0])
 
 const lost = await ledger.audit()
 const noticed = shop.noticed()

@@ -130,14 +130,14 @@ export class Shop {
   /** Returns the stores whose processes do not agree on exactly one loader, with each process's view. */
   async storesWithoutLoader() {
     const { up } = this
-    const opinions = new Map()
+    const views = new Map()
     const ask = async ({ child, url }) => {
       for (const { name, loader, role } of await (await fetch(`${url}/stores`)).json()) {
-        opinions.set(name, [...(opinions.get(name) ?? []), { pid: child.pid, loader, role }])
+        views.set(name, [...(views.get(name) ?? []), { pid: child.pid, loader, role }])
       }
     }
     await Promise.allSettled(up.map(ask))
-    return [...opinions].filter(([, all]) => {
+    return [...views].filter(([, all]) => {
       const loaders = all.filter(({ role }) => role === 'loader')
       return all.length < up.length || loaders.length !== 1 || all.some(({ loader }) => loader !== loaders[0].loader)
     })
@@ -151,7 +151,7 @@ export class Shop {
         server.isTouched = true
         server = await this.#launch(build, env, host, within)
       }
-      return this.#letIn(server)
+      return this.#admit(server)
     })
     if (isUp) return server
     this.notice('server did not start', 'not healthy after 30 s')
@@ -183,7 +183,7 @@ export class Shop {
   }
 
   /** Like a load balancer, requires two successful health checks before routing users to a process. */
-  async #letIn(server) {
+  async #admit(server) {
     if (!(await server.isHealthy())) return false
     await sleep(500)
     if (!(await server.isHealthy())) return false
@@ -196,7 +196,7 @@ export class Shop {
    * Drains a process: its users finish their requests and move elsewhere. Then waits until the cron job has just run,
    * because a run is not guaranteed to be retried if its process exits midway.
    */
-  async #takeOut(server) {
+  async #drain(server) {
     server.isTouched = true
     server.isUp = false
     if (this.up.length === 0) this.closed.push([Date.now(), Infinity])
@@ -208,7 +208,7 @@ export class Shop {
 
   /** Signals a process to stop, and waits for it to exit. */
   async stop(server, signal = 'SIGTERM') {
-    await this.#takeOut(server)
+    await this.#drain(server)
     server.stoppedAt = now()
     server.child.kill(signal)
     if (await until(() => !server.isRunning, 30_000)) return
@@ -222,31 +222,31 @@ export class Shop {
   }
 
   /** Injects a fault into a process. Its users return once it is healthy again. */
-  async disturb(server, happen) {
-    await this.#takeOut(server)
+  async disturb(server, injectFault) {
+    await this.#drain(server)
     const trouble = [now(), Infinity]
     server.troubles.push(trouble)
     this.log(`injecting a fault into process ${server.child.pid}`)
-    await happen(server.child)
-    if (!(await until(() => this.#letIn(server)))) this.notice('server did not recover', 'not healthy after 30 s')
+    await injectFault(server.child)
+    if (!(await until(() => this.#admit(server)))) this.notice('server did not recover', 'not healthy after 30 s')
     this.log(`process ${server.child.pid} is back`)
     trouble[1] = now()
   }
 
   /** Runs a script to completion. The returned exit code is null if the script was killed after `timeoutMs`. */
-  async run(args, patience = 20_000) {
+  async run(args, timeoutMs = 20_000) {
     const child = launch([process.execPath, ...args], {
       cwd: this.build,
       env: this.env,
       stdio: ['ignore', 'pipe', 'pipe'],
     })
-    const began = now()
+    const startedAt = now()
     let text = ''
     for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (text += data))
-    const timer = setTimeout(() => child.kill('SIGKILL'), patience)
+    const timer = setTimeout(() => child.kill('SIGKILL'), timeoutMs)
     const [code] = await once(child, 'close')
     clearTimeout(timer)
-    this.log(`a script exited after ${Math.round(now() - began)} ms with ${code}: ${text.trim()}`)
+    this.log(`a script exited after ${Math.round(now() - startedAt)} ms with ${code}: ${text.trim()}`)
     return { code, text: text.trim() }
   }
 }

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { io } from 'socket.io-client'
 import { now, until } from './clock.mjs'
 
-const PATIENCE = 7000
+const MAX_LATENCY_MS = 7000
 
 class User {
   /** The process that the load balancer currently routes this user to. `homes` lists all such processes so far. */
@@ -27,36 +27,36 @@ export class Users {
   #shop
   #users = Array.from({ length: 6 }, (_, number) => new User(number))
   #isOver = false
-  #lives
+  #loops
   #messages = []
   #orders = new Map()
 
   constructor(shop) {
     this.#shop = shop
-    this.#lives = this.#users.map((user) => this.#live(user))
+    this.#loops = this.#users.map((user) => this.#runUser(user))
   }
 
-  async #live(user) {
+  async #runUser(user) {
     for (; !this.#isOver; user.rounds++) {
-      await this.#go(user)
+      await this.#route(user)
       let isBusy = true
-      const errand = this.#runErrand(user).finally(() => {
+      const action = this.#runAction(user).finally(() => {
         isBusy = false
       })
       do {
         if (user.server !== undefined) await this.#visit(user)
         await sleep(200)
       } while (isBusy)
-      await errand
+      await action
     }
   }
 
   /** In addition to visiting pages, a user sends a message and performs one other action in each round. */
-  async #runErrand(user) {
+  async #runAction(user) {
     if (user.server === undefined) return
     await this.#say(user)
-    const errands = [this.#order, this.#charge, this.#rates, this.#tills]
-    await errands[(user.rounds + user.number) % errands.length].call(this, user)
+    const actions = [this.#order, this.#charge, this.#rates, this.#tills]
+    await actions[(user.rounds + user.number) % actions.length].call(this, user)
   }
 
   /** Waits until every user has performed every action. */
@@ -66,7 +66,7 @@ export class Users {
   }
 
   /** Sticky sessions: routes a user to the earliest of its previous processes that is still up. */
-  async #go(user) {
+  async #route(user) {
     const { up } = this.#shop
     const server = user.homes.find(({ isUp }) => isUp) ?? up.sort((a, b) => a.users.size - b.users.size)[0]
     if (server === user.server) return
@@ -87,23 +87,24 @@ export class Users {
       if (reason !== 'io client disconnect') this.#notice('WebSocket dropped', user, reason)
     })
     user.socket.on('said', (text) => user.heard.add(text))
-    if (!(await until(() => user.socket.connected, PATIENCE))) this.#notice('request failed', user, 'no WebSocket')
+    if (!(await until(() => user.socket.connected, MAX_LATENCY_MS)))
+      this.#notice('request failed', user, 'no WebSocket')
   }
 
   #notice(what, user, why, more) {
     this.#shop.notice(what, `user ${user.number} at ${user.server?.child.pid}: ${why}`, more)
   }
 
-  async #ask(user, path) {
-    const began = now()
+  async #request(user, path) {
+    const startedAt = now()
     const { server } = user
-    const request = () => `/${path}, ${Math.round(now() - began)} ms`
+    const request = () => `/${path}, ${Math.round(now() - startedAt)} ms`
     try {
       const headers = { cookie: user.cookie, connection: 'close' }
       const response = await fetch(`${server.url}/${path}`, { headers, signal: AbortSignal.timeout(30_000) })
       const text = await response.text()
       if (!response.ok) throw new Error(`${response.status} ${text}`)
-      if (now() - began > PATIENCE) this.#notice('request took over 7 s', user, request())
+      if (now() - startedAt > MAX_LATENCY_MS) this.#notice('request took over 7 s', user, request())
       const cookie = response.headers.get('set-cookie')?.split(';')[0]
       return { answer: JSON.parse(text), cookie }
     } catch (error) {
@@ -114,7 +115,7 @@ export class Users {
   }
 
   async #visit(user) {
-    const { answer, cookie } = await this.#ask(user, 'visit')
+    const { answer, cookie } = await this.#request(user, 'visit')
     if (answer === undefined) return
     const undone = user.visits + 1 - answer
     const why = `visit ${answer} after ${user.visits}`
@@ -127,7 +128,7 @@ export class Users {
   async #say(user) {
     const message = { text: `${user.number}.${this.#messages.length}`, at: now(), server: user.server }
     try {
-      await user.socket.timeout(PATIENCE).emitWithAck('say', message.text)
+      await user.socket.timeout(MAX_LATENCY_MS).emitWithAck('say', message.text)
       this.#messages.push(message)
     } catch {
       this.#notice('request failed', user, 'a message was not accepted')
@@ -140,7 +141,7 @@ export class Users {
   }
 
   async #order(user) {
-    const { answer } = await this.#ask(user, 'order')
+    const { answer } = await this.#request(user, 'order')
     if (answer === undefined) return
     const other = this.#orders.get(answer)
     this.#orders.set(answer, now())
@@ -149,19 +150,19 @@ export class Users {
   }
 
   async #charge(user) {
-    await this.#ask(user, 'charge')
+    await this.#request(user, 'charge')
   }
 
   async #rates(user) {
-    await this.#ask(user, 'rates')
+    await this.#request(user, 'rates')
   }
 
   /** Checks that all running processes can call each other. */
   async #tills(user) {
-    const began = now()
+    const startedAt = now()
     const { up } = this.#shop
-    const { answer } = await this.#ask(user, 'tills')
-    if (answer === undefined || this.#shop.wasApart(began, now())) return
+    const { answer } = await this.#request(user, 'tills')
+    if (answer === undefined || this.#shop.wasApart(startedAt, now())) return
     for (const { child, isUp } of up) {
       if (isUp && !answer.includes(child.pid)) this.#notice('call without a reply', user, child.pid)
     }
@@ -185,7 +186,7 @@ export class Users {
   /** Stops the users, waits for in-flight messages, and closes the sockets. */
   async leave() {
     this.#isOver = true
-    await Promise.all(this.#lives)
+    await Promise.all(this.#loops)
     await until(() => this.#missed().length === 0, 10_000)
     const missed = this.#missed()
     for (const { text, user } of missed) this.#notice('broadcast missed', user, text)
