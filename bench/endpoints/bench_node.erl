@@ -1,4 +1,4 @@
-%% An Erlang node that reads commands from standard input, like the other endpoints (harness/obey.mjs). The commands
+%% An Erlang node that reads commands from standard input, like the other endpoints (harness/serve-commands.mjs). The commands
 %% come from this module, or from the module given as an argument.
 -module(bench_node).
 -behaviour(gen_server).

@@ -89,7 +89,7 @@ await obey({
   async functions(ms) {
     await store.define('add', add)
     const local = store.functions.local('add')
-    if (local === undefined) throw new Error('the function is not there')
+    if (local === undefined) throw new Error('the function is missing')
     const direct = rateOf(Number(ms), (i) => local(i, 1))
     const run = await spread(Number(ms), 1, (i) => store.run('add', [i, 1]))
     return { 'local ns': 1e9 / direct, 'run ns': 1e9 / run }

@@ -8,7 +8,7 @@ import { Tally } from './tally.mjs'
  * @typedef {object} Bus
  * @property {(...words: string[]) => Promise<string | number>} open returns the address that peers `join`
  * @property {(address: string) => Promise<void>} [join]
- * @property {(peers: number) => Promise<unknown>} [ready] resolves once subscriptions have propagated and `peers` peers are known
+ * @property {(peers: number) => Promise<unknown>} [ready] waits for subscriptions to reach `peers` peers
  * @property {(take: (value: number, stamp: number) => void) => unknown} subscribe one more callback
  * @property {(value: number, stamp: number) => boolean} publish `{temperature, Value, Stamp}`; false: wait for `room`
  * @property {() => Promise<unknown>} room

@@ -62,7 +62,7 @@ const costColumns = [
   ['import and first node', 'import', 'node ms', milliseconds],
   ['command: `--help`', 'help', 'ms', milliseconds],
   ['memory, idle and connected', 'idle', 'resident bytes', megabytes],
-  ['processor, idle', 'idle', 'processor %', percent],
+  ['CPU, idle', 'idle', 'processor %', percent],
 ]
 
 /** @type {Column[]} */
@@ -85,7 +85,7 @@ const busColumns = [
     ],
   ),
   [`1 → ${fanNodes} nodes × ${fanSubscribers}`, 'pubsub fan', 'deliveries/s', perSecond],
-  [`1 → ${localSubscribers.toLocaleString('en')} of its own`, 'pubsub local', 'deliveries/s', perSecond],
+  [`1 → ${localSubscribers.toLocaleString('en')} local`, 'pubsub local', 'deliveries/s', perSecond],
 ]
 
 /** @type {Column[]} */
@@ -124,7 +124,7 @@ const manyRows = [
 const manyColumns = [
   ['time', 'many', 'ms', milliseconds],
   ['dials', 'many', 'dials', count],
-  ['processor, idle afterwards', 'many', 'processor %', percent],
+  ['CPU, idle afterwards', 'many', 'processor %', percent],
 ]
 
 /**
@@ -139,7 +139,7 @@ export function tables(results, participants) {
     comparison(results),
     table('Codec, five-key map', results, codecs, codecColumns),
     table('Cost', results, withImports(participants), costColumns),
-    table(`Processes, ${processCount.toLocaleString('en')} of a kind`, results, kinds, processColumns),
+    table(`Processes, ${processCount.toLocaleString('en')} of each type`, results, kinds, processColumns),
     table('Publish and subscribe', results, buses, busColumns),
     table('Shared values', results, keepers, storeColumns),
     table('Many', results, manyRows, manyColumns),

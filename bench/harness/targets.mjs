@@ -42,7 +42,7 @@ export const targets = [
     atMost: 0.4,
   },
   {
-    title: 'the same with both ends on one processor',
+    title: 'the same with both ends on one core',
     ours: ['call together', 'tsunagi', 'p50 ns'],
     theirs: ['call together', 'erlang', 'p50 ns'],
     atMost: 0.4,
@@ -152,7 +152,7 @@ export const targets = [
     unit: perSecond,
   },
   { title: 'peek', ours: ['store read', 'tsunagi', 'peek/s'], atLeast: 10e6, unit: perSecond },
-  { title: 'get of a key that is there', ours: ['store read', 'tsunagi', 'get/s'], atLeast: 2e6, unit: perSecond },
+  { title: 'get of an existing key', ours: ['store read', 'tsunagi', 'get/s'], atLeast: 2e6, unit: perSecond },
   {
     title: 'puts at `majority` of three members',
     ours: ['store put', 'tsunagi', 'puts/s'],
@@ -241,19 +241,19 @@ export const targets = [
     unit: milliseconds,
   },
   {
-    title: "`import 'tsunagi'` to that of the released version",
+    title: "`import 'tsunagi'` relative to the last release",
     ours: ['import', 'tsunagi', 'ms'],
     theirs: ['import', 'tsunagi-released', 'ms'],
     atMost: 0.5,
   },
   {
-    title: 'import and first node to those of the released version',
+    title: 'import and first node relative to the last release',
     ours: ['import', 'tsunagi', 'node ms'],
     theirs: ['import', 'tsunagi-released', 'node ms'],
     atMost: 1,
   },
   { title: '`tsunagi --help`', ours: ['help', 'tsunagi', 'ms'], atMost: 150, unit: milliseconds },
-  { title: 'processor time of the 50 afterwards', ours: ['many', 'mesh', 'processor %'], atMost: 2, unit: percent },
+  { title: 'idle CPU usage of the 50 nodes', ours: ['many', 'mesh', 'processor %'], atMost: 2, unit: percent },
 ]
 
 /** @param {string} metric @param {string} title @returns {Target[]} */

@@ -5,8 +5,8 @@ const callers = 64
 /** Sequential round trips, for each CPU placement. @type {readonly import('./work.mjs').PairWork[]} */
 export const calls = canPlace
   ? [
-      oneAtATime('call', 'calls one at a time, a processor for each end', 'apart'),
-      oneAtATime('call together', 'calls one at a time, both ends on one processor', 'together'),
+      oneAtATime('call', 'calls one at a time, one core per endpoint', 'apart'),
+      oneAtATime('call together', 'calls one at a time, both ends on one core', 'together'),
     ]
   : [oneAtATime('call', 'calls one at a time', 'free')]
 

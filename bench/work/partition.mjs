@@ -17,7 +17,7 @@ export async function runPartition(stage) {
   const places = sides.flatMap((side) =>
     Array.from({ length: sideSize }, (_, i) => ({
       name: `n${i}@${networks.address(side, i)}`,
-      endpoint: stage.nodeWithin(networks.inside(side), 'told'),
+      endpoint: stage.nodeWithin(networks.inside(side), 'static-peers'),
     })),
   )
   /** @param {string} command @param {number} count */

@@ -98,7 +98,7 @@ function isBusy(op: Operation, job: Job): boolean {
   return isLocked(op, job) || childJobs(op, job.id, ['unprocessed']).some((child) => isBusy(child.at, child.job))
 }
 
-/** Which descendants are removed with a job. `pending` spares those that are running or have finished. */
+/** Which descendants are removed with a job. `pending` skips descendants that are running or have finished. */
 type Descendants = 'none' | 'pending' | 'all'
 
 function removeChildren(op: Operation, id: string, descendants: Exclude<Descendants, 'none'>): void {

@@ -135,7 +135,7 @@ export async function hasFailureMetrics({ queue }: QueueScene): Promise<boolean>
   return (await queue.getMetrics('failed')).meta.count > 0
 }
 
-/** Ids with colons, such as those of scheduled jobs, work in flows. Redis splits their keys in the wrong place. */
+/** Ids with colons, such as scheduled job ids, work in flows. Redis splits their keys in the wrong place. */
 export function isScheduledId(id: string): boolean {
   return id.startsWith('repeat:')
 }
