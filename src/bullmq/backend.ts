@@ -56,11 +56,11 @@ export const createTsunagiBackend = ((name, opts, kind = {}) => {
 }) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
 
 /** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
-const CONVERTED = [
+const ADAPTED_OPERATIONS = [
   ...(['addFlow', 'addJobs', 'finish', 'getChildren'] as const),
   ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
 ]
-type ForwardedName = Exclude<OperationName, (typeof CONVERTED)[number]>
+type ForwardedName = Exclude<OperationName, (typeof ADAPTED_OPERATIONS)[number]>
 const Operations = EventEmitter as unknown as new () => EventEmitter & {
   [Name in ForwardedName]: (...args: Arguments<Name>) => Promise<Result<Name>>
 }
@@ -146,7 +146,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   static {
     for (const name of operationNames) {
-      if ((CONVERTED as readonly OperationName[]).includes(name)) continue
+      if ((ADAPTED_OPERATIONS as readonly OperationName[]).includes(name)) continue
       const forward = function (this: TsunagiBackend, ...args: never) {
         return this.#execute(name, ...(args as Arguments<typeof name>))
       }

@@ -52,7 +52,7 @@ export function checkName(text: string, what: string): string {
 }
 
 /** The default number of events that a queue retains. */
-const MAX_EVENTS = 10_000
+const DEFAULT_MAX_EVENTS = 10_000
 
 /** Job data longer than this is stored in a separate entry. */
 const MAX_INLINE_DATA_CHARS = 1_000
@@ -163,7 +163,7 @@ export class Operation implements Asker {
   publish(fields: string[]): string {
     const { events, meta, readers } = this.queue
     const event: QueueEvent = events.add(this.queues.now(), fields)
-    events.trimSometimes(Number(meta['opts.maxLenEvents'] ?? MAX_EVENTS))
+    events.trimSometimes(Number(meta['opts.maxLenEvents'] ?? DEFAULT_MAX_EVENTS))
     this.queues.added(this.queue, event)
     for (const { end } of readers.splice(0)) end(event[0])
     return event[0]
