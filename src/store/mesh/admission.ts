@@ -4,12 +4,12 @@ import type { Refused, Request } from '../replication/messages.ts'
 import type { ValueReader } from '../stored-entry.ts'
 
 /**
- * Asks the store whether a write of a guarded key is allowed, before the leader appends it. See `EngineContext.admit`.
+ * Asks the store whether a write to a guarded key is allowed before the leader appends it. See `EngineContext.admit`.
  */
 export class Admission {
   readonly #context: EngineContext
   readonly #reader: ValueReader
-  /** For each peer, how many of its requests are being checked. */
+  /** The number of checks in progress for each peer. */
   readonly #checks = new Map<string, number>()
 
   constructor(context: EngineContext, reader: ValueReader) {
@@ -27,7 +27,7 @@ export class Admission {
     return operation.kind === 'write' && operation.writes.some(({ key }) => this.isGuarded(key))
   }
 
-  /** Checks a command of this node. Rejects if one of its writes is not allowed. */
+  /** Checks a local command. Rejects if any of its writes is not allowed. */
   async admitOwn(command: Command): Promise<void> {
     const { admit, host } = this.#context
     for (const write of command.kind === 'batch' ? command.writes : [command]) {
@@ -35,11 +35,11 @@ export class Admission {
     }
   }
 
-  /** Checks a request of another node. Returns why it is refused, or undefined. */
+  /** Checks a peer's request. Returns the rejection, or undefined if the request is allowed. */
   async refusalOf({ operation }: Request, peer: string): Promise<Omit<Refused, 'kind' | 'request'> | undefined> {
     const checks = this.#checks.get(peer) ?? 0
     if (checks >= this.#context.host.serviceHost.limits.storeRequests) {
-      return { code: 'ERR_LIMIT', message: 'too many writes of this node are under way' }
+      return { code: 'ERR_LIMIT', message: 'this node has too many pending writes' }
     }
     this.#checks.set(peer, checks + 1)
     try {

@@ -15,7 +15,7 @@ const CHECK_INTERVAL_BYTES = 256 * 1024
 const MAX_NOTICE_BYTES = 1024
 
 export interface CapacityOptions {
-  /** Sends a notice to a peer: why this node is full, or no bytes if it has room again. */
+  /** Sends a notice to a peer: the reason this node is full, or an empty payload if it has room again. */
   readonly send: (peer: string, notice: Uint8Array) => void
   /** Whether a directory is being read. */
   readonly isLoading: () => boolean
@@ -52,7 +52,7 @@ export class Capacity {
     })
   }
 
-  /** To be called at least once per heartbeat. */
+  /** Call at least once per heartbeat. */
   tick(now: number): void {
     this.#check()
 
@@ -62,7 +62,7 @@ export class Capacity {
     this.#announce()
   }
 
-  /** To be called after each turn of the event loop that may have changed the store. */
+  /** Call after each event loop turn that may have changed the store. */
   turnEnded(): void {
     const { size, bytes } = this.#replica.largestTable
     const isDue =

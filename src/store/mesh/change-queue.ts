@@ -1,6 +1,6 @@
 import type { TableChange, TableConflict, TableEvent } from '../replication/table.ts'
 
-/** The changes that a step without changes counts for, in {@link ChangeQueue.deliver}. */
+/** The budget that {@link ChangeQueue.deliver} charges for a snapshot step that yields no change. */
 const EMPTY_STEP = 50
 
 /** Receives changes from a {@link ChangeQueue}. */
@@ -9,7 +9,7 @@ export interface ChangeListener {
   conflict(conflict: TableConflict): void
 }
 
-/** Delivers changes in order: immediately, except for those of a snapshot, which are delivered in several turns. */
+/** Delivers changes in order. Delivery is immediate, except that a snapshot's changes are spread over several turns. */
 export class ChangeQueue {
   readonly #listener: ChangeListener
   readonly #queue: TableEvent[] = []

@@ -18,13 +18,14 @@ export interface OpenDirectory {
   readonly disk: Disk
   readonly saved: Saved | undefined
   /**
-   * The files do not have all of `saved`, or another process may still write to them: everything must be saved anew.
+   * The full state must be rewritten, because the files lack part of `saved` or another process may still write to
+   * them.
    */
   readonly mustSave: boolean
 }
 
 export interface DirectoryOptions {
-  /** The option `directory`. */
+  /** The `directory` option. */
   readonly path: string
   readonly sync: boolean
   /** The name of the store. */
@@ -37,20 +38,20 @@ export interface DirectoryOptions {
   readonly onDamage: (directory: string, damage: Damage) => void
 }
 
-/** The file with the name of the member whose vote a directory has. */
+/** The file that names the member whose voting state is in this directory. */
 const MEMBER = 'member'
 
 /**
- * Finds the directory of this process. Several processes can have the same option `directory`, as the workers of
- * `node:cluster` do.
+ * Selects this process's data directory. Several processes can share one `directory` option, as `node:cluster` workers
+ * do.
  *
- * **Without members**, the first process uses the directory itself, and each other one `process-2`, `process-3` and so
- * on in it. After a restart, a process takes the free one with the latest entry. If other free ones have writes that
- * this one lacks, it merges them, as if their processes had met. So it does not matter which process takes which
- * directory, nor how many there are. Before a process takes one, it must know of each whether it is in use, because
- * that can be the one with the latest writes.
+ * **Without members**, the first process uses the directory itself, and the rest use the subdirectories `process-2`,
+ * `process-3` and so on. After a restart, a process takes the free directory with the latest entry, and merges in any
+ * writes that only other free directories have. It therefore does not matter which process takes which directory, or
+ * how many processes there are. Before choosing, a process must know whether each directory is in use, because any of
+ * them could hold the latest writes.
  *
- * **With members**, a directory has the vote of one member, and no other member may take it.
+ * **With members**, a directory holds one member's voting state, and no other member may use it.
  */
 export class Directories {
   readonly #options: DirectoryOptions
@@ -68,10 +69,10 @@ export class Directories {
   }
 
   /**
-   * Locks and reads the directory of this process. If it has to wait for another process, it returns the reason: call
-   * it again a little later.
+   * Locks and reads this process's directory. If another process is in the way, returns the reason, and the caller
+   * should retry shortly.
    *
-   * @throws StoreError `ERR_STORE_LOCKED` if another store uses the directory; an error of the file system
+   * @throws StoreError `ERR_STORE_LOCKED` if another store uses the directory; a file system error
    */
   *open(): Steps<OpenDirectory | string> {
     const { members, path } = this.#options
@@ -84,7 +85,7 @@ export class Directories {
       const { disk, saved: found } = yield* this.#read(lock.directory)
       if (lock.isContested) disk.skipNumber()
 
-      // A new member starts with what a store without members has left.
+      // A new member inherits the data left by a store without members.
       const others = isVote ? [] : this.#paths.filter((path) => path !== lock.directory)
       const saved = yield* this.#mergeFree(found, others)
       opened = { lock, disk, saved, mustSave: saved !== undefined && (lock.isContested || saved !== found) }
@@ -95,10 +96,13 @@ export class Directories {
   }
 
   /**
-   * The state of the unread directories that have data. `free`: one can be read now. `changing`: the process of one is
-   * opening or closing it, or may have died. `used`: all are in normal use. Undefined if there is none.
+   * The state of the unread directories that have data, or undefined if there are none:
    *
-   * @throws an error of the file system
+   * - `free`: at least one can be read now.
+   * - `changing`: a process is opening or closing one, or may have died.
+   * - `used`: all are in normal use.
+   *
+   * @throws a file system error
    */
   get unread(): 'free' | 'changing' | 'used' | undefined {
     let state: 'changing' | 'used' | undefined
@@ -123,7 +127,7 @@ export class Directories {
     this.#unread.clear()
   }
 
-  /** Locks a directory without data. @throws an error of the file system */
+  /** Locks an empty directory. @throws a file system error */
   openEmpty(): OpenDirectory {
     for (let number = 2; ; number++) {
       const path = this.#path(number)
@@ -133,7 +137,7 @@ export class Directories {
     }
   }
 
-  /** @param known data that is already in memory, and that the directory probably has in part */
+  /** @param known data already in memory, which probably overlaps with the directory's contents */
   *#read(directory: string, known?: Saved): Steps<Pick<OpenDirectory, 'disk' | 'saved'>> {
     const { members, onDamage, reader, sync } = this.#options
     const options = { reader, isLogCommitted: members === undefined, shareWith: known?.state?.entries }
@@ -162,7 +166,7 @@ export class Directories {
       return taken
     }
     taken.release()
-    throw new StoreError('ERR_STORE_LOCKED', `${path} has the vote of ${owner}: ${EACH_MEMBER}`)
+    throw new StoreError('ERR_STORE_LOCKED', `${path} belongs to member ${owner}: ${EACH_MEMBER}`)
   }
 
   // Without members
@@ -197,7 +201,7 @@ export class Directories {
       }
       if (unchecked !== undefined) return unchecked
       const latest = free.length > 1 ? yield* latestOf(free, reader) : free[0]
-      // Without data, this process would start empty, because the other one cannot answer yet, or does not any more.
+      // Wait rather than start empty: a process that is opening or closing cannot serve its data.
       const busy = used.find(({ directory, busy }) => busy && Disk.hasData(directory))
       if (busy !== undefined && (latest === undefined || !Disk.hasData(latest.directory))) return busy
       chosen = latest ?? this.openEmpty().lock
@@ -208,7 +212,7 @@ export class Directories {
     }
   }
 
-  /** Merges what other free directories have, and this one has not. */
+  /** Merges in the writes that only other free directories have. */
   *#mergeFree(found: Saved | undefined, paths: readonly string[]): Steps<Saved | undefined> {
     const { node, reader } = this.#options
     const read: string[] = []
@@ -230,14 +234,14 @@ export class Directories {
       }
     }
 
-    // Not earlier, because the caller may abandon these steps.
+    // Do this last, because the caller may abandon the generator.
     for (const path of read) this.#unread.delete(path)
     return saved
   }
 }
 
-const EACH_STORE = 'each store needs a directory of its own'
-const EACH_MEMBER = 'with `members`, each node needs a directory of its own'
+const EACH_STORE = 'each store needs its own directory'
+const EACH_MEMBER = 'with `members`, each node needs its own directory'
 
 /** The directory with the latest entry. */
 function* latestOf(locks: readonly DirectoryLock[], reader: ValueReader): Steps<DirectoryLock | undefined> {
@@ -259,5 +263,5 @@ function lockedError({ directory, process, store }: Holder, why: string): StoreE
 
 function reasonToWait({ directory, isRunning, process }: Holder): string {
   if (isRunning) return `${process} is still opening or closing ${directory}`
-  return `${process} may still use ${directory}, which shows within 10 s`
+  return `${process} may still be using ${directory}; if it has exited, its lock expires within 10 s`
 }

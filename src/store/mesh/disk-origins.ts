@@ -2,16 +2,16 @@ import type { LogEntry } from '../replication/log.ts'
 import { StoredEntry, type ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 
-// Version 0.1.0 had no origins. To keep its file format, the origin of a merged value is written as an extra entry
-// without bytes, which no real value is: in a table before the value itself, and in a log among the discarded values
-// of the merge.
+// Version 0.1.0 had no origins. To keep its file format, a merged value's origin is stored as an extra entry with zero
+// bytes, which no real value has. In a table, that entry precedes the value; in a log, it is listed among the merge's
+// discarded values.
 
 const NO_BYTES = new Uint8Array()
 
-/** For entries that are only written. */
+/** A stub reader for entries that are written but never decoded. */
 const unread: ValueReader = { read: () => ({ value: undefined, shared: false }) }
 
-/** An entry, after an entry without bytes that has the version of its origin. */
+/** Returns the entry, preceded by an empty entry that carries its origin if the origin differs from its version. */
 export function withOrigin(entry: StoredEntry): StoredEntry[] {
   const { key, origin, version } = entry
   // Identity: an equal copy of the version only takes more space.
@@ -23,7 +23,9 @@ export function withOrigin(entry: StoredEntry): StoredEntry[] {
   ]
 }
 
-/** `before`: the entry of the same key that was read before, which may be the origin. */
+/**
+ * Restores an entry's origin from `before`, the previously read entry for the same key, if that is an origin marker.
+ */
 export function takeOrigin(entry: StoredEntry, before: StoredEntry | undefined, reader: ValueReader): StoredEntry {
   if (before?.bytes.length !== 0) return entry
   const { key, version, bytes, lifetime } = entry

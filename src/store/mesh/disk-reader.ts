@@ -30,7 +30,7 @@ export interface DirectoryContents {
 /** The metadata of a directory that has no `meta` record. */
 export const noMeta: Meta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: false }
 
-/** The end of the log that stays unapplied, so that a follower that is slightly behind needs no snapshot. */
+/** How much of the end of the log stays unapplied, so that a follower that is slightly behind needs no snapshot. */
 const KEPT_ENTRIES = 4096
 const KEPT_BYTES = 4 * 1024 * 1024
 

@@ -4,31 +4,33 @@ import type { Version } from '../version.ts'
 import type { Directories, OpenDirectory } from './directories.ts'
 import type { Disk, Save } from './disk.ts'
 
-/** Milliseconds after a failure until the next attempt to write. */
+/** Minimum delay before retrying after a failed write. */
 const RETRY = 5000
-/** An attempt that fails late has written much, and used the disk for others. So the next one waits longer. */
+/**
+ * An attempt that fails late has put load on the disk, so the next delay is this multiple of the attempt's duration.
+ */
 const REST = 10
 
 /** Receives the results of a {@link DiskWriter}. */
 export interface DiskObserver {
-  /** Returns what a new log has to start with. */
+  /** Returns the full state that a new log starts from. */
   checkpoint(): Parameters<Disk['compact']>[0]
   /** Returns the version of the last applied entry. */
   lastApplied(): Version
-  /** This save, and all before it, are on disk. */
+  /** Called when this save and all earlier saves are on disk. */
   saved(id: number): void
   /** Nothing is written until {@link DiskObserver.retry} is called. */
   failed(cause: unknown): void
-  /** It is time to try again, with a save of everything. */
+  /** Called when it is time to retry by saving the full state. */
   retry(): void
 }
 
 /**
- * Writes saves in order. Those that come while others are being written are written together.
+ * Writes saves in order. Saves that arrive during a write are batched into the next write (group commit).
  *
- * While this process was suspended, another one can have taken over its directory. So a save counts only if the lock is
- * still there after it was written. If not, this process continues in another directory. With members, it cannot: the
- * other process has its vote.
+ * Another process may take over the directory while this process is suspended, so a save is acknowledged only if the
+ * lock is still held afterward. If the lock is lost, this process moves to another directory. A member cannot move,
+ * because the other process now has its voting state.
  */
 export class DiskWriter {
   readonly #directories: Directories
@@ -40,7 +42,7 @@ export class DiskWriter {
   #writing: Promise<void> | undefined
   #failed = false
   #closing = false
-  /** When the disk was last tried again after a failure. */
+  /** When the last retry after a failure started. */
   #retriedAt: number | undefined
   #retry: Timer | undefined
 
@@ -62,7 +64,7 @@ export class DiskWriter {
     else this.#saves.push(save)
   }
 
-  /** Starts to write the added saves. */
+  /** Starts writing the queued saves. */
   start(): void {
     if (this.#saves.length > 0) this.#writing ??= this.#write()
   }
@@ -77,12 +79,12 @@ export class DiskWriter {
     this.#opened.lock.setBusy(true)
   }
 
-  /** Resolves when everything is written that can be, and the directory is free. */
+  /** Resolves once pending saves have been written or have failed, and the directory is unlocked. */
   async close(): Promise<void> {
     this.#closing = true
     this.announceClose()
     this.#retry?.cancel()
-    // The end of one write can start the next.
+    // A finishing write can start another.
     while (this.#writing !== undefined) await this.#writing
     const { disk, lock } = this.#opened
     try {
@@ -121,7 +123,7 @@ export class DiskWriter {
   #lost(): never {
     this.#isLost = true
     const why = 'another process has taken over the directory while this one was suspended'
-    throw new StoreError('ERR_STORE_LOCKED', this.#directories.canChange ? why : `${why}: restart this one`)
+    throw new StoreError('ERR_STORE_LOCKED', this.#directories.canChange ? why : `${why}: restart this process`)
   }
 
   #fail(cause: unknown): void {

@@ -11,7 +11,7 @@ import { fileNumbers, type ReadOptions, readDirectory } from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
 import { type Content, DamagedError, recordOf } from './records.ts'
 
-/** What is written together. See the action `save`. */
+/** The data of one `save` action. */
 export interface Save {
   readonly meta: Meta | undefined
   readonly state: Snapshot | undefined
@@ -20,7 +20,7 @@ export interface Save {
 
 const VALUES_IN_RECORD = 2048
 const BYTES_IN_RECORD = 4 * 1024 * 1024
-/** Bytes of log files above which a new table is written, if the table is not larger than that itself. */
+/** The log is compacted once it exceeds both this size and the size of the table. */
 const COMPACT_ABOVE = 64 * 1024 * 1024
 /** Bytes of log between two commit marks. */
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
@@ -40,14 +40,14 @@ const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
 export class Disk {
   readonly #directory: string
   readonly #sync: boolean
-  /** The highest number of a file. */
+  /** The highest file number in use. */
   #number: number
   #log: FileHandle | undefined
   #logBytes = 0
   /** Bytes in the logs that earlier runs have written since the table. */
   #inheritedLogBytes = 0
   #bytesSinceCommitMark = 0
-  /** The last write to the log has failed, so it can end with a part of a record. */
+  /** The last write to the log failed, so the log may end with a partial record. */
   #isTorn = false
   #tableBytes = 0
   /** The number of a table that is not complete yet. Nothing in the log that follows it was acknowledged. */
@@ -87,7 +87,7 @@ export class Disk {
     return fileNumbers(directory, 'log').length > 0 || fileNumbers(directory, 'table').length > 0
   }
 
-  /** Another process may still begin a file with the next number. This one must use later numbers. */
+  /** Skips a file number, because the previous lock holder may still create a file with it. */
   skipNumber(): void {
     this.#number++
   }
@@ -99,7 +99,7 @@ export class Disk {
   }
 
   /**
-   * Resolves when all is on disk. Must not be called again before that.
+   * Resolves when all saves are on disk. Calls must not overlap.
    *
    * @param committed the version of an entry that is known to be committed
    */
@@ -116,8 +116,8 @@ export class Disk {
       if (meta !== undefined) records.push(recordOf({ kind: 'meta', ...meta }))
       records.push(...entryRecords(entries))
       if (state === undefined) continue
-      // Before the table is complete: then older logs are deleted, with the term and the entries that this node has
-      // acknowledged.
+      // Write these records before the table. Completing the table deletes the older logs, which hold the term and the
+      // entries that this node has acknowledged.
       await this.#append(records)
       records = []
       await this.#writeTable(this.#number, state)
@@ -185,7 +185,7 @@ export class Disk {
     if (this.#sync) await syncDirectory(this.#directory)
   }
 
-  /** Only the last log may end with a part of a record. */
+  /** Closes the current log and removes any torn write, because only the last log may end with a partial record. */
   async #endLog(): Promise<void> {
     await this.#log?.close().catch(() => {})
     this.#log = undefined
@@ -220,7 +220,7 @@ export class Disk {
       await write({ kind: 'end', size, vector, sessions })
       if (this.#sync) await file.datasync()
     } catch (error) {
-      // Others may need the room.
+      // Free the space, since the disk may be full.
       await rm(`${path}.new`, { force: true }).catch(() => {})
       throw error
     } finally {

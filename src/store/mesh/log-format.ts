@@ -14,7 +14,7 @@ import { StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { bytes, type Format, flag, type Kinds, PackError, union, version } from './packer.ts'
 
-// Log entries and the contents of tables, as they are in messages and in files
+// The encoding of log entries and table contents, shared by messages and files
 
 const progress: Format<TermProgress> = (io, { epoch, loader, sequence }) => ({
   epoch: io.epoch(epoch),
@@ -24,7 +24,7 @@ const progress: Format<TermProgress> = (io, { epoch, loader, sequence }) => ({
 
 export const vector: Format<readonly TermProgress[]> = (io, terms) => io.list(terms, progress)
 
-/** A version of a key. */
+/** A key and its version. */
 export const keyVersion: Format<{ readonly key: string; readonly version: Version }> = (io, { key, version }) => ({
   key: io.key(key),
   version: io.version(version),
@@ -81,7 +81,7 @@ const mergedWrite: Format<MergedWrite> = (io, { origin, key, bytes: value, stale
 
 const NOTHING = new Uint8Array()
 
-/** A deletion has no bytes, and an origin to tell it from an empty value. */
+/** A deletion is encoded with zero bytes, plus an origin that distinguishes it from an empty value. */
 const discarded: Format<Discarded> = (io, { key, version, bytes }) => {
   const origin = io.origin(bytes === undefined ? version : undefined)
   const rest = { key: io.key(key), version: io.version(version) }
@@ -128,7 +128,7 @@ const lifetime: Format<StoredEntry['lifetime']> = (io, { staleAt, expiresAt }) =
   expiresAt: io.optional(expiresAt),
 })
 
-/** A value of a table. */
+/** A table entry. */
 export const stored: Format<StoredEntry> = (io, value) => {
   // Identity: an equal copy of the version only takes more space.
   const origin = io.origin(value.origin === value.version ? undefined : value.origin)

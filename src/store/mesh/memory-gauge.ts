@@ -12,7 +12,7 @@ export interface Footprint {
 
 /** How much of its scarcest resource a process uses. */
 export interface MemoryUsage {
-  /** From 0 to 1, where the process would crash. */
+  /** From 0 to 1. At 1, the process would crash. */
   readonly share: number
   readonly resource: 'heap' | 'memory'
   readonly limitBytes: number

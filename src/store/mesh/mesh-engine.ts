@@ -42,7 +42,7 @@ import { Storage } from './storage.ts'
 import { StoreReadiness } from './store-readiness.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
-/** All mesh engines are the same, so one factory is enough. */
+/** The engine has no options, so all callers share one factory. */
 const factory: EngineFactory = Object.freeze<EngineFactory>({
   name: 'mesh',
   capabilities: Object.freeze({
@@ -61,39 +61,36 @@ const factory: EngineFactory = Object.freeze<EngineFactory>({
 })
 
 /**
- * The default engine. It replicates over the connections between the nodes, and needs nothing else. One node, the
- * loader, puts all writes in order. `docs/store.md` describes what it guarantees with `members` and without.
+ * The default engine. It replicates over the existing connections between nodes and needs no external service. One
+ * node, the loader, orders all writes. `docs/replication.md` describes the guarantees with and without `members`.
  */
 export function mesh(): EngineFactory {
   return factory
 }
 
-// A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` has the format of the bytes.
+// A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
 const TAG = atom('tsunagi_store')
 const PROTOCOL = 1
 /** `{tsunagi_store, full, Reason}` is a notice of {@link Capacity}. Versions up to 0.3.0 ignore it. */
 const FULL = atom('full')
-/** Only links with this feature carry these messages. Nodes of version 0.1.0, which have another format, lack it. */
+/** Store messages require this connection feature. Version 0.1.0 uses a different format and does not announce it. */
 const STORE_MESSAGES = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
-/** Changes of a snapshot that are delivered in one turn of the event loop. */
+/** Maximum number of snapshot changes delivered per event loop turn. */
 const CHANGES_PER_TURN = 2000
-/**
- * Milliseconds after opening a store in which the program can connect its node. Only after that can the store start
- * alone.
- */
+/** How long the application has to connect its node after opening a store, before the store may start alone. */
 const CONNECT_TIME = 50
-/** For all messages, since each is copied when it is sent. */
+/** Shared by all messages, which is safe because sending copies the bytes. */
 const packer = new Packer()
-/** The share of a processor that an idle process uses. */
+/** A process is idle if it uses less than this fraction of one core. */
 const IDLE = 0.1
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
 /** A node with `keep: 'used'` never leads, so it needs no applied entries for followers. */
 const NO_LOG = { entries: 0, bytes: 0 }
 
 /**
- * Runs a replica: delivers messages, time and saves to it, and carries out its actions. Everything that happens in one
- * turn of the event loop is sent, and saved, together at the end of the turn.
+ * Drives a replica: feeds it messages, ticks and completed saves, and executes its actions. Messages and saves are
+ * batched until the end of each event loop turn.
  */
 export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly description: string
@@ -101,11 +98,11 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #context: EngineContext
   readonly #replica: Replica
   readonly #reader: ValueReader
-  /** Receives the messages of other nodes, and is the sender of this node's. */
+  /** The process that sends and receives this store's messages. */
   readonly #process: ServiceProcess
   readonly #processName: Atom
   #stopFollowing = (): void => {}
-  /** Undefined without the option `directory`. */
+  /** Undefined without the `directory` option. */
   readonly #storage: Storage | undefined
   readonly #changes: ChangeQueue
   readonly #calls: PendingCalls
@@ -123,10 +120,10 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   /** The last logged reason why the store is not ready. */
   #loggedMissing: string | undefined
   #isFlushDue = false
-  /** A message has arrived since the last flush that did not wait for the next turn. */
+  /** A message has arrived since the last early flush: see `#flushSoon`. */
   #hasReceived = false
   #timer: Timer | undefined
-  /** The processor time of this process at its last look, in milliseconds. */
+  /** The last sample of this process's CPU time, in milliseconds. */
   #cpu = { at: Number.NEGATIVE_INFINITY, time: 0 }
   /** The time of the last regular tick. */
   #tickedAt = Number.NEGATIVE_INFINITY
@@ -134,8 +131,8 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   #closing: Promise<void> | undefined
 
   /**
-   * @throws OptionError; TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`; StoreError `ERR_STORE_LOCKED`; an error of the
-   *   file system
+   * @throws OptionError; TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`; StoreError `ERR_STORE_LOCKED`; a file system
+   *   error
    */
   constructor(context: EngineContext) {
     const { host, observer, options } = context
@@ -215,7 +212,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     return this.#opening?.wait
   }
 
-  /** This node does not take part in the store yet, because it waits for its directory. */
+  /** Set while this node is waiting for its directory, and so has not joined the store yet. */
   get #opening(): Opening | undefined {
     return this.#storage?.opening
   }
@@ -253,7 +250,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#checkOpen()
     options.signal?.throwIfAborted()
     const writes = this.#calls.encode(command)
-    // The leader checks guarded writes. If that is another node, it does so when it receives them.
+    // The leader checks guarded writes. A remote leader does so when it receives them.
     if (this.#replica.acceptsWrites) await this.#admission.admitOwn(command)
     this.#checkOpen()
     return this.#calls.submit(writes, options)
@@ -378,7 +375,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 
   // Events
 
-  /** Runs a function that changes the replica. `own`: for a caller on this node. */
+  /** Runs a function that changes the replica. `own` is true if a local caller triggered it. */
   #handle(event: (now: number) => void, own = false): void {
     if (this.#isClosed || this.#opening !== undefined) return
     const now = this.#context.clock.now()
@@ -390,15 +387,15 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#scheduleTick(punctuality.next(now, false))
   }
 
-  /** Nothing here waits for a time before the next heartbeat. */
+  /** Whether no deadline can expire before the next heartbeat. */
   #isQuiet(now: number): boolean {
     return this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now)
   }
 
   /**
-   * Usually, requests leave at the end of the turn of the event loop. The first request of this node after a message
-   * from another one leaves earlier, which makes a program faster that writes in a loop. It is only one, because such a
-   * loop would otherwise never let anything else run.
+   * Requests are normally flushed at the end of the event loop turn. The first local request after an incoming message
+   * is flushed earlier, which speeds up code that writes in a loop. Only that one request is, because such a loop would
+   * otherwise starve the event loop.
    */
   #flushSoon(own = false): void {
     if (this.#isFlushDue) return
@@ -440,9 +437,9 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   }
 
   /**
-   * Whether ticks can be rare. Only frequent ones show how long the event loop is busy at a time, but a process that hardly
-   * uses the processor cannot be busy for long. The time for which the loop works says less: it rises when other
-   * processes do.
+   * Whether ticks can slow down. Frequent ticks are needed to detect a blocked event loop, but a process that uses
+   * almost no CPU cannot be blocked for long. Event loop utilization is a worse signal, because it also rises when
+   * other processes compete for the CPU.
    */
   #isLoopIdle(now: number): boolean {
     const before = this.#cpu
@@ -451,7 +448,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     return this.#cpu.time - before.time < IDLE * (now - before.at)
   }
 
-  /** An idle follower ticks when a heartbeat arrives, so that it need not wake by itself. */
+  /** An idle follower ticks when a heartbeat arrives, which saves a timer wakeup. */
   #tickWithHeartbeat(now: number): void {
     const { acceptsWrites, punctuality } = this.#replica
     if (!punctuality.isSlow || acceptsWrites || now - this.#tickedAt < 0.7 * this.#context.options.heartbeat) return
@@ -464,7 +461,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#replica.tick(now, now - this.#openedAt >= CONNECT_TIME && this.#context.host.serviceHost.isAlone)
   }
 
-  /** Logs why the store is not ready, each time that the reason changes. */
+  /** Logs why the store is not ready, whenever the reason changes. */
   #logMissing(): void {
     const { missing } = this.#replica
     if (missing === this.#loggedMissing) return
@@ -504,7 +501,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       if (unpacked.kind !== 'submit') {
         this.#readiness.received(unpacked, now)
         this.#replica.receive(peer, unpacked, now)
-        // It may have opened its store again, with other options.
+        // The peer may have reopened its store with different options.
         if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.#incompatible.delete(peer)
         return this.#tickWithHeartbeat(now)
       }
@@ -618,9 +615,10 @@ function checkOptions({ host, options }: EngineContext): void {
   const { directory, keep, loader, members, heartbeat, lease } = options
   if (lease < 3 * heartbeat) throw new OptionError('lease', lease, 'at least three heartbeats')
   if (keep === 'used') {
-    const needed = "keep: 'used' needs the option `members`: the nodes that keep all values, without this one"
+    const needed =
+      "keep: 'used' requires the `members` option, listing the nodes that keep all values but not this node"
     if (members?.includes(host.name) !== false) throw new OptionError('keep', keep, '', needed)
-    const noDirectory = "keep: 'used' and `directory` exclude each other: only members keep values on disk"
+    const noDirectory = "keep: 'used' and `directory` are mutually exclusive: only members keep values on disk"
     if (directory !== undefined) throw new OptionError('keep', keep, '', noDirectory)
   }
   if (members === undefined || loader === undefined) return

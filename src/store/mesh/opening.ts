@@ -8,7 +8,7 @@ const LOCK_TIMEOUT_MS = 15_000
 /** How long a wait for a lock stays unreported. A running process sends a heartbeat within this time. */
 const REPORT_DELAY_MS = 3000
 
-/** A store is waiting for its directory or reading it. Calls that are made in the meantime wait too. */
+/** The period in which a store is waiting for its directory or reading it. Calls made during this period wait too. */
 export class Opening {
   readonly #clock: Clock
   readonly #report: (reason: string) => void
@@ -25,7 +25,7 @@ export class Opening {
     this.#since = clock.now()
   }
 
-  /** Why the store is not open yet, for people. */
+  /** A human-readable reason why the store is not open yet. */
   get reason(): string {
     return this.#reason
   }
@@ -49,7 +49,7 @@ export class Opening {
     this.#ended.resolve()
   }
 
-  /** Resolves when the wait is over, with the options of the call and what is left of its timeout. */
+  /** Resolves once the store is open. Returns the call's options, with the time spent deducted from `timeout`. */
   readonly wait = async <T extends WaitOptions>(options: T): Promise<T> => {
     const { timeout = LOCK_TIMEOUT_MS, signal } = options
     const since = this.#clock.now()

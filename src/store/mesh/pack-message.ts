@@ -19,7 +19,7 @@ const UNANIMOUS = 1
 const COMMIT_IF_STORED = 2
 const CAN_WAIT = 4
 
-/** Followers that are equally far get the same array of entries, which is encoded once. */
+/** Followers at the same index get the same array of entries, so it is encoded only once. */
 const packedEntries = new WeakMap<readonly LogEntry[], Buffer>()
 
 const logEntries: Format<readonly LogEntry[]> = (io, entries) => io.list(entries, entry)
@@ -35,7 +35,7 @@ function packEntries(entries: readonly LogEntry[]): Buffer {
   return bytes
 }
 
-/** Log entries with consecutive indexes, the first after `previous`. */
+/** Decodes log entries, and checks that their indexes are consecutive and follow `previous`. */
 function unpackEntries(bytes: Uint8Array, reader: ValueReader, previous: number): readonly LogEntry[] {
   const entries = new Unpacker(bytes, reader).whole(logEntries)
   let last = previous
@@ -55,7 +55,7 @@ const append: Format<Append> = (io, message) => {
   const term = io.term(message.term)
   const previous = io.version(message.previous)
   const { reader } = io
-  // The entries have their own bytes, which are written once for all followers.
+  // The entries are encoded separately, so that all followers can share the bytes.
   const packed = io.bytes(reader === undefined ? packEntries(message.entries) : NOTHING)
   const entries = reader === undefined ? message.entries : unpackEntries(packed, reader, previous.sequence)
   const commitIndex = io.integer(message.commitIndex)
@@ -96,7 +96,7 @@ const mergeEntry: Format<MergeEntry> = (io, given) => {
   }
 }
 
-/** What only the last part of a table has. */
+/** The extra fields in the last part of a snapshot or merge. */
 const last: Format<NonNullable<MergePart['last']>> = (io, given) => ({
   vector: vector(io, given.vector),
   sessions: sessions(io, given.sessions),
@@ -123,7 +123,7 @@ const request: Format<Request> = (io, given) => {
   return { client, request, floor, lease, fence, all: (flags & ALL) !== 0, operation }
 }
 
-/** A refusal has the place of its code in this list. */
+/** A rejection code is encoded as its index in this list. */
 const codes: readonly RefusalCode[] = [
   'ERR_NO_QUORUM',
   'ERR_STORE_REFUSED',
@@ -149,7 +149,7 @@ const verdict = union<LeaseVerdict>('answer', {
   failed: (io, { message, node }) => ({ kind: 'failed', message: io.text(message), node: io.name(node) }),
 })
 
-/** Each message with its fields. */
+/** The wire format of each message type. */
 const message = union<Message>('message', {
   hello: (io, given) => ({
     kind: 'hello',
@@ -291,7 +291,7 @@ const message = union<Message>('message', {
   }),
 })
 
-/** @param to what it is written with. The bytes are valid until that is used again */
+/** @param to the packer to use. The returned bytes are valid until it is reused */
 export function packMessage(given: Message, to = new Packer()): Buffer {
   to.reset()
   message(to, given)

@@ -5,50 +5,47 @@ import type { ValueReader } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 
 const MAX_EPOCH = 2 ** 48
-/** The longest key and name, in UTF-16 code units. */
+/** Maximum lengths of keys and names, in UTF-16 code units. */
 const MAX_KEY_LENGTH = 4096
 const MAX_NAME_LENGTH = 1024
-/** Up to this length, texts and bytes are copied one by one: to call native code takes longer. Less than 128. */
+/** Strings up to this length are copied in a loop, which is faster than a native call. Must be less than 128. */
 const SHORT = 64
 
 /**
- * Writes the fields of a value, or reads them: each method writes what it is given, or ignores that and reads, and
- * returns the result. So one {@link Format} describes both directions.
+ * A bidirectional codec. When encoding, each method writes its argument and returns it. When decoding, it ignores the
+ * argument and returns the value read. A single {@link Format} therefore describes both directions.
  */
 export interface Codec {
-  /** Decodes the values that are read. Undefined: this codec writes. */
+  /** Decodes stored values. Undefined if this codec is encoding. */
   readonly reader: ValueReader | undefined
   /** An integer from 0 to 255. */
   u8(value: number): number
   flag(value: boolean): boolean
   /** An integer from 0 to 2^53 - 1. */
   integer(value: number): number
-  /** An integer that can be missing. It takes a byte less than with `maybe`. */
+  /** An optional integer. One byte shorter than with `maybe`. */
   optional(value: number | undefined): number | undefined
   float(value: number): number
   text(value: string): string
   key(value: string): string
-  /** A text that is likely to come again, such as the name of a node. From then on, it takes only one or two bytes. */
+  /** A string that is likely to repeat, such as a node name. Repetitions take only one or two bytes. */
   name(value: string): string
-  /** Reads a view of the message. A `StoredEntry` makes a copy if that would keep too much in memory. */
+  /** Decoding returns a view into the message. A `StoredEntry` copies it if the view would retain too much memory. */
   bytes(value: Uint8Array): Uint8Array
-  /** The number of a term. */
+  /** A term number. */
   epoch(value: number): number
   version(value: Version): Version
-  /** A term, as a version with the index 0. */
+  /** A term, encoded as a version with index 0. */
   term(value: RaftTerm): RaftTerm
-  /** The origin of a value, if it has another one than its version. The key of the value must follow. */
+  /** A value's origin, if it differs from the value's version. The value's key must be the next field. */
   origin(value: Version | undefined): Version | undefined
   list<T>(values: readonly T[], format: Format<T>): readonly T[]
   maybe<T>(value: T | undefined, format: Format<T>): T | undefined
-  /** An object within another one. */
+  /** A nested object. */
   part<T>(value: T, format: Format<T>): T
 }
 
-/**
- * Passes the fields of a value to a codec, in the order of their bytes. While the codec reads, all fields of the given
- * value are undefined.
- */
+/** Passes a value's fields to a codec in wire order. During decoding, all fields of the given value are undefined. */
 export type Format<T> = (io: Codec, value: T) => T
 
 // For `list` and `maybe`
@@ -65,8 +62,8 @@ export type Kinds<T extends { readonly kind: string }> = {
 }
 
 /**
- * An object of one of these kinds: a byte for the kind, and then the other fields. The bytes count from `first`, in the
- * order of the list, so new kinds come last.
+ * A tagged union: one tag byte, followed by the fields. Tags are numbered from `first` in declaration order, so new
+ * kinds must be added at the end.
  */
 export function union<T extends { readonly kind: string }>(what: string, formats: Kinds<T>, first = 0): Format<T> {
   const kinds = Object.keys(formats)
@@ -91,7 +88,7 @@ function unwritable(what: string): TsunagiError {
   return new TsunagiError('ERR_LIMIT', `a store cannot write ${what}`)
 }
 
-/** Rejects a key that would not be read back as it is. @throws TsunagiError `ERR_LIMIT` */
+/** Rejects a key that would not survive a round trip. @throws TsunagiError `ERR_LIMIT` */
 export function checkKey(key: string): void {
   if (!isKey(key)) throw unwritable(`a key of ${key.length} characters: the limit is 1 to ${MAX_KEY_LENGTH}`)
   if (!key.isWellFormed()) throw unwritable('a key with a lone surrogate')
@@ -103,7 +100,7 @@ export function checkVersion({ epoch, loader, sequence }: Version): void {
   throw unwritable('this version: its epoch, loader or sequence is out of range')
 }
 
-/** The largest memory that a packer keeps for the next message. */
+/** The largest buffer that a packer keeps for reuse. */
 const MOST_KEPT = 1024 * 1024
 
 /**
@@ -125,7 +122,7 @@ export class Packer implements Codec {
     return this.#bytes.subarray(0, this.#at)
   }
 
-  /** Begins again, with the same memory. */
+  /** Starts a new message, reusing the buffer. */
   reset(): void {
     this.#at = 0
     this.#names.clear()
@@ -185,7 +182,7 @@ export class Packer implements Codec {
     return this.text(value)
   }
 
-  /** The number of an earlier name, counted from 1; or 0 and a new one. */
+  /** Writes the 1-based index of a name seen earlier, or 0 followed by a new name. */
   name(value: string): string {
     const known = this.#names.get(value)
     this.integer(known ?? 0)
@@ -245,7 +242,7 @@ export class Packer implements Codec {
     return format(this, value)
   }
 
-  /** Writes a short text. Returns false, and writes nothing, if it has other characters than those of ASCII. */
+  /** Writes a short string. Returns false without advancing if it contains non-ASCII characters. */
   #ascii(value: string): boolean {
     const bytes = this.#bytes
     const start = this.#at + 1
@@ -268,17 +265,17 @@ export class Packer implements Codec {
   }
 }
 
-/** The bytes are not in the format. A node that sends such a message cannot take part in the store. */
+/** The bytes are malformed. A node that sends a malformed message is excluded from the store. */
 export class PackError extends Error {
   static {
     PackError.prototype.name = 'PackError'
   }
 }
 
-/** Stands for the value that is being read. */
+/** The placeholder that formats receive while decoding. */
 const UNREAD = Object.freeze({}) as never
 
-/** Reads what a {@link Packer} has written. Throws a {@link PackError} for anything else. */
+/** Decodes the output of a {@link Packer}. Throws a {@link PackError} on malformed input. */
 export class Unpacker implements Codec {
   readonly reader: ValueReader
   readonly #bytes: Buffer
@@ -290,7 +287,7 @@ export class Unpacker implements Codec {
     this.reader = reader
   }
 
-  /** Reads a value that fills all the bytes. */
+  /** Decodes a value, and rejects trailing bytes. */
   whole<T>(format: Format<T>): T {
     const value = format(this, UNREAD)
     if (this.#at !== this.#bytes.length) throw new PackError('there are bytes after the end')
@@ -386,7 +383,7 @@ export class Unpacker implements Codec {
 
   list<T>(_: readonly T[], format: Format<T>): readonly T[] {
     const length = this.integer()
-    // Each element takes at least one byte. So a false length cannot make this node allocate memory.
+    // Each element takes at least one byte, so this check keeps a forged length from causing a large allocation.
     if (length > this.#bytes.length - this.#at) throw new PackError('a list is too long')
     const values: T[] = []
     for (let i = 0; i < length; i++) values.push(format(this, UNREAD))

@@ -9,7 +9,7 @@ import type { Version } from '../version.ts'
 import { entry, incarnations, sessions, stored, vector } from './log-format.ts'
 import { type Format, PackError, Packer, Unpacker, union } from './packer.ts'
 
-/** What a {@link recordOf | record} contains. A table has a position, any number of records with values, and an end. */
+/** The payload of a {@link recordOf | record}. A table file has a `position`, any number of `values`, and an `end`. */
 export type Content =
   | ({ readonly kind: 'meta' } & Meta)
   | { readonly kind: 'entries'; readonly entries: readonly LogEntry[] }
@@ -17,7 +17,7 @@ export type Content =
   | { readonly kind: 'values'; readonly values: readonly StoredEntry[] }
   | ({ readonly kind: 'end'; readonly size: number } & Pick<TableState, 'vector' | 'sessions'>)
 
-/** Unlike a term in a message, it has no index. */
+/** Unlike a term in a message, a saved term has no index. */
 const savedTerm: Format<RaftTerm> = (io, { epoch, loader }) => ({ epoch: io.epoch(epoch), loader: io.name(loader) })
 
 export const content = union<Content>(
@@ -45,13 +45,13 @@ export const content = union<Content>(
 
 const HEADER = 12
 const MAX_RECORD = 1 << 30
-/** Files are read in chunks of at least this size, so that small records need no system calls of their own. */
+/** Files are read in chunks of at least this size, to avoid a system call per small record. */
 const CHUNK_BYTES = 256 * 1024
 
 /** Bytes that are neither a header nor the zeros that an interrupted write can leave. */
 export const INVALID_HEADER = Buffer.alloc(HEADER, 0xaa)
 
-/** A table has changed since it was written. */
+/** A table file is corrupt. */
 export class DamagedError extends Error {
   static {
     DamagedError.prototype.name = 'DamagedError'
@@ -79,12 +79,12 @@ export function recordOf(given: Content): Buffer {
   return bytes
 }
 
-/** Bytes at the end of a log in which {@link lastVersionIn} looks for an entry. */
+/** How much of the end of a log {@link lastVersionIn} searches. */
 const END_BYTES = 1024 * 1024
 
 /**
- * The version of the last entry in a log, which is found from the end, because each header has a checksum of its own.
- * Undefined if the end of the log is damaged, or if there is no entry near its end.
+ * Returns the version of the last entry in a log. It scans backward, which is possible because each header has its own
+ * checksum. Returns undefined if the end of the log is damaged or contains no entry.
  */
 export function lastVersionIn(path: string, reader: ValueReader): Version | undefined {
   const file = openSync(path, 'r')

@@ -5,7 +5,7 @@ import type { WaitOptions } from '../../base/wait.ts'
 import type { EngineContext, EngineOptions } from '../engine.ts'
 import { defaultTimeout } from '../timeout.ts'
 
-/** A caller that waits for the answer to a request. */
+/** A caller waiting for the result of a request. */
 export class RequestWaiter<T> extends Pending<T> {
   request: number
   readonly key: string | undefined
@@ -33,7 +33,7 @@ export class RequestWaiter<T> extends Pending<T> {
   }
 }
 
-/** Waiting callers by the numbers of their requests. */
+/** Waiting callers, by request number. */
 export class RequestWaiters<T> {
   readonly #clock: Clock
   readonly #options: EngineOptions
@@ -92,7 +92,7 @@ export class RequestWaiters<T> {
     return waiter
   }
 
-  /** Lets a removed caller wait for another request. */
+  /** Registers a removed caller again, under a new request number. */
   addAgain(waiter: RequestWaiter<T>, request: number): void {
     waiter.request = request
     this.#waiting.set(request, waiter)

@@ -15,7 +15,7 @@ import type { Damage } from './disk-repair.ts'
 import { DiskWriter } from './disk-writer.ts'
 import { Opening } from './opening.ts'
 
-/** Milliseconds until a store that waits for its directory looks at it again. */
+/** How often a store retries a directory that it cannot use yet. */
 const OPEN_AGAIN = 250
 /** Directories up to this size are read before `open` returns. Larger ones are read in the background. */
 const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
@@ -26,7 +26,10 @@ const LOST_LOADER_TIMEOUT_MS = 12_000
 /** How long to wait for a process that is opening or closing its directory. */
 const BUSY_DIRECTORY_TIMEOUT_MS = 30_000
 
-/** What this node has of a store on disk. It waits for its directory, reads it into the replica, and writes to it. */
+/**
+ * A store's persistence on this node: acquires the directory, loads it into the replica, and writes the replica's
+ * saves.
+ */
 export class Storage {
   /** Set until this node joins the store, while it is waiting for its directory or reading it. */
   opening: Opening | undefined
@@ -37,7 +40,7 @@ export class Storage {
   readonly #directories: Directories
   readonly #handle: (event: (now: number) => void) => void
   #writer: DiskWriter | undefined
-  /** Why nothing can be written. */
+  /** The current disk failure, if any. */
   #error: StoreError | undefined
   #timer: Timer | undefined
   /** Since when the replica has been waiting for a directory that is being opened or closed. */
@@ -77,9 +80,9 @@ export class Storage {
   }
 
   /**
-   * Reads what is on disk, and then calls `opened`. That is later if the directory is locked or large.
+   * Loads the directory and then calls `opened`, asynchronously if the directory is locked or large.
    *
-   * @throws StoreError `ERR_STORE_LOCKED`; an error of the file system
+   * @throws StoreError `ERR_STORE_LOCKED`; a file system error
    */
   open(opened: () => void): void {
     this.#attempt(opened, (error) => {
@@ -127,7 +130,7 @@ export class Storage {
     this.#writer?.add(save)
   }
 
-  /** Starts to write the added saves. */
+  /** Starts writing the queued saves. */
   start(): void {
     this.#writer?.start()
   }
@@ -146,7 +149,7 @@ export class Storage {
   #adoptFreed(): void {
     const replica = this.#replica
     const own = { meta: noMeta, state: replica.table.state(), entries: [] }
-    // A node with the data may connect in the meantime.
+    // A node that has the data may connect while the directories are being read.
     const isWanted = (): boolean =>
       // Identity: an installed snapshot replaces the object, even if the version is equal.
       replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded && !replica.outdated.isReleased
@@ -235,7 +238,7 @@ export class Storage {
     const { opening } = this
     this.opening = undefined
     this.#load(found)
-    // The application has seen the store without its values.
+    // The application has already seen the store empty, so report the loaded values as changes.
     if (opening !== undefined) this.#replica.table.announce(host.name)
     opened()
     opening?.end()
@@ -289,7 +292,7 @@ export class Storage {
     return writer
   }
 
-  /** Reports a failure when it begins and ends, but not again for each attempt to write. */
+  /** Reports a disk failure and its recovery once each, rather than on every retry. */
   #report(error: StoreError | undefined): void {
     const isNew = (error === undefined) !== (this.#error === undefined)
     this.#error = error

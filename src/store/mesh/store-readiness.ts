@@ -13,7 +13,7 @@ const TIMEOUT_MARGIN_MS = 2_000
 /** How long a new member waits to reach all other members: DNS may cache an old address, and a failed dial backs off. */
 const MEMBERS_TIMEOUT_MS = DISCOVERY_TIMEOUT_MS + 10_000
 
-/** What {@link StoreReadiness} needs of its engine. */
+/** The parts of the engine that {@link StoreReadiness} uses. */
 export interface ReadinessHost {
   readonly replica: Replica
   /** Whether the replica is ready and its changes have been delivered. */
@@ -59,12 +59,12 @@ export class StoreReadiness {
     return false
   }
 
-  /** Notes a message that is part of a copy. */
+  /** Records progress if the message carries data for the initial sync. */
   received(message: Message, now: number): void {
     if (this.#waiters.size > 0 && !this.#host.replica.ready && carriesData(message)) this.#progressAt = now
   }
 
-  /** Called at the end of a turn. @param isDelivering whether a copy's changes are still being delivered */
+  /** Called at the end of a turn. @param isDelivering whether a snapshot's changes are still being delivered */
   turnEnded(isDelivering: boolean): void {
     if (!this.#hasCaughtUp) this.#update()
     if (this.#waiters.size === 0) return
@@ -73,7 +73,7 @@ export class StoreReadiness {
     for (const check of [...this.#waiters]) check()
   }
 
-  /** Resolves when the store is ready or closed. The default timeout restarts whenever a copy makes progress. */
+  /** Resolves when the store is ready or closed. The default timeout restarts whenever the initial sync progresses. */
   async wait({ nodes = 0, timeout, signal }: ReadyOptions): Promise<void> {
     const { clock, options } = this.#context
     const { promise, resolve } = deferred()

@@ -7,9 +7,9 @@ import type { Replica } from '../replication/replica.ts'
 import { StoreError } from '../store-error.ts'
 import { RequestWaiters } from './request-waiters.ts'
 
-/** Bytes of values that this node requests at once, so that they do not hold up the log for long. */
+/** Maximum total size of outstanding value requests, so that they do not delay log replication for long. */
 const WINDOW_BYTES = 8 * 1024 * 1024
-/** A member answers without a value while more bytes than this wait to be sent to the node. */
+/** A member omits the value from its reply while more than this many bytes are queued for the requesting node. */
 const MAX_QUEUED_BYTES = 4 * WINDOW_BYTES
 
 /** A value that callers on this node wait for. */
@@ -22,10 +22,10 @@ interface Fetch {
 }
 
 /**
- * Brings back the values that a node with `keep: 'used'` has dropped, and sends values to such nodes.
+ * Fetches values that a node with `keep: 'used'` has dropped, and serves such requests from other nodes.
  *
- * The node has the versions of all keys, and requests a value by its version. A version has the same value everywhere,
- * so any member can answer. If the member has another version, this node receives that one by the log.
+ * The node knows the version of every key and requests values by version. A version has the same value on every node,
+ * so any member can reply. If the member has a newer version, that version reaches this node through the log.
  */
 export class ValueFetcher {
   readonly #context: EngineContext
@@ -53,7 +53,7 @@ export class ValueFetcher {
     return this.#callers.isEmpty
   }
 
-  /** The member to ask: the loader or, if it is not connected, another one. */
+  /** The member to ask: the loader if it is connected, or else any connected member. */
   get member(): string | undefined {
     const { leader, nodes } = this.#replica
     const { members = [] } = this.#context.options
@@ -76,7 +76,7 @@ export class ValueFetcher {
     })
   }
 
-  /** Another value of the key has arrived, or the key was deleted. */
+  /** Called when a key's value has arrived or the key was deleted. */
   changed(key: string): void {
     const fetch = this.#fetches.get(key)
     if (fetch === undefined || this.#missingBytes(key) !== undefined) return
@@ -84,7 +84,7 @@ export class ValueFetcher {
     for (const caller of fetch.callers) this.#callers.take(caller)?.resolve()
   }
 
-  /** Repeats requests that got no value, or that another member must answer. To be called a few times per heartbeat. */
+  /** Retries requests that returned no value or must go to another member. Call a few times per heartbeat. */
   tick(now: number): void {
     if (this.#fetches.size === 0) return
     this.#callers.tick(now)
@@ -111,7 +111,7 @@ export class ValueFetcher {
     const entry = this.#replica.table.read(key)
     if (bytes !== undefined && entry?.version.equals(version)) entry.restore(bytes)
     this.changed(key)
-    // Many requests together take less time than each on its own.
+    // Refill the window in batches, which is faster than sending requests one at a time.
     if (this.#requestedBytes <= WINDOW_BYTES / 2) this.#sendRequests()
   }
 

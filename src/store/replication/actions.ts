@@ -6,10 +6,10 @@ import type { LeaseVerdict, Message, RefusalCode } from './messages.ts'
 import type { Snapshot, TableState } from './snapshot.ts'
 import type { TableEvent } from './table.ts'
 
-/** What a replica keeps on disk besides the log and the table. */
+/** The persistent state of a replica, apart from its log and table. */
 export interface Meta {
   readonly currentTerm: RaftTerm
-  /** Rises each time the voter loses its state. */
+  /** Increases each time the voter loses its state. */
   readonly incarnation: number
   /** The latest known incarnation of each voter. */
   readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
@@ -17,23 +17,22 @@ export interface Meta {
   readonly recovered: boolean
 }
 
-/** What a replica finds on disk when it starts. */
+/** The state that a replica loads from disk at startup. */
 export interface Saved {
   readonly meta: Meta
   readonly state: TableState | undefined
-  /** The log entries after the state. */
+  /** The log entries that follow `state`. */
   readonly entries: readonly LogEntry[]
 }
 
 /**
- * A task that a replica leaves to its engine. The engine must send the messages to a node in the order of the actions,
- * and make the saves in their order.
+ * A side effect that the engine performs for a replica. Saves, and messages to the same node, must be kept in order.
  */
 export type Action =
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
   /**
-   * The engine calls `saved(id)` when this is on disk. Entries replace those with the same and higher indexes; a state
-   * replaces everything.
+   * The engine calls `saved(id)` once the data is on disk. Entries overwrite the log from their first index onward; a
+   * state replaces everything.
    */
   | {
       readonly kind: 'save'
@@ -46,22 +45,22 @@ export type Action =
       readonly kind: 'settled'
       readonly request: number
       readonly outcome: Outcome
-      /** The value that an increment has written. Undefined if only its outcome has arrived here, in a snapshot. */
+      /** The value written by an increment. Undefined if this node learned the outcome from a snapshot. */
       readonly written: Uint8Array | undefined
     }
   | ({ readonly kind: 'refused'; readonly request: number } & Refusal)
   | { readonly kind: 'lease'; readonly request: number; readonly verdict: LeaseVerdict }
   | { readonly kind: 'lease-lost'; readonly request: number }
-  /** What has changed in the table, for the engine's `ChangeQueue`. */
+  /** A table change, for the engine's `ChangeQueue`. */
   | TableEvent
-  /** The leader has changed; undefined: none is known. */
+  /** The leader has changed. `name` is undefined if no leader is known. */
   | { readonly kind: 'leader'; readonly name: string | undefined }
-  /** The engine calls `tick` after so many milliseconds, besides its regular calls. */
+  /** Requests an extra `tick` after `delay` milliseconds. */
   | { readonly kind: 'wake'; readonly delay: number }
-  /** The peer cannot take part in the store: its options differ, or its messages are invalid. */
+  /** The peer cannot join the store, because its options differ or its messages are invalid. */
   | { readonly kind: 'incompatible'; readonly peer: string; readonly reason: string }
 
-/** Why requests cannot be appended. */
+/** The reason a request was rejected. */
 export interface Refusal {
   readonly code: RefusalCode | 'ERR_NO_LOADER'
   readonly message: string
@@ -71,51 +70,53 @@ export interface Refusal {
 export interface ReplicaOptions {
   /** The name of the node. */
   readonly self: string
-  /** Names this incarnation of the store on this node. Never used twice. */
+  /** Unique ID of this incarnation of the store on this node. */
   readonly client: string
   /**
-   * The public option `loader`: the nodes that can accept writes as the leader, the preferred one first; undefined:
-   * any.
+   * The public `loader` option: the nodes that may accept writes as leader, in order of preference. Undefined allows
+   * any node.
    */
   readonly loader: readonly string[] | undefined
   readonly heartbeat: number
   readonly lease: number
-  /** Returns milliseconds since 1970 when the monotonic clock was 0. Changes when the wall clock is set. */
+  /** Returns wall-clock time minus monotonic time, in milliseconds. Changes when the wall clock is adjusted. */
   readonly wallOffset: () => number
   /**
-   * The public option `lag`: milliseconds in which the leader gathers the entries for followers that do not wait for
-   * them. 0: each turn sends its entries.
+   * The public `lag` option: how long the leader may batch entries for followers that are not waiting for them, in
+   * milliseconds. With 0, entries are sent at the end of every event loop turn.
    */
   readonly lag?: number | undefined
-  /** The replica has a disk, and acknowledges only what is on it. */
+  /** Whether the replica has a disk. If so, it acknowledges only persisted entries. */
   readonly durable: boolean
   readonly bounds: LogBounds
   readonly limits: PeerLimits
   readonly reader: ValueReader
-  /** Undefined: the store has no limits. */
+  /** Undefined if the store has no size limits. */
   readonly cache?: CacheLimits | undefined
-  /** The most entries that a merge handles at once. Default 4,096. Simulated stores are small. */
+  /**
+   * Maximum number of entries per merge step. Defaults to 4,096; simulations lower it because their stores are small.
+   */
   readonly mergedAtOnce?: number | undefined
-  /** Whether a merge takes over what another node has of a key. */
+  /** Whether a merge may accept the peer's state for this key. */
   readonly trusts: (key: string, peer: string) => boolean
-  /** The first incarnation of a voter without saved state. Must be higher than those before. */
+  /** The initial incarnation of a voter without saved state. Must be higher than all of its earlier incarnations. */
   readonly incarnation: number
 }
 
-/** What the leader accepts from one node at a time. */
+/** Per-node limits that the leader enforces. */
 export interface PeerLimits {
-  /** Writes that are appended and not applied yet. */
+  /** Maximum number of writes that are appended but not yet applied. */
   readonly requests: number
-  /** The size of these writes in bytes. */
+  /** Maximum total size of those writes, in bytes. */
   readonly requestBytes: number
-  /** Leases that the node holds or waits for. */
+  /** Maximum number of leases that the node holds or waits for. */
   readonly leases: number
 }
 
-/** How a request of this node is to be treated. */
+/** Options for a request submitted by this node. */
 export interface RequestOptions {
   readonly durability: Durability
-  /** The request for the lease that it completes. */
+  /** The request number of the lease that this write completes. */
   readonly lease?: number | undefined
   /** See {@link Request.fence}. */
   readonly fence?: number | undefined

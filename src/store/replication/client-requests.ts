@@ -9,41 +9,41 @@ interface PendingWrite {
   readonly durability: Durability
   readonly bytes: number
   readonly fence: number | undefined
-  /** Undefined after a change of leader: then the expected versions of the writes decide alone. */
+  /** Cleared when the leader changes. From then on, only the expected versions guard the write. */
   lease: number | undefined
   sent: boolean
   outcome: Outcome | undefined
-  /** The value that an increment has written. */
+  /** The value written by an increment. */
   written: Uint8Array | undefined
   /** The index at which the outcome was decided, in the log of the current leader. */
   index: number
 }
 
 /**
- * The requests of this node, as a client of the leader: writes that are not acknowledged yet, and leases that it waits
- * for or holds. Writes and leases share one sequence of rising request numbers.
+ * The client side of replication: this node's unacknowledged writes, and the leases it holds or waits for. Writes and
+ * leases share one increasing sequence of request numbers.
  */
 export class ClientRequests {
   /** The number of the last write that was submitted. */
   lastSubmitted = 0
   readonly #client: string
-  /** How much is sent to the leader at once. This node waits with the rest, so that the leader need not refuse it. */
+  /** Flow-control window. Writes beyond it are queued here, so that the leader does not have to reject them. */
   readonly #window: { readonly requests: number; readonly bytes: number }
   readonly #emit: (action: Action) => void
   readonly #writes = new Map<number, PendingWrite>()
   readonly #unsent = new Set<number>()
   /** Writes that were sent and have no outcome yet. */
   #inFlight = { requests: 0, bytes: 0 }
-  /** Writes that were applied here, and do not have their durability yet. */
+  /** Writes that are applied locally but have not reached their requested durability yet. */
   readonly #applied = new Set<number>()
   readonly #waitingLeases = new Map<number, LeaseRequest>()
   readonly #unsentLeases = new Set<number>()
-  /** Requests for leases that were answered with a value which may not have arrived here yet. */
+  /** Lease requests that were answered with a value that may not have been replicated to this node yet. */
   readonly #arriving = new Map<number, Version>()
   readonly #heldLeases = new Set<number>()
   /**
-   * Leases granted before the current leader accepted this node. Their values can still be written, if the keys have
-   * not changed. The leader may still know them, if it has granted them just before.
+   * Leases granted before the current leader accepted this node. Their values can still be written if the keys have not
+   * changed. The leader may still track such a lease if it was the node that granted it.
    */
   readonly #orphanedLeases = new Set<number>()
   /** Orphaned leases whose values were written. */
@@ -55,7 +55,7 @@ export class ClientRequests {
     this.#emit = emit
   }
 
-  /** No write or lease is under way. */
+  /** Whether no write or lease request is pending. */
   get isEmpty(): boolean {
     return this.#writes.size === 0 && this.#waitingLeases.size === 0
   }
@@ -70,13 +70,13 @@ export class ClientRequests {
     return firstUnsent === undefined || firstUnsent > request
   }
 
-  /** Submits a write. `request` must be higher than all before. */
+  /** Submits a write. `request` must be higher than all earlier request numbers. */
   submit(request: number, operation: Operation | Increment, { durability, lease, fence }: RequestOptions): void {
     // A lease is good for one write.
     const isOrphaned = lease !== undefined && this.#orphanedLeases.delete(lease)
     if (isOrphaned) this.#endedLeases.push(lease)
     if (lease !== undefined && !isOrphaned && !this.#heldLeases.delete(lease)) {
-      const message = 'the lease ended before the value was written'
+      const message = 'the lease expired before the value was written'
       return this.#emit({ kind: 'refused', request, code: 'ERR_COMPUTE_TIMEOUT', message })
     }
     const bytes = sizeOf({ operation })
@@ -107,7 +107,7 @@ export class ClientRequests {
     this.#unsentLeases.add(request.request)
   }
 
-  /** Releases a lease, or ends the wait for it. Returns whether the leader must be informed. */
+  /** Releases a lease or cancels the wait for it. Returns whether the leader must be notified. */
   endLease(request: number): boolean {
     this.#arriving.delete(request)
     if (this.#orphanedLeases.delete(request)) return true
@@ -115,12 +115,12 @@ export class ClientRequests {
     return this.#heldLeases.delete(request)
   }
 
-  /** Everything without an answer has to be sent to the new leader, in the order of the requests. */
+  /** Queues all unanswered requests for the new leader, in their original order. */
   leaderChanged(): void {
     for (const request of this.#heldLeases) this.#orphanedLeases.add(request)
     this.#heldLeases.clear()
     this.#inFlight = { requests: 0, bytes: 0 }
-    // Those that were not sent yet are later ones.
+    // Rebuild the set to keep it in request order: resent writes precede the writes that were never sent.
     this.#unsent.clear()
     for (const [request, write] of this.#writes) {
       write.sent = false
@@ -131,7 +131,7 @@ export class ClientRequests {
     for (const request of this.#waitingLeases.keys()) this.#unsentLeases.add(request)
   }
 
-  /** The writes to send now: all, or as many as fit into the window. */
+  /** Yields the writes to send now: all of them if `all` is set, otherwise as many as fit in the window. */
   *takeWrites(all: boolean): Generator<Request, void, undefined> {
     for (const request of this.#unsent) {
       const write = this.#writes.get(request) as PendingWrite
@@ -148,7 +148,7 @@ export class ClientRequests {
     }
   }
 
-  /** The requests for leases to send now. */
+  /** Yields the lease requests to send now. */
   *takeLeases(): Generator<LeaseRequest, void, undefined> {
     for (const request of this.#unsentLeases) {
       this.#unsentLeases.delete(request)
@@ -156,18 +156,18 @@ export class ClientRequests {
     }
   }
 
-  /** The leases to end now, because their values were written without them. */
+  /** Returns the orphaned leases to release, because their values have been submitted. */
   takeEnded(): readonly number[] {
     const ended = this.#endedLeases
     if (ended.length > 0) this.#endedLeases = []
     return ended
   }
 
-  /** A write was applied at this index of the leader's log. `entry`: undefined if it was in a snapshot. */
+  /** Records that a write was applied at `index` of the leader's log. `entry` is undefined if it came in a snapshot. */
   decided(request: number, outcome: Outcome, index: number, entry?: LogEntry): void {
     const write = this.#writes.get(request)
     if (write === undefined || write.outcome !== undefined) return
-    // An entry that repeats the request has another version than the outcome, and its value was not written.
+    // A duplicate of the request has a different version from the outcome, and its value was not written.
     if (write.operation.kind === 'increment' && entry?.version.equals(outcome.version)) {
       write.written = entry.operation.kind === 'write' ? entry.operation.writes[0]?.bytes : undefined
     }
@@ -179,8 +179,8 @@ export class ClientRequests {
   }
 
   /**
-   * A snapshot has replaced the table. Earlier indexes may belong to another leader's log, so its last index replaces
-   * them.
+   * Called when a snapshot has replaced the table. Recorded indexes may refer to another leader's log, so they are
+   * reset to the snapshot's last index.
    */
   tableReplaced(lastIncluded: Version, outcomeOf: (request: number) => Outcome | undefined): void {
     for (const [request, write] of this.#writes) {
@@ -191,8 +191,9 @@ export class ClientRequests {
   }
 
   /**
-   * Reports writes that have their durability, and leases whose values have arrived. `storedTo`: returns the index up
-   * to which the log has a durability.
+   * Reports writes that have reached their durability, and leases whose values have arrived.
+   *
+   * @param storedTo returns the highest log index that has the given durability
    */
   settle(storedTo: (durability: Durability) => number, lastApplied: Version): void {
     if (this.#applied.size > 0) {
@@ -212,7 +213,7 @@ export class ClientRequests {
     }
   }
 
-  /** The leader has answered a request. */
+  /** Handles the leader's response to a request. */
   answered(message: Refused | LeaseAnswer | LeaseLost): void {
     if (message.kind === 'refused') this.#refuse(message.request, message)
     else if (message.kind === 'lease-answer') this.#leaseAnswered(message.request, message.answer)
@@ -227,7 +228,7 @@ export class ClientRequests {
     this.#emit({ kind: 'refused', request, code, message })
   }
 
-  /** Refuses all unsent writes, and all requests that wait for a lease. */
+  /** Rejects all unsent writes and all pending lease requests. */
   refuseAll(refusal: Refusal): void {
     for (const request of [...this.#unsent, ...this.#waitingLeases.keys()]) this.#refuse(request, refusal)
   }
@@ -259,8 +260,8 @@ interface ClientBacklog {
 }
 
 /**
- * On the leader: the writes of each other node that are appended and not applied yet. Its limits keep room for all
- * nodes.
+ * The leader's record of each peer's writes that are appended but not yet applied. Per-node limits keep one node from
+ * starving the rest.
  */
 export class Backlog {
   readonly #limits: PeerLimits
@@ -270,7 +271,7 @@ export class Backlog {
     this.#limits = limits
   }
 
-  /** Whether the request is in the log already. Its client lost its leader in the meantime, and has sent it again. */
+  /** Whether the request is already in the log, which happens when a client reconnects and resends it. */
   has({ client, request }: Request): boolean {
     return this.#clients.get(client)?.requests.has(request) === true
   }

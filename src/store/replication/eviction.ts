@@ -1,16 +1,16 @@
 import type { StoredEntry } from '../stored-entry.ts'
 import type { Write } from './log.ts'
 
-/** How much a store can have. */
+/** The size limits of a store that is used as a cache. */
 export interface CacheLimits {
   readonly maxEntries: number
   /** See `StoredEntry.size`. */
   readonly maxBytes: number
-  /** Whether a key does not count, and is never evicted. */
+  /** Whether a key is exempt from the limits and from eviction. */
   readonly isExempt: (key: string) => boolean
 }
 
-/** Explains why writes are refused that are larger than the whole cache. Undefined if none is. */
+/** Returns an error message if one of the writes is larger than the whole cache. */
 export function tooLargeFor({ isExempt, maxBytes }: CacheLimits, writes: readonly Write[]): string | undefined {
   for (const { key, bytes } of writes) {
     const size = key.length + (bytes?.length ?? 0)
@@ -19,14 +19,14 @@ export function tooLargeFor({ isExempt, maxBytes }: CacheLimits, writes: readonl
   return undefined
 }
 
-/** On the leader of a store with limits: its keys in the order of their last use. */
+/** The leader's LRU index for a store with size limits. */
 export class Evictions {
   readonly #limits: CacheLimits
-  /** The size of each entry, the least recently used first. */
+  /** The size of each entry, least recently used first. */
   readonly #sizes = new Map<string, number>()
   /**
-   * Everything before its position was evicted or used again. A new iterator would have to skip the places of all keys
-   * that were deleted from the map.
+   * A long-lived iterator: every key before its position has been evicted or used again. A fresh iterator would have to
+   * skip the slots of all deleted keys.
    */
   #oldest = this.#sizes.keys()
   #bytes = 0
@@ -45,7 +45,9 @@ export class Evictions {
     return this.#sizes.size > this.#limits.maxEntries || this.#bytes > this.#limits.maxBytes
   }
 
-  /** Tracks an entry as the most recent one. Ephemeral values are never evicted: they stand for locks and nodes. */
+  /**
+   * Marks an entry as most recently used. Ephemeral values are never evicted, because they represent locks and nodes.
+   */
   add(entry: StoredEntry): void {
     this.#forget(entry.key)
     if (entry.owner !== undefined || this.#limits.isExempt(entry.key)) return
@@ -53,7 +55,7 @@ export class Evictions {
     this.#bytes += entry.size
   }
 
-  /** All entries that the table had when this node became the leader have been added. Eviction starts now. */
+  /** Called once a new leader has indexed all inherited entries. Enables eviction. */
   indexed(): void {
     const used = this.#usedWhileIndexing ?? []
     this.#usedWhileIndexing = undefined
@@ -75,7 +77,7 @@ export class Evictions {
     this.#sizes.set(key, size)
   }
 
-  /** Removes and returns the least recently used keys that are too many, at most `limit` of them. */
+  /** Removes and returns up to `limit` least recently used keys, while the store exceeds its limits. */
   take(limit: number): string[] {
     const evicted: string[] = []
     while (this.isDue && evicted.length < limit) {
@@ -95,7 +97,7 @@ export class Evictions {
   }
 }
 
-/** Keys of one report. Together, they have at most so many characters. */
+/** Limits on the number of keys in one read report, and on their total length. */
 const MAX_KEYS = 2500
 const MAX_CHARACTERS = 64 * 1024
 

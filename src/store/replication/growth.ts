@@ -4,9 +4,9 @@ import type { Increment, Operation } from './log.ts'
 import { isRoleKey } from './role-rules.ts'
 import type { Table } from './table.ts'
 
-/** What an entry costs in addition to its key and value, roughly. */
+/** Approximate memory overhead of an entry, beyond its key and value. */
 const ENTRY_BYTES = 300
-/** Smaller values count as this size, so that a counter can be updated when it needs another byte. */
+/** Smaller values are rounded up to this size, so that a counter can still be updated when it grows by a byte. */
 const MIN_VALUE_BYTES = 16
 
 /**

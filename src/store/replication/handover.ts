@@ -1,6 +1,6 @@
 import type { Punctuality } from './punctuality.ts'
 
-/** A leader keeps its role for so many milliseconds before it offers it, and between two offers. */
+/** Minimum time before a leader's first handover offer, and between two offers. */
 const TERM = 60_000
 
 /**
@@ -15,12 +15,12 @@ const TERM = 60_000
  * Nodes of version 0.2.0 ignore the offer.
  */
 export class Handover {
-  /** The follower that is to lead next. */
+  /** The follower that will lead next. */
   successor: string | undefined
   readonly #punctuality: Punctuality
-  /** Milliseconds that each step may take. */
+  /** Timeout for each step of the handover. */
   readonly #patience: number
-  /** When the leadership began, was offered, or a follower accepted an offer. */
+  /** When this node became the leader, made an offer, or received an acceptance, whichever was last. */
   #since: number
   #hasInvited = false
 
@@ -38,7 +38,7 @@ export class Handover {
     return true
   }
 
-  /** A follower would lead. */
+  /** Called when a follower accepts the offer. */
   answered(follower: string, now: number): void {
     if (this.successor !== undefined || now - this.#since >= this.#patience) return
     this.successor = follower
@@ -46,7 +46,7 @@ export class Handover {
     this.#since = now
   }
 
-  /** The successor has the whole log. Returns whether to let it lead: once. */
+  /** Called when the successor has the whole log. Returns true the first time, when it should be told to take over. */
   invites(): boolean {
     const invites = !this.#hasInvited
     this.#hasInvited = true
@@ -54,20 +54,20 @@ export class Handover {
   }
 }
 
-/** On a follower: the offer of a leader that it has accepted. */
+/** The follower's side of a handover: remembers which leader's offer it has accepted. */
 export class Acceptance {
   readonly #punctuality: Punctuality
   readonly #patience: number
   #leader: string | undefined
   #since = 0
 
-  /** @param heartbeat the leader has so many milliseconds to let this follower lead */
+  /** @param heartbeat how long an accepted offer stays valid, in milliseconds */
   constructor(punctuality: Punctuality, heartbeat: number) {
     this.#punctuality = punctuality
     this.#patience = heartbeat
   }
 
-  /** The leader offers its role. Returns what to do: answer, lead, or nothing. */
+  /** Handles a handover message from the leader. Returns whether to accept the offer, take over, or do nothing. */
   offered(leader: string, now: number): 'answer' | 'lead' | undefined {
     const wasAccepted = this.#leader === leader && now - this.#since < this.#patience
     this.#leader = undefined

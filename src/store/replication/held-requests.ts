@@ -4,11 +4,11 @@ import { sizeOf } from './log.ts'
 import type { Request } from './messages.ts'
 
 /**
- * On the leader: the requests of one node that cannot be appended yet. They are appended in the order in which the node
- * made them, because a later one may overwrite what an earlier one wrote. So if one is held, the later ones are, too.
+ * The leader's queue of one node's requests that cannot be appended yet. Requests must be appended in submission order,
+ * because a later write may overwrite an earlier one. A held request therefore blocks all later requests.
  */
 export class HeldRequests {
-  /** Sorted by number. */
+  /** Sorted by request number. */
   #requests: Request[] = []
   #bytes = 0
 
@@ -21,7 +21,7 @@ export class HeldRequests {
     const held = this.#requests
     let place = held.length
     while (place > 0 && (held[place - 1] as Request).request >= request.request) place--
-    // A request that was sent again replaces the first one.
+    // A resent request replaces the original.
     if (held[place]?.request === request.request) this.#removed(held.splice(place, 1))
     const bytes = this.#bytes + sizeOf(request)
     if (held.length >= limits.requests || bytes > limits.requestBytes) return false
@@ -42,12 +42,12 @@ export class HeldRequests {
   }
 }
 
-/** Whether a request depends on earlier writes, or decides about a role. */
+/** Whether a request depends on earlier writes, or determines who holds a role. */
 export function isConditional(request: Request): boolean {
   return request.operation.kind === 'increment' || isExact(request)
 }
 
-/** Whether a request has a condition that its caller relies on. */
+/** Whether a request has a fence or an expected version, or writes an ephemeral value. */
 export function isExact({ fence, operation }: Request): boolean {
   if (fence !== undefined) return true
   if (operation.kind !== 'write') return false

@@ -1,9 +1,11 @@
 /** Prefix of the keys of a service's state. The service's name and U+0000 follow, and then the key. */
 export const SERVICE_PREFIX = '\0service\0'
-/** Prefix of the changes that a merge has set aside for a service: see `set-aside.ts`. */
+/** Key prefix for the changes that a merge has set aside for a service: see `set-aside.ts`. */
 export const SET_ASIDE_PREFIX = '\0unmerged\0'
 
-/** The key that a service writes with each change. Its value is `[fence, writes, instance]`; 0.3.0 omits the last. */
+/**
+ * The key that a service updates with every change. Its value is `[fence, writes, instance]`; 0.3.0 omits `instance`.
+ */
 export const HEAD = '\0head'
 /** When the state was first written, in milliseconds since 1970. States created by 0.3.0 lack it. */
 export const CREATED = '\0created'
@@ -14,8 +16,9 @@ export const BRANCHES = '\0branches'
 const HISTORY_SUFFIXES = [HEAD, CREATED, BRANCHES].map((name) => `\0${name}`)
 
 /**
- * The state of a service is written by one instance, so its keys belong together. After a partition, a merge takes all
- * of them from one side: that of the {@link HEAD}, whose key this returns. Undefined: the key belongs to no service.
+ * Returns the {@link HEAD} key of the service that owns `key`, or undefined if no service owns it. A service's state is
+ * written by a single instance and must stay consistent, so after a partition, a merge takes all of its keys from the
+ * side whose head wins.
  */
 export function headOf(key: string): string | undefined {
   if (!key.startsWith(SERVICE_PREFIX)) return undefined

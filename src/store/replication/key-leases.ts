@@ -5,7 +5,7 @@ import type { LeaseAnswer, LeaseLost, LeaseRequest, Refused } from './messages.t
 interface Claim {
   readonly node: string
   readonly request: LeaseRequest
-  /** Undefined while the leader does not grant leases yet. */
+  /** Undefined until the leader starts granting leases. */
   readonly lease: KeyLease | undefined
 }
 
@@ -17,19 +17,20 @@ interface KeyLease {
   until: number
   /** The version of the computed value, until it is applied. */
   result: Version | undefined
-  /** In the order in which they came. */
+  /** In arrival order. */
   readonly waiting: Set<Claim>
 }
 
-/** Keys that can be computed at the same time. */
+/** Maximum number of keys being computed concurrently. */
 const MAX_LEASES = 1_000_000
 
 /**
- * Decides which node computes the value of a key, so that only one does. Only the leader has these leases, and a new
- * leader starts without any. So there is at most one lease per key and term. A computed value is written only if the
- * key has not changed since the lease was granted, so that one value wins even if two leaders have granted a lease.
+ * Stampede protection: grants one node at a time the lease to compute a key's value. Leases exist only in the leader's
+ * memory, and a new leader starts with none, so there is at most one lease per key and term. A computed value is
+ * written only if the key has not changed since the lease was granted, so a single value wins even if two leaders have
+ * each granted a lease.
  *
- * A lease is identified by the node that holds it and the number of its request.
+ * A lease is identified by its holder's node and request number.
  */
 export class KeyLeases {
   readonly #limit: number
@@ -37,13 +38,13 @@ export class KeyLeases {
   readonly #reply: (node: string, message: LeaseAnswer | LeaseLost | Refused) => void
   readonly #leases = new Map<string, KeyLease>()
   readonly #claims = new Map<string, Map<number, Claim>>()
-  /** Requests that came before leases could be granted. */
+  /** Requests received before the leader could grant leases. */
   readonly #early = new Set<Claim>()
   #isOpen = false
 
   /**
-   * @param limit leases that one node can hold or wait for
-   * @param versionOf the version of a key's value in the table; undefined if it has none
+   * @param limit maximum number of leases that one node can hold or wait for
+   * @param versionOf returns the current version of a key, or undefined if the key has no value
    */
   constructor(
     limit: number,
@@ -55,7 +56,7 @@ export class KeyLeases {
     this.#reply = reply
   }
 
-  /** Starts to grant leases: the table has everything that earlier leaders have committed. */
+  /** Starts granting leases. Call it once the table contains everything that earlier leaders committed. */
   open(now: number): void {
     if (this.#isOpen) return
     this.#isOpen = true
@@ -106,7 +107,7 @@ export class KeyLeases {
     lease.result = version
   }
 
-  /** A write of the key was applied. */
+  /** Called when a write to the key has been applied. */
   applied(key: string, version: Version, now: number): void {
     const lease = this.#leases.get(key)
     if (lease?.result === undefined || version.compare(lease.result) < 0) return
@@ -118,7 +119,7 @@ export class KeyLeases {
     this.#grantNext(lease, now)
   }
 
-  /** Releases a lease, or ends a wait. With `failure`, all requests that wait for the value fail. */
+  /** Releases a lease or cancels a wait. With `failure`, all requests waiting for the value fail. */
   end(node: string, request: number, failure: string | undefined, now: number): void {
     const claim = this.#claims.get(node)?.get(request)
     if (claim === undefined) return
@@ -135,7 +136,7 @@ export class KeyLeases {
     this.#grantNext(lease, now)
   }
 
-  /** Drops the requests of a node that has disconnected. The leases that it held pass to the next requests. */
+  /** Drops the requests of a disconnected node. Each lease it held passes to the next waiter. */
   nodeDown(node: string, now: number): void {
     const claims = this.#claims.get(node)
     if (claims === undefined) return
@@ -152,7 +153,7 @@ export class KeyLeases {
     }
   }
 
-  /** Passes on the leases that were held for too long. */
+  /** Revokes expired leases and grants them to the next waiter. */
   tick(now: number): void {
     for (const lease of [...this.#leases.values()]) {
       const { holder } = lease
@@ -193,7 +194,7 @@ export class KeyLeases {
     this.#reply(node, { kind: 'lease-answer', request, answer })
   }
 
-  /** Ignores a number that is in use, which a correct node never sends, and refuses requests above the limits. */
+  /** Ignores duplicate request numbers, which a correct node never sends, and rejects requests over the limits. */
   #accepts(node: string, { key, request }: LeaseRequest): boolean {
     const claims = this.#claims.get(node)
     if (claims?.has(request)) return false

@@ -9,13 +9,13 @@ export function rankWhileLeaving(isLeader: boolean): number {
   return isLeader ? 0 : 2 ** 47
 }
 
-/** A node that could lead, with its hello. */
+/** A potential leader and its latest hello. */
 export interface Candidate {
   readonly name: string
   readonly hello: Pick<Hello, 'hasData' | 'isLeader' | 'openedAt'>
 }
 
-/** The candidate that should lead. `loader`: the nodes that can, the preferred one first; undefined: any. */
+/** Picks the leader. `loader` lists the eligible nodes in order of preference; undefined allows any node. */
 export function preferredOf(
   candidates: Iterable<Candidate>,
   loader: readonly string[] | undefined,

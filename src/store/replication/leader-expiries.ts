@@ -3,19 +3,21 @@ import type { StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import type { Table, TableChange } from './table.ts'
 
-/** The difference between the two clocks changes by more milliseconds only if the wall clock was set. */
+/**
+ * If the offset between the wall clock and the monotonic clock changes by more than this, the wall clock was adjusted.
+ */
 const CLOCK_SET = 1000
 
-/** Values removed in one turn of the event loop, unless more than that are being written. */
+/** Expired values removed per event loop turn. The batch grows if writes outpace it. */
 const REMOVED_PER_TURN = 4000
-/** Values that one log entry removes, which keeps the entry small enough for a message. */
+/** Maximum number of removals per log entry, so that the entry fits in a message. */
 export const REMOVED_PER_ENTRY = 1000
 /** More than two, so that pruning outpaces the writes while half of the heap is obsolete. */
 const PRUNED_PER_WRITE = 4
 
-/** What was written until the wall clock was set. */
+/** The expiries of the values written between two adjustments of the wall clock. */
 interface Period {
-  /** Milliseconds since 1970 when the monotonic clock was 0. */
+  /** Wall-clock time minus monotonic time, in milliseconds. */
   readonly offset: number
   readonly expiries: Expiries
 }
@@ -23,28 +25,28 @@ interface Period {
 const NONE: { readonly index: number; readonly expiries: readonly Expiry[] } = { index: 0, expiries: [] }
 
 /**
- * Finds the values that the leader has to remove. Times of expiry follow the leader's wall clock. When that is set
- * back, earlier values keep the time that they had left, so that no value outlives its lifetime.
+ * Finds expired values for the leader to remove. Expiry times follow the leader's wall clock. If that clock is set
+ * back, existing values keep their remaining TTL, so that no value outlives its lifetime.
  */
 export class LeaderExpiries {
   readonly #table: Table
   readonly #wallOffset: () => number
-  /** The current one is last. */
+  /** The current period is last. */
   #periods: Period[] = []
-  /** Those in the latest log entry that removes values, which has this index. */
+  /** The expiries in the latest removal batch, and the index of that batch's last log entry. */
   #taken = NONE
   #lastTime = 0
   /** The last {@link LeaderExpiries.take} stopped at its limit. */
   #hasBacklog = false
   #writtenSinceTake = 0
 
-  /** @param wallOffset returns milliseconds since 1970 when the monotonic clock was 0 */
+  /** @param wallOffset returns wall-clock time minus monotonic time, in milliseconds */
   constructor(table: Table, wallOffset: () => number) {
     this.#table = table
     this.#wallOffset = wallOffset
   }
 
-  /** The wall time at a time of the monotonic clock. Goes back only if the wall clock was set back. */
+  /** Converts monotonic time to wall time. The result decreases only if the wall clock was set back. */
   wallTime(now: number): number {
     const time = Math.floor(now + this.#wallOffset())
     if (time > this.#lastTime || time < this.#lastTime - CLOCK_SET) this.#lastTime = time
@@ -67,7 +69,7 @@ export class LeaderExpiries {
   }
 
   changed({ entry, previous }: Pick<TableChange, 'entry' | 'previous'>): void {
-    // After an increment, which does not change the time, it is still here.
+    // An increment keeps the expiry time, which is already tracked.
     if (entry?.expiresAt === undefined || entry.expiresAt === previous?.expiresAt) return
 
     const { expiries } = this.#period()
@@ -89,7 +91,7 @@ export class LeaderExpiries {
 
     const limit = REMOVED_PER_TURN + (this.#hasBacklog ? this.#writtenSinceTake : 0)
     const current = this.#period()
-    // Those that were incremented before they could be removed are still there.
+    // Retry values whose removal had no effect because they were incremented first.
     const expiries = this.#taken.expiries.filter(this.#isCurrent)
     for (const period of this.#periods) {
       const time = period === current ? at : Math.max(at, now + period.offset)
@@ -110,7 +112,7 @@ export class LeaderExpiries {
     return { at, expired }
   }
 
-  /** Whether a value may expire before this time of the monotonic clock. */
+  /** Whether a value may expire before the given monotonic time. */
   isDue(before: number): boolean {
     const offset = this.#wallOffset()
     return this.#periods.some(({ expiries }) => (expiries.next ?? Number.POSITIVE_INFINITY) <= before + offset)
@@ -127,7 +129,7 @@ export class LeaderExpiries {
 
   readonly #isCurrent = (expiry: Expiry): boolean => this.#current(expiry) !== undefined
 
-  /** The value that expires, unless it was replaced. */
+  /** Returns the entry that an expiry refers to, unless it has been replaced. */
   #current({ at, key }: Expiry): StoredEntry | undefined {
     const entry = this.#table.read(key)
     return entry?.expiresAt === at ? entry : undefined

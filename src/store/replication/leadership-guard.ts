@@ -1,6 +1,6 @@
 import type { ReplicaOptions } from './actions.ts'
 
-/** Asked by a replica that is about to lead although its data may be incomplete. Both waits must be bounded. */
+/** Consulted by a replica that is about to lead although its data may be incomplete. Both waits must be bounded. */
 export interface DataSources {
   /** Whether to wait for a node that appears to be running but has not responded since this time. */
   awaitsPeers(since: number): boolean
@@ -38,13 +38,13 @@ export class LeadershipGuard {
   }
 
   resumed(now: number, pauseMs: number): void {
-    // After a shorter pause, no peer has given up on this node yet.
+    // After a shorter pause, no peer can have timed this node out.
     if (pauseMs < this.#options.lease - this.#options.heartbeat) return
     this.#unsureSince = now
     this.#resumedAt = now
   }
 
-  /** The node that this replica was joining or following has disconnected or become silent. */
+  /** The node that this replica was joining or following has disconnected or stopped responding. */
   leaderLost(now: number): void {
     if (this.#hasCaughtUp) return
     this.#unsureSince = now

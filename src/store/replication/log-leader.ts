@@ -38,16 +38,16 @@ import type { Persistence } from './persistence.ts'
 import { liveAt, type Table, type TableChange } from './table.ts'
 import { Tail } from './tail.ts'
 
-/** Entries that a leader has appended and not committed. Above that it refuses writes. */
+/** The leader rejects writes while it has more uncommitted entries than this. */
 const MAX_UNCOMMITTED = 1_000_000
 const MAX_UNCOMMITTED_BYTES = 512 * 1024 * 1024
 /** Entries that a new leader indexes for expiry and eviction in one turn of the event loop. */
 const INDEXED_PER_TURN = 10_000
 
-/** What a leader says about its term in each message. */
+/** Properties of the leader's term that are included in every append. */
 export type TermFacts = Pick<AppendHead, 'acceptsWrites' | 'termStart' | 'unanimous'>
 
-/** What a leader uses of its replica. `Replica` describes it. */
+/** The parts of a replica that its leader role uses. See `Replica` for their documentation. */
 export interface LedReplica {
   readonly options: ReplicaOptions
   readonly log: Log
@@ -69,31 +69,31 @@ export interface LedReplica {
 }
 
 /**
- * What a replica does while it leads: it appends the requests of all nodes to the log, sends the log to its followers,
- * and removes values whose time is over. A replica creates one each time that it begins to lead.
+ * The leader role of a replica: appends the requests of all nodes to the log, replicates the log to the followers, and
+ * removes expired values. A replica creates a new instance each time it becomes the leader.
  */
 export abstract class LogLeader {
   readonly followers = new Followers()
   protected readonly replica: LedReplica
   protected readonly facts: TermFacts
   protected readonly keyLeases: KeyLeases
-  /** The last entry that no node may get late: see `ReplicaOptions.lag`. */
+  /** The last entry that must reach every node without delay: see `ReplicaOptions.lag`. */
   protected exactIndex = 0
-  /** Each follower gets a message at the end of this turn, even if there is nothing new. */
+  /** Every follower gets a message at the end of this turn, even if there is nothing new. */
   protected heartbeatDue = false
   readonly #backlog: Backlog
   readonly #expiries: LeaderExpiries
   readonly #evictions: Evictions | undefined
-  /** The rest of the table that this leader has inherited. Undefined once all of it is indexed. */
+  /** The inherited entries that still have to be indexed. Undefined once indexing is complete. */
   #unindexed: Iterator<[string, StoredEntry]> | undefined
   readonly #tail: Tail
   /** This node's own requests. */
   readonly #held = new HeldRequests()
-  /** A request of any node may be held. */
+  /** Whether any node may have held requests. */
   #hasHeld = false
   /** The nodes whose requests were appended in this turn. */
   readonly #waiting = new Set<string>()
-  /** One of them waits until all nodes have its write. */
+  /** At least one request in this turn needs `all` durability. */
   #waitsForAll = false
 
   constructor(replica: LedReplica, facts: TermFacts) {
@@ -116,25 +116,25 @@ export abstract class LogLeader {
     this.#tail.lead(log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY))
   }
 
-  /** The table has everything that earlier leaders have committed, so that key leases can be granted. */
+  /** Whether key leases can be granted, which requires the table to contain everything earlier leaders committed. */
   protected abstract get grantsLeases(): boolean
-  /** Whether a request can be appended already. */
+  /** Whether a request can be appended now. */
   protected abstract canAppend(request: Request): boolean
-  /** Whether all nodes are connected that the durability `all` needs. */
+  /** Whether all nodes needed for `all` durability are connected. */
   protected abstract canReachAll(): boolean
   /**
-   * Asks the followers whose replies decide when the requests of these nodes are acknowledged.
+   * Requests acknowledgments from the followers that are needed to commit the next entries.
    *
-   * @param waiting the nodes whose requests are in the entries that are sent next
+   * @param waiting the nodes whose requests are in those entries
    */
   protected abstract awaitReplies(waiting: ReadonlySet<string>): void
   /** Sends new entries to the followers. */
   abstract replicate(): void
-  /** A follower says how much of the log it has. */
+  /** Handles a follower's acknowledgment. */
   abstract replyReceived(peer: string, reply: Appended): void
-  /** More of the log is on this node's disk, or on that of a follower. */
+  /** Recomputes the commit index after this node or a follower has stored more of the log. */
   abstract advanceCommit(): void
-  /** Whether all followers were in contact since this time. */
+  /** Whether every follower has been in contact since the given time. */
   protected abstract hears(since: number): boolean
 
   /** False for a leader that only replicates until it can transfer its leadership to a node that may be the loader. */
@@ -142,7 +142,7 @@ export abstract class LogLeader {
     return this.facts.acceptsWrites
   }
 
-  /** There is more to do in the next turn. */
+  /** Whether work is left for the next turn. */
   get busy(): boolean {
     if (!this.acceptsWrites) return false
     return this.#unindexed !== undefined || this.#evictions?.isDue === true || this.#hasExpiryBacklog
@@ -153,7 +153,7 @@ export abstract class LogLeader {
     return this.#expiries.hasBacklog && this.grantsLeases
   }
 
-  /** All followers were in contact since the first time, and no value or lease ends before the second one. */
+  /** Whether every follower has been in contact since `since`, and no value or lease expires before `until`. */
   isQuiet(since: number, until: number): boolean {
     if (!this.hears(since) || !this.keyLeases.isEmpty) return false
     return !this.replica.owners.awaits && !this.#expiries.isDue(until)
@@ -164,13 +164,13 @@ export abstract class LogLeader {
     this.replica.owners.stopLeading()
   }
 
-  /** A node has disconnected. Returns whether it was a follower. */
+  /** Removes a disconnected node. Returns whether it was a follower. */
   removeFollower(peer: string): boolean {
     this.keyLeases.nodeDown(peer, this.replica.now)
     return this.followers.delete(peer)
   }
 
-  /** Ends leases that were held for too long, and removes expired values. */
+  /** Revokes expired leases and removes expired values. */
   tick(): void {
     this.keyLeases.tick(this.replica.now)
     this.replica.owners.tick(this.replica.now)
@@ -179,7 +179,7 @@ export abstract class LogLeader {
 
   // Requests
 
-  /** Handles a message of another node that only a leader can answer. */
+  /** Handles a peer's message that only the leader can process. */
   receive(peer: string, message: Submit | LeaseRequest | LeaseEnd | Used): void {
     if (!this.acceptsWrites) return
     if (message.kind === 'used') return this.used(message.keys)
@@ -203,7 +203,7 @@ export abstract class LogLeader {
     return isComplete ? this.replica.log.last : undefined
   }
 
-  /** These keys were read on a node. */
+  /** Marks keys as recently used, for LRU eviction. */
   used(keys: readonly string[]): void {
     for (const key of keys) this.#evictions?.used(key)
   }
@@ -214,8 +214,8 @@ export abstract class LogLeader {
   }
 
   /**
-   * Appends what this node requests, what had to wait until now, and the removal of values that are too many or have no
-   * owner.
+   * Appends this node's requests, held requests that can now proceed, and removals of expired, evicted and orphaned
+   * values.
    */
   takeRequests(): void {
     const { options, requests } = this.replica
@@ -231,12 +231,12 @@ export abstract class LogLeader {
     for (const request of requests.takeLeases()) this.keyLeases.request(self, request, this.replica.now)
   }
 
-  /** Answers a request of another node, or of this one. */
+  /** Sends a response to the requesting node, which may be this node. */
   #reply(node: string, message: Refused | LeaseAnswer | LeaseLost): void {
     const { options } = this.replica
     if (node === options.self) return this.replica.requests.answered(message)
     this.replica.send(node, message)
-    // It waits until the value is there, which it might get late.
+    // The node is now waiting for this value, so `lag` must not delay it.
     if (options.lag && message.kind === 'lease-answer' && message.answer.kind === 'value') {
       this.followers.get(node)?.requested(message.answer.version.sequence, false)
     }
@@ -246,14 +246,16 @@ export abstract class LogLeader {
     this.#reply(node, { kind: 'refused', request, code, message })
   }
 
-  /** Appends a node's request, or holds it until that is possible. Others than followers send it again. */
+  /**
+   * Appends a request, or holds it until it can be appended. Requests from non-followers are dropped, and resent later.
+   */
   #accept(node: string, request: Request): void {
     const held = this.#heldOf(node)
     if (held === undefined) return
     if (held.isEmpty && !this.#mustWait(node, request)) return this.#appendRequest(node, request)
     this.#hasHeld = true
     if (held.add(request, this.replica.options.limits)) return
-    this.#refuse(node, request.request, 'ERR_LIMIT', 'too many writes of this node are under way')
+    this.#refuse(node, request.request, 'ERR_LIMIT', 'this node has too many pending writes')
   }
 
   #heldOf(node: string): HeldRequests | undefined {
@@ -277,13 +279,13 @@ export abstract class LogLeader {
     }
   }
 
-  /** Appends a node's request to the log, or refuses it. Ignores a request that is in the log already. */
+  /** Appends a request to the log or rejects it. Ignores a request that is already in the log. */
   #appendRequest(node: string, request: Request): void {
     const { diskRefusal, leaderTerm, log, options, table } = this.replica
     const { fence, lease, operation } = request
     const isOwn = node === options.self
     if (!isOwn && this.#backlog.has(request)) return
-    // An earlier leader has appended it. Its outcome comes when it is applied.
+    // An earlier leader appended this request. The client gets the outcome when that entry is applied.
     if (this.#tail.has(request)) return this.#awaitedBy(node, request)
     const refuse = (code: RefusalCode, message: string): void => this.#refuse(node, request.request, code, message)
     const tooLarge = this.replica.tooLarge(operation)
@@ -294,21 +296,21 @@ export abstract class LogLeader {
     if (uncommitted > MAX_UNCOMMITTED || (uncommitted > 1000 && log.bytes > MAX_UNCOMMITTED_BYTES)) {
       return refuse('ERR_LIMIT', 'the loader has too many uncommitted writes')
     }
-    // A request that was applied before gets its outcome.
+    // Skip the fence check for a request that was already applied, so that it gets its original outcome.
     if (fence !== undefined && !this.#tail.hasFence(fence) && !table.isOver(request.client, request.request)) {
       return refuse('ERR_LOCK_LOST', 'the lock with this fence is no longer held')
     }
     if (lease !== undefined) {
       const key = operation.kind === 'write' ? operation.writes[0]?.key : undefined
       if (key === undefined || !this.keyLeases.isHeld(node, lease, key)) {
-        return refuse('ERR_COMPUTE_TIMEOUT', 'the lease ended before the value was written')
+        return refuse('ERR_COMPUTE_TIMEOUT', 'the lease expired before the value was written')
       }
     }
     if (!isOwn && !this.#backlog.add(request)) {
-      return refuse('ERR_LIMIT', 'too many writes of this node are under way')
+      return refuse('ERR_LIMIT', 'this node has too many pending writes')
     }
     if (lease !== undefined) {
-      // Before the entry is appended, because a store without members applies it immediately.
+      // This must precede the append, because a store without members applies the entry immediately.
       const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
       this.keyLeases.completed(node, lease, version)
     }
@@ -320,7 +322,7 @@ export abstract class LogLeader {
     this.#awaitedBy(node, request)
   }
 
-  /** The node waits until the log is stored elsewhere up to its last entry. */
+  /** Records that the node is waiting for the last log entry to be replicated. */
   #awaitedBy(node: string, { all }: Request): void {
     this.#waiting.add(node)
     this.#waitsForAll ||= all
@@ -328,8 +330,8 @@ export abstract class LogLeader {
   }
 
   /**
-   * An increment as a write that takes effect only if the key still has the version that was incremented. So none is
-   * lost or counted twice, whatever else is in the log.
+   * Turns an increment into a compare-and-set on the version that it read, so that no increment is lost or applied
+   * twice, whatever else is in the log.
    */
   #writeOf({ client, request }: Request, increment: Increment, at: number): Operation {
     const isOver = this.replica.table.isOver(client, request)
@@ -357,7 +359,7 @@ export abstract class LogLeader {
     }
   }
 
-  /** Removes the least recently used values if there are too many. */
+  /** Evicts the least recently used values while the store exceeds its limits. */
   #evict(): void {
     while (this.#evictions?.isDue) {
       const evicted = this.#evictions.take(REMOVED_PER_ENTRY).flatMap((key) => this.replica.table.read(key) ?? [])
@@ -376,7 +378,7 @@ export abstract class LogLeader {
 
   // Log and table
 
-  /** Appends an operation of the leader itself. */
+  /** Appends an operation that originates from the leader rather than a client. */
   appendOwn(operation: Operation, at?: number): void {
     this.#append({ client: '', request: 0, floor: 0 }, operation, at)
     if (operation.kind !== 'expire') this.exactIndex = this.replica.log.last.sequence
@@ -399,7 +401,7 @@ export abstract class LogLeader {
 
   protected entryAppended(): void {}
 
-  /** An entry was applied to the table of this node. */
+  /** Called when an entry has been applied to this node's table. */
   applied(entry: LogEntry): void {
     if (compareTerms(entry.version, this.replica.leaderTerm) === 0) this.#backlog.applied(entry)
     this.#tail.applied(entry)
@@ -419,8 +421,8 @@ export abstract class LogLeader {
   // Followers
 
   /**
-   * Sends new entries and commit indexes to the followers. The one that has made the last request is first, because it
-   * waits for the answer.
+   * Sends new entries and commit indexes to the followers. The follower with the most recent request goes first,
+   * because it is waiting for the result.
    */
   protected sendToFollowers(): void {
     const { allIndex, commitIndex, leaderTerm: term, log, options, table } = this.replica

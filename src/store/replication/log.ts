@@ -2,16 +2,16 @@ import type { StoredEntry } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 
 /**
- * Identifies a term in Raft's sense: its number, and the name of its leader. With the name in it, two leaders never
- * have the same term, whatever the nodes have forgotten. The fields are called as in {@link Version}, which is a term
- * and an index in the log, so that a version can be used as the term it belongs to.
+ * A Raft term: its number and the name of its leader. Including the name guarantees that two leaders never share a
+ * term, even if nodes have lost their state. The fields are named as in {@link Version}, which is a term plus a log
+ * index, so that a version can be used as its own term.
  */
 export interface RaftTerm {
   readonly epoch: number
   readonly loader: string
 }
 
-/** Before the first term. */
+/** Sorts before every real term. */
 export const noTerm: RaftTerm = Object.freeze({ epoch: 0, loader: '' })
 
 /** Negative if `a` is earlier, 0 if both are the same term. */
@@ -25,20 +25,20 @@ export function laterTerm(a: RaftTerm, b: RaftTerm): RaftTerm {
   return compareTerms(a, b) >= 0 ? a : b
 }
 
-/** One component of a {@link VersionVector}: the writes of a term that are known, up to this index. */
+/** One component of a {@link VersionVector}: the highest known index of a term. */
 export interface TermProgress extends RaftTerm {
   sequence: number
 }
 
 /**
- * Which writes a node has seen: of each term, all up to an index. If a write is covered but its value is missing, the
- * value was deleted or replaced. Stores without members compare their vectors when a partition heals.
+ * The set of writes that a node has seen, stored as the highest index per term. If a write is covered but its value is
+ * missing, the value was deleted or overwritten. Stores without members compare their vectors when a partition heals.
  */
 export class VersionVector {
-  /** Terms that are kept. Beyond that, the oldest are dropped. */
+  /** Maximum number of terms. The oldest is dropped first. */
   static readonly LIMIT = 4096
   readonly #terms = new Map<string, TermProgress>()
-  /** The component that was changed last, which is nearly always the next one to change. */
+  /** Caches the most recently updated component, which is nearly always the next to be updated. */
   #latest: TermProgress | undefined
 
   static of(components: Iterable<TermProgress>): VersionVector {
@@ -47,7 +47,7 @@ export class VersionVector {
     return vector
   }
 
-  /** The highest number of a term. */
+  /** The highest term number. */
   get highest(): number {
     let highest = 0
     for (const { epoch } of this.#terms.values()) highest = Math.max(highest, epoch)
@@ -86,7 +86,7 @@ export class VersionVector {
     return true
   }
 
-  /** Its components, in no particular order. */
+  /** Returns a copy of the components, in no particular order. */
   copy(): TermProgress[] {
     return Array.from(this.#terms.values(), (component) => ({ ...component }))
   }
@@ -106,16 +106,16 @@ function keyOf({ epoch, loader }: RaftTerm): string {
   return `${epoch} ${loader}`
 }
 
-/** A write of one key. Its value is in the External Term Format, which the replicated log never decodes. */
+/** A write to one key. Its value is in the External Term Format, which the replicated log never decodes. */
 export interface Write {
   readonly key: string
   /** Undefined deletes the key. */
   readonly bytes: Uint8Array | undefined
-  /** Milliseconds from when the leader appends the write until the value is stale; undefined: never. */
+  /** Time until the value becomes stale, in milliseconds from when the leader appends it. Undefined means never. */
   readonly ttl: number | undefined
-  /** Milliseconds for which the stale value can still be served. */
+  /** How long a stale value can still be served, in milliseconds. An ephemeral write carries its owner here instead. */
   readonly stale: number
-  /** The version that the key must have. If it has another one, none of the operation's writes takes effect. */
+  /** The version that the key must have. On a mismatch, none of the operation's writes takes effect. */
   readonly expected: Version | 'absent' | undefined
 }
 
@@ -123,14 +123,14 @@ export interface Write {
 export interface Discarded {
   readonly key: string
   readonly version: Version
-  /** Undefined: the key had been deleted. */
+  /** Undefined for a deletion. */
   readonly bytes: Uint8Array | undefined
 }
 
-/** The state of one key after a merge. The value keeps its times of expiry. */
+/** The state of one key after a merge. The value keeps its original expiry times. */
 export interface MergedWrite {
   readonly key: string
-  /** Undefined: the key is deleted. */
+  /** Undefined for a deletion. */
   readonly bytes: Uint8Array | undefined
   readonly staleAt: number | undefined
   readonly expiresAt: number | undefined
@@ -150,23 +150,19 @@ export type Operation =
   | { readonly kind: 'expire'; readonly expired: readonly { readonly key: string; readonly version: Version }[] }
   | MergeOperation
 
-/**
- * A request to add to the number that a key has. It never is in the log: the leader appends the write that it results
- * in.
- */
+/** A request to add to a key's numeric value. It never appears in the log: the leader appends the resulting write. */
 export interface Increment extends Pick<Write, 'key' | 'ttl' | 'stale'> {
   readonly kind: 'increment'
   readonly by: number
 }
 
 /**
- * Replaces an increment that the leader cannot make, because the value is not an integer. Its outcome shows the client
- * that the increment had no effect, and never will. If the request was applied before, the client gets the outcome of
- * that.
+ * Appended in place of an increment whose key does not hold an integer. The outcome tells the client that the increment
+ * had no effect and never will. If the request was already applied, the client gets the original outcome.
  */
 export const NO_WRITE: Operation = { kind: 'write', writes: [] }
 
-/** Merges a part of the state of the other side of a partition. The last part has that side's vector and sessions. */
+/** Merges a batch of the other side's state after a partition. The final batches carry its sessions and vector. */
 export interface MergeOperation {
   readonly kind: 'merge'
   readonly writes: readonly MergedWrite[]
@@ -176,15 +172,15 @@ export interface MergeOperation {
 }
 
 /**
- * The client session that a request belongs to. With it, a request takes effect once, even if it is sent again to the
- * next leader (Ongaro, Consensus: Bridging Theory and Practice, 2014, section 6.3).
+ * The client session that a request belongs to. Sessions make a request take effect only once, even if it is resent to
+ * the next leader (Ongaro, Consensus: Bridging Theory and Practice, 2014, section 6.3).
  */
 export interface Origin {
-  /** The node, and the incarnation of its store. Empty for operations of the leader itself. */
+  /** Identifies the node and the incarnation of its store. Empty for the leader's own operations. */
   readonly client: string
-  /** Each request of a client has a higher number than the one before. */
+  /** Increases with each request from the client. */
   readonly request: number
-  /** The lowest request that the client may send again. */
+  /** The lowest request number that the client may still resend. */
   readonly floor: number
 }
 
@@ -200,11 +196,11 @@ export interface Outcome {
   readonly version: Version
   /** For each write, whether it changed something. Empty if the operation was refused. */
   readonly changed: readonly boolean[]
-  /** The first key that did not have its expected version, and the version that it has. */
+  /** The first key that failed its version check, and its actual version. */
   readonly refused: { readonly key: string; readonly current: Version | undefined } | undefined
 }
 
-/** The requests of one client that have been applied. */
+/** The applied requests of one client. */
 export interface SessionState {
   readonly client: string
   readonly floor: number
@@ -237,18 +233,18 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
   }
 }
 
-/** How much of the log is kept for followers that lag behind. Those that need more get a snapshot. */
+/** How much of the log is retained for lagging followers. A follower that is further behind gets a snapshot. */
 export interface LogBounds {
   readonly entries: number
   readonly bytes: number
 }
 
-/** This much is kept beside a small table. */
+/** Minimum log retention, regardless of the table's size. */
 const LEAST = { entries: 4096, bytes: 4 * 1024 * 1024 }
 
 /**
- * How much is kept of what all connected followers have got, for nodes that connect again: up to an eighth of the
- * table, because one that needs more gets the whole table.
+ * Returns how much of the log to retain for reconnecting nodes once all connected followers have received it: up to an
+ * eighth of the table's size. A node that is further behind gets a snapshot.
  */
 export function boundsBeside(
   { bytes, size }: { readonly bytes: number; readonly size: number },
@@ -260,7 +256,7 @@ export function boundsBeside(
   }
 }
 
-/** A write whose value is the one in the table. */
+/** A write that shares its bytes with the table entry. */
 class SharedWrite implements Write {
   readonly ttl: number | undefined
   readonly stale: number
@@ -283,7 +279,7 @@ class SharedWrite implements Write {
   }
 }
 
-/** Takes the place of a dropped entry, so that its values are freed. */
+/** Placeholder for a trimmed entry, so that its values can be garbage collected. */
 const DROPPED: LogEntry = {
   version: new Version(0, '', 0),
   at: 0,
@@ -293,28 +289,28 @@ const DROPPED: LogEntry = {
   operation: { kind: 'none' },
 }
 
-/** The latest log entries. Each has the next higher index, also across terms. */
+/** The most recent log entries. Indexes are consecutive, even across terms. */
 export class Log {
-  /** The last entry that was dropped, because it is applied or part of a snapshot. */
+  /** The version of the last entry that was trimmed or replaced by a snapshot. */
   #base = new Version(0, '', 0)
   #entries: LogEntry[] = []
-  /** Entries at the front of `#entries` that have been dropped. The array is shortened by many at a time. */
+  /** Number of trimmed slots at the front of `#entries`. The array is compacted in batches. */
   #dropped = 0
   #bytes = 0
   /** See {@link Log.share}. */
   #shared = 0
   /**
-   * The last result of {@link Log.after}. Followers that are equally far get the same array, which is then encoded
-   * once.
+   * Caches the last result of {@link Log.after}. Followers at the same index get the same array, which is then encoded
+   * only once.
    */
   #cached: { readonly start: number; readonly end: number; readonly entries: LogEntry[] } | undefined
 
-  /** The version of the last entry; of an empty log, its {@link Log.base}. */
+  /** The version of the last entry, or {@link Log.base} if the log is empty. */
   get last(): Version {
     return this.#entries.length > this.#dropped ? (this.#entries.at(-1) as LogEntry).version : this.#base
   }
 
-  /** The version of the entry before the first one that is still here. */
+  /** The version that precedes the first retained entry. */
   get base(): Version {
     return this.#base
   }
@@ -323,7 +319,7 @@ export class Log {
     return this.#bytes
   }
 
-  /** The version at an index; undefined if the entry is not here. */
+  /** The version at an index, or undefined if the log does not have that entry. */
   at(index: number): Version | undefined {
     return index === this.#base.sequence ? this.#base : this.entry(index)?.version
   }
@@ -333,7 +329,7 @@ export class Log {
     return position < 0 ? undefined : this.#entries[position + this.#dropped]
   }
 
-  /** The entries after an index that fit into so many bytes, but at least one if there is one. */
+  /** Returns the entries after `index` that fit in `bytes`. The first entry is included even if it is larger. */
   after(index: number, bytes: number): LogEntry[] {
     let end = index - this.#base.sequence + this.#dropped
     const start = end
@@ -354,8 +350,8 @@ export class Log {
   }
 
   /**
-   * Lets the entries after the last call, up to this index, share their values with the table, so that each is in
-   * memory once.
+   * Makes newly applied entries, up to `index`, share their values with the table, so that each value is in memory only
+   * once.
    */
   share(index: number, read: (key: string) => StoredEntry | undefined): void {
     for (let next = Math.max(this.#shared, this.#base.sequence) + 1; next <= index; next++) {
@@ -380,7 +376,7 @@ export class Log {
     for (const entry of this.#entries.splice(kept)) this.#bytes -= sizeOf(entry)
   }
 
-  /** Empties the log. The next entry follows `base`, the last one that a snapshot includes. */
+  /** Empties the log. The next entry follows `base`, the last entry included in a snapshot. */
   reset(base: Version): void {
     this.#cached = undefined
     this.#base = base

@@ -3,9 +3,9 @@ import type { Vote } from './messages.ts'
 /**
  * The members of a store, and the latest incarnation of each.
  *
- * Nodes work together if their lists differ by one name, so that a rolling deploy can add or remove a member. Each node
- * counts majorities of its own list. That is safe because any majority of one list has a voter in common with any
- * majority of the other one (Ongaro 2014, section 4.1).
+ * Nodes are compatible if their member lists differ by at most one name, so that a rolling deploy can add or remove a
+ * member. Each node computes majorities from its own list. That is safe because any majority of one list overlaps any
+ * majority of the other (Ongaro 2014, section 4.1).
  */
 export class Members {
   readonly names: readonly string[]
@@ -14,7 +14,7 @@ export class Members {
   readonly includesSelf: boolean
   readonly #self: string
   readonly #incarnations = new Map<string, number>()
-  /** The name by which the list of a peer differs. */
+  /** For each peer whose member list differs, the name that differs. */
   readonly #differences = new Map<string, string>()
 
   constructor(names: readonly string[], self: string) {
@@ -28,14 +28,14 @@ export class Members {
     return [...this.#incarnations]
   }
 
-  /** Whether a node is a member, by this node's list or by that of a peer. */
+  /** Whether a node is a member according to this node's list or a peer's list. */
   has(name: string): boolean {
     if (this.names.includes(name)) return true
     for (const other of this.#differences.values()) if (other === name) return true
     return false
   }
 
-  /** Whether a peer with this list can take part in the store. */
+  /** Whether a peer with this member list can join the store. */
   agreesWith(peer: string, names: readonly string[]): boolean {
     const [other, ...more] = differing(this.names, names)
     this.#differences.delete(peer)
@@ -44,17 +44,17 @@ export class Members {
     return true
   }
 
-  /** 0 if none is known. */
+  /** Returns 0 if no incarnation is known. */
   incarnationOf(voter: string): number {
     return this.#incarnations.get(voter) ?? 0
   }
 
-  /** Whether a voter has lost its state since this incarnation, and with it what the incarnation had promised. */
+  /** Whether the voter has lost its state since this incarnation, which voids that incarnation's promises. */
   isOutdated(voter: string, incarnation: number): boolean {
     return voter !== this.#self && incarnation < this.incarnationOf(voter)
   }
 
-  /** Adds the incarnations that another voter knows. This node's own is not taken from others. */
+  /** Records the incarnations reported by another voter, except for this node's own. */
   learn(incarnations: Vote['incarnations']): void {
     for (const [voter, incarnation] of incarnations) {
       if (voter === this.#self || !this.has(voter)) continue

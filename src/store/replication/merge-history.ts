@@ -3,12 +3,12 @@ import { type TermProgress, VersionVector } from './log.ts'
 
 const MAX_TOMBSTONES = 100_000
 
-/** Tombstones that are dropped together, because finding the first key of a large map is slow after many deletions. */
+/** Tombstones are dropped in batches, because finding the first key of a large map is slow after many deletions. */
 const DROPPED_TOGETHER = 10_000
 
 /**
- * The versions of the last deletions of keys. If one side of a partition deletes a key and the other writes it, the key
- * has a value after the merge. Only a tombstone shows that this is a conflict.
+ * The version of each key's latest deletion. If one side of a partition deletes a key and the other writes it, the
+ * value survives the merge. Only a tombstone reveals that this was a conflict.
  */
 export class Tombstones {
   readonly #versions = new Map<string, Version>()
@@ -28,7 +28,7 @@ export class Tombstones {
     return this.#versions.get(key)
   }
 
-  /** A merge has given the key a value. */
+  /** Called when a merge restores the key. */
   delete(key: string): void {
     this.#versions.delete(key)
   }
@@ -44,13 +44,13 @@ export class Tombstones {
  */
 export const HISTORY = 0
 
-/** Vectors that a {@link MergeHistory} keeps. Beyond that, the oldest is dropped. */
+/** Maximum number of vectors in a {@link MergeHistory}. The oldest is dropped first. */
 const MAX_VECTORS = 16
 
 /**
- * The version vectors that the sides of past partitions had when they were merged. They show whether a key's value was
- * written after a deletion, or without knowledge of it. A node needs them even if its own state was not merged: after
- * another node of its side was, the leader covers the deletion, and accepts the node without a merge.
+ * The version vectors that the sides of past partitions had when they were merged. They show whether a value was
+ * written after a deletion or concurrently with it. A node needs them even if its own state was never merged: once
+ * another node from its side has been merged, the leader covers the deletion and accepts the node without a merge.
  */
 export class MergeHistory {
   readonly #vectors: VersionVector[] = []
@@ -62,12 +62,12 @@ export class MergeHistory {
     if (this.#vectors.length > MAX_VECTORS) this.#vectors.shift()
   }
 
-  /** Whether a side had seen the write and not the deletion. */
+  /** Whether some side had seen the write but not the deletion. */
   isConflict(write: Version, deletion: Version): boolean {
     return this.#vectors.some((vector) => vector.covers(write) && !vector.covers(deletion))
   }
 
-  /** The vectors with writes that this one does not cover. A node that covers them all needs none. */
+  /** Returns the vectors that contain writes not covered by `components`. */
   beyond(components: readonly TermProgress[]): TermProgress[][] {
     const known = VersionVector.of(components)
     return this.#vectors.map((vector) => vector.copy()).filter((vector) => !known.coversAll(vector))

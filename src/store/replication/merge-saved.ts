@@ -14,7 +14,7 @@ import { TableEntries } from './table-entries.ts'
 /** The work of one step that copies or compares a few thousand entries, expressed as bytes read. */
 const STEP_BYTES = 256 * 1024
 
-/** What a replica without members has seen, as far as it has saved it. */
+/** Returns the version vector of the saved state of a replica without members. */
 export function vectorOf({ state, entries }: Saved): VersionVector {
   const vector = VersionVector.of(state?.vector ?? [])
   for (const { version, operation } of entries) {
@@ -25,10 +25,10 @@ export function vectorOf({ state, entries }: Saved): VersionVector {
 }
 
 /**
- * Merges what two replicas without members have saved, as a leader does when the other one joins it. If both have
- * written a key without knowledge of each other, the value of the first one stays. `first` is not changed.
+ * Merges the saved states of two replicas without members, as a leader does when a node joins it. If both wrote a key
+ * concurrently, the value in `first` wins. `first` is not modified.
  *
- * @param client names the term of the merge. Never used before
+ * @param client a unique name for the term of the merge
  */
 export function* mergeSaved(first: Saved, second: Saved, client: string, reader: ValueReader): Steps<Saved> {
   const table = yield* replay({ ...first, state: first.state && (yield* copy(first.state)) }, reader)
@@ -61,7 +61,7 @@ export function* mergeSaved(first: Saved, second: Saved, client: string, reader:
   return { meta: { ...first.meta, currentTerm }, state: table.state(), entries: [] }
 }
 
-/** The table that results from what a replica has saved. It takes ownership of the saved entries. */
+/** Rebuilds the table from a saved state. Takes ownership of the saved entries. */
 export function stateOf(saved: Saved, reader: ValueReader): TableState {
   return runToEnd(replay(saved, reader)).state()
 }

@@ -6,19 +6,19 @@ import { Branches, INCOMPLETE_HEAD, isIncomplete, readCreated, writesAhead } fro
 import { changeSetEntries, type StateChange, sealKey } from './set-aside.ts'
 import type { Table } from './table.ts'
 
-/** The most bytes in one operation. A replacement that fits into one operation is atomic. */
+/** Maximum size of one operation. A replacement that fits in one operation is atomic. */
 const OPERATION_BYTES = 4 * 1024 * 1024
 
 /** Yields operations, and `undefined` to end the current turn. A turn's operations are applied before the next one. */
 export type MergeSteps<Result = void> = Generator<MergeOperation | undefined, Result, undefined>
 
-/** What the merge of all services shares. */
+/** State shared by the merges of all services. */
 export interface ServiceMergeContext {
   /** The leader's table. No request is applied to it until the last step is done. */
   readonly table: Table
-  /** What the joining node has seen. */
+  /** The joining node's version vector. */
   readonly theirs: VersionVector
-  /** The most keys that are compared or written in one turn. */
+  /** Maximum number of keys compared or written per turn. */
   readonly keysPerTurn: number
   /** Whether the client sessions show that the leader's head is a repeated or outdated write. */
   isOutdated(own: StoredEntry, theirs: MergeEntry): boolean
@@ -35,7 +35,7 @@ interface Side {
 /**
  * Merges the services of a joining node into the leader's table.
  *
- * @param states the joining node's entries by key, for each service by the key of its head
+ * @param states the joining node's entries, grouped by their service's head key
  */
 export function* mergeServices(
   states: ReadonlyMap<string, ReadonlyMap<string, MergeEntry>>,
@@ -125,7 +125,7 @@ class ServiceMerge {
     }
 
     if (replacement !== undefined) return yield* this.#replace(replacement, branches)
-    // The head gets a new version, because versions must rise on the other side, too.
+    // Rewrite the head with a new version, because versions must also increase on the other side.
     const head = own === undefined ? [] : [toWrite({ key: own.key, bytes: own.bytes, origin: own.origin })]
     yield operation([...branches, ...head])
   }
@@ -182,7 +182,7 @@ class ServiceMerge {
     yield operation([head])
   }
 
-  /** What the loser wrote and deleted since the states diverged. */
+  /** Collects the loser's writes and deletions since the states diverged. */
   *#changes(winner: Side, loser: Side): MergeSteps<Iterable<StateChange>> {
     const prefixLength = this.#prefix.length
     const written: Entry[] = []
@@ -264,10 +264,10 @@ class ServiceMerge {
   }
 }
 
-/** Whether the winning state already contains, or has already set aside, all that the losing state has. */
+/** Whether the winning state already contains, or has already set aside, everything in the losing state. */
 function isAncestor(loser: Entry, winner: Entry | undefined, winnerVector: VersionVector): boolean {
   if (winnerVector.covers(loser.origin) || loser.origin.equals(winner?.origin)) return true
-  // An instance that changes its leader sends its last write again, so both sides can have it with different versions.
+  // An instance resends its last write after a leader change, so both sides can have it under different versions.
   return (writesAhead(winner?.bytes, loser.bytes) ?? -1) >= 0
 }
 

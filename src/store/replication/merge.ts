@@ -9,54 +9,59 @@ import type { Join, MergeEntry, MergePart } from './messages.ts'
 import { AT_ONCE } from './state-upload.ts'
 import type { Table } from './table.ts'
 
-/** The size of one merge operation. Bytes are those of values. */
+/** Limits on one merge operation. The byte limit applies to values only. */
 const OPERATION_WRITES = 1000
 const OPERATION_BYTES = 1024 * 1024
 
 /**
- * Merges the state of another node into the leader's table, part by part, while the leader continues to work. If the
- * other node disconnects in between, the merged parts stay, and are found to be equal the next time.
+ * Merges another node's state into the leader's table after a partition, in a store without members.
  *
- * The merge writes values with new versions, because versions must rise on all nodes. The value's origin decides
- * whether a side has seen the value, and has replaced or deleted it since. By its new version, the value would seem new
- * to a side that has deleted it.
+ * The merge compares version vectors instead of replaying logs, because logs are trimmed and a partition can last
+ * arbitrarily long. It runs in batches while the leader keeps serving. If the other node disconnects midway, the merged
+ * batches stay and compare as equal on the next attempt.
  *
- * A client that loses its leader sends the requests without an answer again, to the next one. If the first leader gets
- * them, too, both sides have the write, each with a version of its own. On the side that the client has left, it is not
- * newer than what the client has written since. The sessions show this. They come with the last part, so it is decided
- * then.
+ * Invariants:
  *
- * The returned operations must be applied to the table before the next call.
+ * - If only one side has seen the other's value, that side has overwritten or deleted it, and its state wins. If
+ *   neither has, the writes are concurrent: the leader's value wins, and the other is reported as a conflict.
+ * - A key's version increases on every node, so merged values are rewritten with new versions. Each keeps its *origin*,
+ *   the version of the original write. Judged by its new version alone, a value would look new to a side that has
+ *   already deleted it.
+ * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the
+ *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. They
+ *   arrive with the last part, so conflicts are resolved only then.
+ *
+ * The caller must apply the returned operations to the table before the next call.
  */
 export class Merge {
   readonly peer: string
   readonly joinId: number
-  /** The highest number of a term that the other side knows. */
+  /** The highest term number that the other side knows. */
   readonly highestTerm: number
   lastContact: number
-  /** The operations so far contain the requests that the other side has applied. */
+  /** Conflicts are resolved, and the operations returned so far include the other side's client sessions. */
   isDecided = false
   readonly #table: Table
   readonly #tombstones: Tombstones
-  /** What the other side knows. */
+  /** The other side's version vector. */
   readonly #theirs: VersionVector
   readonly #trusts: (key: string) => boolean
   readonly #atOnce: number
-  /** The keys of the other side, and whether this side had no value. */
+  /** The other side's keys. The value is true if the merge added the key to this side. */
   readonly #theirKeys = new Map<string, boolean>()
-  /** The entries of each service, by its head: see {@link headOf}. */
+  /** The entries of each service, by head key: see {@link headOf}. */
   readonly #services = new Map<string, Map<string, MergeEntry>>()
   #serviceSteps: MergeSteps | undefined
-  /** Values that neither replace those of this side, nor are replaced by them, as far as the versions show. */
+  /** Values whose versions do not show which side should win. */
   readonly #undecided: MergeEntry[] = []
-  /** As they were before the merge took over those of the other side. */
+  /** This side's sessions, before the other side's were merged in. */
   #ownSessions: readonly SessionState[] = []
   #applied: { readonly here: AppliedRequests; readonly there: AppliedRequests } | undefined
   #nextPart = 0
   #last: MergePart['last']
   #uncompared: Iterator<readonly [string, StoredEntry]> | undefined
 
-  /** @param trusts whether to take over what the other side has of a key */
+  /** @param trusts whether to accept the other side's state for a key */
   constructor(
     peer: string,
     join: Join,
@@ -81,12 +86,12 @@ export class Merge {
     this.lastContact = now
   }
 
-  /** All parts are here. {@link Merge.finish} does the rest. */
+  /** Whether all parts have arrived. {@link Merge.finish} does the rest. */
   get isComplete(): boolean {
     return this.#uncompared !== undefined
   }
 
-  /** Returns the changes that a part makes. Undefined if a part before it is missing. */
+  /** Returns the operations that merge a part, or undefined if the part is out of sequence. */
   add(part: MergePart): Operation[] | undefined {
     if (part.index !== this.#nextPart || this.isComplete) return undefined
     this.#nextPart++
@@ -111,7 +116,7 @@ export class Merge {
   #compare(entry: MergeEntry, merged: MergedValues): void {
     const { key, version, bytes, origin } = entry
     const { vector } = this.#table
-    // This side has seen the version: it still has it, or has replaced or deleted it since.
+    // This side has seen the version: it still has the value, or has since overwritten or deleted it.
     if (bytes === undefined || vector.covers(version) || !this.#trusts(key)) return
     const isSeenHere = vector.covers(origin)
     const own = this.#table.read(key)
@@ -127,7 +132,7 @@ export class Merge {
     }
     const isSeenThere = this.#theirs.covers(own.origin)
     if (this.#theirs.covers(own.version) || (isSeenThere && !isSeenHere)) merged.take(entry)
-    // If only one side has seen the other's value, that side has replaced it, which is no conflict.
+    // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
     else if (isSeenHere !== isSeenThere) merged.keep(own)
     else this.#undecided.push(entry)
   }
@@ -149,9 +154,9 @@ export class Merge {
   }
 
   /**
-   * Does a part of what is left when all parts are here. The sessions follow the values that their requests have
-   * written at once: until the leader has them, it would apply a request again that its client sends here, too. The
-   * last operation has what the other side knows.
+   * Performs one step of the work that remains after all parts have arrived. The sessions immediately follow the values
+   * that their requests wrote, because until the leader has the sessions, it would apply a resent request a second
+   * time. The last operation carries the other side's version vector.
    */
   finish(): { readonly operations: Operation[]; readonly discarded: readonly Discarded[]; readonly done: boolean } {
     const merged = new MergedValues()
@@ -172,10 +177,7 @@ export class Merge {
     return { operations, discarded: merged.discarded, done: end !== undefined }
   }
 
-  /**
-   * Both sides have written a key without knowledge of each other. This side's value stays, unless it is a repeated
-   * one.
-   */
+  /** Resolves concurrent writes to a key. This side's value wins, unless it came from a resent request. */
   #decide(theirs: MergeEntry, merged: MergedValues): void {
     const { key } = theirs
     const own = this.#table.read(key)
@@ -190,17 +192,17 @@ export class Merge {
     else merged.take(theirs, deletion && { key, version: deletion, bytes: undefined })
   }
 
-  /** Whether the value of the other side stays, because this one is a repeated one. */
+  /** Whether the other side's value wins because this side's value came from a resent request. */
   #isTheirs(own: StoredEntry, theirs: MergeEntry): boolean {
     const { here, there } = this.#requests
     const [ours, other] = [here.requestOf(own.origin), there.requestOf(theirs.origin)]
     const isRepeated = ours !== undefined && ours.client === other?.client && ours.request === other.request
-    // As in the sessions, so that the write can be found there by its origin.
+    // The lower version wins, as it does when sessions are merged, so that the origin still identifies the request.
     if (isRepeated) return theirs.origin.compare(own.origin) < 0
     return here.isOutdated(own.origin, theirs.origin, there) && !here.isOver(other)
   }
 
-  /** What both sides have applied. Only used when all parts are here. */
+  /** The requests that each side has applied. Valid only after all parts have arrived. */
   get #requests(): { readonly here: AppliedRequests; readonly there: AppliedRequests } {
     this.#applied ??= {
       here: new AppliedRequests(this.#ownSessions),
@@ -209,10 +211,7 @@ export class Merge {
     return this.#applied
   }
 
-  /**
-   * Deletes a part of the keys that the other side has deleted. Returns the last operation of the merge when it is
-   * done.
-   */
+  /** Deletes a batch of the keys that the other side deleted. Returns the merge's final operation when done. */
   #deleteMissing(merged: MergedValues): Operation | undefined {
     for (let compared = 0; compared < this.#atOnce; compared++) {
       const next = this.#uncompared?.next()
@@ -223,31 +222,31 @@ export class Merge {
       if (headOf(key) !== undefined) continue
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined) {
-        // This side has deleted the value, and does not remember that.
+        // This side may have deleted the value without keeping a tombstone.
         const { here, there } = this.#requests
         if (isAdded && there.isOutdated(own.origin, undefined, here)) merged.delete(key, own)
         continue
       }
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (isSeenThere && this.#trusts(key)) merged.delete(key)
-      // The other side may have seen a higher fence of the same lock.
+      // Reissue the fencing token, because the other side may have seen a higher token for the same lock.
       else if (own.owner !== undefined && own.version.epoch <= this.highestTerm) merged.keep(own)
     }
     return undefined
   }
 }
 
-/** The new state of some keys after a merge, and what it discards of them. */
+/** The merge result for a batch of keys: their new state, and the values that were discarded. */
 class MergedValues {
   readonly discarded: Discarded[] = []
   readonly #writes: MergedWrite[] = []
 
-  /** The other side's value replaces that of this side. */
+  /** Takes the other side's value. */
   take({ key, bytes, staleAt, expiresAt, origin }: MergeEntry, lost?: Discarded): void {
     this.#add({ key, bytes, staleAt, expiresAt, origin }, lost)
   }
 
-  /** This side's value stays. It gets a new version, because versions must rise on the other side, too. */
+  /** Keeps this side's value under a new version, because versions must also increase on the other side. */
   keep({ key, bytes, lifetime, origin }: StoredEntry, lost?: Discarded): void {
     this.#add({ key, bytes, ...lifetime, origin }, lost)
   }
@@ -273,7 +272,7 @@ class MergedValues {
         const write = writes[at] as MergedWrite
         bytes += write.bytes?.length ?? 0
         isEphemeral = ownerIn(write.staleAt, write.expiresAt) !== undefined
-        // Each has a version of its own, because that is its fence.
+        // Each ephemeral value needs a distinct version, because the version is its fencing token.
         if (isEphemeral) break
       }
       if (isEphemeral) at++
@@ -301,12 +300,12 @@ class AppliedRequests {
     }
   }
 
-  /** The request that has written a version, if its session still has the outcome. */
+  /** Returns the request that wrote a version, if its session still has the outcome. */
   requestOf(version: Version): RequestId | undefined {
     return this.#ids.get(`${version}`)
   }
 
-  /** Whether a request was applied, or its client has given up. */
+  /** Whether a request was applied, or abandoned by its client. */
   isOver(id: RequestId | undefined): boolean {
     const session = id && this.#sessions.get(id.client)
     if (session === undefined || id === undefined) return false
@@ -314,8 +313,8 @@ class AppliedRequests {
   }
 
   /**
-   * Whether a write of this side is not newer than what the other side has: that side is past the same request, or has
-   * a later write of the same client.
+   * Whether a write on this side is superseded: the other side has already finished the same request, or has a later
+   * write from the same client.
    */
   isOutdated(version: Version, other: Version | undefined, there: AppliedRequests): boolean {
     const id = this.requestOf(version)

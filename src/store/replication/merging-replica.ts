@@ -9,21 +9,20 @@ import { StateUpload } from './state-upload.ts'
 import type { TableChange } from './table.ts'
 
 /**
- * The part of an `OpenReplica` that takes its state to the leader after a partition, and reports what that discards. A
- * node that joins a leader, and has writes that the leader has not, first sends its state in parts. `OpenLeader` merges
- * them.
+ * The joining side of a merge, as a base class of `OpenReplica`. A node with writes that its new leader lacks first
+ * uploads its state in parts, which `OpenLeader` merges. The node then reports the values that were discarded.
  */
 export abstract class MergingReplica extends Replica {
-  /** Counts the joins of this node. Answers to earlier ones are ignored. */
+  /** Increases with each join, so that responses to earlier joins can be ignored. */
   protected joinId = 0
   readonly tombstones = new Tombstones()
   readonly #history = new MergeHistory()
-  /** The values that the current merge gives to deleted keys, with the versions of the deletions. */
+  /** Deleted keys that the current merge has restored, with the versions of their deletions. */
   #restored: { readonly deletion: Version; readonly entry: StoredEntry }[] = []
   #upload: StateUpload | undefined
-  /** Values that the leader discarded. They are reported when the leader's state is here. */
+  /** Values that the leader discarded. They are reported once the leader's snapshot is installed. */
   #discarded: StoredEntry[] = []
-  /** What this node had seen when it started the upload. */
+  /** This node's version vector at the start of the upload. */
   #uploadedVector = new VersionVector()
 
   protected override tableChanged(change: TableChange): void {
@@ -33,7 +32,7 @@ export abstract class MergingReplica extends Replica {
       if (cause !== 'expire') this.tombstones.add(key, version)
       return
     }
-    // When the new value has expired, only the tombstone shows that an earlier one was deleted.
+    // Keep the tombstone: after the new value expires, nothing else shows that an earlier value was deleted.
     if (cause === 'put') return
     const deletion = this.tombstones.get(key)
     this.tombstones.delete(key)
@@ -41,8 +40,8 @@ export abstract class MergingReplica extends Replica {
   }
 
   /**
-   * The leader reports the deletions that a merge discards, if it has their tombstones. It has none of deletions that
-   * it received in a snapshot, so each follower reports those that only it remembers.
+   * The leader reports a discarded deletion only if it has the tombstone. Snapshots carry no tombstones, so each
+   * follower reports the deletions that only it remembers.
    */
   protected override beforeMerge({ discarded, vector }: MergeOperation): void {
     // The leader reports these deletions.
@@ -64,7 +63,7 @@ export abstract class MergingReplica extends Replica {
     for (const peer of this.leading?.followers.keys() ?? []) this.send(peer, message)
   }
 
-  /** Sends what a node that knows this vector may need to report its deletions. */
+  /** Sends a peer the merge history that it may need to report its discarded deletions. */
   sendHistory(peer: string, known: readonly TermProgress[]): void {
     for (const vector of this.#history.beyond(known)) {
       this.send(peer, { kind: 'merge-request', joinId: HISTORY, vector })
@@ -91,7 +90,7 @@ export abstract class MergingReplica extends Replica {
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
 
-  /** The leader has merged a part. Returns false if it belongs to an earlier join. */
+  /** Sends more parts after the leader has merged one. Returns false if the message belongs to an earlier join. */
   protected continueUpload(leader: string, { joinId, index }: MergePartReceived): boolean {
     if (joinId !== this.#upload?.joinId) return false
     this.#upload.partReceived(index)
@@ -111,7 +110,7 @@ export abstract class MergingReplica extends Replica {
     this.#discarded = []
   }
 
-  /** Reports what the merge discarded. To be called when the leader's state is here. */
+  /** Reports the values that the merge discarded. Call it once the leader's snapshot is installed. */
   protected reportConflicts(): void {
     for (const discarded of this.#discarded) {
       if (headOf(discarded.key) === discarded.key) this.#reportServiceChanges(discarded.key)

@@ -9,10 +9,10 @@ import type { Tombstones } from './merge-history.ts'
 import type { Appended, Hello, Join, MergePart, Request } from './messages.ts'
 import type { Punctuality } from './punctuality.ts'
 
-/** How long the leader waits for a follower's reply before it asks others, as a part of the heartbeat. */
+/** How long the leader waits for an acknowledgment before it asks other followers, as a fraction of the heartbeat. */
 const PATIENCE = 0.025
 
-/** What the leader uses of an `OpenReplica`. */
+/** The parts of an `OpenReplica` that its leader role uses. */
 interface LedOpenReplica extends LedReplica {
   readonly punctuality: Punctuality
   readonly tombstones: Tombstones
@@ -24,18 +24,16 @@ interface LedOpenReplica extends LedReplica {
 }
 
 /**
- * The leader of a store without members. It applies entries when it appends them, and counts the nodes that follow it.
- * Nodes join it: if one has writes that are not here, the leader first merges its state.
+ * The leader of a store without members. It applies entries as soon as it appends them, and computes majorities over
+ * its current followers. If a joining node has writes that the leader lacks, the leader first merges its state.
  */
 export class OpenLeader extends LogLeader {
   declare protected readonly replica: LedOpenReplica
-  /**
-   * Nodes with data that may not be here yet. The leader is not ready until they have joined, or until `#awaitedUntil`.
-   */
+  /** Nodes that may have data this leader lacks. The leader is not ready until they join or `#awaitedUntil` passes. */
   readonly #awaited: Set<string>
   #awaitedUntil: number
   readonly #handover: Handover
-  /** The leader that has handed over to this one. */
+  /** The previous leader, if it handed over to this node. */
   readonly #predecessor: string | undefined
   /** Nodes that wait to be accepted as followers. */
   readonly #joins = new Map<string, Join>()
@@ -57,7 +55,7 @@ export class OpenLeader extends LogLeader {
     return this.#awaited.size === 0 && !this.#isUndecided
   }
 
-  /** Some of what is left of a merge is done in each turn. */
+  /** The final phase of a merge is spread over several turns. */
   override get busy(): boolean {
     return super.busy || this.#merge?.isComplete === true
   }
@@ -71,7 +69,7 @@ export class OpenLeader extends LogLeader {
     return this.ready && !this.#isHandingOver
   }
 
-  /** Until the states of all nodes are merged, they may have writes that decide about a condition. */
+  /** Conditional requests wait until all nodes are merged, because an unmerged write could change their outcome. */
   protected canAppend(request: Request): boolean {
     return !this.#isHandingOver && !this.#isUndecided && (this.ready || !isConditional(request))
   }
@@ -86,7 +84,7 @@ export class OpenLeader extends LogLeader {
     this.#askOthers()
     if (punctuality.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
-      // Joining nodes get no heartbeats, but must know that the leader is there.
+      // Joining nodes get no heartbeats, but need to know that the leader is alive.
       for (const peer of this.#joins.keys()) this.replica.send(peer, this.replica.hello(false))
     }
     if (!this.#isHandingOver) super.tick()
@@ -96,7 +94,7 @@ export class OpenLeader extends LogLeader {
     }
   }
 
-  /** The leader is not ready before it has the data of this node, unless that takes longer than a lease. */
+  /** Keeps the leader from being ready until it has this node's data, for at most one `lease`. */
   awaitData(peer: string): void {
     this.#awaited.add(peer)
     this.#awaitedUntil = this.replica.now + this.replica.options.lease
@@ -110,8 +108,8 @@ export class OpenLeader extends LogLeader {
   // Followers
 
   /**
-   * Writes do not wait for silent followers any longer, nor joins for a silent node that is being merged. Both can join
-   * again.
+   * Drops unresponsive followers and an unresponsive node that is being merged, so that they no longer block writes and
+   * joins. Dropped nodes can rejoin.
    */
   #dropSilent(): void {
     const { lease } = this.replica.options
@@ -133,23 +131,23 @@ export class OpenLeader extends LogLeader {
 
   override removeFollower(peer: string): boolean {
     const isFollower = super.removeFollower(peer)
-    // Others may have been waiting for its reply.
+    // Pending writes may have been waiting for this follower's acknowledgment.
     if (isFollower) this.awaitAllReplies()
     this.#removeJoin(peer)
     return isFollower
   }
 
   /**
-   * For a single write, the leader asks no more followers than a majority needs: those that have never been late, or
-   * not for the longest time. If several nodes wait, or disks, whose times vary, it asks all: one reply then serves
-   * many, and the first ones decide.
+   * When a single node is waiting, the leader asks only as many followers as a majority needs, preferring the followers
+   * that were late least recently. With several waiting nodes, or with disks, whose latency varies, it asks all
+   * followers: one acknowledgment then covers many writes, and the fastest followers form the majority.
    */
   protected awaitReplies(waiting: ReadonlySet<string>): void {
     const { commitIndex, log, options } = this.replica
     const [name] = waiting
     if (name === undefined) return
     if (waiting.size > 1 || options.durable) return this.awaitAllReplies()
-    // It knows by itself that it has its own write.
+    // The writer does not need the leader to confirm its own copy.
     const alone = this.followers.get(name)
     const others = [...this.followers.values()].filter(
       (follower) => follower !== alone && follower.counts && !follower.isTransferring,
@@ -162,7 +160,7 @@ export class OpenLeader extends LogLeader {
     }
   }
 
-  /** Asks all followers if one of those that were asked does not reply. */
+  /** Falls back to asking all followers when an acknowledgment is late. */
   #askOthers(): void {
     const patience = PATIENCE * this.replica.options.heartbeat
     for (const follower of this.followers.values()) {
@@ -178,7 +176,7 @@ export class OpenLeader extends LogLeader {
     const half = Math.floor(indexes.length / 2)
     const majority = indexes[half] as number
     for (const follower of this.followers.values()) {
-      // If it is one of those that lack entries, its copy can complete a majority of them.
+      // If this follower is behind the majority, its copy can complete a majority for further entries.
       const isBehind = !follower.isTransferring && follower.matchIndex <= majority
       const completed = (isBehind ? indexes[half - 1] : majority) as number
       const reached = this.#copies(indexes, completed) < half ? indexes[0] : completed
@@ -192,7 +190,7 @@ export class OpenLeader extends LogLeader {
     const { leaderTerm, log } = this.replica
     const follower = this.followers.get(peer)
     if (follower === undefined || compareTerms(term, leaderTerm) > 0) return
-    // The follower has lost its place in the log, and will join again.
+    // The follower's log no longer matches, and it will rejoin.
     if (matchIndex === undefined) return
     follower.counts = recovered
     follower.matched(Math.min(matchIndex, log.last.sequence), recovered && matchIndex === hint)
@@ -208,8 +206,8 @@ export class OpenLeader extends LogLeader {
   }
 
   /**
-   * How many nodes must have an entry besides this one: half of them, or one if others may get it late and a majority
-   * has all that they may not.
+   * Returns how many followers must store an entry to commit it. Normally that is half of the nodes. With `lag`, one is
+   * enough once a majority has every entry that must not be delayed.
    */
   #copies({ length }: readonly number[], majority: number): number {
     const half = Math.floor(length / 2)
@@ -217,7 +215,7 @@ export class OpenLeader extends LogLeader {
     return lag > 0 && majority >= this.exactIndex ? Math.min(1, half) : half
   }
 
-  /** How much of the log each node has, the leader included, in descending order. */
+  /** The stored index of each node, including the leader, in descending order. */
   #matchIndexes(): number[] {
     const { persistence } = this.replica
     const indexes = [persistence.failed ? 0 : persistence.savedIndex]
@@ -229,7 +227,7 @@ export class OpenLeader extends LogLeader {
 
   // Handover
 
-  /** Another node leads next, or has led until now and may still have writes that are not here. */
+  /** Whether a successor is about to take over, or the predecessor may still have writes that this leader lacks. */
   get #isHandingOver(): boolean {
     if (this.#isSealed || this.#handover.successor !== undefined) return true
     return this.#predecessor !== undefined && this.#awaited.has(this.#predecessor)
@@ -279,7 +277,7 @@ export class OpenLeader extends LogLeader {
     return this.#handover.successor === peer
   }
 
-  /** A follower would lead. */
+  /** Called when a follower accepts the handover offer. */
   successorFound(peer: string): void {
     this.#handover.answered(peer, this.replica.now)
   }
@@ -295,7 +293,7 @@ export class OpenLeader extends LogLeader {
 
   // Joins and merges
 
-  /** A merge has written values of the other side, but it is not known yet which requests have written them. */
+  /** A merge has written the other side's values, but has not yet merged the client sessions that identify them. */
   get #isUndecided(): boolean {
     return this.#merge?.isComplete === true && !this.#merge.isDecided
   }
@@ -306,15 +304,15 @@ export class OpenLeader extends LogLeader {
   }
 
   /**
-   * Forgets a joining node. If all of its state is here, the merge goes on: the values in it are the results of
-   * requests which only its last operation contains. Otherwise, the merged parts stay.
+   * Forgets a joining node. If all of its state has arrived, the merge continues, because the merged values need the
+   * client sessions that follow them. Otherwise the merge stops, and the parts merged so far stay.
    */
   #removeJoin(peer: string): void {
     this.#joins.delete(peer)
     if (this.#merge?.peer === peer && !this.#merge.isComplete) this.#merge = undefined
   }
 
-  /** Accepts the nodes that can follow, and starts to merge the state of one other node. */
+  /** Accepts the joining nodes that need no merge, and starts merging one of the remaining nodes. */
   #processJoins(): void {
     const { options, table, tombstones } = this.replica
     for (const [peer, join] of [...this.#joins]) {
@@ -331,7 +329,7 @@ export class OpenLeader extends LogLeader {
     }
   }
 
-  /** The leader knows everything that the joining node knows, so the node can follow. */
+  /** Accepts a joining node as a follower. The leader must already cover all of the node's writes. */
   #accept(peer: string, { lastApplied, joinId }: Join): void {
     const { log, table } = this.replica
     const follower = new FollowerProgress(lastApplied.sequence + 1, false, joinId)
@@ -341,7 +339,7 @@ export class OpenLeader extends LogLeader {
     this.followers.set(peer, follower)
     if (log.at(lastApplied.sequence)?.equals(lastApplied) !== true) follower.sendSnapshot(table.snapshot())
     follower.counts = true
-    // The new follower must know its leader even if there is nothing else to send.
+    // Announce the leader to the new follower, even if there is nothing else to send.
     this.heartbeatDue = true
   }
 
@@ -350,7 +348,7 @@ export class OpenLeader extends LogLeader {
     const { joinId, index } = part
     if (merge?.peer !== peer || merge.joinId !== joinId) return
     merge.contacted(this.replica.now)
-    // All further writes must be later than those of the other side.
+    // All later writes must have higher versions than the other side's writes.
     if (merge.highestTerm >= this.replica.leaderTerm.epoch) this.replica.startTerm(merge.highestTerm)
     const merged = merge.add(part)
     if (merged === undefined) {
@@ -362,7 +360,7 @@ export class OpenLeader extends LogLeader {
     this.#continueMerge()
   }
 
-  /** Does a part of what is left when all parts are here. */
+  /** Performs one step of the work that remains after all parts have arrived. */
   #continueMerge(): void {
     if (this.#merge?.isComplete !== true) return
     const { peer, joinId } = this.#merge

@@ -12,74 +12,78 @@ import { OpenLeader } from './open-leader.ts'
 
 /** Options of a replica without members. */
 export interface OpenOptions extends ReplicaOptions {
-  /** When the store was opened, in milliseconds since 1970. Of several possible leaders, the oldest leads. */
+  /** When the store was opened, in milliseconds since 1970. Among equal candidates, the oldest store leads. */
   readonly openedAt: number
-  /** Where data may be that this replica lacks. Default: nowhere. */
+  /** Other places that may hold data this replica lacks. None by default. */
   readonly sources?: DataSources | undefined
 }
 
 /**
- * A replica of a store without members. All connected nodes take part, and availability comes first: each side of a
- * partition has its own leader, and accepts writes. That is not Raft. There are no votes, and an entry is applied
- * before it is committed.
+ * Replication for a store without members. Membership is whichever nodes are connected, so there is no fixed quorum,
+ * and the design favors availability: each side of a partition has its own leader and accepts writes. This is not Raft.
+ * There are no votes, and entries are applied before they are committed.
  *
- * **The leader** of connected nodes is chosen by a rule that all of them apply to the same hellos. Nodes that have
- * taken part before go first, so that an empty node never leads where there is data. Among those, the option `loader`
- * decides. Without it, the current leader stays, and otherwise the oldest store leads. A node that finds another one to
- * be the leader joins it. A node that finds itself to be the leader starts a new term.
+ * Invariants:
  *
- * **Writes** are applied by the leader immediately, and by followers when they arrive. The durabilities `majority` and
- * `all` count the leader and its current followers.
+ * - Connected nodes converge on one leader and one state.
+ * - A leader accepts a follower only once its version vector covers the follower's, so joining never drops a write
+ *   without merging it.
+ * - The version of a key never decreases on any node.
  *
- * **Partitions.** Each replica has a version vector of the writes that its state covers, and sends it when it joins a
- * leader. If the leader does not cover it, the replica first sends its state: all its keys with their versions, and the
- * values that the leader has not seen. If a side has seen a version that it no longer has, it has replaced or deleted
- * it. If it has not seen it, the version is new. If both sides have a new value, the leader's value stays, and the
- * other one is discarded with a conflict event. All results are written again, in a term above those of both sides, so
- * that versions rise everywhere. Then the replica takes over the leader's state. The same happens when a leader dies
- * and its followers have received different parts of its log, so that nothing is lost that one of them has.
+ * **Leader selection.** All nodes apply the same rule to the same hellos. Nodes that have joined the store before rank
+ * first, so an empty node never leads while another has data. Among those, the `loader` option decides. Without that
+ * option, the current leader stays, or else the oldest store leads. A node that selects a peer joins it, and a node
+ * that selects itself starts a new term.
  *
- * **Silence.** A leader or follower without contact for `lease` is treated as disconnected until it is in contact
- * again. When a leader is silent for half of that, its followers ask all other nodes for a sign of life, so that no
- * time is lost with the next one that is silent, too.
+ * **Writes** are applied immediately by the leader, and on arrival by followers. `majority` and `all` durability refer
+ * to the leader and its current followers.
  *
- * **Pauses.** A node that was paused itself, or was busy for half a `lease`, gives all others another `lease`. If it
- * was the leader, another node may lead by now. So it stops, and leads again only if no other node says within a
- * heartbeat that it leads. After a longer pause, and after its start, {@link LeadershipGuard} applies too.
+ * **Partitions.** A joining replica sends its version vector. If the leader does not cover it, the replica uploads its
+ * state, and the leader merges it (see `Merge`) in a term higher than either side's. The replica then installs the
+ * leader's snapshot. The same happens when a leader dies and its followers have received different amounts of its log,
+ * so a write survives if any follower has it.
  *
- * Terms contain the incarnation of the leader's store instead of its name, because a node that has lost its state can
- * use a number again.
+ * **Timeouts.** A leader or follower that is unresponsive for `lease` is treated as disconnected until it responds
+ * again. Halfway through a leader's timeout, its followers probe all other nodes, so that they do not lose another
+ * `lease` on a successor that is also unresponsive.
+ *
+ * **Pauses.** A node that was itself paused or blocked for half a `lease` restarts every peer's timeout. If it was the
+ * leader, it may have been replaced, so it steps down and resumes only if no peer claims leadership within a heartbeat.
+ * After a longer pause, and at startup, {@link LeadershipGuard} also applies.
+ *
+ * A term contains the incarnation of the leader's store instead of the node name, because a node that has lost its
+ * state may reuse a term number.
  */
 export class OpenReplica extends MergingReplica {
   declare protected leading: OpenLeader | undefined
   readonly #guard: LeadershipGuard
   readonly #openedAt: number
   #isLeaving = false
-  /** This replica has taken part in the store before, so its data counts. */
+  /** This replica has joined the store before, so it ranks above empty replicas. */
   #hasData = false
   #highestTerm = 0
-  /** Other nodes may still be found until then. Only after that can a node without data lead. */
+  /** The end of the initial discovery period. A node without data cannot lead before then. */
   #aloneAt: number | undefined
   #eventAt = Number.NEGATIVE_INFINITY
-  /** Until then, only a node that says that it leads can be the leader, because this node led before a pause. */
+  /** After a leader resumes from a pause, it considers only peers that claim leadership until this time. */
   #asksUntil = Number.NEGATIVE_INFINITY
   /** When each node was last in contact. */
   readonly #contacts = new Map<string, number>()
-  /** Nodes that should lead, and were silent for a lease. They get a hello in each heartbeat until they answer. */
+  /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
   readonly #silent = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
   readonly #acceptance: Acceptance
-  /** The node that should lead. Undefined if it is this node, or if there is none. */
+  /** The selected leader. Undefined if it is this node, or if there is no candidate. */
   #chosen: string | undefined
-  /** The chosen node sends its log to this one. */
+  /** The selected leader is replicating its log to this node. */
   #isFollowing = false
-  /** This follower is ready when it has applied the log up to here. */
+  /** This follower is ready once it has applied this index. */
   #readyIndex = 0
   #joinedAt = Number.NEGATIVE_INFINITY
   #leaderContact = Number.NEGATIVE_INFINITY
   /** {@link Append.sentAt} of the last append. */
   #lastSentAt = 0
-  /** From the last append. */
+  /** {@link Append.commitIfStored} of the last append. */
   #commitIfStored = 0
 
   constructor(options: OpenOptions, saved: Saved | undefined) {
@@ -99,7 +103,7 @@ export class OpenReplica extends MergingReplica {
     this.leaderTerm = this.table.lastApplied.epoch === 0 ? noTerm : this.table.lastApplied
   }
 
-  /** Replaces the state of a replica that neither leads nor follows with a later one that was found on disk. */
+  /** Replaces the state with a newer state found on disk. The replica must be neither leading nor following. */
   adopt(saved: Saved, now: number): void {
     const state = stateOf(saved, this.options.reader)
     this.table.source = this.options.self
@@ -118,7 +122,7 @@ export class OpenReplica extends MergingReplica {
     return this.#isFollowing && this.leader !== undefined && this.table.lastApplied.sequence >= this.#readyIndex
   }
 
-  /** Whether this leader has not merged the state of a node that has joined it yet. */
+  /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
     return this.leading?.isMerging === true
   }
@@ -176,7 +180,7 @@ export class OpenReplica extends MergingReplica {
     if (this.#chosen !== undefined && this.leading === undefined && this.#isJoinLost()) this.#join(this.#chosen)
   }
 
-  /** What this node did not receive while it was paused says nothing about the others. */
+  /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
   protected timePassed(): void {
     const pause = this.now - this.#eventAt
     this.#eventAt = this.now
@@ -190,7 +194,7 @@ export class OpenReplica extends MergingReplica {
     for (const peer of this.peers.keys()) this.send(peer, this.hello(true))
   }
 
-  /** Notices when the leader falls silent, and which of the other nodes are silent then. */
+  /** Detects an unresponsive leader, and marks the other nodes that are unresponsive at that point. */
   #watchLeader(): void {
     const { heartbeat, lease } = this.options
     const silence = (peer: string): number => this.now - (this.#contacts.get(peer) ?? this.now)
@@ -215,7 +219,7 @@ export class OpenReplica extends MergingReplica {
         return this.#leadershipOffered(peer)
       case 'join':
         this.leading?.removeFollower(peer)
-        // If this node is not the leader yet, the peer joins again when it knows that it is.
+        // If this node is not the leader yet, the peer rejoins when this node announces its leadership.
         return this.leading?.joinReceived(peer, message)
       case 'leave':
         this.leading?.removeFollower(peer)
@@ -232,7 +236,7 @@ export class OpenReplica extends MergingReplica {
     }
   }
 
-  /** A majority has these entries, now that they are stored here, too. */
+  /** Commits the entries for which this node's copy completes a majority. */
   protected override logStored(): void {
     if (this.persistence.failed) return
     this.commitIndex = Math.max(this.commitIndex, Math.min(this.persistence.savedIndex, this.#commitIfStored))
@@ -260,7 +264,7 @@ export class OpenReplica extends MergingReplica {
     return this.loaderRefusal((name) => this.isConnected(name) && !this.#silent.has(name))
   }
 
-  // Choice of the leader
+  // Leader selection
 
   hello(wantsReply: boolean): Hello {
     const { client, loader } = this.options
@@ -284,7 +288,7 @@ export class OpenReplica extends MergingReplica {
     this.#highestTerm = Math.max(this.#highestTerm, hello.highestTerm)
     if (known === undefined && hello.hasData) this.leading?.awaitData(peer)
     const chosen = this.#chosen
-    // Two leaders must know of each other, so that one of them stops.
+    // Two leaders must learn about each other, so that one of them steps down.
     if (this.leading !== undefined && hello.isLeader && known?.isLeader !== true) {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
       this.#sendHello()
@@ -294,7 +298,7 @@ export class OpenReplica extends MergingReplica {
     if (peer === chosen && peer === this.#chosen && hasBecomeLeader) this.#join(peer)
   }
 
-  /** Applies the rule, and leads or joins accordingly. */
+  /** Selects the leader, and then starts leading or joins the selected node. */
   #chooseLeader(): void {
     if (this.#aloneAt === undefined) return
     const preferred = this.#preferredLeader()
@@ -313,7 +317,7 @@ export class OpenReplica extends MergingReplica {
     if (chosen !== undefined) this.#join(chosen)
   }
 
-  /** Leaves the chosen node. Another one should lead now, or this one. */
+  /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */
   #choose(next: string | undefined): void {
     if (this.#chosen !== undefined && this.peers.has(this.#chosen)) this.send(this.#chosen, { kind: 'leave' })
     this.#chosen = next
@@ -340,7 +344,7 @@ export class OpenReplica extends MergingReplica {
     )
   }
 
-  /** Only its next hello can say that it does. */
+  /** Clears the peer's leader flag until its next hello. */
   #forgetThatItLeads(peer: string): void {
     const hello = this.peers.get(peer)
     if (hello !== undefined) this.peers.set(peer, { ...hello, isLeader: false })
@@ -363,7 +367,7 @@ export class OpenReplica extends MergingReplica {
     this.#sendHello()
   }
 
-  /** Starts a new term of this leader, which is later than all that it knows, and than any with this number. */
+  /** Starts a new term whose number is higher than `above` and every known term. */
   startTerm(above: number): void {
     this.#highestTerm = Math.max(this.#highestTerm, above, this.table.vector.highest) + 1
     this.leaderTerm = { epoch: this.#highestTerm, loader: this.options.client }
@@ -442,7 +446,7 @@ export class OpenReplica extends MergingReplica {
     this.dropParts()
   }
 
-  /** Whether to join again: the chosen node was not the leader yet, or has lost this follower. */
+  /** Whether the join has timed out, because the selected node was not leading yet or has dropped this follower. */
   #isJoinLost(): boolean {
     const { heartbeat, lease } = this.options
     // Joining again restarts an upload or a snapshot, so one with a slow part would never finish.
@@ -475,7 +479,7 @@ export class OpenReplica extends MergingReplica {
     this.#leaderContact = this.now
     const { previous, entries, term } = append
     if (!previous.equals(this.log.last)) {
-      // Before the leader has read the join, or while it sends a snapshot, this is expected.
+      // A mismatch is expected until the leader has processed the join, and while it sends a snapshot.
       if (this.#isFollowing) this.#join(peer)
       return
     }
@@ -493,7 +497,7 @@ export class OpenReplica extends MergingReplica {
     if (this.ready) this.#guard.caughtUp(this.now)
   }
 
-  /** The leader sends its log to this node. `readyIndex`: what the leader had when it accepted this node. */
+  /** Called when the leader replicates to this node. `readyIndex` is how far a new follower must catch up. */
   #accepted(leader: string, term: number, readyIndex: number): void {
     this.#highestTerm = Math.max(this.#highestTerm, term)
     if (!this.#isFollowing || this.leader !== leader) {
@@ -506,7 +510,7 @@ export class OpenReplica extends MergingReplica {
     this.#sendHello()
   }
 
-  /** Reports how much of the log is stored here, if that is due. */
+  /** Sends the leader an acknowledgment if one is due. */
   protected replyToLeader(): void {
     if (!this.replies.isDue || this.#chosen === undefined || !this.#isFollowing) return
     const { leaderTerm: term, log, persistence } = this
@@ -515,7 +519,7 @@ export class OpenReplica extends MergingReplica {
     this.send(this.#chosen, {
       kind: 'appended',
       term,
-      // With a failed disk it still follows, but does not count.
+      // A replica with a failed disk keeps following, but does not count toward a majority.
       matchIndex: persistence.failed ? received : persistence.savedIndex,
       hint: received,
       currentTerm: term,
@@ -529,7 +533,7 @@ export class OpenReplica extends MergingReplica {
     return false
   }
 
-  /** None: all of the log is applied, and its order may differ from the leader's. */
+  /** Keeps nothing: the whole log is already applied, and its order may differ from the leader's. */
   protected entriesToKeep(): readonly LogEntry[] {
     return []
   }

@@ -2,7 +2,7 @@ import type { TableState } from './snapshot.ts'
 import type { Table } from './table.ts'
 import { TableEntries } from './table-entries.ts'
 
-/** Holding a smaller table twice costs less than the risk of having to read it again. */
+/** Smaller tables are not released: holding two copies costs less than the risk of a reload. */
 const MIN_RELEASED_BYTES = 8 * 1024 * 1024
 const MIN_RELEASED_KEYS = 25_000
 
@@ -29,7 +29,7 @@ export class OutdatedTable {
     return this.#state === 'released' || this.#state === 'reloading'
   }
 
-  /** A snapshot has begun to arrive, and the table is still exactly what the directory has. */
+  /** Called when a snapshot starts to arrive while the table still matches the directory exactly. */
   copyStarted(): void {
     const table = this.#table
     if (this.#state !== 'loaded' || this.reload === undefined) return

@@ -3,12 +3,12 @@ import type { LogEntry } from './log.ts'
 import type { Snapshot } from './snapshot.ts'
 
 /**
- * Tracks how much of a replica is on disk, and emits the saves. A replica without a disk counts as saved immediately.
+ * Emits a replica's saves and tracks how much is on disk. Without a disk, everything is treated as saved immediately.
  */
 export class Persistence {
-  /** The log is on disk up to here; without a disk, in memory. */
+  /** The highest log index that is on disk, or in memory if there is no disk. */
   savedIndex = 0
-  /** The disk has failed, and does not have everything again yet. */
+  /** The disk has failed, and the full state has not been rewritten yet. */
   failed = false
   readonly #durable: boolean
   readonly #meta: () => Meta
@@ -16,9 +16,9 @@ export class Persistence {
   readonly #saving: { readonly id: number; index: number }[] = []
   readonly #callbacks: { readonly id: number; readonly run: () => void }[] = []
   #lastId = 0
-  /** The log is on disk, or on its way there, up to here. */
+  /** The highest log index that has been handed to the disk. */
   #emittedIndex = 0
-  /** The save after which the disk has everything again. Undefined if none has begun since it failed. */
+  /** The ID of the save that rewrites the full state after a failure. Undefined until that save starts. */
   #renewal: number | undefined
 
   constructor(durable: boolean, meta: () => Meta, emit: (action: Action) => void) {
@@ -38,7 +38,7 @@ export class Persistence {
     this.#emittedIndex = index
   }
 
-  /** A save, and all before it, are on disk. Returns whether more of the log is saved than before. */
+  /** Records that this save and all earlier saves are on disk. Returns whether `savedIndex` advanced. */
   saved(id: number): boolean {
     if (this.#renewal !== undefined && id >= this.#renewal) {
       this.#renewal = undefined
@@ -53,7 +53,7 @@ export class Persistence {
     return true
   }
 
-  /** Runs the callbacks of {@link saveMeta} for saves up to this one. */
+  /** Runs the {@link saveMeta} callbacks of all saves up to `id`. */
   runAfter(id: number): void {
     while ((this.#callbacks[0]?.id ?? Number.POSITIVE_INFINITY) <= id) this.#callbacks.shift()?.run()
   }
@@ -65,7 +65,7 @@ export class Persistence {
     this.#callbacks.length = 0
   }
 
-  /** Saves the new log entries. Returns true if they count as saved immediately. */
+  /** Saves the new log entries. Returns true if `savedIndex` advanced immediately because there is no disk. */
   saveLog(last: number, after: (index: number) => readonly LogEntry[]): boolean {
     if (!this.#durable) {
       if (this.savedIndex === last) return false
@@ -77,7 +77,7 @@ export class Persistence {
     return false
   }
 
-  /** Saves the current meta data, and then runs `then`. */
+  /** Saves the current metadata, and then runs `then`. */
   saveMeta(then: () => void): void {
     if (!this.#durable) return then()
     if (this.failed) return
@@ -85,7 +85,7 @@ export class Persistence {
     this.#callbacks.push({ id, run: then })
   }
 
-  /** A snapshot has replaced the table. `entries`: those that follow it. */
+  /** Saves the table after a snapshot has replaced it. `entries` are the log entries that follow the snapshot. */
   replaced(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
     for (const save of this.#saving) save.index = 0
     this.savedIndex = 0
@@ -94,7 +94,7 @@ export class Persistence {
     else this.#emittedIndex = last
   }
 
-  /** Saves everything anew, so that nothing older on the disk is needed. Ends a failure when it is on disk. */
+  /** Rewrites the full state, so that no older file is needed. Clears a disk failure once the save completes. */
   renew(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
     if (this.failed) this.#renewal = this.#lastId + 1
     this.replaced(takeSnapshot, entries, last)

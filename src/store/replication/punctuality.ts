@@ -1,21 +1,20 @@
 /** Ticks over which lateness is averaged: 15 s with the default heartbeat. */
 const WINDOW = 60
-/** A node is busy if more than this share of its ticks is late… */
+/** A node is busy if more than this fraction of its ticks are late. */
 const BUSY = 0.08
-/** …and calm if less than this one is. */
+/** A node is responsive enough to take over as leader if less than this fraction of its ticks are late. */
 const CALM = 0.02
-/** Ticks in a heartbeat. */
 const TICKS = 4
 
-/** Plans the regular ticks of a replica, and finds out how often this node's event loop is busy when one is due. */
+/** Schedules a replica's regular ticks, and measures how often a blocked event loop delays them. */
 export class Punctuality {
-  /** The next tick comes only with the next heartbeat. */
+  /** The replica is idle and ticks only once per heartbeat. */
   isSlow = false
   readonly #interval: number
   #due = Number.POSITIVE_INFINITY
-  /** When this node last sent a heartbeat, as the leader. */
+  /** When this node last sent a heartbeat as the leader. */
   #heartbeatAt = Number.NEGATIVE_INFINITY
-  /** The share of ticks that were late by a fifth of the interval: 50 ms with the default heartbeat. */
+  /** Moving average of the fraction of ticks that were late by a fifth of the interval (50 ms by default). */
   #late = 0
 
   constructor(heartbeat: number) {
@@ -31,8 +30,8 @@ export class Punctuality {
   }
 
   /**
-   * Whether the leader sends a heartbeat now. To be called at each tick, and with `isFirst` when it begins to lead. If
-   * the next tick comes only with the next heartbeat, each tick sends one.
+   * Whether the leader should send a heartbeat now. Call it on every tick, and with `isFirst` on becoming the leader.
+   * While the replica is idle, every tick sends a heartbeat.
    */
   takeHeartbeat(now: number, isFirst = false): boolean {
     const isEarly = now - this.#heartbeatAt < 0.8 * TICKS * this.#interval
@@ -42,16 +41,16 @@ export class Punctuality {
   }
 
   /**
-   * To be called at each regular tick. Returns the milliseconds until the next one.
+   * Records a regular tick, and returns the delay until the next tick in milliseconds.
    *
    * @param isQuiet see `Replica.isQuiet`
-   * @param leads whether this node sends the heartbeats. If it receives them, it can tick with them
+   * @param leads whether this node sends the heartbeats. A follower can instead tick whenever it receives one
    */
   tick(now: number, isQuiet: boolean, leads: boolean): number {
     const isLate = now - this.#due >= this.#interval / 5
     this.#late += ((isLate ? 1 : 0) - this.#late) / WINDOW
-    // A leader begins to rest with a heartbeat, so that no two are much further apart than usual: the holders of locks
-    // rely on that.
+    // A leader slows down only on a tick that sent a heartbeat, so that the gap between heartbeats never grows much.
+    // Lock holders rely on that.
     if (!isQuiet || leads) return this.next(now, isQuiet && this.#heartbeatAt === now)
     this.isSlow = true
     const delay = 1.5 * TICKS * this.#interval
@@ -59,7 +58,7 @@ export class Punctuality {
     return delay
   }
 
-  /** The milliseconds until the next tick. */
+  /** Schedules the next tick, and returns its delay in milliseconds. */
   next(now: number, isQuiet: boolean): number {
     this.isSlow = isQuiet
     const every = isQuiet ? TICKS : 1
@@ -70,8 +69,8 @@ export class Punctuality {
   }
 
   /**
-   * The time depends only on the clock, so that all stores of a process tick together, and wake it only once. The
-   * intervals vary, because a task that runs once a second would otherwise meet either each tick or none.
+   * Tick times depend only on the clock, so all stores in a process share one wakeup. The intervals are jittered,
+   * because a task that runs once a second would otherwise delay either every tick or none.
    */
   #timeOf(turn: number): number {
     const part = (Math.imul(turn, 0x9e3779b1) >>> 0) / 2 ** 32

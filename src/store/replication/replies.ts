@@ -1,18 +1,18 @@
-/** A follower replies at least each time that it has received so many bytes. The leader sends more only after that. */
+/** A follower acknowledges at least once per this many bytes, to keep the leader's send window open. */
 const MAX_UNANSWERED = 1024 * 1024
 
 /**
- * Decides when a follower replies to its leader: at the end of the turn if the leader waits for it, and otherwise with
- * the next reply that it waits for. That is the one to a heartbeat, at the latest.
+ * Decides when a follower acknowledges appends: at the end of the turn if the leader is waiting, and otherwise together
+ * with the next requested acknowledgment, at the latest on the next heartbeat.
  */
 export class Replies {
-  /** A reply is to be sent at the end of this turn. */
+  /** An acknowledgment must be sent at the end of this turn. */
   isDue = false
-  /** The leader waits until everything that was received is stored. */
+  /** The leader is waiting for all received entries to be stored. */
   #isAwaited = false
   #bytes = 0
 
-  /** A message of the leader has arrived, with log entries of so many bytes. `canWait`: see `Append`. */
+  /** Records an append that carried `bytes` of log entries. For `canWait`, see `Append`. */
   received(canWait: boolean | undefined, bytes: number): void {
     this.#bytes += bytes
     if (canWait && this.#bytes < MAX_UNANSWERED) return
@@ -20,12 +20,12 @@ export class Replies {
     this.isDue = true
   }
 
-  /** More of the leader's log is stored here. */
+  /** Called when more of the leader's log has been stored locally. */
   stored(): void {
     if (this.#isAwaited) this.isDue = true
   }
 
-  /** `hasAll`: everything that was received is stored. */
+  /** Records a sent acknowledgment. `hasAll` means that it covered every received entry. */
   sent(hasAll: boolean): void {
     this.isDue = false
     if (!hasAll) return

@@ -1,4 +1,4 @@
-// What the holder of a role (a lock, leader, singleton or service) and the leader that can revoke it must agree on.
+// Rules shared by the holder of a role (a lock, leader, singleton or service) and the leader that can revoke it.
 
 import { SERVICE_PREFIX } from './kept-together.ts'
 
@@ -11,7 +11,7 @@ const STARTUP_PREFIX = `${SERVICE_PREFIX}\0starting\0`
 /** How long a holder may be unresponsive while it starts, as long as it stays connected. */
 export const STARTUP_GRACE_MS = 30_000
 
-/** The part of a period that a holder relies on, because the clocks of two nodes can differ in speed by a tenth. */
+/** The fraction of a period that a holder relies on, allowing for 10% clock drift between nodes. */
 const CLOCK_MARGIN = 0.9
 
 /** The store's options, in milliseconds. */

@@ -1,4 +1,4 @@
-// The values that describe the history of a service's state. They can come from a peer, so reading them never throws.
+// Metadata that describes the history of a service's state. It can come from a peer, so parsing never throws.
 
 import { bufferOf } from '../../base/layout.ts'
 import { decode, encode, type Term } from '../../term/index.ts'

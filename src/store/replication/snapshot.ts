@@ -16,16 +16,16 @@ export interface TableState {
 /** The value that a key had when the snapshot was taken, kept because the key has changed since. */
 interface Preserved {
   readonly entry: StoredEntry | undefined
-  /** The key was deleted since. It may have a value again. */
+  /** The key has been deleted since the snapshot was taken, although it may have been written again. */
   deleted: boolean
   read: boolean
 }
 
 /**
- * A table as it was after one log entry, read step by step while the table changes. Nothing is copied in advance: only
- * a value that changes before it has been read is kept aside.
+ * A point-in-time view of a table that can be read incrementally while the table changes. It is copy-on-write: a value
+ * is preserved only when its key changes.
  *
- * A key that is deleted during the reading can come twice, both times with the value of the snapshot.
+ * A key that is deleted during iteration may be returned twice, both times with its value as of the snapshot.
  */
 export class Snapshot {
   /** Distinguishes the snapshots of one table. */
@@ -65,13 +65,13 @@ export class Snapshot {
     return this.#done
   }
 
-  /** Whether the key had a value. */
+  /** Whether the key had a value when the snapshot was taken. */
   has(key: string): boolean {
     const preserved = this.#preserved.get(key)
     return preserved === undefined ? this.#entries.has(key) : preserved.entry !== undefined
   }
 
-  /** The next entries, at most `limit`. Stops after the entry with which they reach so many bytes. */
+  /** Returns up to `limit` more entries, stopping once their total size reaches `bytes`. */
   next(limit: number, bytes: number): StoredEntry[] {
     const entries: StoredEntry[] = []
     for (let room = bytes; entries.length < limit && room > 0; ) {
@@ -83,7 +83,7 @@ export class Snapshot {
     return entries
   }
 
-  /** Called by the table before it changes a key. `entry`: its current value. */
+  /** Called by the table before it changes a key. `entry` is the key's current value. */
   beforeChange(key: string, entry: StoredEntry | undefined, deleted: boolean): void {
     const known = this.#preserved.get(key)
     if (known === undefined) this.#preserved.set(key, { entry, deleted, read: false })
@@ -125,7 +125,7 @@ export interface TablePart {
   readonly index: number
   readonly lastIncluded: Version
   readonly entries: readonly StoredEntry[]
-  /** Only the last part has it. */
+  /** Set only in the last part. */
   readonly last: { readonly vector: readonly TermProgress[]; readonly sessions: readonly SessionState[] } | undefined
 }
 

@@ -5,22 +5,22 @@ import { VersionVector } from './log.ts'
 import type { MergeEntry, MergePart, MergeRequest } from './messages.ts'
 import type { Table } from './table.ts'
 
-/** Entries that are sent in one part, and keys that are compared in one turn. */
+/** Maximum number of entries sent per part, and of keys compared per turn. */
 export const AT_ONCE = 4096
-/** Bytes of keys and values in one part. */
+/** Maximum size of the keys and values in one part. */
 const PART_BYTES = 256 * 1024
-/** The same for the last part, which is not split if possible. */
+/** A higher limit for the last part, which should not be split. */
 const LAST_BYTES = 8 * 1024 * 1024
-/** Parts that are sent before the leader has merged the first of them. */
+/** Maximum number of parts that the leader has not merged yet. */
 const PARTS_IN_FLIGHT = 4
 
 /**
- * Sends this node's table to the leader that merges it. The table does not change meanwhile, because the node follows
- * no leader.
+ * Uploads this node's table to the leader for a merge. The table does not change during the upload, because the node is
+ * not following any leader.
  */
 export class StateUpload {
   readonly joinId: number
-  /** What the leader knows. Values that it covers are not sent. */
+  /** The leader's version vector. Values that it covers are not sent. */
   readonly known: VersionVector
   /** The entries of each service that the leader has not seen, by the key of the service's head. */
   readonly serviceWrites = new Map<string, StoredEntry[]>()
@@ -28,11 +28,10 @@ export class StateUpload {
   readonly #atOnce: number
   #unsent: Iterator<readonly [string, StoredEntry]>
   /**
-   * The versions that requests have written whose clients may send them again. Undefined when only these values are
-   * left.
+   * The versions written by requests that clients may still resend. Undefined once only those values are left to send.
    */
   #outcomes: Set<string> | undefined
-  /** The values with these versions. They come last, together with the sessions. */
+  /** The values with those versions. They are sent last, together with the sessions. */
   readonly #recent: (readonly [string, StoredEntry])[] = []
   #nextPart = 0
   #acknowledgedPart = -1
@@ -54,7 +53,7 @@ export class StateUpload {
     if (index < this.#nextPart) this.#acknowledgedPart = Math.max(this.#acknowledgedPart, index)
   }
 
-  /** The parts to send now. */
+  /** Yields the parts to send now. */
   *nextParts(): Generator<MergePart, void, undefined> {
     while (!this.#done && this.#nextPart - this.#acknowledgedPart <= PARTS_IN_FLIGHT) {
       const entries = this.#nextEntries()

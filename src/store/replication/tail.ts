@@ -3,33 +3,33 @@ import { fenceOf } from './ephemeral.ts'
 import type { LogEntry, Origin, Write } from './log.ts'
 import { refusedBy, type Table } from './table.ts'
 
-/** The last entry of the log that writes a key, or removes it: then `write` is undefined. */
+/** The last unapplied log entry that changes a key. `write` is undefined if it removes the key. */
 interface Ahead extends Pick<LogEntry, 'version' | 'at'> {
   readonly write: Write | undefined
 }
 
 /**
- * On the leader: its table as it will be when the whole log is applied. So the leader need not wait for a write to be
- * applied before it decides on the next one: an increment adds to the last number in the log, and a write with a fence
- * is appended only if the lock is still held there. Without members, all of the log is always applied.
+ * The leader's table as it will be once the whole log is applied. This lets the leader evaluate a request without
+ * waiting for earlier writes to commit: an increment adds to the latest value in the log, and a fenced write is
+ * appended only if the lock is still held at that point. Without members, the whole log is always applied.
  */
 export class Tail {
   readonly #table: Table
   readonly #ahead = new Map<string, Ahead>()
-  /** The keys of ephemeral values, by their fences. */
+  /** The keys of ephemeral values, by fencing token. */
   readonly #fences = new Map<number, string>()
-  /** The requests in the entries of earlier leaders that were not applied when this node became the leader. */
+  /** Requests that earlier leaders appended, and that were still unapplied when this node became the leader. */
   readonly #inherited = new Set<string>()
 
   constructor(table: Table) {
     this.#table = table
   }
 
-  /** This node becomes the leader. */
+  /** Called when this node becomes the leader. */
   lead(unapplied: readonly LogEntry[]): void {
     for (const entry of this.#table.ephemeral.values()) this.changed(undefined, entry)
     for (const entry of unapplied) {
-      // An earlier leader may have appended a request twice. Then the second entry has no effect.
+      // An earlier leader may have appended a request twice, in which case the second entry has no effect.
       if (this.has(entry)) continue
       this.appended(entry)
       if (entry.client !== '') this.#inherited.add(`${entry.client} ${entry.request}`)
@@ -49,7 +49,7 @@ export class Tail {
     return version !== undefined && fenceOf(version) === fence
   }
 
-  /** Whether an earlier leader has appended a request that is not applied yet. */
+  /** Whether an earlier leader appended this request, and it is not applied yet. */
   has({ client, request }: Origin): boolean {
     return this.#inherited.size > 0 && this.#inherited.has(`${client} ${request}`)
   }

@@ -5,10 +5,10 @@ import type { Members } from './members.ts'
 import type { Appended } from './messages.ts'
 import type { Punctuality } from './punctuality.ts'
 
-/** The part of its lease that a leader uses, because the clocks of two nodes can differ in speed by up to a tenth. */
+/** The fraction of its lease that a leader relies on, allowing for 10% clock drift between nodes. */
 const LEASE_USED = 0.9
 
-/** What the leader uses of a `VoterReplica`. */
+/** The parts of a `VoterReplica` that its leader role uses. */
 interface LedVoter extends LedReplica {
   readonly punctuality: Punctuality
   readonly members: Members
@@ -19,15 +19,12 @@ interface LedVoter extends LedReplica {
   commitTo(index: number): void
 }
 
-/**
- * The leader of a store with members. It commits an entry, and applies it, when a majority of the members has stored
- * it.
- */
+/** The leader of a store with members. It commits and applies an entry once a majority of the members has stored it. */
 export class VoterLeader extends LogLeader {
   declare protected readonly replica: LedVoter
   #leaseUntil: number
 
-  /** @param electedAt when it asked for the votes */
+  /** @param electedAt when this node requested the votes */
   constructor(replica: LedVoter, facts: TermFacts, electedAt: number) {
     super(replica, facts)
     this.#leaseUntil = electedAt + replica.options.lease * LEASE_USED
@@ -35,7 +32,7 @@ export class VoterLeader extends LogLeader {
     for (const peer of replica.peers.keys()) this.follow(peer)
   }
 
-  /** When it must step down, unless a majority is in contact again. A single member always is a majority. */
+  /** When the leader must step down unless a majority renews its lease. A sole member never has to step down. */
   get leaseUntil(): number {
     return this.replica.members.quorum === 1 ? Number.POSITIVE_INFINITY : this.#leaseUntil
   }
@@ -58,14 +55,15 @@ export class VoterLeader extends LogLeader {
     if (this.acceptsWrites) super.tick()
   }
 
-  /** Sends the log to a node. It keeps what the node has requested on this connection. */
+  /** Starts replicating to a node, keeping any requests that are held for it on this connection. */
   follow(peer: string): void {
     const held = this.followers.get(peer)?.held
     this.followers.set(peer, new FollowerProgress(this.replica.log.last.sequence + 1, true, 0, held))
   }
 
   /**
-   * A follower that may accept writes, and has the whole log. It can take over immediately (Ongaro 2014, section 3.10).
+   * A follower that may accept writes and has the whole log, so it can take over immediately (Ongaro 2014, section
+   * 3.10).
    */
   get successor(): string | undefined {
     const { commitIndex, loaders, log } = this.replica
@@ -80,15 +78,15 @@ export class VoterLeader extends LogLeader {
     return true
   }
 
-  /** Members that are connected, but lag behind, will catch up. */
+  /** Being connected is enough, because a lagging member will catch up. */
   protected canReachAll(): boolean {
     const { connectedMembers, members } = this.replica
     return connectedMembers === members.names.length
   }
 
   /**
-   * A voter that completes the majority with its own copy applies the entry immediately, so this leader needs its reply
-   * before a client that has read the value there asks here. Nodes that are not members have no voice.
+   * A voter whose copy completes the majority applies the entry immediately. The leader needs its acknowledgment before
+   * a client that read the value on that voter reads from the leader. Non-members are not asked.
    */
   protected awaitReplies(): void {
     this.awaitAllReplies()
@@ -106,8 +104,8 @@ export class VoterLeader extends LogLeader {
     if (follower === undefined || compareTerms(reply.term, leaderTerm) !== 0) return
     if (members.isOutdated(peer, reply.incarnation)) return
     members.learn([[peer, reply.incarnation]])
-    // The follower has voted for a candidate that was not elected, or all members have started again without data. It
-    // can follow a leader only in a later term.
+    // The follower voted for a candidate that lost, or all members have restarted without data. Either way, it can
+    // follow only a leader with a later term.
     if (compareTerms(reply.currentTerm, leaderTerm) > 0) return this.replica.enterTerm(reply.currentTerm)
     follower.counts = reply.recovered && members.has(peer)
     if (reply.matchIndex === undefined) return follower.mismatched(reply.hint, reply.sentAt)
@@ -122,7 +120,7 @@ export class VoterLeader extends LogLeader {
     this.advanceCommit()
   }
 
-  /** The highest value that a majority of the members has reached. `own`: the value of this node. */
+  /** The highest value that a majority of the members has reached. `own` is this node's value. */
   #majorityOf(value: (voter: FollowerProgress) => number, own: number): number {
     const { members, options } = this.replica
     return members.majorityOf((voter) => {
@@ -138,7 +136,7 @@ export class VoterLeader extends LogLeader {
     return counts ? persistence.savedIndex : 0
   }
 
-  /** The index that is committed when this follower has stored it, too. */
+  /** The highest index that is committed as soon as this follower has stored it. */
   #commitWith(follower: FollowerProgress): number | undefined {
     if (!follower.counts) return undefined
     const reached = this.#majorityOf((voter) => {
@@ -152,7 +150,7 @@ export class VoterLeader extends LogLeader {
     const { allIndex, members, options } = this.replica
     const own = this.#ownMatch
     const reached = this.#majorityOf((voter) => (voter.counts ? voter.matchIndex : 0), own)
-    // Entries of earlier terms are committed only by one of this term: Raft, section 5.4.2.
+    // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2).
     if (reached < this.facts.termStart) return
     this.replica.commitTo(reached)
     let all = own

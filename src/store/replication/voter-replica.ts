@@ -6,44 +6,51 @@ import { type Election, Voter } from './voter.ts'
 import { VoterLeader } from './voter-leader.ts'
 
 /**
- * A replica of a store with members. The protocol is Raft (Ongaro and Ousterhout, 2014) with pre-votes and leadership
- * transfer, and differs from it as follows.
+ * Replication for a store with members. A fixed membership allows quorums, so the design favors consistency: the
+ * minority side of a partition rejects writes. The protocol is Raft (Ongaro and Ousterhout, 2014) with pre-vote and
+ * leadership transfer.
  *
- * **Terms** contain the name of the candidate, and are ordered by number and name. Two candidates never have the same
- * term. So a vote only promises not to follow an earlier term, and a voter cannot vote twice in one term.
+ * Invariants:
  *
- * **Leases.** A voter that was in contact with a leader does not vote for another one within `lease`. A leader steps
- * down if no majority has answered it for nine tenths of `lease`, counted from when it sent what they answered. Safety
- * does not depend on clocks: a write is acknowledged, and readable, when a majority has it. If clocks differ in speed
- * by more than a tenth, only availability suffers.
+ * - A term has at most one leader.
+ * - An entry is applied, and so becomes readable, only after a majority of the members has stored it.
+ * - A committed entry is in the log of every later leader, as long as a majority keeps its state.
  *
- * **Loaders.** Only the nodes in the option `loader` accept writes, but any voter can be elected, because the others
- * may lack committed entries. A leader that may not accept writes brings one of the `loader` nodes up to date, and then
- * transfers its leadership to it.
+ * The protocol differs from Raft as follows.
  *
- * **Voters without their state** have no disk, or have lost its contents, and with it their votes and what they
- * acknowledged. They do not vote or count for majorities until they have recovered, in one of two ways:
+ * **Terms** include the candidate's name, and are ordered by number and then by name. Two candidates never share a
+ * term, so a voter cannot vote twice in one term, and a vote is only a promise not to follow an earlier term.
  *
- * 1. A majority of recovered voters replies with its current terms. The latest of them is the earliest term that the
- *    voter may follow. The leader of such a term also replies with the end of its log at that time. When the voter has
- *    the log up to there, it has everything that it can ever have acknowledged. A vote of its earlier incarnation can
- *    still be on its way. So votes contain the latest known incarnation of each voter, and candidates do not count
- *    votes of earlier ones. Without that, this kind of recovery loses writes (Michael, Ports, Sharma, Szekeres:
- *    Recovering Shared Objects Without Stable Storage, DISC 2017).
- * 2. All members, recovered or not, have elected a leader. Then no other state exists, and the leader has the longest
- *    log of a recovered voter. A new store starts in this way: its first leader needs the votes of all members, because
- *    a voter without data cannot know whether the store is new. With disks, this happens once; without, each time a
- *    majority has restarted.
+ * **Leases.** A voter does not vote for another candidate within `lease` of hearing from its leader. A leader steps
+ * down if no majority has acknowledged it for 90% of `lease`, measured from when it sent the acknowledged message.
+ * Safety does not depend on clocks: if they drift by more than 10%, only availability suffers.
  *
- * Nodes that are not members follow the leader in the same way, but do not vote or count.
+ * **Loaders.** Only the nodes in the `loader` option accept writes, but any voter can be elected, because those nodes
+ * may lack committed entries. A leader that may not accept writes brings a `loader` node up to date, and then transfers
+ * leadership to it.
+ *
+ * **Recovery.** A voter that restarts without a disk, or with a wiped disk, has forgotten its votes and
+ * acknowledgments. It does not count toward a majority until it has recovered in one of two ways:
+ *
+ * 1. A majority of recovered voters replies with their current terms. The latest of these is the earliest term that the
+ *    voter may follow. The leader of such a term also reports its last log index. Once the voter has stored the log up
+ *    to that index, it has everything it could have acknowledged. A vote from its previous incarnation may still be in
+ *    flight, so votes carry the latest known incarnation of every voter, and candidates ignore votes from older
+ *    incarnations. Without that, this kind of recovery loses writes (Michael, Ports, Sharma, Szekeres: Recovering
+ *    Shared Objects Without Stable Storage, DISC 2017).
+ * 2. All members, recovered or not, elect a leader unanimously. Then no other state exists, and the leader has the
+ *    longest log of any recovered voter. A new store bootstraps this way, because a voter without data cannot know
+ *    whether the store is new. With disks, this happens once; without disks, whenever a majority has restarted.
+ *
+ * Non-members follow the leader in the same way, but neither vote nor count toward a majority.
  */
 export class VoterReplica extends Voter {
-  // What the leader, or this node as the leader, says about its term:
+  // Properties of the current leader's term
   #termStart = 0
   #unanimous = false
-  /** All entries are applied that were committed when the leader was last in contact. */
+  /** Every entry that was committed as of the leader's last message has been applied. */
   #isUpToDate = false
-  /** This log is the same as the leader's up to here. Undefined until the first match in this term. */
+  /** The highest index known to match the leader's log. Undefined until the first match in this term. */
   #matchIndex: number | undefined
   /** This replica has applied entries that the leader never had. */
   #diverged = false
@@ -51,7 +58,7 @@ export class VoterReplica extends Voter {
   #isTermSaved = true
   /** {@link Append.sentAt} of the last append. */
   #lastSentAt = 0
-  /** From the last append. */
+  /** The commit information from the last append. */
   #leaderCommit: Pick<Append, 'commitIndex' | 'commitIfStored'> = { commitIndex: 0 }
 
   get ready(): boolean {
@@ -70,7 +77,7 @@ export class VoterReplica extends Voter {
     const recovered = this.members.names.filter((name) => this.peers.get(name)?.hasData).length
     const isNew = this.isRecovering && recovered < this.members.quorum
     const why = isNew ? 'a store without data starts when all its members are connected' : this.refusal()?.message
-    return why && `it waits for ${absent.join(', ')}: ${why}`
+    return why && `it is waiting for ${absent.join(', ')}: ${why}`
   }
 
   get role(): 'loader' | 'follower' | 'recovering' | 'joining' {
@@ -83,7 +90,7 @@ export class VoterReplica extends Voter {
     super.peerDown(peer, now)
     if (this.leading !== undefined) {
       this.leading.removeFollower(peer)
-      // Without a majority it can do nothing, and the others may elect another leader soon.
+      // A leader without a majority cannot commit anything, and the other members may soon elect a new leader.
       if (this.connectedMembers < this.members.quorum) this.stepDown()
       return
     }
@@ -111,7 +118,7 @@ export class VoterReplica extends Voter {
   }
 
   protected handle(peer: string, message: Message): void {
-    // Only members may send the rest.
+    // Only members may send the remaining message types.
     if (!this.members.has(peer)) return
     switch (message.kind) {
       case 'append':
@@ -152,7 +159,7 @@ export class VoterReplica extends Voter {
     this.replies.isDue = true
   }
 
-  /** This node may have entered later terms since it began to save everything. */
+  /** This node may have entered a later term while the full state was being rewritten. */
   protected afterDiskRecovery(): void {
     this.#saveTerm()
   }
@@ -213,7 +220,7 @@ export class VoterReplica extends Voter {
     if (this.leader !== undefined) this.setLeader(undefined)
   }
 
-  /** Whether to follow the sender of a message. Enters its term if that is new. */
+  /** Whether to accept the sender as the leader. Enters its term if that term is new. */
   #follows(peer: string, term: RaftTerm): boolean {
     if (compareTerms(term, this.currentTerm) < 0 || term.loader !== peer) return false
     if (compareTerms(term, this.leaderTerm) !== 0) {
@@ -252,7 +259,7 @@ export class VoterReplica extends Voter {
     this.#unanimous = append.unanimous
     this.#lastSentAt = append.sentAt
     if (this.log.at(previous.sequence)?.equals(previous) !== true) {
-      // All members have started again without data, so what is applied here belongs to another history.
+      // All members have restarted without data, so the entries applied here belong to a different history.
       if (previous.sequence <= this.table.lastApplied.sequence && !this.recovered) this.#diverged = true
       return this.#reject(peer, append)
     }
@@ -272,13 +279,13 @@ export class VoterReplica extends Voter {
     this.#followCommit()
   }
 
-  /** Commits what the leader has committed, and what has a majority because this voter has stored it. */
+  /** Commits the entries that the leader has committed, and any for which this voter's copy completes a majority. */
   #followCommit(): void {
     const { commitIndex, commitIfStored = 0 } = this.#leaderCommit
     const match = this.#matchIndex ?? 0
     const canCount = this.counts && this.#isTermSaved
     const stored = canCount ? Math.min(this.persistence.savedIndex, match) : 0
-    // As on the leader, entries of earlier terms are committed only by one of this term.
+    // As on the leader, entries from earlier terms are committed only through an entry of the current term.
     const own = stored < this.#termStart ? 0 : Math.min(stored, commitIfStored)
     this.commitTo(Math.min(Math.max(commitIndex, own), match))
     const isOfTerm = compareTerms(this.table.lastApplied, this.leaderTerm) === 0
@@ -324,7 +331,7 @@ export class VoterReplica extends Voter {
 
   #replyOf(term: RaftTerm, sentAt: number): Appended {
     const received = this.#matchIndex ?? 0
-    // With a failed disk it still follows, but does not count.
+    // A replica with a failed disk keeps following, but does not count toward a majority.
     const stored = this.persistence.failed ? Number.POSITIVE_INFINITY : this.persistence.savedIndex
     return {
       kind: 'appended',
@@ -338,7 +345,7 @@ export class VoterReplica extends Voter {
     }
   }
 
-  /** Reports how much of the log is stored here, if that is due. */
+  /** Sends the leader an acknowledgment if one is due. */
   protected replyToLeader(): void {
     if (!this.recovered) {
       this.checkRecovery({
@@ -350,8 +357,8 @@ export class VoterReplica extends Voter {
     }
     const canReply = this.#isTermSaved && this.#matchIndex !== undefined && this.peers.has(this.leaderTerm.loader)
     if (this.replies.isDue && canReply) {
-      // It goes first, so that the leader can commit an entry before a client that has read it here asks the leader for
-      // it.
+      // Acknowledge before applying, so that the leader can commit an entry before a client that has read it here asks
+      // the leader for it.
       const reply = this.#replyOf(this.leaderTerm, this.#lastSentAt)
       this.replies.sent(reply.matchIndex === reply.hint)
       this.send(this.leaderTerm.loader, reply)

@@ -13,19 +13,19 @@ export interface VoterOptions extends ReplicaOptions {
 }
 
 /**
- * The part of a `VoterReplica` that elects leaders, and recovers a voter that has lost its state. Nodes that are not
- * members have it as well: they use it to find the leader, but do not vote.
+ * Elections and recovery from state loss, as a base class of `VoterReplica`. Non-members also use it to find the
+ * leader, but do not vote.
  */
 export abstract class Voter extends Replica {
   declare protected leading: VoterLeader | undefined
   readonly members: Members
-  /** The members that can accept writes as the leader, the preferred one first. */
+  /** The members that may accept writes as leader, in order of preference. */
   readonly loaders: readonly string[]
-  /** Raft's currentTerm: the latest term that this node knows. It follows no leader of an earlier one. */
+  /** Raft's currentTerm: the latest term that this node knows. Leaders of earlier terms are rejected. */
   protected currentTerm: RaftTerm = noTerm
   /** The last term in which this incarnation voted. */
   protected votedTerm: RaftTerm = noTerm
-  /** The candidates that start their elections before this node. */
+  /** The members whose election timeouts are shorter than this node's. */
   readonly #earlier: readonly string[]
   /** The election in which this node is a candidate. */
   #election: Election | undefined
@@ -40,7 +40,7 @@ export abstract class Voter extends Replica {
    * possible, and that must choose the longest log, which may be this one.
    */
   #hasPartialLog = false
-  /** The end of the recovery is being saved. */
+  /** Recovery is complete, and that fact is being saved. */
   #isSavingRecovery = false
   #recovery: Recovery
   #recoveryRequestedAt = Number.NEGATIVE_INFINITY
@@ -61,7 +61,7 @@ export abstract class Voter extends Replica {
   restore(saved: Saved): void {
     if (!this.options.durable) return
     const { meta } = saved
-    // A voter that has lost a part of its state continues as a new incarnation.
+    // A voter that has lost part of its state does not reuse its saved incarnation.
     if (meta.recovered || meta.incarnation > 0) this.#incarnation = meta.incarnation
     this.members.learn(meta.incarnations)
     this.restoreLog(saved)
@@ -72,7 +72,7 @@ export abstract class Voter extends Replica {
   }
 
   protected abstract becomeLeader(election: Election, unanimous: boolean): void
-  /** This voter counts from now on, so that more entries may be committed. */
+  /** Called when this voter starts to count toward majorities, which may allow more entries to commit. */
   protected abstract afterRecovery(): void
 
   protected get highestTerm(): number {
@@ -110,17 +110,17 @@ export abstract class Voter extends Replica {
 
   // Elections
 
-  /** Starts an election if it is time for one. */
+  /** Starts an election if the election timeout has expired. */
   protected tickElection(): void {
     const { heartbeat } = this.options
     this.#electionAt ??= this.now + heartbeat + this.#delay
     if (this.leading !== undefined || this.now < this.#electionAt) return
     if (!this.members.includesSelf || this.persistence.failed) return
-    // A voter without a log needs the votes of all members, so it is enough if the first candidate tries.
+    // A voter without a log can only win unanimously, so only the first candidate needs to try.
     if (this.recovered || this.#hasPartialLog || this.#earlier.length === 0) this.startElection(true, undefined)
   }
 
-  /** Whether no leader was in contact for the time of a lease. */
+  /** Whether no leader has been in contact for a full `lease`. */
   protected isLeaderSilent(): boolean {
     return this.now >= this.#leaderSeenAt + this.options.lease
   }
@@ -136,19 +136,19 @@ export abstract class Voter extends Replica {
   }
 
   /**
-   * The connection to the leader is lost. Voters that still have theirs will not vote for another leader, so this waits
-   * until they have noticed, too.
+   * Called when the connection to the leader is lost. Voters that are still connected to it will not vote for another
+   * candidate, so the election is delayed briefly until they have noticed too.
    */
   protected leaderLost(): void {
     this.#leaderSeenAt = Number.NEGATIVE_INFINITY
     const connected = this.#earlier.filter((name) => this.peers.has(name)).length
     const delay = this.options.heartbeat * (0.02 + connected / 2)
     this.#electionAt = this.now + delay
-    // Timers can be a little early.
+    // Timers can fire slightly early.
     this.emit({ kind: 'wake', delay: delay + 1 })
   }
 
-  /** Starts no election for so many milliseconds, so that another node can win one. */
+  /** Postpones this node's next election by `time` milliseconds, so that another node can win. */
   protected delayElection(time = this.options.lease): void {
     this.#electionAt = this.now + time + this.#delay
   }
@@ -161,14 +161,14 @@ export abstract class Voter extends Replica {
     this.setLeader(undefined)
   }
 
-  /** Enters a later term: a leader of an earlier one steps down. */
+  /** Enters a later term, stepping down if this node is the leader. */
   enterTerm(term: RaftTerm): void {
     this.currentTerm = term
     if (this.#election !== undefined && compareTerms(term, this.#election.term) > 0) this.#election = undefined
     this.stepDown()
   }
 
-  /** What was being saved will not reach the disk. */
+  /** Abandons the steps that were waiting for a save, because pending saves will not reach the disk. */
   protected savesLost(): void {
     this.#election = undefined
     this.#isSavingRecovery = false
@@ -249,9 +249,7 @@ export abstract class Voter extends Replica {
     return this.leading === undefined ? this.isLeaderSilent() : this.now >= this.leading.leaseUntil
   }
 
-  /**
-   * Candidates start one after the other, so that they do not split the votes. They do not wait for a silent leader.
-   */
+  /** Staggers elections to avoid split votes. The unresponsive leader does not get a slot. */
   get #delay(): number {
     const { length } = this.#earlier.filter((name) => name !== this.currentTerm.loader)
     return (length * this.options.heartbeat) / 2
@@ -264,14 +262,14 @@ export abstract class Voter extends Replica {
   // Recovery of a voter that has lost its state
 
   /**
-   * Whether this voter has all the state it should have, so that it may vote and counts for majorities. False on
-   * members that restart without their data, and on those of a new store.
+   * Whether this voter's state is complete, so that it counts toward majorities. False after a member restarts without
+   * its data, and on the members of a new store.
    */
   get recovered(): boolean {
     return this.#recovered
   }
 
-  /** Its votes, and what it has stored, count for majorities. */
+  /** Whether this node's votes and acknowledgments count toward majorities. */
   get counts(): boolean {
     return this.#recovered && !this.persistence.failed
   }
@@ -307,7 +305,7 @@ export abstract class Voter extends Replica {
     if (earliest !== undefined && compareTerms(earliest, this.currentTerm) > 0) this.enterTerm(earliest)
   }
 
-  /** Ends the recovery if this voter has everything it needs. */
+  /** Completes the recovery if this voter has caught up. */
   protected checkRecovery(progress: RecoveryProgress): void {
     if (!this.isRecovering || this.#isSavingRecovery || this.persistence.failed) return
     if (this.#recovery.isComplete(progress)) this.completeRecovery()
@@ -352,7 +350,7 @@ export abstract class Voter extends Replica {
   }
 }
 
-/** What a vote says about its voter. */
+/** The voter's state, as reported in its vote. */
 export type Ballot = Pick<Vote, 'recovered' | 'incarnation' | 'incarnations'>
 
 /** An election, or a pre-vote, as its candidate sees it. */
@@ -376,7 +374,7 @@ export class Election {
     this.#votes.delete(voter)
   }
 
-  /** Counts the votes, without those of incarnations that have lost their state since. */
+  /** Counts the votes, ignoring any from incarnations that have since lost their state. */
   count(isOutdated: (voter: string, incarnation: number) => boolean): {
     readonly granted: number
     readonly recovered: number
@@ -392,32 +390,32 @@ export class Election {
 }
 
 /**
- * Members and loaders in {@link Hello.setup}. Anything else, such as the setup of a store without members, has no
- * members.
+ * Parses the members and loaders in {@link Hello.setup}. Any other input, such as the setup of a store without members,
+ * yields no members.
  */
 function readSetup(setup: string): readonly [members: readonly string[], loader: unknown] {
   try {
     const read: unknown = JSON.parse(setup)
     if (Array.isArray(read) && Array.isArray(read[0])) return [read[0].map(String), read[1]]
   } catch {
-    // Not JSON: it has no members.
+    // Invalid JSON is treated as having no members.
   }
   return [[], undefined]
 }
 
-/** How far a recovering voter follows the leader. */
+/** How far a recovering voter has caught up with the leader. */
 export interface RecoveryProgress {
   /** The term of the leader. */
   readonly term: RaftTerm
   /** The index of the first entry of the term. */
   readonly termStart: number
-  /** The leader's log is on this voter's disk up to here. */
+  /** The highest index of the leader's log that this voter has stored. */
   readonly storedIndex: number
   /** All members elected the leader, this incarnation included. */
   readonly unanimous: boolean
 }
 
-/** Decides when a voter that has lost its state has recovered it: see `VoterReplica`. */
+/** Decides when a voter that lost its state has recovered: see `VoterReplica`. */
 export class Recovery {
   readonly #quorum: number
   /** The current terms of recovered voters, from their replies to this incarnation. */
@@ -426,7 +424,7 @@ export class Recovery {
   readonly #replied = new Set<string>()
   /** This voter may not follow leaders of earlier terms. */
   #earliestTerm: RaftTerm | undefined
-  /** The end of the leader's log when the leader learnt of this incarnation. */
+  /** The end of the leader's log when the leader learned of this incarnation. */
   #target: Version | undefined
 
   constructor(quorum: number) {
@@ -434,9 +432,9 @@ export class Recovery {
   }
 
   /**
-   * Returns the earliest term to follow, when the replies make a majority.
+   * Records a reply. Returns the earliest term to follow once a majority has replied.
    *
-   * @param counts false for a leader that is a member only by the lists of other nodes
+   * @param counts false for a leader that is a member only according to other nodes' lists
    */
   replyReceived(
     voter: string,

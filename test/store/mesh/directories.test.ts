@@ -123,7 +123,7 @@ describe('a directory whose last process cannot be checked', () => {
     await using stage = new Stage()
     const actor = stage.open(await stage.node('a'), { directory })
     const { engine, changes, warnings } = actor
-    const reason = `process 1 on monday may still use ${directory}, which shows within 10 s`
+    const reason = `process 1 on monday may still be using ${directory}; if it has exited, its lock expires within 10 s`
     expect(engine.status()).toMatchObject({ role: 'joining', missing: reason })
     await expect(engine.submit(put('late'), { timeout: 100 })).rejects.toMatchObject({ code: 'ERR_STORE_LOCKED' })
     const written = engine.submit({ ...put('before', 2), expected: 'absent' })
@@ -202,7 +202,7 @@ describe('a directory of a member', () => {
     const open = () => stage.open(b, { directory, members })
     expect(open).toThrow(expect.objectContaining({ code: 'ERR_STORE_LOCKED' }))
     await first.engine.close()
-    expect(open).toThrow(`${directory} has the vote of a@127.0.0.1`)
+    expect(open).toThrow(`${directory} belongs to member a@127.0.0.1`)
     stage.open(a, { directory, members })
   })
 
@@ -244,7 +244,7 @@ describe('a directory of a member', () => {
     await actor.engine.ready()
     keeper.kill('SIGCONT')
     keeper.writeLine('put after')
-    await keeper.waitForOutput(/^after: .* another process has taken over .*: restart this one$/, WAIT)
+    await keeper.waitForOutput(/^after: .* another process has taken over .*: restart this process$/, WAIT)
     await actor.engine.submit(put('last'), WAIT)
     await actor.engine.close()
     const again = stage.open(node, { directory, members: [node.name] })

@@ -366,7 +366,7 @@ describe('a store with members', () => {
     const one = (request: number) => ({ client, request, floor: 0, lease: undefined, all: false })
     // In one message, so that no write is committed in between.
     liar.say({ kind: 'submit', requests: Array.from({ length: 100 }, (_, i) => ({ ...one(i), operation })) })
-    const message = 'too many writes of this node are under way'
+    const message = 'this node has too many pending writes'
     await liar.told(packMessage({ kind: 'refused', request: 99, code: 'ERR_LIMIT', message }))
     expect(liar.count(Buffer.from(message))).toBe(80)
     // A correct node stays within the limit by itself.

@@ -265,8 +265,8 @@ describe("a node with keep: 'used'", () => {
 
 describe("the option keep: 'used'", () => {
   it.each<[string, StoreOptions, RegExp]>([
-    ['without members', {}, /needs the option `members`/],
-    ['on a member', { members: ['a@127.0.0.1', 'b@127.0.0.1'] }, /needs the option `members`.*without this one/],
+    ['without members', {}, /requires the `members` option/],
+    ['on a member', { members: ['a@127.0.0.1', 'b@127.0.0.1'] }, /requires the `members` option.*not this node/],
     ['with a directory', { members: ['b@127.0.0.1'], directory: '/nowhere' }, /`directory`/],
   ])('is refused %s', async (_title, options, message) => {
     await using stage = new Stage()
