@@ -2,9 +2,9 @@ import type { EngineContext } from '../engine.ts'
 import type { Replica } from '../replication/replica.ts'
 import { type MemoryGauge, type MemoryUsage, processGauge } from './memory-gauge.ts'
 
-const WARNING_SHARE = 0.5
+const WARNING_THRESHOLD = 0.5
 /** The rest is needed for garbage, for a failover, and for the table's map, which doubles in size when it grows. */
-const FULL_SHARE = 0.7
+const FULL_THRESHOLD = 0.7
 /** How far usage must fall below a threshold to leave it, so that the state does not flap. */
 const HYSTERESIS = 0.05
 /** Above 2^23 keys, a `Map` with frequent deletions tries to grow beyond V8's maximum size, and throws. */
@@ -106,16 +106,16 @@ export class Capacity {
     const slack = this.#ownReason === undefined ? 0 : HYSTERESIS
     const full = `store ${name} is full and rejects writes that add data`
     if (size >= MAX_KEYS * (1 - slack)) return `${full}: it has ${size} keys. Delete keys, or use several stores`
-    return usage.share >= FULL_SHARE - slack ? `${full}: ${describe(host.name, usage)}` : undefined
+    return usage.share >= FULL_THRESHOLD - slack ? `${full}: ${describe(host.name, usage)}` : undefined
   }
 
   #warnEarly(usage: MemoryUsage): void {
-    if (usage.share < WARNING_SHARE - HYSTERESIS) this.#hasWarned = false
-    if (usage.share < WARNING_SHARE || this.#hasWarned) return
+    if (usage.share < WARNING_THRESHOLD - HYSTERESIS) this.#hasWarned = false
+    if (usage.share < WARNING_THRESHOLD || this.#hasWarned) return
     this.#hasWarned = true
 
     const { host, logger, name } = this.#context
-    const outlook = `store ${name} will reject writes that add data when memory use reaches ${percent(FULL_SHARE)}`
+    const outlook = `store ${name} will reject writes that add data when memory use reaches ${percent(FULL_THRESHOLD)}`
     logger.warn({ store: name }, `${outlook}: ${describe(host.name, usage)}`)
   }
 

@@ -1,7 +1,7 @@
 import type { TableChange, TableConflict, TableEvent } from '../replication/table.ts'
 
 /** The budget that {@link ChangeQueue.deliver} charges for a snapshot step that yields no change. */
-const EMPTY_STEP = 50
+const EMPTY_STEP_COST = 50
 
 /** Receives changes from a {@link ChangeQueue}. */
 export interface ChangeListener {
@@ -35,7 +35,7 @@ export class ChangeQueue {
       if (event.kind === 'replaced') {
         const { done, value } = event.changes.next()
         if (!done) {
-          left -= value === undefined ? EMPTY_STEP : 1
+          left -= value === undefined ? EMPTY_STEP_COST : 1
           if (value !== undefined) this.#listener.change(value)
           continue
         }

@@ -39,7 +39,7 @@ export interface DirectoryOptions {
 }
 
 /** The file that names the member whose voting state is in this directory. */
-const MEMBER = 'member'
+const MEMBER_FILE = 'member'
 
 /**
  * Selects this process's data directory. Several processes can share one `directory` option, as `node:cluster` workers
@@ -76,7 +76,7 @@ export class Directories {
    */
   *open(): Steps<OpenDirectory | string> {
     const { members, path } = this.#options
-    const isVote = members !== undefined && existsSync(join(path, MEMBER))
+    const isMemberDirectory = members !== undefined && existsSync(join(path, MEMBER_FILE))
     const lock = members === undefined ? yield* this.#lockLatest() : this.#lockOwn()
     if (!(lock instanceof DirectoryLock)) return reasonToWait(lock)
 
@@ -86,7 +86,7 @@ export class Directories {
       if (lock.isContested) disk.skipNumber()
 
       // A new member inherits the data left by a store without members.
-      const others = isVote ? [] : this.#paths.filter((path) => path !== lock.directory)
+      const others = isMemberDirectory ? [] : this.#paths.filter((path) => path !== lock.directory)
       const saved = yield* this.#mergeFree(found, others)
       opened = { lock, disk, saved, mustSave: saved !== undefined && (lock.isContested || saved !== found) }
       return opened
@@ -156,17 +156,17 @@ export class Directories {
     const { members = [], node, path } = this.#options
     const taken = this.#take(path)
     if (!(taken instanceof DirectoryLock)) {
-      if (taken.isRunning) throw lockedError(taken, EACH_MEMBER)
+      if (taken.isRunning) throw lockedError(taken, MEMBER_DIRECTORY_HINT)
       return taken
     }
-    const file = join(path, MEMBER)
+    const file = join(path, MEMBER_FILE)
     const owner = existsSync(file) ? readFileSync(file, 'utf8') : node
     if (owner === node || !members.includes(owner)) {
       writeFileSync(file, node)
       return taken
     }
     taken.release()
-    throw new StoreError('ERR_STORE_LOCKED', `${path} belongs to member ${owner}: ${EACH_MEMBER}`)
+    throw new StoreError('ERR_STORE_LOCKED', `${path} belongs to member ${owner}: ${MEMBER_DIRECTORY_HINT}`)
   }
 
   // Without members
@@ -196,11 +196,11 @@ export class Directories {
         const taken = this.#take(path)
         if (taken instanceof DirectoryLock) free.push(taken)
         else if (!taken.isRunning) unchecked ??= taken
-        else if (taken.store !== undefined && taken.store !== store) throw lockedError(taken, EACH_STORE)
+        else if (taken.store !== undefined && taken.store !== store) throw lockedError(taken, STORE_DIRECTORY_HINT)
         else used.push(taken)
       }
       if (unchecked !== undefined) return unchecked
-      const latest = free.length > 1 ? yield* latestOf(free, reader) : free[0]
+      const latest = free.length > 1 ? yield* findLatest(free, reader) : free[0]
       // Wait rather than start empty: a process that is opening or closing cannot serve its data.
       const busy = used.find(({ directory, busy }) => busy && Disk.hasData(directory))
       if (busy !== undefined && (latest === undefined || !Disk.hasData(latest.directory))) return busy
@@ -240,11 +240,11 @@ export class Directories {
   }
 }
 
-const EACH_STORE = 'each store needs its own directory'
-const EACH_MEMBER = 'with `members`, each node needs its own directory'
+const STORE_DIRECTORY_HINT = 'each store needs its own directory'
+const MEMBER_DIRECTORY_HINT = 'with `members`, each node needs its own directory'
 
 /** The directory with the latest entry. */
-function* latestOf(locks: readonly DirectoryLock[], reader: ValueReader): Steps<DirectoryLock | undefined> {
+function* findLatest(locks: readonly DirectoryLock[], reader: ValueReader): Steps<DirectoryLock | undefined> {
   let latest = locks[0]
   let last: Version | undefined
   for (const lock of locks) {

@@ -9,7 +9,7 @@ import type { Version } from '../version.ts'
 const NO_BYTES = new Uint8Array()
 
 /** A stub reader for entries that are written but never decoded. */
-const unread: ValueReader = { read: () => ({ value: undefined, shared: false }) }
+const stubReader: ValueReader = { read: () => ({ value: undefined, shared: false }) }
 
 /** Returns the entry, preceded by an empty entry that carries its origin if the origin differs from its version. */
 export function withOrigin(entry: StoredEntry): StoredEntry[] {
@@ -18,8 +18,8 @@ export function withOrigin(entry: StoredEntry): StoredEntry[] {
   if (origin === version) return [entry]
   const { bytes, lifetime } = entry
   return [
-    new StoredEntry(unread, key, origin, NO_BYTES, undefined, undefined),
-    new StoredEntry(unread, key, version, bytes, lifetime.staleAt, lifetime.expiresAt),
+    new StoredEntry(stubReader, key, origin, NO_BYTES, undefined, undefined),
+    new StoredEntry(stubReader, key, version, bytes, lifetime.staleAt, lifetime.expiresAt),
   ]
 }
 

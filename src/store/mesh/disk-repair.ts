@@ -46,7 +46,7 @@ export function* repairLog(directory: string, { saved, invalid }: DirectoryConte
 
   const { logNumber, offset, reason, isIncomplete } = invalid
   const path = join(directory, `${logNumber}.log`)
-  const laterPaths = pathsOf(directory, 'log', logNumber + 1)
+  const laterPaths = listFiles(directory, 'log', logNumber + 1)
   const droppedBytes = totalSize([path, ...laterPaths]) - offset
 
   if (isIncomplete && sync && laterPaths.length === 0) {
@@ -86,7 +86,7 @@ export function* repairLog(directory: string, { saved, invalid }: DirectoryConte
 /** Sets all files aside. A part of a table is useless, because a merge would treat its missing keys as deleted. */
 export function discardFiles(directory: string, error: DamagedError): Repaired {
   // Logs go first: without their table, they would look like a complete store.
-  const paths = [...pathsOf(directory, 'log'), ...pathsOf(directory, 'table')]
+  const paths = [...listFiles(directory, 'log'), ...listFiles(directory, 'table')]
   const droppedBytes = totalSize(paths)
   const copies = paths.map(moveAside)
 
@@ -98,7 +98,7 @@ function describeCopies(copies: readonly string[]): string {
   return `The original data is in ${copies.map((path) => basename(path)).join(', ')}`
 }
 
-function pathsOf(directory: string, kind: 'table' | 'log', first = 0): string[] {
+function listFiles(directory: string, kind: 'table' | 'log', first = 0): string[] {
   const numbers = fileNumbers(directory, kind).filter((number) => number >= first)
   return numbers.map((number) => join(directory, `${number}.${kind}`))
 }

@@ -5,11 +5,11 @@ import type { Directories, OpenDirectory } from './directories.ts'
 import type { Disk, Save } from './disk.ts'
 
 /** Minimum delay before retrying after a failed write. */
-const RETRY = 5000
+const MIN_RETRY_DELAY_MS = 5000
 /**
  * An attempt that fails late has put load on the disk, so the next delay is this multiple of the attempt's duration.
  */
-const REST = 10
+const RETRY_BACKOFF_FACTOR = 10
 
 /** Receives the results of a {@link DiskWriter}. */
 export interface DiskObserver {
@@ -134,7 +134,9 @@ export class DiskWriter {
     this.#observer.failed(cause)
     if (this.#closing || (this.#isLost && !this.#directories.canChange)) return
     const now = this.#clock.now()
-    const delay = this.#isLost ? 0 : Math.max(RETRY, REST * (now - (this.#retriedAt ?? now)))
+    const delay = this.#isLost
+      ? 0
+      : Math.max(MIN_RETRY_DELAY_MS, RETRY_BACKOFF_FACTOR * (now - (this.#retriedAt ?? now)))
     this.#retry = this.#clock.after(delay, () => this.#tryAgain())
   }
 

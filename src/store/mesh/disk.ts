@@ -18,10 +18,10 @@ export interface Save {
   readonly entries: readonly LogEntry[]
 }
 
-const VALUES_IN_RECORD = 2048
-const BYTES_IN_RECORD = 4 * 1024 * 1024
+const MAX_RECORD_VALUES = 2048
+const TARGET_RECORD_BYTES = 4 * 1024 * 1024
 /** The log is compacted once it exceeds both this size and the size of the table. */
-const COMPACT_ABOVE = 64 * 1024 * 1024
+const COMPACTION_THRESHOLD_BYTES = 64 * 1024 * 1024
 /** Bytes of log between two commit marks. */
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
 
@@ -95,7 +95,7 @@ export class Disk {
   /** The log has become so long that a new table should replace it. */
   get needsCompaction(): boolean {
     const logBytes = this.#inheritedLogBytes + this.#logBytes
-    return this.#compacting === undefined && logBytes > Math.max(COMPACT_ABOVE, this.#tableBytes)
+    return this.#compacting === undefined && logBytes > Math.max(COMPACTION_THRESHOLD_BYTES, this.#tableBytes)
   }
 
   /**
@@ -190,7 +190,7 @@ export class Disk {
     await this.#log?.close().catch(() => {})
     this.#log = undefined
     if (this.#incomplete !== undefined) await rm(this.#logPath, { force: true })
-    else if (this.#isTorn) await cut(this.#logPath, this.#logBytes)
+    else if (this.#isTorn) await truncateFile(this.#logPath, this.#logBytes)
     this.#incomplete = undefined
     this.#isTorn = false
   }
@@ -213,7 +213,7 @@ export class Disk {
       await write({ kind: 'position', lastIncluded })
       let size = 0
       while (!state.done) {
-        const values = state.next(VALUES_IN_RECORD, BYTES_IN_RECORD).flatMap(withOrigin)
+        const values = state.next(MAX_RECORD_VALUES, TARGET_RECORD_BYTES).flatMap(withOrigin)
         size += values.length
         await write({ kind: 'values', values })
       }
@@ -245,7 +245,7 @@ export class Disk {
 function entryRecords(entries: readonly LogEntry[]): Buffer[] {
   const records: Buffer[] = []
   for (let start = 0, end = 0; start < entries.length; start = end) {
-    for (let bytes = 0; end < entries.length && bytes < BYTES_IN_RECORD; end++)
+    for (let bytes = 0; end < entries.length && bytes < TARGET_RECORD_BYTES; end++)
       bytes += sizeOf(entries[end] as LogEntry)
     records.push(recordOf({ kind: 'entries', entries: entries.slice(start, end).map(withMergeOrigins) }))
   }
@@ -256,7 +256,7 @@ async function writeAll(file: FileHandle, bytes: Buffer): Promise<void> {
   for (let at = 0; at < bytes.length; ) at += (await file.write(bytes, at)).bytesWritten
 }
 
-async function cut(path: string, length: number): Promise<void> {
+async function truncateFile(path: string, length: number): Promise<void> {
   const file = await open(path, 'r+')
   try {
     await file.truncate(length)

@@ -79,13 +79,13 @@ const mergedWrite: Format<MergedWrite> = (io, { origin, key, bytes: value, stale
   expiresAt: io.optional(expiresAt),
 })
 
-const NOTHING = new Uint8Array()
+const NO_BYTES = new Uint8Array()
 
 /** A deletion is encoded with zero bytes, plus an origin that distinguishes it from an empty value. */
 const discarded: Format<Discarded> = (io, { key, version, bytes }) => {
   const origin = io.origin(bytes === undefined ? version : undefined)
   const rest = { key: io.key(key), version: io.version(version) }
-  const value = io.bytes(bytes ?? NOTHING)
+  const value = io.bytes(bytes ?? NO_BYTES)
   return { ...rest, bytes: origin === undefined ? value : undefined }
 }
 

@@ -70,20 +70,20 @@ export function mesh(): EngineFactory {
 
 // A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
 const TAG = atom('tsunagi_store')
-const PROTOCOL = 1
+const PROTOCOL_VERSION = 1
 /** `{tsunagi_store, full, Reason}` is a notice of {@link Capacity}. Versions up to 0.3.0 ignore it. */
 const FULL = atom('full')
 /** Store messages require this connection feature. Version 0.1.0 uses a different format and does not announce it. */
-const STORE_MESSAGES = 'store-commit-if-stored'
+const STORE_FEATURE = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
 /** Maximum number of snapshot changes delivered per event loop turn. */
 const CHANGES_PER_TURN = 2000
 /** How long the application has to connect its node after opening a store, before the store may start alone. */
-const CONNECT_TIME = 50
+const CONNECT_GRACE_MS = 50
 /** Shared by all messages, which is safe because sending copies the bytes. */
 const packer = new Packer()
 /** A process is idle if it uses less than this fraction of one core. */
-const IDLE = 0.1
+const IDLE_CPU_FRACTION = 0.1
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
 /** A node with `keep: 'used'` never leads, so it needs no applied entries for followers. */
 const NO_LOG = { entries: 0, bytes: 0 }
@@ -174,8 +174,8 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       isLoading: () => this.#storage?.isLoading === true,
     })
     try {
-      if (this.#storage === undefined) this.#takePart()
-      else this.#storage.open(() => this.#takePart())
+      if (this.#storage === undefined) this.#join()
+      else this.#storage.open(() => this.#join())
     } catch (error) {
       this.#capacity.close()
       this.#process.end(SHUTDOWN)
@@ -314,14 +314,14 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   }
 
   /** Joins the other nodes. */
-  #takePart(): void {
+  #join(): void {
     const { clock, host } = this.#context
     this.#openedAt = clock.now()
     const exits = new ExitWatcher(host.serviceHost, this.#replica, (event) => this.#handle(event))
     const connected = (peer: Atom): void => {
       exits.connected(peer)
       const link = host.serviceHost.linkTo(peer)
-      if (link?.supports(STORE_MESSAGES)) this.#handle(() => this.#replica.peerUp(peer.name))
+      if (link?.supports(STORE_FEATURE)) this.#handle(() => this.#replica.peerUp(peer.name))
     }
     this.#stopFollowing = host.serviceHost.follow({
       up: connected,
@@ -433,7 +433,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     if (now - this.#openedAt >= 2 * this.#context.options.heartbeat) this.#logMissing()
     const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
     const next = this.#replica.punctuality.tick(now, isQuiet, this.#replica.acceptsWrites)
-    this.#scheduleTick(isFirst ? Math.min(CONNECT_TIME, next) : next)
+    this.#scheduleTick(isFirst ? Math.min(CONNECT_GRACE_MS, next) : next)
   }
 
   /**
@@ -445,7 +445,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     const before = this.#cpu
     const { user, system } = process.cpuUsage()
     this.#cpu = { at: now, time: (user + system) / 1000 }
-    return this.#cpu.time - before.time < IDLE * (now - before.at)
+    return this.#cpu.time - before.time < IDLE_CPU_FRACTION * (now - before.at)
   }
 
   /** An idle follower ticks when a heartbeat arrives, which saves a timer wakeup. */
@@ -458,7 +458,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #wake = (): void => this.#handle((now) => this.#tick(now))
 
   #tick(now: number): void {
-    this.#replica.tick(now, now - this.#openedAt >= CONNECT_TIME && this.#context.host.serviceHost.isAlone)
+    this.#replica.tick(now, now - this.#openedAt >= CONNECT_GRACE_MS && this.#context.host.serviceHost.isAlone)
   }
 
   /** Logs why the store is not ready, whenever the reason changes. */
@@ -477,8 +477,8 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     const link = this.#context.host.serviceHost.linkTo(atom(peer))
     if (!(bytes instanceof Uint8Array) || link === undefined) return
     if (message[1] === FULL) return this.#capacity.noticeReceived(peer, bytes)
-    if (message[1] !== PROTOCOL) return
-    if (!link.supports(STORE_MESSAGES)) {
+    if (message[1] !== PROTOCOL_VERSION) return
+    if (!link.supports(STORE_FEATURE)) {
       return this.#exclude(
         peer,
         `its version of Tsunagi is too old: update ${peer} to 0.2.0 first, and then to this version`,
@@ -568,7 +568,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     if (link === undefined) return
     try {
       const bytes = packMessage(message, packer)
-      link.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, PROTOCOL, bytes))
+      link.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, PROTOCOL_VERSION, bytes))
     } catch (error) {
       if (!(error instanceof TsunagiError)) throw error
       // The peer cannot use later messages without this one, so the replica treats it as disconnected, and then

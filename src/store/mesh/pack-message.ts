@@ -12,7 +12,7 @@ import type { ValueReader } from '../stored-entry.ts'
 import { entry, incarnations, keyVersion, requested, sessions, stored, vector } from './log-format.ts'
 import { bytes, type Format, key, PackError, Packer, term, text, Unpacker, union, version } from './packer.ts'
 
-const NOTHING = new Uint8Array()
+const NO_BYTES = new Uint8Array()
 
 // Flags of an append
 const UNANIMOUS = 1
@@ -56,7 +56,7 @@ const append: Format<Append> = (io, message) => {
   const previous = io.version(message.previous)
   const { reader } = io
   // The entries are encoded separately, so that all followers can share the bytes.
-  const packed = io.bytes(reader === undefined ? packEntries(message.entries) : NOTHING)
+  const packed = io.bytes(reader === undefined ? packEntries(message.entries) : NO_BYTES)
   const entries = reader === undefined ? message.entries : unpackEntries(packed, reader, previous.sequence)
   const commitIndex = io.integer(message.commitIndex)
   const allIndex = io.integer(message.allIndex)

@@ -9,7 +9,7 @@ const MAX_EPOCH = 2 ** 48
 const MAX_KEY_LENGTH = 4096
 const MAX_NAME_LENGTH = 1024
 /** Strings up to this length are copied in a loop, which is faster than a native call. Must be less than 128. */
-const SHORT = 64
+const MAX_INLINE_COPY_LENGTH = 64
 
 /**
  * A bidirectional codec. When encoding, each method writes its argument and returns it. When decoding, it ignores the
@@ -101,7 +101,7 @@ export function checkVersion({ epoch, loader, sequence }: Version): void {
 }
 
 /** The largest buffer that a packer keeps for reuse. */
-const MOST_KEPT = 1024 * 1024
+const MAX_RETAINED_BYTES = 1024 * 1024
 
 /**
  * Writes the binary format of messages between stores, and of files. It throws `ERR_LIMIT` for anything that an
@@ -126,7 +126,7 @@ export class Packer implements Codec {
   reset(): void {
     this.#at = 0
     this.#names.clear()
-    if (this.#bytes.length > MOST_KEPT) this.#bytes = Buffer.allocUnsafeSlow(1024)
+    if (this.#bytes.length > MAX_RETAINED_BYTES) this.#bytes = Buffer.allocUnsafeSlow(1024)
   }
 
   u8(value: number): number {
@@ -170,7 +170,7 @@ export class Packer implements Codec {
   text(value: string): string {
     // A UTF-16 unit takes at most three bytes of UTF-8.
     this.#reserve(value.length * 3 + 8)
-    if (value.length <= SHORT && this.#ascii(value)) return value
+    if (value.length <= MAX_INLINE_COPY_LENGTH && this.#ascii(value)) return value
     const length = Buffer.byteLength(value)
     this.integer(length)
     this.#at += this.#bytes.write(value, this.#at, length, 'utf8')
@@ -273,7 +273,7 @@ export class PackError extends Error {
 }
 
 /** The placeholder that formats receive while decoding. */
-const UNREAD = Object.freeze({}) as never
+const PLACEHOLDER = Object.freeze({}) as never
 
 /** Decodes the output of a {@link Packer}. Throws a {@link PackError} on malformed input. */
 export class Unpacker implements Codec {
@@ -289,7 +289,7 @@ export class Unpacker implements Codec {
 
   /** Decodes a value, and rejects trailing bytes. */
   whole<T>(format: Format<T>): T {
-    const value = format(this, UNREAD)
+    const value = format(this, PLACEHOLDER)
     if (this.#at !== this.#bytes.length) throw new PackError('there are bytes after the end')
     return value
   }
@@ -386,16 +386,16 @@ export class Unpacker implements Codec {
     // Each element takes at least one byte, so this check keeps a forged length from causing a large allocation.
     if (length > this.#bytes.length - this.#at) throw new PackError('a list is too long')
     const values: T[] = []
-    for (let i = 0; i < length; i++) values.push(format(this, UNREAD))
+    for (let i = 0; i < length; i++) values.push(format(this, PLACEHOLDER))
     return values
   }
 
   maybe<T>(_: T | undefined, format: Format<T>): T | undefined {
-    return this.flag() ? format(this, UNREAD) : undefined
+    return this.flag() ? format(this, PLACEHOLDER) : undefined
   }
 
   part<T>(_: T, format: Format<T>): T {
-    return format(this, UNREAD)
+    return format(this, PLACEHOLDER)
   }
 
   #take(length: number): number {

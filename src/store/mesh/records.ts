@@ -43,13 +43,13 @@ export const content = union<Content>(
   1,
 )
 
-const HEADER = 12
-const MAX_RECORD = 1 << 30
+const HEADER_BYTES = 12
+const MAX_RECORD_BYTES = 1 << 30
 /** Files are read in chunks of at least this size, to avoid a system call per small record. */
 const CHUNK_BYTES = 256 * 1024
 
 /** Bytes that are neither a header nor the zeros that an interrupted write can leave. */
-export const INVALID_HEADER = Buffer.alloc(HEADER, 0xaa)
+export const INVALID_HEADER = Buffer.alloc(HEADER_BYTES, 0xaa)
 
 /** A table file is corrupt. */
 export class DamagedError extends Error {
@@ -69,18 +69,18 @@ export function recordOf(given: Content): Buffer {
   const to = new Packer(given.kind === 'values' ? 65_536 : 1024)
   content(to, given)
   const payload = to.finish()
-  if (payload.length > MAX_RECORD) throw new PackError(`a record of ${payload.length} bytes is too large`)
+  if (payload.length > MAX_RECORD_BYTES) throw new PackError(`a record of ${payload.length} bytes is too large`)
 
-  const bytes = Buffer.allocUnsafe(HEADER + payload.length)
+  const bytes = Buffer.allocUnsafe(HEADER_BYTES + payload.length)
   bytes.writeUInt32LE(payload.length, 0)
   bytes.writeUInt32LE(crc32(payload), 4)
   bytes.writeUInt32LE(crc32(bytes.subarray(0, 8)), 8)
-  bytes.set(payload, HEADER)
+  bytes.set(payload, HEADER_BYTES)
   return bytes
 }
 
 /** How much of the end of a log {@link lastVersionIn} searches. */
-const END_BYTES = 1024 * 1024
+const TAIL_SCAN_BYTES = 1024 * 1024
 
 /**
  * Returns the version of the last entry in a log. It scans backward, which is possible because each header has its own
@@ -90,12 +90,12 @@ export function lastVersionIn(path: string, reader: ValueReader): Version | unde
   const file = openSync(path, 'r')
   try {
     const { size } = fstatSync(file)
-    const bytes = Buffer.alloc(Math.min(size, END_BYTES))
+    const bytes = Buffer.alloc(Math.min(size, TAIL_SCAN_BYTES))
     let end = readSync(file, bytes, 0, bytes.length, size - bytes.length)
-    for (let at = end - HEADER; at >= 0; at--) {
-      if (at + HEADER + bytes.readUInt32LE(at) !== end) continue
+    for (let at = end - HEADER_BYTES; at >= 0; at--) {
+      if (at + HEADER_BYTES + bytes.readUInt32LE(at) !== end) continue
       if (crc32(bytes.subarray(at, at + 8)) !== bytes.readUInt32LE(at + 8)) continue
-      const found = parse(bytes.subarray(at + HEADER, end), bytes.readUInt32LE(at + 4), reader)
+      const found = parse(bytes.subarray(at + HEADER_BYTES, end), bytes.readUInt32LE(at + 4), reader)
       if (typeof found === 'string') return undefined
       if (found.kind === 'entries') return found.entries.at(-1)?.version
       end = at
@@ -123,22 +123,22 @@ export function* readRecords(
   const file = new ChunkedFile(path)
   try {
     for (let offset = 0, yieldedAt = 0; offset < file.size; ) {
-      const header = file.read(offset, HEADER)
+      const header = file.read(offset, HEADER_BYTES)
       if (header === undefined) return { offset, reason: 'the file ends within a header', isIncomplete: true }
 
       const length = header.readUInt32LE(0)
-      if (crc32(header.subarray(0, 8)) !== header.readUInt32LE(8) || length > MAX_RECORD) {
+      if (crc32(header.subarray(0, 8)) !== header.readUInt32LE(8) || length > MAX_RECORD_BYTES) {
         return { offset, reason: 'a header is invalid', isIncomplete: yield* isZeroFrom(file, offset) }
       }
 
-      const payload = file.read(offset + HEADER, length)
+      const payload = file.read(offset + HEADER_BYTES, length)
       if (payload === undefined) return { offset, reason: 'the file ends within a record', isIncomplete: true }
 
       const record = parse(payload, header.readUInt32LE(4), reader)
       if (typeof record === 'string') return { offset, reason: record, isIncomplete: false }
       take(record)
 
-      offset += HEADER + length
+      offset += HEADER_BYTES + length
       if (offset - yieldedAt < CHUNK_BYTES && offset < file.size) continue
       yield offset - yieldedAt
       yieldedAt = offset
@@ -185,7 +185,7 @@ class ChunkedFile {
   read(offset: number, length: number): Buffer | undefined {
     if (offset + length > this.size) return undefined
     if (offset + length > this.#chunkOffset + this.#chunk.length) {
-      this.#fill(offset, Math.min(Math.max(length + HEADER, CHUNK_BYTES), this.size - offset))
+      this.#fill(offset, Math.min(Math.max(length + HEADER_BYTES, CHUNK_BYTES), this.size - offset))
     }
 
     const start = offset - this.#chunkOffset

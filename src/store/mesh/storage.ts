@@ -16,7 +16,7 @@ import { DiskWriter } from './disk-writer.ts'
 import { Opening } from './opening.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
-const OPEN_AGAIN = 250
+const OPEN_RETRY_MS = 250
 /** Directories up to this size are read before `open` returns. Larger ones are read in the background. */
 const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
 /** How long to wait after a failed attempt to read the directory again. */
@@ -231,7 +231,7 @@ export class Storage {
     if (typeof found === 'string') {
       this.#beginOpening().blocked(found)
       const failed = (error: unknown): void => this.#attempted(messageOf(error), opened)
-      this.#timer = clock.after(OPEN_AGAIN, () => this.#attempt(opened, failed))
+      this.#timer = clock.after(OPEN_RETRY_MS, () => this.#attempt(opened, failed))
       return
     }
 

@@ -39,7 +39,7 @@ export class ClientRequests {
   readonly #waitingLeases = new Map<number, LeaseRequest>()
   readonly #unsentLeases = new Set<number>()
   /** Lease requests that were answered with a value that may not have been replicated to this node yet. */
-  readonly #arriving = new Map<number, Version>()
+  readonly #awaitingValue = new Map<number, Version>()
   readonly #heldLeases = new Set<number>()
   /**
    * Leases granted before the current leader accepted this node. Their values can still be written if the keys have not
@@ -47,7 +47,7 @@ export class ClientRequests {
    */
   readonly #orphanedLeases = new Set<number>()
   /** Orphaned leases whose values were written. */
-  #endedLeases: number[] = []
+  #leasesToRelease: number[] = []
 
   constructor(client: string, limits: PeerLimits, emit: (action: Action) => void) {
     this.#client = client
@@ -74,7 +74,7 @@ export class ClientRequests {
   submit(request: number, operation: Operation | Increment, { durability, lease, fence }: RequestOptions): void {
     // A lease is good for one write.
     const isOrphaned = lease !== undefined && this.#orphanedLeases.delete(lease)
-    if (isOrphaned) this.#endedLeases.push(lease)
+    if (isOrphaned) this.#leasesToRelease.push(lease)
     if (lease !== undefined && !isOrphaned && !this.#heldLeases.delete(lease)) {
       const message = 'the lease expired before the value was written'
       return this.#emit({ kind: 'refused', request, code: 'ERR_COMPUTE_TIMEOUT', message })
@@ -96,7 +96,7 @@ export class ClientRequests {
   forget(request: number): void {
     const write = this.#writes.get(request)
     if (write === undefined) return
-    this.#leaveFlight(write)
+    this.#removeFromWindow(write)
     this.#writes.delete(request)
     this.#unsent.delete(request)
     this.#applied.delete(request)
@@ -109,7 +109,7 @@ export class ClientRequests {
 
   /** Releases a lease or cancels the wait for it. Returns whether the leader must be notified. */
   endLease(request: number): boolean {
-    this.#arriving.delete(request)
+    this.#awaitingValue.delete(request)
     if (this.#orphanedLeases.delete(request)) return true
     if (this.#waitingLeases.delete(request)) return !this.#unsentLeases.delete(request)
     return this.#heldLeases.delete(request)
@@ -127,7 +127,7 @@ export class ClientRequests {
       write.lease = undefined
       if (write.outcome === undefined) this.#unsent.add(request)
     }
-    this.#arriving.clear()
+    this.#awaitingValue.clear()
     for (const request of this.#waitingLeases.keys()) this.#unsentLeases.add(request)
   }
 
@@ -158,8 +158,8 @@ export class ClientRequests {
 
   /** Returns the orphaned leases to release, because their values have been submitted. */
   takeEnded(): readonly number[] {
-    const ended = this.#endedLeases
-    if (ended.length > 0) this.#endedLeases = []
+    const ended = this.#leasesToRelease
+    if (ended.length > 0) this.#leasesToRelease = []
     return ended
   }
 
@@ -171,7 +171,7 @@ export class ClientRequests {
     if (write.operation.kind === 'increment' && entry?.version.equals(outcome.version)) {
       write.written = entry.operation.kind === 'write' ? entry.operation.writes[0]?.bytes : undefined
     }
-    this.#leaveFlight(write)
+    this.#removeFromWindow(write)
     write.outcome = outcome
     write.index = index
     this.#unsent.delete(request)
@@ -205,9 +205,9 @@ export class ClientRequests {
         this.#emit({ kind: 'settled', request, outcome, written })
       }
     }
-    for (const [request, version] of this.#arriving) {
+    for (const [request, version] of this.#awaitingValue) {
       if (lastApplied.compare(version) < 0) continue
-      this.#arriving.delete(request)
+      this.#awaitingValue.delete(request)
       this.#waitingLeases.delete(request)
       this.#emit({ kind: 'lease', request, verdict: { kind: 'value', version } })
     }
@@ -224,7 +224,7 @@ export class ClientRequests {
     if (this.#writes.has(request)) this.forget(request)
     else if (!this.#waitingLeases.delete(request)) return
     this.#unsentLeases.delete(request)
-    this.#arriving.delete(request)
+    this.#awaitingValue.delete(request)
     this.#emit({ kind: 'refused', request, code, message })
   }
 
@@ -236,7 +236,7 @@ export class ClientRequests {
   #leaseAnswered(request: number, verdict: LeaseVerdict): void {
     if (!this.#waitingLeases.has(request)) return
     if (verdict.kind === 'value') {
-      this.#arriving.set(request, verdict.version)
+      this.#awaitingValue.set(request, verdict.version)
       return
     }
     this.#waitingLeases.delete(request)
@@ -245,7 +245,7 @@ export class ClientRequests {
     this.#emit({ kind: 'lease', request, verdict })
   }
 
-  #leaveFlight(write: PendingWrite): void {
+  #removeFromWindow(write: PendingWrite): void {
     if (!write.sent || write.outcome !== undefined) return
     write.sent = false
     this.#inFlight.requests--

@@ -98,8 +98,8 @@ export class Evictions {
 }
 
 /** Limits on the number of keys in one read report, and on their total length. */
-const MAX_KEYS = 2500
-const MAX_CHARACTERS = 64 * 1024
+const MAX_REPORT_KEYS = 2500
+const MAX_REPORT_CHARACTERS = 64 * 1024
 
 /** The keys that were read on this node since its last report to the leader. */
 export class ReadKeys {
@@ -108,7 +108,12 @@ export class ReadKeys {
   #characters = 0
 
   add(entry: StoredEntry): void {
-    if (entry.reportedIn === this.#report || this.#keys.length >= MAX_KEYS || this.#characters > MAX_CHARACTERS) return
+    if (
+      entry.reportedIn === this.#report ||
+      this.#keys.length >= MAX_REPORT_KEYS ||
+      this.#characters > MAX_REPORT_CHARACTERS
+    )
+      return
     entry.reportedIn = this.#report
     this.#keys.push(entry.key)
     this.#characters += entry.key.length

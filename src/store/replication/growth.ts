@@ -5,7 +5,7 @@ import { isRoleKey } from './role-rules.ts'
 import type { Table } from './table.ts'
 
 /** Approximate memory overhead of an entry, beyond its key and value. */
-const ENTRY_BYTES = 300
+const ENTRY_OVERHEAD_BYTES = 300
 /** Smaller values are rounded up to this size, so that a counter can still be updated when it grows by a byte. */
 const MIN_VALUE_BYTES = 16
 
@@ -35,7 +35,7 @@ export function addsData(operation: Operation | Increment, table: Table, cache: 
 
   if (operation.kind === 'increment') count(operation.key, MIN_VALUE_BYTES)
   if (operation.kind === 'write') for (const { key, bytes } of operation.writes) count(key, bytes?.length)
-  if (addedBytes + addedKeys * ENTRY_BYTES <= 0) return false
+  if (addedBytes + addedKeys * ENTRY_OVERHEAD_BYTES <= 0) return false
   if (cache === undefined) return true
 
   // A cache that has reached its own limit evicts other keys to make room.

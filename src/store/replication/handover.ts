@@ -1,7 +1,7 @@
 import type { Punctuality } from './punctuality.ts'
 
 /** Minimum time before a leader's first handover offer, and between two offers. */
-const TERM = 60_000
+const OFFER_INTERVAL_MS = 60_000
 
 /**
  * Moves the leadership from a node that is often busy to one that is not. All writes pass through the leader, so they
@@ -17,62 +17,62 @@ const TERM = 60_000
 export class Handover {
   /** The follower that will lead next. */
   successor: string | undefined
-  readonly #punctuality: Punctuality
+  readonly #ticks: Punctuality
   /** Timeout for each step of the handover. */
-  readonly #patience: number
+  readonly #timeoutMs: number
   /** When this node became the leader, made an offer, or received an acceptance, whichever was last. */
   #since: number
-  #hasInvited = false
+  #hasSentTakeover = false
 
-  constructor(punctuality: Punctuality, heartbeat: number, now: number) {
-    this.#punctuality = punctuality
-    this.#patience = heartbeat / 2
+  constructor(ticks: Punctuality, heartbeat: number, now: number) {
+    this.#ticks = ticks
+    this.#timeoutMs = heartbeat / 2
     this.#since = now
   }
 
   /** Whether to offer the leadership now. */
   isDue(now: number): boolean {
-    if (this.successor !== undefined && now - this.#since >= this.#patience) this.successor = undefined
-    if (!this.#punctuality.isBusy || now - this.#since < TERM) return false
+    if (this.successor !== undefined && now - this.#since >= this.#timeoutMs) this.successor = undefined
+    if (!this.#ticks.isBusy || now - this.#since < OFFER_INTERVAL_MS) return false
     this.#since = now
     return true
   }
 
   /** Called when a follower accepts the offer. */
   answered(follower: string, now: number): void {
-    if (this.successor !== undefined || now - this.#since >= this.#patience) return
+    if (this.successor !== undefined || now - this.#since >= this.#timeoutMs) return
     this.successor = follower
-    this.#hasInvited = false
+    this.#hasSentTakeover = false
     this.#since = now
   }
 
   /** Called when the successor has the whole log. Returns true the first time, when it should be told to take over. */
   invites(): boolean {
-    const invites = !this.#hasInvited
-    this.#hasInvited = true
+    const invites = !this.#hasSentTakeover
+    this.#hasSentTakeover = true
     return invites
   }
 }
 
 /** The follower's side of a handover: remembers which leader's offer it has accepted. */
 export class Acceptance {
-  readonly #punctuality: Punctuality
-  readonly #patience: number
+  readonly #ticks: Punctuality
+  readonly #timeoutMs: number
   #leader: string | undefined
   #since = 0
 
   /** @param heartbeat how long an accepted offer stays valid, in milliseconds */
-  constructor(punctuality: Punctuality, heartbeat: number) {
-    this.#punctuality = punctuality
-    this.#patience = heartbeat
+  constructor(ticks: Punctuality, heartbeat: number) {
+    this.#ticks = ticks
+    this.#timeoutMs = heartbeat
   }
 
   /** Handles a handover message from the leader. Returns whether to accept the offer, take over, or do nothing. */
   offered(leader: string, now: number): 'answer' | 'lead' | undefined {
-    const wasAccepted = this.#leader === leader && now - this.#since < this.#patience
+    const wasAccepted = this.#leader === leader && now - this.#since < this.#timeoutMs
     this.#leader = undefined
     if (wasAccepted) return 'lead'
-    if (!this.#punctuality.isCalm) return undefined
+    if (!this.#ticks.isCalm) return undefined
     this.#leader = leader
     this.#since = now
     return 'answer'

@@ -19,14 +19,14 @@ export class HeldRequests {
   /** Returns false if the request would exceed the limits. */
   add(request: Request, limits: PeerLimits): boolean {
     const held = this.#requests
-    let place = held.length
-    while (place > 0 && (held[place - 1] as Request).request >= request.request) place--
+    let position = held.length
+    while (position > 0 && (held[position - 1] as Request).request >= request.request) position--
     // A resent request replaces the original.
-    if (held[place]?.request === request.request) this.#removed(held.splice(place, 1))
+    if (held[position]?.request === request.request) this.#removed(held.splice(position, 1))
     const bytes = this.#bytes + sizeOf(request)
     if (held.length >= limits.requests || bytes > limits.requestBytes) return false
     this.#bytes = bytes
-    held.splice(place, 0, request)
+    held.splice(position, 0, request)
     return true
   }
 

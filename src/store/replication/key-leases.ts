@@ -2,7 +2,7 @@ import type { Version } from '../version.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, Refused } from './messages.ts'
 
 /** A request that holds the lease of its key, or waits for the key's value. */
-interface Claim {
+interface LeaseClaim {
   readonly node: string
   readonly request: LeaseRequest
   /** Undefined until the leader starts granting leases. */
@@ -12,13 +12,13 @@ interface Claim {
 interface KeyLease {
   readonly key: string
   /** Undefined while the computed value is being replicated. */
-  holder: Claim | undefined
+  holder: LeaseClaim | undefined
   /** When the holder loses the lease. */
   until: number
   /** The version of the computed value, until it is applied. */
   result: Version | undefined
   /** In arrival order. */
-  readonly waiting: Set<Claim>
+  readonly waiting: Set<LeaseClaim>
 }
 
 /** Maximum number of keys being computed concurrently. */
@@ -37,9 +37,9 @@ export class KeyLeases {
   readonly #versionOf: (key: string) => Version | undefined
   readonly #reply: (node: string, message: LeaseAnswer | LeaseLost | Refused) => void
   readonly #leases = new Map<string, KeyLease>()
-  readonly #claims = new Map<string, Map<number, Claim>>()
+  readonly #claims = new Map<string, Map<number, LeaseClaim>>()
   /** Requests received before the leader could grant leases. */
-  readonly #early = new Set<Claim>()
+  readonly #deferred = new Set<LeaseClaim>()
   #isOpen = false
 
   /**
@@ -60,7 +60,7 @@ export class KeyLeases {
   open(now: number): void {
     if (this.#isOpen) return
     this.#isOpen = true
-    for (const claim of this.#early) {
+    for (const claim of this.#deferred) {
       this.#drop(claim)
       this.request(claim.node, claim.request, now)
     }
@@ -68,7 +68,7 @@ export class KeyLeases {
 
   request(node: string, request: LeaseRequest, now: number): void {
     if (!this.#isOpen) {
-      if (this.#accepts(node, request)) this.#early.add(this.#claim(node, request, undefined))
+      if (this.#accepts(node, request)) this.#deferred.add(this.#claim(node, request, undefined))
       return
     }
     const { key, newerThan } = request
@@ -143,7 +143,7 @@ export class KeyLeases {
     this.#claims.delete(node)
     const released: KeyLease[] = []
     for (const claim of claims.values()) {
-      this.#early.delete(claim)
+      this.#deferred.delete(claim)
       claim.lease?.waiting.delete(claim)
       if (claim.lease?.holder === claim) released.push(claim.lease)
     }
@@ -178,14 +178,14 @@ export class KeyLeases {
     this.#leases.delete(lease.key)
   }
 
-  #grant(lease: KeyLease, claim: Claim, now: number): void {
+  #grant(lease: KeyLease, claim: LeaseClaim, now: number): void {
     const { node, request } = claim
     lease.holder = claim
     lease.until = now + request.hold
     this.#answer(node, request.request, { kind: 'granted', expected: this.#versionOf(lease.key) ?? 'absent' })
   }
 
-  #answerValue(claim: Claim, version: Version): void {
+  #answerValue(claim: LeaseClaim, version: Version): void {
     this.#drop(claim)
     this.#answer(claim.node, claim.request.request, { kind: 'value', version })
   }
@@ -204,7 +204,7 @@ export class KeyLeases {
     return false
   }
 
-  #claim(node: string, request: LeaseRequest, lease: KeyLease | undefined): Claim {
+  #claim(node: string, request: LeaseRequest, lease: KeyLease | undefined): LeaseClaim {
     const claim = { node, request, lease }
     const claims = this.#claims.get(node)
     if (claims === undefined) this.#claims.set(node, new Map([[request.request, claim]]))
@@ -212,8 +212,8 @@ export class KeyLeases {
     return claim
   }
 
-  #drop(claim: Claim): void {
-    this.#early.delete(claim)
+  #drop(claim: LeaseClaim): void {
+    this.#deferred.delete(claim)
     claim.lease?.waiting.delete(claim)
     const claims = this.#claims.get(claim.node)
     claims?.delete(claim.request.request)

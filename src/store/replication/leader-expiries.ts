@@ -6,7 +6,7 @@ import type { Table, TableChange } from './table.ts'
 /**
  * If the offset between the wall clock and the monotonic clock changes by more than this, the wall clock was adjusted.
  */
-const CLOCK_SET = 1000
+const CLOCK_JUMP_THRESHOLD_MS = 1000
 
 /** Expired values removed per event loop turn. The batch grows if writes outpace it. */
 const REMOVED_PER_TURN = 4000
@@ -16,13 +16,13 @@ export const REMOVED_PER_ENTRY = 1000
 const PRUNED_PER_WRITE = 4
 
 /** The expiries of the values written between two adjustments of the wall clock. */
-interface Period {
+interface ClockPeriod {
   /** Wall-clock time minus monotonic time, in milliseconds. */
   readonly offset: number
   readonly expiries: Expiries
 }
 
-const NONE: { readonly index: number; readonly expiries: readonly Expiry[] } = { index: 0, expiries: [] }
+const NO_BATCH: { readonly index: number; readonly expiries: readonly Expiry[] } = { index: 0, expiries: [] }
 
 /**
  * Finds expired values for the leader to remove. Expiry times follow the leader's wall clock. If that clock is set
@@ -32,9 +32,9 @@ export class LeaderExpiries {
   readonly #table: Table
   readonly #wallOffset: () => number
   /** The current period is last. */
-  #periods: Period[] = []
+  #periods: ClockPeriod[] = []
   /** The expiries in the latest removal batch, and the index of that batch's last log entry. */
-  #taken = NONE
+  #lastBatch = NO_BATCH
   #lastTime = 0
   /** The last {@link LeaderExpiries.take} stopped at its limit. */
   #hasBacklog = false
@@ -49,7 +49,7 @@ export class LeaderExpiries {
   /** Converts monotonic time to wall time. The result decreases only if the wall clock was set back. */
   wallTime(now: number): number {
     const time = Math.floor(now + this.#wallOffset())
-    if (time > this.#lastTime || time < this.#lastTime - CLOCK_SET) this.#lastTime = time
+    if (time > this.#lastTime || time < this.#lastTime - CLOCK_JUMP_THRESHOLD_MS) this.#lastTime = time
     return this.#lastTime
   }
 
@@ -60,7 +60,7 @@ export class LeaderExpiries {
 
   /** The previous removal is not applied yet. */
   get #isRemoving(): boolean {
-    return this.#table.lastApplied.sequence < this.#taken.index
+    return this.#table.lastApplied.sequence < this.#lastBatch.index
   }
 
   /** Tracks an entry that the table had when this node became the leader. */
@@ -92,7 +92,7 @@ export class LeaderExpiries {
     const limit = REMOVED_PER_TURN + (this.#hasBacklog ? this.#writtenSinceTake : 0)
     const current = this.#period()
     // Retry values whose removal had no effect because they were incremented first.
-    const expiries = this.#taken.expiries.filter(this.#isCurrent)
+    const expiries = this.#lastBatch.expiries.filter(this.#isCurrent)
     for (const period of this.#periods) {
       const time = period === current ? at : Math.max(at, now + period.offset)
       for (const expiry of period.expiries.takeExpired(time, limit - expiries.length)) expiries.push(expiry)
@@ -107,8 +107,8 @@ export class LeaderExpiries {
       expired.push({ key: entry.key, version: entry.version })
       at = Math.max(at, expiry.at)
     }
-    this.#taken =
-      expired.length === 0 ? NONE : { index: index + Math.ceil(expired.length / REMOVED_PER_ENTRY) - 1, expiries }
+    this.#lastBatch =
+      expired.length === 0 ? NO_BATCH : { index: index + Math.ceil(expired.length / REMOVED_PER_ENTRY) - 1, expiries }
     return { at, expired }
   }
 
@@ -118,10 +118,10 @@ export class LeaderExpiries {
     return this.#periods.some(({ expiries }) => (expiries.next ?? Number.POSITIVE_INFINITY) <= before + offset)
   }
 
-  #period(): Period {
+  #period(): ClockPeriod {
     const offset = this.#wallOffset()
     const last = this.#periods.at(-1)
-    if (last !== undefined && Math.abs(offset - last.offset) <= CLOCK_SET) return last
+    if (last !== undefined && Math.abs(offset - last.offset) <= CLOCK_JUMP_THRESHOLD_MS) return last
     const next = { offset, expiries: new Expiries() }
     this.#periods.push(next)
     return next

@@ -86,7 +86,7 @@ export abstract class LogLeader {
   readonly #evictions: Evictions | undefined
   /** The inherited entries that still have to be indexed. Undefined once indexing is complete. */
   #unindexed: Iterator<[string, StoredEntry]> | undefined
-  readonly #tail: Tail
+  readonly #speculative: Tail
   /** This node's own requests. */
   readonly #held = new HeldRequests()
   /** Whether any node may have held requests. */
@@ -104,7 +104,7 @@ export abstract class LogLeader {
     this.#backlog = new Backlog(limits)
     this.#expiries = new LeaderExpiries(table, wallOffset)
     this.#evictions = cache && new Evictions(cache)
-    this.#tail = new Tail(table)
+    this.#speculative = new Tail(table)
     this.keyLeases = new KeyLeases(
       limits.leases,
       (key) => table.live(key, this.#expiries.wallTime(replica.now))?.version,
@@ -113,7 +113,7 @@ export abstract class LogLeader {
     this.#unindexed = table.entries()
     this.#indexNext()
     owners.lead(table.ephemeral, lastLeader, now)
-    this.#tail.lead(log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY))
+    this.#speculative.lead(log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY))
   }
 
   /** Whether key leases can be granted, which requires the table to contain everything earlier leaders committed. */
@@ -199,7 +199,7 @@ export abstract class LogLeader {
    * Undefined otherwise, for example during a handover.
    */
   readIndexFor(node: string): Version | undefined {
-    const isComplete = this.acceptsWrites && this.grantsLeases && this.#heldOf(node)?.isEmpty === true
+    const isComplete = this.acceptsWrites && this.grantsLeases && this.#heldRequests(node)?.isEmpty === true
     return isComplete ? this.replica.log.last : undefined
   }
 
@@ -250,7 +250,7 @@ export abstract class LogLeader {
    * Appends a request, or holds it until it can be appended. Requests from non-followers are dropped, and resent later.
    */
   #accept(node: string, request: Request): void {
-    const held = this.#heldOf(node)
+    const held = this.#heldRequests(node)
     if (held === undefined) return
     if (held.isEmpty && !this.#mustWait(node, request)) return this.#appendRequest(node, request)
     this.#hasHeld = true
@@ -258,7 +258,7 @@ export abstract class LogLeader {
     this.#refuse(node, request.request, 'ERR_LIMIT', 'this node has too many pending writes')
   }
 
-  #heldOf(node: string): HeldRequests | undefined {
+  #heldRequests(node: string): HeldRequests | undefined {
     return node === this.replica.options.self ? this.#held : this.followers.get(node)?.held
   }
 
@@ -271,7 +271,7 @@ export abstract class LogLeader {
     if (!this.#hasHeld) return
     this.#hasHeld = false
     for (const node of [this.replica.options.self, ...this.followers.keys()]) {
-      const held = this.#heldOf(node)
+      const held = this.#heldRequests(node)
       for (const request of held?.take((each) => this.#mustWait(node, each)) ?? []) {
         this.#appendRequest(node, request)
       }
@@ -286,7 +286,7 @@ export abstract class LogLeader {
     const isOwn = node === options.self
     if (!isOwn && this.#backlog.has(request)) return
     // An earlier leader appended this request. The client gets the outcome when that entry is applied.
-    if (this.#tail.has(request)) return this.#awaitedBy(node, request)
+    if (this.#speculative.has(request)) return this.#markWaiting(node, request)
     const refuse = (code: RefusalCode, message: string): void => this.#refuse(node, request.request, code, message)
     const tooLarge = this.replica.tooLarge(operation)
     if (tooLarge !== undefined && !table.isOver(request.client, request.request)) return refuse('ERR_LIMIT', tooLarge)
@@ -297,7 +297,7 @@ export abstract class LogLeader {
       return refuse('ERR_LIMIT', 'the loader has too many uncommitted writes')
     }
     // Skip the fence check for a request that was already applied, so that it gets its original outcome.
-    if (fence !== undefined && !this.#tail.hasFence(fence) && !table.isOver(request.client, request.request)) {
+    if (fence !== undefined && !this.#speculative.hasFence(fence) && !table.isOver(request.client, request.request)) {
       return refuse('ERR_LOCK_LOST', 'the lock with this fence is no longer held')
     }
     if (lease !== undefined) {
@@ -316,14 +316,16 @@ export abstract class LogLeader {
     }
     const at = this.#expiries.wallTime(this.replica.now)
     const appended =
-      operation.kind === 'increment' ? this.#writeOf(request, operation, at) : keepExpiries(operation, this.#tail, at)
+      operation.kind === 'increment'
+        ? this.#resolveIncrement(request, operation, at)
+        : keepExpiries(operation, this.#speculative, at)
     this.#append(request, appended, at)
     if (lease !== undefined || isExact(request)) this.exactIndex = log.last.sequence
-    this.#awaitedBy(node, request)
+    this.#markWaiting(node, request)
   }
 
   /** Records that the node is waiting for the last log entry to be replicated. */
-  #awaitedBy(node: string, { all }: Request): void {
+  #markWaiting(node: string, { all }: Request): void {
     this.#waiting.add(node)
     this.#waitsForAll ||= all
     this.followers.get(node)?.requested(this.replica.log.last.sequence, all)
@@ -333,9 +335,9 @@ export abstract class LogLeader {
    * Turns an increment into a compare-and-set on the version that it read, so that no increment is lost or applied
    * twice, whatever else is in the log.
    */
-  #writeOf({ client, request }: Request, increment: Increment, at: number): Operation {
+  #resolveIncrement({ client, request }: Request, increment: Increment, at: number): Operation {
     const isOver = this.replica.table.isOver(client, request)
-    const write = isOver ? undefined : writeOf(increment, liveAt(this.#tail.read(increment.key), at), at)
+    const write = isOver ? undefined : writeOf(increment, liveAt(this.#speculative.read(increment.key), at), at)
     return write === undefined ? NO_WRITE : { kind: 'write', writes: [write] }
   }
 
@@ -396,7 +398,7 @@ export abstract class LogLeader {
     log.append(entry)
     this.entryAppended()
     // A store without members has applied it already.
-    if (table.lastApplied.sequence < version.sequence) this.#tail.appended(entry)
+    if (table.lastApplied.sequence < version.sequence) this.#speculative.appended(entry)
   }
 
   protected entryAppended(): void {}
@@ -404,7 +406,7 @@ export abstract class LogLeader {
   /** Called when an entry has been applied to this node's table. */
   applied(entry: LogEntry): void {
     if (compareTerms(entry.version, this.replica.leaderTerm) === 0) this.#backlog.applied(entry)
-    this.#tail.applied(entry)
+    this.#speculative.applied(entry)
     if (entry.operation.kind !== 'write') return
     for (const { key } of entry.operation.writes) this.keyLeases.applied(key, entry.version, this.replica.now)
   }
@@ -415,7 +417,7 @@ export abstract class LogLeader {
     this.#expiries.changed(change)
     this.replica.owners.changed(previous, entry, this.replica.now)
     if ((previous ?? entry)?.owner !== undefined) this.exactIndex = this.replica.log.last.sequence
-    this.#tail.changed(previous, entry)
+    this.#speculative.changed(previous, entry)
   }
 
   // Followers
@@ -434,9 +436,9 @@ export abstract class LogLeader {
     this.#waitsForAll = false
     this.#waiting.clear()
     for (const [peer, follower] of followers) {
-      const rest = this.heartbeatDue || lag === 0 ? 0 : follower.timeToWait(log, head, lag, this.exactIndex)
-      if (rest > 0) {
-        this.replica.wakeAfter(rest)
+      const delayMs = this.heartbeatDue || lag === 0 ? 0 : follower.timeToWait(log, head, lag, this.exactIndex)
+      if (delayMs > 0) {
+        this.replica.wakeAfter(delayMs)
         continue
       }
       for (const message of follower.nextMessages(log, head, this.heartbeatDue, () => table.snapshot())) {

@@ -60,7 +60,7 @@ export class VersionVector {
       latest.sequence = Math.max(latest.sequence, index)
       return
     }
-    const key = keyOf(term)
+    const key = termKey(term)
     const known = this.#terms.get(key)
     if (known !== undefined) {
       known.sequence = Math.max(known.sequence, index)
@@ -78,7 +78,7 @@ export class VersionVector {
   }
 
   covers(version: Readonly<TermProgress>): boolean {
-    return (this.#terms.get(keyOf(version))?.sequence ?? 0) >= version.sequence
+    return (this.#terms.get(termKey(version))?.sequence ?? 0) >= version.sequence
   }
 
   coversAll(versions: Iterable<Readonly<TermProgress>>): boolean {
@@ -97,12 +97,12 @@ export class VersionVector {
       if (oldest === undefined || compareTerms(component, oldest) < 0) oldest = component
     }
     if (oldest === undefined) return
-    this.#terms.delete(keyOf(oldest))
+    this.#terms.delete(termKey(oldest))
     if (oldest === this.#latest) this.#latest = undefined
   }
 }
 
-function keyOf({ epoch, loader }: RaftTerm): string {
+function termKey({ epoch, loader }: RaftTerm): string {
   return `${epoch} ${loader}`
 }
 
@@ -240,7 +240,7 @@ export interface LogBounds {
 }
 
 /** Minimum log retention, regardless of the table's size. */
-const LEAST = { entries: 4096, bytes: 4 * 1024 * 1024 }
+const MIN_RETENTION = { entries: 4096, bytes: 4 * 1024 * 1024 }
 
 /**
  * Returns how much of the log to retain for reconnecting nodes once all connected followers have received it: up to an
@@ -248,11 +248,11 @@ const LEAST = { entries: 4096, bytes: 4 * 1024 * 1024 }
  */
 export function boundsBeside(
   { bytes, size }: { readonly bytes: number; readonly size: number },
-  most: LogBounds,
+  max: LogBounds,
 ): LogBounds {
   return {
-    entries: Math.min(most.entries, Math.max(LEAST.entries, size / 8)),
-    bytes: Math.min(most.bytes, Math.max(LEAST.bytes, bytes / 8)),
+    entries: Math.min(max.entries, Math.max(MIN_RETENTION.entries, size / 8)),
+    bytes: Math.min(max.bytes, Math.max(MIN_RETENTION.bytes, bytes / 8)),
   }
 }
 
@@ -280,7 +280,7 @@ class SharedWrite implements Write {
 }
 
 /** Placeholder for a trimmed entry, so that its values can be garbage collected. */
-const DROPPED: LogEntry = {
+const TRIMMED_ENTRY: LogEntry = {
   version: new Version(0, '', 0),
   at: 0,
   client: '',
@@ -394,7 +394,7 @@ export class Log {
     ) {
       const entry = this.#entries[this.#dropped]
       if (entry === undefined) break
-      this.#entries[this.#dropped++] = DROPPED
+      this.#entries[this.#dropped++] = TRIMMED_ENTRY
       this.#bytes -= sizeOf(entry)
       this.#base = entry.version
     }

@@ -37,7 +37,7 @@ export class Members {
 
   /** Whether a peer with this member list can join the store. */
   agreesWith(peer: string, names: readonly string[]): boolean {
-    const [other, ...more] = differing(this.names, names)
+    const [other, ...more] = symmetricDifference(this.names, names)
     this.#differences.delete(peer)
     if (more.length > 0) return false
     if (other !== undefined) this.#differences.set(peer, other)
@@ -68,6 +68,6 @@ export class Members {
   }
 }
 
-function differing(a: readonly string[], b: readonly string[]): string[] {
+function symmetricDifference(a: readonly string[], b: readonly string[]): string[] {
   return [...a.filter((name) => !b.includes(name)), ...b.filter((name) => !a.includes(name))]
 }

@@ -4,7 +4,7 @@ import { type TermProgress, VersionVector } from './log.ts'
 const MAX_TOMBSTONES = 100_000
 
 /** Tombstones are dropped in batches, because finding the first key of a large map is slow after many deletions. */
-const DROPPED_TOGETHER = 10_000
+const TOMBSTONE_DROP_BATCH = 10_000
 
 /**
  * The version of each key's latest deletion. If one side of a partition deletes a key and the other writes it, the
@@ -17,7 +17,7 @@ export class Tombstones {
     this.#versions.delete(key)
     this.#versions.set(key, version)
     if (this.#versions.size <= MAX_TOMBSTONES) return
-    let left = DROPPED_TOGETHER
+    let left = TOMBSTONE_DROP_BATCH
     for (const oldest of this.#versions.keys()) {
       if (left-- === 0) return
       this.#versions.delete(oldest)

@@ -7,7 +7,7 @@ import { changeSetEntries, type StateChange, sealKey } from './set-aside.ts'
 import type { Table } from './table.ts'
 
 /** Maximum size of one operation. A replacement that fits in one operation is atomic. */
-const OPERATION_BYTES = 4 * 1024 * 1024
+const MAX_OPERATION_BYTES = 4 * 1024 * 1024
 
 /** Yields operations, and `undefined` to end the current turn. A turn's operations are applied before the next one. */
 export type MergeSteps<Result = void> = Generator<MergeOperation | undefined, Result, undefined>
@@ -174,7 +174,7 @@ class ServiceMerge {
     const head = toWrite(this.#theirHead)
     const isSmall =
       writes.length < this.#context.keysPerTurn &&
-      writes.reduce((bytes, write) => bytes + sizeOf(write), 0) <= OPERATION_BYTES
+      writes.reduce((bytes, write) => bytes + sizeOf(write), 0) <= MAX_OPERATION_BYTES
     if (isSmall) return yield operation([...writes, ...branches, head])
 
     yield operation([...branches, { ...head, bytes: INCOMPLETE_HEAD }])
@@ -250,7 +250,7 @@ class ServiceMerge {
     for (const write of writes) {
       chunk.push(toWrite(write))
       bytes += sizeOf(write)
-      if (chunk.length < this.#context.keysPerTurn && bytes < OPERATION_BYTES) continue
+      if (chunk.length < this.#context.keysPerTurn && bytes < MAX_OPERATION_BYTES) continue
       yield operation(chunk)
       yield
       chunk = []

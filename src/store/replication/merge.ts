@@ -10,8 +10,8 @@ import { AT_ONCE } from './state-upload.ts'
 import type { Table } from './table.ts'
 
 /** Limits on one merge operation. The byte limit applies to values only. */
-const OPERATION_WRITES = 1000
-const OPERATION_BYTES = 1024 * 1024
+const MAX_OPERATION_WRITES = 1000
+const MAX_OPERATION_BYTES = 1024 * 1024
 
 /**
  * Merges another node's state into the leader's table after a partition, in a store without members.
@@ -46,7 +46,7 @@ export class Merge {
   /** The other side's version vector. */
   readonly #theirs: VersionVector
   readonly #trusts: (key: string) => boolean
-  readonly #atOnce: number
+  readonly #batchSize: number
   /** The other side's keys. The value is true if the merge added the key to this side. */
   readonly #theirKeys = new Map<string, boolean>()
   /** The entries of each service, by head key: see {@link headOf}. */
@@ -69,7 +69,7 @@ export class Merge {
     tombstones: Tombstones,
     trusts: (key: string) => boolean,
     now: number,
-    atOnce = AT_ONCE,
+    batchSize = AT_ONCE,
   ) {
     this.peer = peer
     this.joinId = join.joinId
@@ -78,7 +78,7 @@ export class Merge {
     this.#tombstones = tombstones
     this.#theirs = VersionVector.of(join.vector)
     this.#trusts = trusts
-    this.#atOnce = atOnce
+    this.#batchSize = batchSize
     this.highestTerm = this.#theirs.highest
   }
 
@@ -142,8 +142,8 @@ export class Merge {
     this.#serviceSteps ??= mergeServices(this.#services, {
       table: this.#table,
       theirs: this.#theirs,
-      keysPerTurn: this.#atOnce,
-      isOutdated: (own, theirs) => this.#isTheirs(own, theirs),
+      keysPerTurn: this.#batchSize,
+      isOutdated: (own, theirs) => this.#prefersTheirs(own, theirs),
     })
     for (;;) {
       const { done, value } = this.#serviceSteps.next()
@@ -164,7 +164,7 @@ export class Merge {
       const operations: Operation[] = []
       if (!this.#mergeServices(operations)) return { operations, discarded: [], done: false }
 
-      for (const entry of this.#undecided.splice(0, this.#atOnce)) this.#decide(entry, merged)
+      for (const entry of this.#undecided.splice(0, this.#batchSize)) this.#resolveConflict(entry, merged)
       operations.push(...merged.operations())
       if (this.#undecided.length === 0) {
         this.isDecided = true
@@ -178,12 +178,12 @@ export class Merge {
   }
 
   /** Resolves concurrent writes to a key. This side's value wins, unless it came from a resent request. */
-  #decide(theirs: MergeEntry, merged: MergedValues): void {
+  #resolveConflict(theirs: MergeEntry, merged: MergedValues): void {
     const { key } = theirs
     const own = this.#table.read(key)
     const { here, there } = this.#requests
     if (own !== undefined) {
-      if (this.#isTheirs(own, theirs)) merged.take(theirs, own)
+      if (this.#prefersTheirs(own, theirs)) merged.take(theirs, own)
       else merged.keep(own, theirs)
       return
     }
@@ -193,7 +193,7 @@ export class Merge {
   }
 
   /** Whether the other side's value wins because this side's value came from a resent request. */
-  #isTheirs(own: StoredEntry, theirs: MergeEntry): boolean {
+  #prefersTheirs(own: StoredEntry, theirs: MergeEntry): boolean {
     const { here, there } = this.#requests
     const [ours, other] = [here.requestOf(own.origin), there.requestOf(theirs.origin)]
     const isRepeated = ours !== undefined && ours.client === other?.client && ours.request === other.request
@@ -213,7 +213,7 @@ export class Merge {
 
   /** Deletes a batch of the keys that the other side deleted. Returns the merge's final operation when done. */
   #deleteMissing(merged: MergedValues): Operation | undefined {
-    for (let compared = 0; compared < this.#atOnce; compared++) {
+    for (let compared = 0; compared < this.#batchSize; compared++) {
       const next = this.#uncompared?.next()
       if (next === undefined || next.done) {
         return { kind: 'merge', writes: [], discarded: [], vector: this.#last?.vector ?? [], sessions: [] }
@@ -268,7 +268,11 @@ class MergedValues {
     for (let at = 0; at < writes.length; ) {
       const start = at
       let isEphemeral = false
-      for (let bytes = 0; at < writes.length && at - start < OPERATION_WRITES && bytes < OPERATION_BYTES; at++) {
+      for (
+        let bytes = 0;
+        at < writes.length && at - start < MAX_OPERATION_WRITES && bytes < MAX_OPERATION_BYTES;
+        at++
+      ) {
         const write = writes[at] as MergedWrite
         bytes += write.bytes?.length ?? 0
         isEphemeral = ownerIn(write.staleAt, write.expiresAt) !== undefined

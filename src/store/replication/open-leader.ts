@@ -10,10 +10,10 @@ import type { Appended, Hello, Join, MergePart, Request } from './messages.ts'
 import type { Punctuality } from './punctuality.ts'
 
 /** How long the leader waits for an acknowledgment before it asks other followers, as a fraction of the heartbeat. */
-const PATIENCE = 0.025
+const ACK_TIMEOUT_HEARTBEATS = 0.025
 
 /** The parts of an `OpenReplica` that its leader role uses. */
-interface LedOpenReplica extends LedReplica {
+interface OpenLeaderContext extends LedReplica {
   readonly punctuality: Punctuality
   readonly tombstones: Tombstones
   emit(action: Action): void
@@ -28,7 +28,7 @@ interface LedOpenReplica extends LedReplica {
  * its current followers. If a joining node has writes that the leader lacks, the leader first merges its state.
  */
 export class OpenLeader extends LogLeader {
-  declare protected readonly replica: LedOpenReplica
+  declare protected readonly replica: OpenLeaderContext
   /** Nodes that may have data this leader lacks. The leader is not ready until they join or `#awaitedUntil` passes. */
   readonly #awaited: Set<string>
   #awaitedUntil: number
@@ -42,7 +42,7 @@ export class OpenLeader extends LogLeader {
   readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
   #isSealed = false
 
-  constructor(replica: LedOpenReplica, awaited: Iterable<string>, predecessor: string | undefined) {
+  constructor(replica: OpenLeaderContext, awaited: Iterable<string>, predecessor: string | undefined) {
     super(replica, { acceptsWrites: true, termStart: 0, unanimous: false })
     const { now, options, punctuality } = replica
     this.#handover = new Handover(punctuality, options.heartbeat, now)
@@ -52,7 +52,7 @@ export class OpenLeader extends LogLeader {
   }
 
   get ready(): boolean {
-    return this.#awaited.size === 0 && !this.#isUndecided
+    return this.#awaited.size === 0 && !this.#isResolvingConflicts
   }
 
   /** The final phase of a merge is spread over several turns. */
@@ -71,7 +71,7 @@ export class OpenLeader extends LogLeader {
 
   /** Conditional requests wait until all nodes are merged, because an unmerged write could change their outcome. */
   protected canAppend(request: Request): boolean {
-    return !this.#isHandingOver && !this.#isUndecided && (this.ready || !isConditional(request))
+    return !this.#isHandingOver && !this.#isResolvingConflicts && (this.ready || !isConditional(request))
   }
 
   protected canReachAll(): boolean {
@@ -80,8 +80,8 @@ export class OpenLeader extends LogLeader {
 
   override tick(): void {
     const { options, punctuality } = this.replica
-    this.#dropSilent()
-    this.#askOthers()
+    this.#dropUnresponsive()
+    this.#askAllIfLate()
     if (punctuality.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
@@ -111,7 +111,7 @@ export class OpenLeader extends LogLeader {
    * Drops unresponsive followers and an unresponsive node that is being merged, so that they no longer block writes and
    * joins. Dropped nodes can rejoin.
    */
-  #dropSilent(): void {
+  #dropUnresponsive(): void {
     const { lease } = this.replica.options
     if (this.replica.now >= this.#awaitedUntil) this.#awaited.clear()
     for (const [peer, { lastContact }] of this.followers) if (this.replica.now - lastContact >= lease) this.#drop(peer)
@@ -148,12 +148,12 @@ export class OpenLeader extends LogLeader {
     if (name === undefined) return
     if (waiting.size > 1 || options.durable) return this.awaitAllReplies()
     // The writer does not need the leader to confirm its own copy.
-    const alone = this.followers.get(name)
+    const writer = this.followers.get(name)
     const others = [...this.followers.values()].filter(
-      (follower) => follower !== alone && follower.counts && !follower.isTransferring,
+      (follower) => follower !== writer && follower.counts && !follower.isTransferring,
     )
-    let missing = this.#copies(this.#matchIndexes(), commitIndex) - (alone?.counts ? 1 : 0)
-    if (missing > 0) this.replica.wakeAfter(PATIENCE * options.heartbeat)
+    let missing = this.#requiredFollowers(this.#matchIndexes(), commitIndex) - (writer?.counts ? 1 : 0)
+    if (missing > 0) this.replica.wakeAfter(ACK_TIMEOUT_HEARTBEATS * options.heartbeat)
     for (const follower of others.sort((a, b) => a.lateAt - b.lateAt)) {
       if (missing-- <= 0) return
       follower.awaitReply(log.last.sequence)
@@ -161,11 +161,11 @@ export class OpenLeader extends LogLeader {
   }
 
   /** Falls back to asking all followers when an acknowledgment is late. */
-  #askOthers(): void {
-    const patience = PATIENCE * this.replica.options.heartbeat
+  #askAllIfLate(): void {
+    const timeoutMs = ACK_TIMEOUT_HEARTBEATS * this.replica.options.heartbeat
     for (const follower of this.followers.values()) {
-      if (follower.becomesLate(this.replica.now, patience)) this.awaitAllReplies()
-      else if (follower.isAwaited) this.replica.wakeAfter(patience)
+      if (follower.becomesLate(this.replica.now, timeoutMs)) this.awaitAllReplies()
+      else if (follower.isAwaited) this.replica.wakeAfter(timeoutMs)
     }
   }
 
@@ -179,10 +179,10 @@ export class OpenLeader extends LogLeader {
       // If this follower is behind the majority, its copy can complete a majority for further entries.
       const isBehind = !follower.isTransferring && follower.matchIndex <= majority
       const completed = (isBehind ? indexes[half - 1] : majority) as number
-      const reached = this.#copies(indexes, completed) < half ? indexes[0] : completed
+      const reached = this.#requiredFollowers(indexes, completed) < half ? indexes[0] : completed
       follower.commitIfStored = follower.counts ? reached : undefined
     }
-    this.#letSuccessorLead()
+    this.#completeHandover()
     this.sendToFollowers()
   }
 
@@ -200,7 +200,7 @@ export class OpenLeader extends LogLeader {
   advanceCommit(): void {
     const indexes = this.#matchIndexes()
     const majority = indexes[Math.floor(indexes.length / 2)] as number
-    const committed = indexes[this.#copies(indexes, majority)] as number
+    const committed = indexes[this.#requiredFollowers(indexes, majority)] as number
     this.replica.commitIndex = Math.max(this.replica.commitIndex, committed)
     this.replica.allIndex = Math.max(this.replica.allIndex, indexes.at(-1) as number)
   }
@@ -209,7 +209,7 @@ export class OpenLeader extends LogLeader {
    * Returns how many followers must store an entry to commit it. Normally that is half of the nodes. With `lag`, one is
    * enough once a majority has every entry that must not be delayed.
    */
-  #copies({ length }: readonly number[], majority: number): number {
+  #requiredFollowers({ length }: readonly number[], majority: number): number {
     const half = Math.floor(length / 2)
     const { lag = 0 } = this.replica.options
     return lag > 0 && majority >= this.exactIndex ? Math.min(1, half) : half
@@ -282,7 +282,7 @@ export class OpenLeader extends LogLeader {
     this.#handover.answered(peer, this.replica.now)
   }
 
-  #letSuccessorLead(): void {
+  #completeHandover(): void {
     const { successor } = this.#handover
     if (successor === undefined) return
     const { last } = this.replica.log
@@ -294,7 +294,7 @@ export class OpenLeader extends LogLeader {
   // Joins and merges
 
   /** A merge has written the other side's values, but has not yet merged the client sessions that identify them. */
-  get #isUndecided(): boolean {
+  get #isResolvingConflicts(): boolean {
     return this.#merge?.isComplete === true && !this.#merge.isDecided
   }
 

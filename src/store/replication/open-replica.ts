@@ -63,18 +63,18 @@ export class OpenReplica extends MergingReplica {
   #hasData = false
   #highestTerm = 0
   /** The end of the initial discovery period. A node without data cannot lead before then. */
-  #aloneAt: number | undefined
-  #eventAt = Number.NEGATIVE_INFINITY
+  #discoveryEndsAt: number | undefined
+  #lastEventAt = Number.NEGATIVE_INFINITY
   /** After a leader resumes from a pause, it considers only peers that claim leadership until this time. */
-  #asksUntil = Number.NEGATIVE_INFINITY
+  #probingUntil = Number.NEGATIVE_INFINITY
   /** When each node was last in contact. */
   readonly #contacts = new Map<string, number>()
   /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
-  readonly #silent = new Set<string>()
+  readonly #unresponsive = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
   readonly #acceptance: Acceptance
   /** The selected leader. Undefined if it is this node, or if there is no candidate. */
-  #chosen: string | undefined
+  #selectedLeader: string | undefined
   /** The selected leader is replicating its log to this node. */
   #isFollowing = false
   /** This follower is ready once it has applied this index. */
@@ -128,11 +128,11 @@ export class OpenReplica extends MergingReplica {
   }
 
   override isQuiet(now: number): boolean {
-    return this.#silent.size === 0 && super.isQuiet(now)
+    return this.#unresponsive.size === 0 && super.isQuiet(now)
   }
 
   protected hearsLeader(since: number): boolean {
-    return this.#chosen !== undefined && (this.#contacts.get(this.#chosen) ?? since) > since
+    return this.#selectedLeader !== undefined && (this.#contacts.get(this.#selectedLeader) ?? since) > since
   }
 
   get missing(): string | undefined {
@@ -141,7 +141,7 @@ export class OpenReplica extends MergingReplica {
 
   get role(): 'loader' | 'follower' | 'joining' | 'alone' {
     if (this.leading !== undefined) return 'loader'
-    if (this.#chosen === undefined) return 'alone'
+    if (this.#selectedLeader === undefined) return 'alone'
     return this.#isFollowing ? 'follower' : 'joining'
   }
 
@@ -151,7 +151,7 @@ export class OpenReplica extends MergingReplica {
 
   override receive(peer: string, message: Message, now: number): void {
     this.#contacts.set(peer, now)
-    const wasSilent = this.#silent.delete(peer)
+    const wasSilent = this.#unresponsive.delete(peer)
     this.leading?.followers.get(peer)?.contacted(now)
     super.receive(peer, message, now)
     if (wasSilent) this.#chooseLeader()
@@ -161,8 +161,8 @@ export class OpenReplica extends MergingReplica {
     super.peerDown(peer, now)
     // This can be the first event after a pause.
     this.timePassed()
-    if (peer === this.#chosen) this.#guard.leaderLost(now)
-    this.#silent.delete(peer)
+    if (peer === this.#selectedLeader) this.#guard.leaderLost(now)
+    this.#unresponsive.delete(peer)
     this.#contacts.delete(peer)
     this.leading?.nodeDown(peer)
     this.#chooseLeader()
@@ -172,23 +172,24 @@ export class OpenReplica extends MergingReplica {
     this.now = now
     this.timePassed()
     const { heartbeat } = this.options
-    if (this.#aloneAt === undefined) this.#guard.started(now)
-    this.#aloneAt = alone ? now : (this.#aloneAt ?? now + heartbeat)
+    if (this.#discoveryEndsAt === undefined) this.#guard.started(now)
+    this.#discoveryEndsAt = alone ? now : (this.#discoveryEndsAt ?? now + heartbeat)
     this.leading?.tick()
     this.#watchLeader()
     this.#chooseLeader()
-    if (this.#chosen !== undefined && this.leading === undefined && this.#isJoinLost()) this.#join(this.#chosen)
+    if (this.#selectedLeader !== undefined && this.leading === undefined && this.#hasJoinTimedOut())
+      this.#join(this.#selectedLeader)
   }
 
   /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
   protected timePassed(): void {
-    const pause = this.now - this.#eventAt
-    this.#eventAt = this.now
+    const pause = this.now - this.#lastEventAt
+    this.#lastEventAt = this.now
     if (pause < this.options.lease / 2) return
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
-    if (this.#aloneAt !== undefined) this.#guard.resumed(this.now, pause)
+    if (this.#discoveryEndsAt !== undefined) this.#guard.resumed(this.now, pause)
     if (this.leading === undefined) return
-    this.#asksUntil = this.now + this.options.heartbeat
+    this.#probingUntil = this.now + this.options.heartbeat
     this.stopLeading()
     this.setLeader(undefined)
     for (const peer of this.peers.keys()) this.send(peer, this.hello(true))
@@ -198,18 +199,18 @@ export class OpenReplica extends MergingReplica {
   #watchLeader(): void {
     const { heartbeat, lease } = this.options
     const silence = (peer: string): number => this.now - (this.#contacts.get(peer) ?? this.now)
-    const ofLeader = this.#chosen === undefined ? 0 : silence(this.#chosen)
-    if (ofLeader >= lease) {
+    const leaderSilenceMs = this.#selectedLeader === undefined ? 0 : silence(this.#selectedLeader)
+    if (leaderSilenceMs >= lease) {
       this.#guard.leaderLost(this.now)
       for (const peer of this.peers.keys()) {
         if (silence(peer) < lease / 2) continue
-        this.#silent.add(peer)
-        this.#forgetThatItLeads(peer)
+        this.#unresponsive.add(peer)
+        this.#clearLeaderFlag(peer)
       }
     }
     if (this.now - this.#helloSentAt < heartbeat) return
     this.#helloSentAt = this.now
-    const asked = ofLeader >= lease / 2 ? this.peers.keys() : this.#silent
+    const asked = leaderSilenceMs >= lease / 2 ? this.peers.keys() : this.#unresponsive
     for (const peer of asked) this.send(peer, this.hello(true))
   }
 
@@ -223,16 +224,16 @@ export class OpenReplica extends MergingReplica {
         return this.leading?.joinReceived(peer, message)
       case 'leave':
         this.leading?.removeFollower(peer)
-        if (peer === this.#chosen) this.#join(peer)
+        if (peer === this.#selectedLeader) this.#join(peer)
         return
       case 'merge-request':
         if (message.joinId === HISTORY) return this.historyReceived(message)
-        if (peer === this.#chosen) this.#handleFromLeader(peer, message)
+        if (peer === this.#selectedLeader) this.#handleFromLeader(peer, message)
         return
       case 'merge-part':
         return this.leading?.mergePartReceived(peer, message)
       default:
-        if (peer === this.#chosen) this.#handleFromLeader(peer, message)
+        if (peer === this.#selectedLeader) this.#handleFromLeader(peer, message)
     }
   }
 
@@ -261,7 +262,7 @@ export class OpenReplica extends MergingReplica {
 
   protected refusal(): Refusal | undefined {
     if (this.persistence.failed && this.peers.size === 0) return this.diskRefusal
-    return this.loaderRefusal((name) => this.isConnected(name) && !this.#silent.has(name))
+    return this.loaderRefusal((name) => this.isConnected(name) && !this.#unresponsive.has(name))
   }
 
   // Leader selection
@@ -287,7 +288,7 @@ export class OpenReplica extends MergingReplica {
   protected helloReceived(peer: string, hello: Hello, known: Hello | undefined): void {
     this.#highestTerm = Math.max(this.#highestTerm, hello.highestTerm)
     if (known === undefined && hello.hasData) this.leading?.awaitData(peer)
-    const chosen = this.#chosen
+    const chosen = this.#selectedLeader
     // Two leaders must learn about each other, so that one of them steps down.
     if (this.leading !== undefined && hello.isLeader && known?.isLeader !== true) {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
@@ -295,20 +296,20 @@ export class OpenReplica extends MergingReplica {
     }
     this.#chooseLeader()
     const hasBecomeLeader = hello.isLeader && known?.isLeader === false
-    if (peer === chosen && peer === this.#chosen && hasBecomeLeader) this.#join(peer)
+    if (peer === chosen && peer === this.#selectedLeader && hasBecomeLeader) this.#join(peer)
   }
 
   /** Selects the leader, and then starts leading or joins the selected node. */
   #chooseLeader(): void {
-    if (this.#aloneAt === undefined) return
+    if (this.#discoveryEndsAt === undefined) return
     const preferred = this.#preferredLeader()
-    const chosen = this.outdated.isReleased && preferred !== this.#chosen ? undefined : preferred
+    const chosen = this.outdated.isReleased && preferred !== this.#selectedLeader ? undefined : preferred
     if (chosen === this.options.self) {
       if (this.leading === undefined) this.#becomeLeader()
       return
     }
-    if (chosen === this.#chosen && this.leading === undefined) return
-    this.#choose(chosen)
+    if (chosen === this.#selectedLeader && this.leading === undefined) return
+    this.#switchLeader(chosen)
     if (this.leading !== undefined) {
       this.stopLeading()
       this.#sendHello()
@@ -318,9 +319,10 @@ export class OpenReplica extends MergingReplica {
   }
 
   /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */
-  #choose(next: string | undefined): void {
-    if (this.#chosen !== undefined && this.peers.has(this.#chosen)) this.send(this.#chosen, { kind: 'leave' })
-    this.#chosen = next
+  #switchLeader(next: string | undefined): void {
+    if (this.#selectedLeader !== undefined && this.peers.has(this.#selectedLeader))
+      this.send(this.#selectedLeader, { kind: 'leave' })
+    this.#selectedLeader = next
     if (next !== undefined) this.#contacts.set(next, this.now)
     this.#stopFollowing()
   }
@@ -328,35 +330,35 @@ export class OpenReplica extends MergingReplica {
   #preferredLeader(): string | undefined {
     const { self, loader } = this.options
     const candidates: Candidate[] = []
-    for (const [name, hello] of this.peers) if (!this.#silent.has(name)) candidates.push({ name, hello })
+    for (const [name, hello] of this.peers) if (!this.#unresponsive.has(name)) candidates.push({ name, hello })
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
-    const possible = this.now < this.#asksUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
+    const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
     const first = preferredOf(possible, loader)?.name
     if (first !== self) return first
 
-    const isTooEarly = !this.#hasData && this.now < (this.#aloneAt as number)
+    const isTooEarly = !this.#hasData && this.now < (this.#discoveryEndsAt as number)
     return isTooEarly || this.#guard.mustWait((since) => this.#hasHeardData(since)) ? undefined : self
   }
 
   #hasHeardData(since: number): boolean {
     return [...this.peers].some(
-      ([name, { hasData }]) => hasData && !this.#silent.has(name) && (this.#contacts.get(name) ?? since) > since,
+      ([name, { hasData }]) => hasData && !this.#unresponsive.has(name) && (this.#contacts.get(name) ?? since) > since,
     )
   }
 
   /** Clears the peer's leader flag until its next hello. */
-  #forgetThatItLeads(peer: string): void {
+  #clearLeaderFlag(peer: string): void {
     const hello = this.peers.get(peer)
     if (hello !== undefined) this.peers.set(peer, { ...hello, isLeader: false })
   }
 
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
-    this.#choose(undefined)
+    this.#switchLeader(undefined)
     this.#guard.becameLeader()
     this.#hasData = true
     this.allIndex = 0
-    const withData = [...this.peers].filter(([name, { hasData }]) => hasData && !this.#silent.has(name))
+    const withData = [...this.peers].filter(([name, { hasData }]) => hasData && !this.#unresponsive.has(name))
     this.leading = new OpenLeader(
       this,
       withData.map(([name]) => name),
@@ -381,11 +383,11 @@ export class OpenReplica extends MergingReplica {
 
   #leadershipOffered(peer: string): void {
     if (this.leading !== undefined) return this.leading.successorFound(peer)
-    if (peer !== this.#chosen || !this.#isFollowing || this.persistence.failed) return
+    if (peer !== this.#selectedLeader || !this.#isFollowing || this.persistence.failed) return
     const next = this.#acceptance.offered(peer, this.now)
     if (next === 'answer') this.sendHandover(peer)
     if (next !== 'lead') return
-    this.#forgetThatItLeads(peer)
+    this.#clearLeaderFlag(peer)
     this.#becomeLeader(peer)
   }
 
@@ -447,7 +449,7 @@ export class OpenReplica extends MergingReplica {
   }
 
   /** Whether the join has timed out, because the selected node was not leading yet or has dropped this follower. */
-  #isJoinLost(): boolean {
+  #hasJoinTimedOut(): boolean {
     const { heartbeat, lease } = this.options
     // Joining again restarts an upload or a snapshot, so one with a slow part would never finish.
     const timeout = this.#isFollowing || this.isUploading || this.isReceivingSnapshot ? lease : heartbeat
@@ -512,11 +514,11 @@ export class OpenReplica extends MergingReplica {
 
   /** Sends the leader an acknowledgment if one is due. */
   protected replyToLeader(): void {
-    if (!this.replies.isDue || this.#chosen === undefined || !this.#isFollowing) return
+    if (!this.replies.isDue || this.#selectedLeader === undefined || !this.#isFollowing) return
     const { leaderTerm: term, log, persistence } = this
     const received = log.last.sequence
     this.replies.sent(persistence.failed || persistence.savedIndex === received)
-    this.send(this.#chosen, {
+    this.send(this.#selectedLeader, {
       kind: 'appended',
       term,
       // A replica with a failed disk keeps following, but does not count toward a majority.

@@ -19,7 +19,7 @@ export class Persistence {
   /** The highest log index that has been handed to the disk. */
   #emittedIndex = 0
   /** The ID of the save that rewrites the full state after a failure. Undefined until that save starts. */
-  #renewal: number | undefined
+  #rewriteId: number | undefined
 
   constructor(durable: boolean, meta: () => Meta, emit: (action: Action) => void) {
     this.#durable = durable
@@ -40,8 +40,8 @@ export class Persistence {
 
   /** Records that this save and all earlier saves are on disk. Returns whether `savedIndex` advanced. */
   saved(id: number): boolean {
-    if (this.#renewal !== undefined && id >= this.#renewal) {
-      this.#renewal = undefined
+    if (this.#rewriteId !== undefined && id >= this.#rewriteId) {
+      this.#rewriteId = undefined
       this.failed = false
     }
     let index = 0
@@ -60,7 +60,7 @@ export class Persistence {
 
   fail(): void {
     this.failed = true
-    this.#renewal = undefined
+    this.#rewriteId = undefined
     this.#saving.length = 0
     this.#callbacks.length = 0
   }
@@ -96,7 +96,7 @@ export class Persistence {
 
   /** Rewrites the full state, so that no older file is needed. Clears a disk failure once the save completes. */
   renew(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
-    if (this.failed) this.#renewal = this.#lastId + 1
+    if (this.failed) this.#rewriteId = this.#lastId + 1
     this.replaced(takeSnapshot, entries, last)
   }
 
@@ -108,7 +108,7 @@ export class Persistence {
   }
 
   get #canSave(): boolean {
-    return !this.failed || this.#renewal !== undefined
+    return !this.failed || this.#rewriteId !== undefined
   }
 
   #save(meta: Meta | undefined, state: Snapshot | undefined, entries: readonly LogEntry[], index: number): number {

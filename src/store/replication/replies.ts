@@ -1,5 +1,5 @@
 /** A follower acknowledges at least once per this many bytes, to keep the leader's send window open. */
-const MAX_UNANSWERED = 1024 * 1024
+const MAX_UNACKNOWLEDGED_BYTES = 1024 * 1024
 
 /**
  * Decides when a follower acknowledges appends: at the end of the turn if the leader is waiting, and otherwise together
@@ -15,7 +15,7 @@ export class Replies {
   /** Records an append that carried `bytes` of log entries. For `canWait`, see `Append`. */
   received(canWait: boolean | undefined, bytes: number): void {
     this.#bytes += bytes
-    if (canWait && this.#bytes < MAX_UNANSWERED) return
+    if (canWait && this.#bytes < MAX_UNACKNOWLEDGED_BYTES) return
     this.#isAwaited = true
     this.isDue = true
   }

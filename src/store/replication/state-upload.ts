@@ -8,11 +8,11 @@ import type { Table } from './table.ts'
 /** Maximum number of entries sent per part, and of keys compared per turn. */
 export const AT_ONCE = 4096
 /** Maximum size of the keys and values in one part. */
-const PART_BYTES = 256 * 1024
+const MAX_PART_BYTES = 256 * 1024
 /** A higher limit for the last part, which should not be split. */
-const LAST_BYTES = 8 * 1024 * 1024
+const MAX_LAST_PART_BYTES = 8 * 1024 * 1024
 /** Maximum number of parts that the leader has not merged yet. */
-const PARTS_IN_FLIGHT = 4
+const MAX_PARTS_IN_FLIGHT = 4
 
 /**
  * Uploads this node's table to the leader for a merge. The table does not change during the upload, because the node is
@@ -25,7 +25,7 @@ export class StateUpload {
   /** The entries of each service that the leader has not seen, by the key of the service's head. */
   readonly serviceWrites = new Map<string, StoredEntry[]>()
   readonly #table: Table
-  readonly #atOnce: number
+  readonly #batchSize: number
   #unsent: Iterator<readonly [string, StoredEntry]>
   /**
    * The versions written by requests that clients may still resend. Undefined once only those values are left to send.
@@ -37,9 +37,9 @@ export class StateUpload {
   #acknowledgedPart = -1
   #done = false
 
-  constructor(table: Table, { joinId, vector }: MergeRequest, atOnce = AT_ONCE) {
+  constructor(table: Table, { joinId, vector }: MergeRequest, batchSize = AT_ONCE) {
     this.joinId = joinId
-    this.#atOnce = atOnce
+    this.#batchSize = batchSize
     this.#table = table
     this.known = VersionVector.of(vector)
     this.#unsent = table.entries()
@@ -55,7 +55,7 @@ export class StateUpload {
 
   /** Yields the parts to send now. */
   *nextParts(): Generator<MergePart, void, undefined> {
-    while (!this.#done && this.#nextPart - this.#acknowledgedPart <= PARTS_IN_FLIGHT) {
+    while (!this.#done && this.#nextPart - this.#acknowledgedPart <= MAX_PARTS_IN_FLIGHT) {
       const entries = this.#nextEntries()
       const last = this.#done ? { vector: this.#table.vector.copy(), sessions: this.#table.sessions() } : undefined
       yield { kind: 'merge-part', joinId: this.joinId, index: this.#nextPart++, entries, last }
@@ -64,9 +64,9 @@ export class StateUpload {
 
   #nextEntries(): MergeEntry[] {
     const entries: MergeEntry[] = []
-    const [most, size] =
-      this.#outcomes === undefined ? [Number.POSITIVE_INFINITY, LAST_BYTES] : [this.#atOnce, PART_BYTES]
-    for (let room = size; entries.length < most && room > 0; ) {
+    const [maxEntries, size] =
+      this.#outcomes === undefined ? [Number.POSITIVE_INFINITY, MAX_LAST_PART_BYTES] : [this.#batchSize, MAX_PART_BYTES]
+    for (let room = size; entries.length < maxEntries && room > 0; ) {
       const next = this.#unsent.next()
       if (next.done) {
         if (this.#outcomes === undefined) this.#done = true

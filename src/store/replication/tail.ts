@@ -4,7 +4,7 @@ import type { LogEntry, Origin, Write } from './log.ts'
 import { refusedBy, type Table } from './table.ts'
 
 /** The last unapplied log entry that changes a key. `write` is undefined if it removes the key. */
-interface Ahead extends Pick<LogEntry, 'version' | 'at'> {
+interface UnappliedWrite extends Pick<LogEntry, 'version' | 'at'> {
   readonly write: Write | undefined
 }
 
@@ -15,7 +15,7 @@ interface Ahead extends Pick<LogEntry, 'version' | 'at'> {
  */
 export class Tail {
   readonly #table: Table
-  readonly #ahead = new Map<string, Ahead>()
+  readonly #unapplied = new Map<string, UnappliedWrite>()
   /** The keys of ephemeral values, by fencing token. */
   readonly #fences = new Map<number, string>()
   /** Requests that earlier leaders appended, and that were still unapplied when this node became the leader. */
@@ -37,9 +37,9 @@ export class Tail {
   }
 
   read(key: string): StoredEntry | undefined {
-    const ahead = this.#ahead.get(key)
-    if (ahead === undefined) return this.#table.read(key)
-    return ahead.write && this.#table.entryOf(ahead.write, ahead)
+    const pending = this.#unapplied.get(key)
+    if (pending === undefined) return this.#table.read(key)
+    return pending.write && this.#table.entryOf(pending.write, pending)
   }
 
   /** Whether a value with this fence exists. */
@@ -59,12 +59,12 @@ export class Tail {
     const read = (key: string): StoredEntry | undefined => this.read(key)
     if (operation.kind === 'write' && refusedBy(operation.writes, read, at) === undefined) {
       for (const write of operation.writes) {
-        this.#ahead.set(write.key, { version, at, write: write.bytes && write })
+        this.#unapplied.set(write.key, { version, at, write: write.bytes && write })
         if (isOwner(write.stale)) this.#fences.set(fenceOf(version), write.key)
       }
     } else if (operation.kind === 'expire') {
       for (const { key, version: expected } of operation.expired) {
-        if (expected.equals(this.read(key)?.version)) this.#ahead.set(key, { version, at, write: undefined })
+        if (expected.equals(this.read(key)?.version)) this.#unapplied.set(key, { version, at, write: undefined })
       }
     }
   }
@@ -73,7 +73,7 @@ export class Tail {
   applied({ client, operation, request, version }: LogEntry): void {
     if (this.#inherited.size > 0) this.#inherited.delete(`${client} ${request}`)
     const keys = operation.kind === 'write' ? operation.writes : operation.kind === 'expire' ? operation.expired : []
-    for (const { key } of keys) if (version.equals(this.#ahead.get(key)?.version)) this.#ahead.delete(key)
+    for (const { key } of keys) if (version.equals(this.#unapplied.get(key)?.version)) this.#unapplied.delete(key)
   }
 
   /** A value of the table has changed. */

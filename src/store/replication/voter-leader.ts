@@ -6,10 +6,10 @@ import type { Appended } from './messages.ts'
 import type { Punctuality } from './punctuality.ts'
 
 /** The fraction of its lease that a leader relies on, allowing for 10% clock drift between nodes. */
-const LEASE_USED = 0.9
+const LEASE_SAFETY_FACTOR = 0.9
 
 /** The parts of a `VoterReplica` that its leader role uses. */
-interface LedVoter extends LedReplica {
+interface VoterLeaderContext extends LedReplica {
   readonly punctuality: Punctuality
   readonly members: Members
   readonly loaders: readonly string[]
@@ -21,13 +21,13 @@ interface LedVoter extends LedReplica {
 
 /** The leader of a store with members. It commits and applies an entry once a majority of the members has stored it. */
 export class VoterLeader extends LogLeader {
-  declare protected readonly replica: LedVoter
+  declare protected readonly replica: VoterLeaderContext
   #leaseUntil: number
 
   /** @param electedAt when this node requested the votes */
-  constructor(replica: LedVoter, facts: TermFacts, electedAt: number) {
+  constructor(replica: VoterLeaderContext, facts: TermFacts, electedAt: number) {
     super(replica, facts)
-    this.#leaseUntil = electedAt + replica.options.lease * LEASE_USED
+    this.#leaseUntil = electedAt + replica.options.lease * LEASE_SAFETY_FACTOR
     this.heartbeatDue = replica.punctuality.takeHeartbeat(replica.now, true)
     for (const peer of replica.peers.keys()) this.follow(peer)
   }
@@ -112,16 +112,16 @@ export class VoterLeader extends LogLeader {
     follower.contacted(Math.min(reply.sentAt, this.replica.now))
     const hasStoredAll = follower.counts && reply.matchIndex === reply.hint
     follower.matched(Math.min(reply.matchIndex, log.last.sequence), hasStoredAll)
-    const contact = this.#majorityOf(
+    const contact = this.#quorumValue(
       (voter) => (voter.counts ? voter.lastContact : Number.NEGATIVE_INFINITY),
       this.replica.now,
     )
-    this.#leaseUntil = Math.max(this.#leaseUntil, contact + options.lease * LEASE_USED)
+    this.#leaseUntil = Math.max(this.#leaseUntil, contact + options.lease * LEASE_SAFETY_FACTOR)
     this.advanceCommit()
   }
 
   /** The highest value that a majority of the members has reached. `own` is this node's value. */
-  #majorityOf(value: (voter: FollowerProgress) => number, own: number): number {
+  #quorumValue(value: (voter: FollowerProgress) => number, own: number): number {
     const { members, options } = this.replica
     return members.majorityOf((voter) => {
       if (voter === options.self) return own
@@ -139,7 +139,7 @@ export class VoterLeader extends LogLeader {
   /** The highest index that is committed as soon as this follower has stored it. */
   #commitWith(follower: FollowerProgress): number | undefined {
     if (!follower.counts) return undefined
-    const reached = this.#majorityOf((voter) => {
+    const reached = this.#quorumValue((voter) => {
       if (voter === follower) return Number.POSITIVE_INFINITY
       return voter.counts ? voter.matchIndex : 0
     }, this.#ownMatch)
@@ -149,7 +149,7 @@ export class VoterLeader extends LogLeader {
   advanceCommit(): void {
     const { allIndex, members, options } = this.replica
     const own = this.#ownMatch
-    const reached = this.#majorityOf((voter) => (voter.counts ? voter.matchIndex : 0), own)
+    const reached = this.#quorumValue((voter) => (voter.counts ? voter.matchIndex : 0), own)
     // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2).
     if (reached < this.facts.termStart) return
     this.replica.commitTo(reached)

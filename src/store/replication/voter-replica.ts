@@ -295,7 +295,7 @@ export class VoterReplica extends Voter {
   #reject(peer: string, { term, sentAt, previous }: Append): void {
     const applied = this.table.lastApplied.sequence
     const hint = previous.sequence > this.log.last.sequence ? this.log.last.sequence : applied
-    this.send(peer, { ...this.#replyOf(term, sentAt), matchIndex: undefined, hint })
+    this.send(peer, { ...this.#buildReply(term, sentAt), matchIndex: undefined, hint })
   }
 
   #partReceived(peer: string, part: SnapshotPart): void {
@@ -329,7 +329,7 @@ export class VoterReplica extends Voter {
     this.snapshotSkipped(lastIncluded)
   }
 
-  #replyOf(term: RaftTerm, sentAt: number): Appended {
+  #buildReply(term: RaftTerm, sentAt: number): Appended {
     const received = this.#matchIndex ?? 0
     // A replica with a failed disk keeps following, but does not count toward a majority.
     const stored = this.persistence.failed ? Number.POSITIVE_INFINITY : this.persistence.savedIndex
@@ -359,7 +359,7 @@ export class VoterReplica extends Voter {
     if (this.replies.isDue && canReply) {
       // Acknowledge before applying, so that the leader can commit an entry before a client that has read it here asks
       // the leader for it.
-      const reply = this.#replyOf(this.leaderTerm, this.#lastSentAt)
+      const reply = this.#buildReply(this.leaderTerm, this.#lastSentAt)
       this.replies.sent(reply.matchIndex === reply.hint)
       this.send(this.leaderTerm.loader, reply)
     }

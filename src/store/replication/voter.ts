@@ -26,7 +26,7 @@ export abstract class Voter extends Replica {
   /** The last term in which this incarnation voted. */
   protected votedTerm: RaftTerm = noTerm
   /** The members whose election timeouts are shorter than this node's. */
-  readonly #earlier: readonly string[]
+  readonly #precedingCandidates: readonly string[]
   /** The election in which this node is a candidate. */
   #election: Election | undefined
   #electionAt: number | undefined
@@ -52,7 +52,7 @@ export abstract class Voter extends Replica {
     this.members = new Members(members, self)
     this.loaders = loader ?? members
     const candidates = [...new Set([...this.loaders, ...members])]
-    this.#earlier = candidates.slice(0, Math.max(0, candidates.indexOf(self)))
+    this.#precedingCandidates = candidates.slice(0, Math.max(0, candidates.indexOf(self)))
     this.#incarnation = options.incarnation
     this.#recovery = new Recovery(this.members.quorum)
     if (saved !== undefined) this.restore(saved)
@@ -113,11 +113,12 @@ export abstract class Voter extends Replica {
   /** Starts an election if the election timeout has expired. */
   protected tickElection(): void {
     const { heartbeat } = this.options
-    this.#electionAt ??= this.now + heartbeat + this.#delay
+    this.#electionAt ??= this.now + heartbeat + this.#staggerMs
     if (this.leading !== undefined || this.now < this.#electionAt) return
     if (!this.members.includesSelf || this.persistence.failed) return
     // A voter without a log can only win unanimously, so only the first candidate needs to try.
-    if (this.recovered || this.#hasPartialLog || this.#earlier.length === 0) this.startElection(true, undefined)
+    if (this.recovered || this.#hasPartialLog || this.#precedingCandidates.length === 0)
+      this.startElection(true, undefined)
   }
 
   /** Whether no leader has been in contact for a full `lease`. */
@@ -141,7 +142,7 @@ export abstract class Voter extends Replica {
    */
   protected leaderLost(): void {
     this.#leaderSeenAt = Number.NEGATIVE_INFINITY
-    const connected = this.#earlier.filter((name) => this.peers.has(name)).length
+    const connected = this.#precedingCandidates.filter((name) => this.peers.has(name)).length
     const delay = this.options.heartbeat * (0.02 + connected / 2)
     this.#electionAt = this.now + delay
     // Timers can fire slightly early.
@@ -150,7 +151,7 @@ export abstract class Voter extends Replica {
 
   /** Postpones this node's next election by `time` milliseconds, so that another node can win. */
   protected delayElection(time = this.options.lease): void {
-    this.#electionAt = this.now + time + this.#delay
+    this.#electionAt = this.now + time + this.#staggerMs
   }
 
   /** Stops leading. Does nothing on a node that is not the leader. */
@@ -183,7 +184,8 @@ export abstract class Voter extends Replica {
    */
   protected startElection(preVote: boolean, transferredFrom: RaftTerm | undefined): void {
     const { heartbeat, self } = this.options
-    this.#electionAt = this.now + (preVote ? heartbeat / 2 : 2 * heartbeat) + (this.#earlier.length * heartbeat) / 4
+    this.#electionAt =
+      this.now + (preVote ? heartbeat / 2 : 2 * heartbeat) + (this.#precedingCandidates.length * heartbeat) / 4
     const term = { epoch: this.currentTerm.epoch + 1, loader: self }
     const election = new Election(term, preVote, this.now)
     this.#election = election
@@ -250,8 +252,8 @@ export abstract class Voter extends Replica {
   }
 
   /** Staggers elections to avoid split votes. The unresponsive leader does not get a slot. */
-  get #delay(): number {
-    const { length } = this.#earlier.filter((name) => name !== this.currentTerm.loader)
+  get #staggerMs(): number {
+    const { length } = this.#precedingCandidates.filter((name) => name !== this.currentTerm.loader)
     return (length * this.options.heartbeat) / 2
   }
 
