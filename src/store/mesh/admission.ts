@@ -41,6 +41,7 @@ export class Admission {
     if (checks >= this.#context.host.serviceHost.limits.storeRequests) {
       return { code: 'ERR_LIMIT', message: 'this node has too many pending writes' }
     }
+
     this.#checks.set(peer, checks + 1)
     try {
       await this.#admit(operation, peer)

@@ -40,9 +40,11 @@ export class ChangeQueue {
           continue
         }
       } else this.#deliver(event)
+
       left--
       this.#next++
     }
+
     if (this.#next < 4096 && !this.isEmpty) return
     this.#queue.splice(0, this.#next)
     this.#next = 0

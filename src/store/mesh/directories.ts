@@ -115,6 +115,7 @@ export class Directories {
       }
       state = taken.busy || !taken.isRunning ? 'changing' : (state ?? 'used')
     }
+
     return state
   }
 
@@ -159,12 +160,14 @@ export class Directories {
       if (taken.isRunning) throw lockedError(taken, MEMBER_DIRECTORY_HINT)
       return taken
     }
+
     const file = join(path, MEMBER_FILE)
     const owner = existsSync(file) ? readFileSync(file, 'utf8') : node
     if (owner === node || !members.includes(owner)) {
       writeFileSync(file, node)
       return taken
     }
+
     taken.release()
     throw new StoreError('ERR_STORE_LOCKED', `${path} belongs to member ${owner}: ${MEMBER_DIRECTORY_HINT}`)
   }
@@ -191,6 +194,7 @@ export class Directories {
     const free: DirectoryLock[] = []
     let unchecked: Holder | undefined
     let chosen: DirectoryLock | undefined
+
     try {
       for (const path of this.#paths) {
         const taken = this.#take(path)
@@ -199,11 +203,13 @@ export class Directories {
         else if (taken.store !== undefined && taken.store !== store) throw lockedError(taken, STORE_DIRECTORY_HINT)
         else used.push(taken)
       }
+
       if (unchecked !== undefined) return unchecked
       const latest = free.length > 1 ? yield* findLatest(free, reader) : free[0]
       // Wait rather than start empty: a process that is opening or closing cannot serve its data.
       const busy = used.find(({ directory, busy }) => busy && Disk.hasData(directory))
       if (busy !== undefined && (latest === undefined || !Disk.hasData(latest.directory))) return busy
+
       chosen = latest ?? this.openEmpty().lock
       for (const { directory } of used) this.#unread.add(directory)
       return chosen
@@ -221,6 +227,7 @@ export class Directories {
       if (!Disk.hasData(path)) continue
       const lock = this.#take(path)
       if (!(lock instanceof DirectoryLock)) continue
+
       read.push(path)
       try {
         const last = yield* readLastVersion(path, reader)

@@ -84,6 +84,7 @@ export class DiskWriter {
     this.#closing = true
     this.announceClose()
     this.#retry?.cancel()
+
     // A finishing write can start another.
     while (this.#writing !== undefined) await this.#writing
     const { disk, lock } = this.#opened
@@ -105,6 +106,7 @@ export class DiskWriter {
         if (!(await lock.isHeld())) this.#lost()
         this.#retriedAt = undefined
         this.#observer.saved((saves.at(-1) as (typeof saves)[number]).id)
+
         if (disk.needsCompaction && this.#saves.length === 0 && !this.#closing) {
           await disk.compact(this.#observer.checkpoint(), (error) => {
             if (error !== undefined) this.#fail(error)
@@ -133,6 +135,7 @@ export class DiskWriter {
     this.#saves = []
     this.#observer.failed(cause)
     if (this.#closing || (this.#isLost && !this.#directories.canChange)) return
+
     const now = this.#clock.now()
     const delay = this.#isLost
       ? 0
@@ -143,6 +146,7 @@ export class DiskWriter {
   #tryAgain(): void {
     this.#failed = false
     this.#retriedAt = this.#clock.now()
+
     try {
       if (this.#isLost) {
         const { disk, lock } = this.#opened
@@ -154,6 +158,7 @@ export class DiskWriter {
     } catch (error) {
       return this.#fail(error)
     }
+
     this.#observer.retry()
   }
 }

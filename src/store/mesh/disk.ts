@@ -113,9 +113,11 @@ export class Disk {
         await this.#startLog()
         this.#incomplete = this.#number
       }
+
       if (meta !== undefined) records.push(recordOf({ kind: 'meta', ...meta }))
       records.push(...entryRecords(entries))
       if (state === undefined) continue
+
       // Write these records before the table. Completing the table deletes the older logs, which hold the term and the
       // entries that this node has acknowledged.
       await this.#append(records)
@@ -148,12 +150,14 @@ export class Disk {
       state.close()
       throw error
     }
+
     const number = this.#number
     this.#compacting = this.#writeTable(number, state)
       .then(() => this.#deleteBefore(number))
       .finally(() => {
         this.#compacting = undefined
       })
+
     this.#compacting.then(() => done(), done)
     this.#compacting.catch(() => {})
   }
@@ -211,12 +215,14 @@ export class Disk {
       }
       const { lastIncluded, vector, sessions } = state
       await write({ kind: 'position', lastIncluded })
+
       let size = 0
       while (!state.done) {
         const values = state.next(MAX_RECORD_VALUES, TARGET_RECORD_BYTES).flatMap(withOrigin)
         size += values.length
         await write({ kind: 'values', values })
       }
+
       await write({ kind: 'end', size, vector, sessions })
       if (this.#sync) await file.datasync()
     } catch (error) {
@@ -227,6 +233,7 @@ export class Disk {
       state.close()
       await file.close()
     }
+
     await rename(`${path}.new`, path)
     if (this.#sync) await syncDirectory(this.#directory)
     this.#tableBytes = written

@@ -140,6 +140,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#context = context
     this.description = `store ${context.name}`
     this.needsQuorum = options.members !== undefined
+
     const isExempt = (key: string): boolean => this.#admission.isGuarded(key)
     // A closed store frees everything.
     const canDrop = (): boolean => this.#isClosed || this.#fetcher.member !== undefined
@@ -147,32 +148,40 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#reader = new FrozenValues(context.terms, context.clock, rules)
     this.#admission = new Admission(context, this.#reader)
     this.#processName = atom(`${context.name}.mesh`)
+
     this.#changes = new ChangeQueue({
       change: (change) => observer.change?.(change),
       conflict: (conflict) => observer.conflict?.(conflict),
     })
+
     this.#process = host.serviceHost.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
       if (peer !== undefined) this.#receive(message, peer.name)
     })
+
     const { directory: path, members } = options
     const isDurable = path !== undefined && members?.includes(host.name) !== false
     this.#replica = this.#createReplica(isDurable)
+
     this.#storage = isDurable
       ? new Storage(context, path, this.#reader, this.#replica, (event) => this.#handle(event))
       : undefined
+
     this.#calls = new PendingCalls(context, this.#replica, (event) => this.#handle(event, true))
     this.#fetcher = new ValueFetcher(context, this.#replica, (to, message) => this.#send(to, message))
     const replica = this.#replica
     this.#readiness = new StoreReadiness(context, { replica, isReady: () => this.#isReady, wake: this.#wake })
+
     this.#departure =
       replica instanceof OpenReplica
         ? new Departure(context, replica, this.#storage, (event) => this.#handle(event))
         : undefined
+
     this.#readIndex = new ReadIndex(context, this.#replica, this.#calls, (to, message) => this.#send(to, message))
     this.#capacity = new Capacity(context, replica, {
       send: (to, notice) => this.#sendNotice(to, notice),
       isLoading: () => this.#storage?.isLoading === true,
     })
+
     try {
       if (this.#storage === undefined) this.#join()
       else this.#storage.open(() => this.#join())
@@ -181,6 +190,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       this.#process.end(SHUTDOWN)
       throw error
     }
+
     this.#unregister = host.serviceHost.data.add(this)
   }
 
@@ -323,6 +333,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       const link = host.serviceHost.linkTo(peer)
       if (link?.supports(STORE_FEATURE)) this.#handle(() => this.#replica.peerUp(peer.name))
     }
+
     this.#stopFollowing = host.serviceHost.follow({
       up: connected,
       greeted: connected,
@@ -332,6 +343,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
         this.#handle((now) => this.#replica.peerDown(peer.name, now))
       },
     })
+
     this.#scheduleTick(0)
   }
 
@@ -473,6 +485,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   #receive(message: Term, peer: string): void {
     if (this.#isClosed) return
     if (!isTuple(message) || message.length !== 3 || message[0] !== TAG) return
+
     const bytes = message[2]
     const link = this.#context.host.serviceHost.linkTo(atom(peer))
     if (!(bytes instanceof Uint8Array) || link === undefined) return
@@ -484,6 +497,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
         `its version of Tsunagi is too old: update ${peer} to 0.2.0 first, and then to this version`,
       )
     }
+
     let unpacked: Message
     try {
       unpacked = unpackMessage(bytes, this.#reader)
@@ -491,11 +505,13 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       if (!(error instanceof PackError)) throw error
       return this.#exclude(peer, `it sent an invalid message: ${error.message}`)
     }
+
     if (unpacked.kind === 'value-request') return this.#fetcher.answer(peer, unpacked)
     if (unpacked.kind === 'value-answer') return this.#fetcher.answerReceived(peer, unpacked)
     if (unpacked.kind === 'read-index' || unpacked.kind === 'read-index-reply') {
       return this.#handle(() => this.#readIndex.receive(peer, unpacked))
     }
+
     this.#hasReceived = true
     this.#handle((now) => {
       if (unpacked.kind !== 'submit') {
@@ -505,9 +521,11 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
         if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.#incompatible.delete(peer)
         return this.#tickWithHeartbeat(now)
       }
+
       const requests = unpacked.requests.filter((request) => !this.#admission.hasGuardedKey(request))
       if (requests.length > 0) this.#replica.receive(peer, { kind: 'submit', requests }, now)
       if (requests.length === unpacked.requests.length || !this.#replica.acceptsWrites) return
+
       for (const request of unpacked.requests) {
         if (this.#admission.hasGuardedKey(request)) void this.#admit(peer, request)
       }
@@ -566,6 +584,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   #send(to: string, message: Message): void {
     const link = this.#context.host.serviceHost.linkTo(atom(to))
     if (link === undefined) return
+
     try {
       const bytes = packMessage(message, packer)
       link.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, PROTOCOL_VERSION, bytes))
@@ -576,6 +595,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
       const { logger, name } = this.#context
       logger.warn({ err: error, node: to }, `store ${name}: a message to ${to} could not be sent: ${error.message}`)
       this.#handle((now) => this.#replica.peerDown(to, now))
+
       this.#context.clock.after(this.#context.options.heartbeat, () => {
         if (this.#context.host.serviceHost.isConnected(atom(to))) this.#handle(() => this.#replica.peerUp(to))
       })
@@ -614,6 +634,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 function checkOptions({ host, options }: EngineContext): void {
   const { directory, keep, loader, members, heartbeat, lease } = options
   if (lease < 3 * heartbeat) throw new OptionError('lease', lease, 'at least three heartbeats')
+
   if (keep === 'used') {
     const needed =
       "keep: 'used' requires the `members` option, listing the nodes that keep all values but not this node"
@@ -621,6 +642,7 @@ function checkOptions({ host, options }: EngineContext): void {
     const noDirectory = "keep: 'used' and `directory` are mutually exclusive: only members keep values on disk"
     if (directory !== undefined) throw new OptionError('keep', keep, '', noDirectory)
   }
+
   if (members === undefined || loader === undefined) return
   for (const name of loader) {
     if (!members.includes(name)) throw new OptionError('loader', name, 'one of the members')

@@ -66,6 +66,7 @@ const append: Format<Append> = (io, message) => {
   const commits = message.commitIfStored === undefined ? 0 : COMMIT_IF_STORED | (message.canWait ? CAN_WAIT : 0)
   const flags = io.u8((message.unanimous ? UNANIMOUS : 0) | commits)
   if (flags > (UNANIMOUS | COMMIT_IF_STORED | CAN_WAIT)) throw new PackError('unknown flags')
+
   return {
     kind: 'append',
     term,
@@ -114,6 +115,7 @@ const request: Format<Request> = (io, given) => {
   const lease = io.optional(given.lease)
   const flags = io.u8((given.all ? ALL : 0) | (given.fence === undefined ? 0 : FENCE))
   if (flags > (ALL | FENCE)) throw new PackError('unknown flags')
+
   const fence = (flags & FENCE) === 0 ? undefined : io.integer(given.fence as number)
   const operation = io.part(given.operation, requested)
   // Only the leader itself makes other operations.

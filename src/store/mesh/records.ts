@@ -100,6 +100,7 @@ export function lastVersionIn(path: string, reader: ValueReader): Version | unde
       if (found.kind === 'entries') return found.entries.at(-1)?.version
       end = at
     }
+
     return undefined
   } finally {
     closeSync(file)

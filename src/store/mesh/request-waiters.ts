@@ -71,16 +71,19 @@ export class RequestWaiters<T> {
   ): void {
     signal?.throwIfAborted()
     if (!(timeout >= 0)) throw new OptionError('timeout', timeout, 'milliseconds')
+
     const waiter = new RequestWaiter(
       [request, key, timeout, this.#clock.now() + timeout],
       resolve,
       reject,
       this.#gaveUp,
     )
+
     // `tick` is called at least once per heartbeat, so only shorter waits need a timer.
     if (timeout < this.#options.heartbeat * 2) {
       waiter.expireAfter(timeout, this.#clock, () => this.#timedOut(waiter), { keepAlive: true })
     }
+
     waiter.follow(signal)
     this.#waiting.set(request, waiter)
   }

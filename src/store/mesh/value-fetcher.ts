@@ -132,6 +132,7 @@ export class ValueFetcher {
     if (this.#unsent.size === 0) return
     const { member } = this
     if (member === undefined) return
+
     for (const fetch of this.#unsent) {
       if (this.#requestedBytes > 0 && this.#requestedBytes + fetch.bytes > WINDOW_BYTES) return
       this.#unsent.delete(fetch)

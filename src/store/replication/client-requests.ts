@@ -79,6 +79,7 @@ export class ClientRequests {
       const message = 'the lease expired before the value was written'
       return this.#emit({ kind: 'refused', request, code: 'ERR_COMPUTE_TIMEOUT', message })
     }
+
     const bytes = sizeOf({ operation })
     const rest = {
       lease: isOrphaned ? undefined : lease,
@@ -120,13 +121,16 @@ export class ClientRequests {
     for (const request of this.#heldLeases) this.#orphanedLeases.add(request)
     this.#heldLeases.clear()
     this.#inFlight = { requests: 0, bytes: 0 }
+
     // Rebuild the set to keep it in request order: resent writes precede the writes that were never sent.
     this.#unsent.clear()
+
     for (const [request, write] of this.#writes) {
       write.sent = false
       write.lease = undefined
       if (write.outcome === undefined) this.#unsent.add(request)
     }
+
     this.#awaitingValue.clear()
     for (const request of this.#waitingLeases.keys()) this.#unsentLeases.add(request)
   }
@@ -138,10 +142,12 @@ export class ClientRequests {
       const { requests, bytes } = this.#inFlight
       const isFull = requests >= this.#window.requests || bytes + write.bytes > this.#window.bytes
       if (!all && isFull && requests > 0) return
+
       this.#unsent.delete(request)
       write.sent = true
       this.#inFlight.requests++
       this.#inFlight.bytes += write.bytes
+
       const { operation, lease, fence, durability } = write
       const [floor = request] = this.#writes.keys()
       yield { client: this.#client, request, floor, operation, lease, fence, all: durability === 'all' }
@@ -167,10 +173,12 @@ export class ClientRequests {
   decided(request: number, outcome: Outcome, index: number, entry?: LogEntry): void {
     const write = this.#writes.get(request)
     if (write === undefined || write.outcome !== undefined) return
+
     // A duplicate of the request has a different version from the outcome, and its value was not written.
     if (write.operation.kind === 'increment' && entry?.version.equals(outcome.version)) {
       write.written = entry.operation.kind === 'write' ? entry.operation.writes[0]?.bytes : undefined
     }
+
     this.#removeFromWindow(write)
     write.outcome = outcome
     write.index = index

@@ -71,11 +71,13 @@ export class KeyLeases {
       if (this.#accepts(node, request)) this.#deferred.add(this.#claim(node, request, undefined))
       return
     }
+
     const { key, newerThan } = request
     const current = this.#versionOf(key)
     if (current !== undefined && isNewer(current, newerThan)) {
       return this.#answer(node, request.request, { kind: 'value', version: current })
     }
+
     const known = this.#leases.get(key)
     if (known !== undefined && !request.wait) return this.#answer(node, request.request, { kind: 'held' })
     if (!this.#accepts(node, request)) return
@@ -83,6 +85,7 @@ export class KeyLeases {
       known.waiting.add(this.#claim(node, request, known))
       return
     }
+
     const lease: KeyLease = { key, holder: undefined, until: 0, result: undefined, waiting: new Set() }
     this.#leases.set(key, lease)
     this.#grant(lease, this.#claim(node, request, lease), now)
@@ -123,9 +126,11 @@ export class KeyLeases {
   end(node: string, request: number, failure: string | undefined, now: number): void {
     const claim = this.#claims.get(node)?.get(request)
     if (claim === undefined) return
+
     const { lease } = claim
     this.#drop(claim)
     if (lease?.holder !== claim) return
+
     lease.holder = undefined
     if (failure !== undefined) {
       for (const waiting of lease.waiting) {
@@ -133,6 +138,7 @@ export class KeyLeases {
         this.#answer(waiting.node, waiting.request.request, { kind: 'failed', message: failure, node })
       }
     }
+
     this.#grantNext(lease, now)
   }
 
@@ -140,6 +146,7 @@ export class KeyLeases {
   nodeDown(node: string, now: number): void {
     const claims = this.#claims.get(node)
     if (claims === undefined) return
+
     this.#claims.delete(node)
     const released: KeyLease[] = []
     for (const claim of claims.values()) {
@@ -147,6 +154,7 @@ export class KeyLeases {
       claim.lease?.waiting.delete(claim)
       if (claim.lease?.holder === claim) released.push(claim.lease)
     }
+
     for (const lease of released) {
       lease.holder = undefined
       this.#grantNext(lease, now)

@@ -105,11 +105,13 @@ export abstract class LogLeader {
     this.#expiries = new LeaderExpiries(table, wallOffset)
     this.#evictions = cache && new Evictions(cache)
     this.#speculative = new Tail(table)
+
     this.keyLeases = new KeyLeases(
       limits.leases,
       (key) => table.live(key, this.#expiries.wallTime(replica.now))?.version,
       (node, message) => this.#reply(node, message),
     )
+
     this.#unindexed = table.entries()
     this.#indexNext()
     owners.lead(table.ephemeral, lastLeader, now)
@@ -190,6 +192,7 @@ export abstract class LogLeader {
       return
     }
     if (!this.followers.has(peer)) return
+
     if (message.kind === 'lease-request') this.keyLeases.request(peer, message, this.replica.now)
     else this.keyLeases.end(peer, message.request, message.failure, this.replica.now)
   }
@@ -285,35 +288,43 @@ export abstract class LogLeader {
     const { fence, lease, operation } = request
     const isOwn = node === options.self
     if (!isOwn && this.#backlog.has(request)) return
+
     // An earlier leader appended this request. The client gets the outcome when that entry is applied.
     if (this.#speculative.has(request)) return this.#markWaiting(node, request)
+
     const refuse = (code: RefusalCode, message: string): void => this.#refuse(node, request.request, code, message)
     const tooLarge = this.replica.tooLarge(operation)
     if (tooLarge !== undefined && !table.isOver(request.client, request.request)) return refuse('ERR_LIMIT', tooLarge)
     if (diskRefusal !== undefined) return refuse('ERR_STORE_DISK', diskRefusal.message)
     if (request.all && !this.canReachAll()) return refuse('ERR_NO_QUORUM', 'not all members are connected')
+
     const uncommitted = log.last.sequence - table.lastApplied.sequence
     if (uncommitted > MAX_UNCOMMITTED || (uncommitted > 1000 && log.bytes > MAX_UNCOMMITTED_BYTES)) {
       return refuse('ERR_LIMIT', 'the loader has too many uncommitted writes')
     }
+
     // Skip the fence check for a request that was already applied, so that it gets its original outcome.
     if (fence !== undefined && !this.#speculative.hasFence(fence) && !table.isOver(request.client, request.request)) {
       return refuse('ERR_LOCK_LOST', 'the lock with this fence is no longer held')
     }
+
     if (lease !== undefined) {
       const key = operation.kind === 'write' ? operation.writes[0]?.key : undefined
       if (key === undefined || !this.keyLeases.isHeld(node, lease, key)) {
         return refuse('ERR_COMPUTE_TIMEOUT', 'the lease expired before the value was written')
       }
     }
+
     if (!isOwn && !this.#backlog.add(request)) {
       return refuse('ERR_LIMIT', 'this node has too many pending writes')
     }
+
     if (lease !== undefined) {
       // This must precede the append, because a store without members applies the entry immediately.
       const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
       this.keyLeases.completed(node, lease, version)
     }
+
     const at = this.#expiries.wallTime(this.replica.now)
     const appended =
       operation.kind === 'increment'
@@ -435,6 +446,7 @@ export abstract class LogLeader {
     else this.awaitReplies(this.#waiting)
     this.#waitsForAll = false
     this.#waiting.clear()
+
     for (const [peer, follower] of followers) {
       const delayMs = this.heartbeatDue || lag === 0 ? 0 : follower.timeToWait(log, head, lag, this.exactIndex)
       if (delayMs > 0) {
@@ -445,6 +457,7 @@ export abstract class LogLeader {
         this.replica.send(peer, message)
       }
     }
+
     this.heartbeatDue = false
   }
 

@@ -60,6 +60,7 @@ export class VersionVector {
       latest.sequence = Math.max(latest.sequence, index)
       return
     }
+
     const key = termKey(term)
     const known = this.#terms.get(key)
     if (known !== undefined) {
@@ -67,6 +68,7 @@ export class VersionVector {
       this.#latest = known
       return
     }
+
     const added = { epoch: term.epoch, loader: term.loader, sequence: index }
     this.#terms.set(key, added)
     this.#latest = added
@@ -337,6 +339,7 @@ export class Log {
       room -= sizeOf(this.#entries[end] as LogEntry)
       if (room < 0 && end > start) break
     }
+
     const base = this.#base.sequence - this.#dropped
     if (this.#cached?.start !== base + start || this.#cached.end !== base + end) {
       this.#cached = { start: base + start, end: base + end, entries: this.#entries.slice(start, end) }
@@ -357,6 +360,7 @@ export class Log {
     for (let next = Math.max(this.#shared, this.#base.sequence) + 1; next <= index; next++) {
       const entry = this.entry(next)
       if (entry?.operation.kind !== 'write') continue
+
       const writes = entry.operation.writes as Write[]
       for (const [i, write] of writes.entries()) {
         const stored = write.bytes && read(write.key)

@@ -256,6 +256,7 @@ class ServiceMerge {
       chunk = []
       bytes = 0
     }
+
     if (chunk.length > 0) yield operation(chunk)
   }
 

@@ -105,11 +105,13 @@ export class Merge {
       }
       if (this.#trusts(head)) getOrAdd(this.#services, head, () => new Map()).set(entry.key, entry)
     }
+
     if (part.last !== undefined) {
       this.#last = part.last
       this.#ownSessions = this.#table.sessions()
       this.#uncompared = this.#table.entries()
     }
+
     return [...merged.operations()]
   }
 
@@ -118,6 +120,7 @@ export class Merge {
     const { vector } = this.#table
     // This side has seen the version: it still has the value, or has since overwritten or deleted it.
     if (bytes === undefined || vector.covers(version) || !this.#trusts(key)) return
+
     const isSeenHere = vector.covers(origin)
     const own = this.#table.read(key)
     if (own === undefined) {
@@ -130,6 +133,7 @@ export class Merge {
       }
       return
     }
+
     const isSeenThere = this.#theirs.covers(own.origin)
     if (this.#theirs.covers(own.version) || (isSeenThere && !isSeenHere)) merged.take(entry)
     // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
@@ -172,6 +176,7 @@ export class Merge {
       }
       return { operations, discarded: merged.discarded, done: false }
     }
+
     const end = this.#deleteMissing(merged)
     const operations = [...merged.operations(), ...(end === undefined ? [] : [end])]
     return { operations, discarded: merged.discarded, done: end !== undefined }
@@ -187,6 +192,7 @@ export class Merge {
       else merged.keep(own, theirs)
       return
     }
+
     const deletion = this.#tombstones.get(key)
     if (there.isOutdated(theirs.origin, deletion, here)) merged.delete(key, theirs)
     else merged.take(theirs, deletion && { key, version: deletion, bytes: undefined })
@@ -218,8 +224,10 @@ export class Merge {
       if (next === undefined || next.done) {
         return { kind: 'merge', writes: [], discarded: [], vector: this.#last?.vector ?? [], sessions: [] }
       }
+
       const [key, own] = next.value
       if (headOf(key) !== undefined) continue
+
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined) {
         // This side may have deleted the value without keeping a tombstone.
@@ -227,6 +235,7 @@ export class Merge {
         if (isAdded && there.isOutdated(own.origin, undefined, here)) merged.delete(key, own)
         continue
       }
+
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (isSeenThere && this.#trusts(key)) merged.delete(key)
       // Reissue the fencing token, because the other side may have seen a higher token for the same lock.
@@ -279,6 +288,7 @@ class MergedValues {
         // Each ephemeral value needs a distinct version, because the version is its fencing token.
         if (isEphemeral) break
       }
+
       if (isEphemeral) at++
       const chunk = writes.slice(start, at)
       const conflicts = chunk.flatMap(({ key }) => lost.get(key) ?? [])

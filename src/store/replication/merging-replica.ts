@@ -32,8 +32,10 @@ export abstract class MergingReplica extends Replica {
       if (cause !== 'expire') this.tombstones.add(key, version)
       return
     }
+
     // Keep the tombstone: after the new value expires, nothing else shows that an earlier value was deleted.
     if (cause === 'put') return
+
     const deletion = this.tombstones.get(key)
     this.tombstones.delete(key)
     if (deletion !== undefined && cause === 'merge') this.#restored.push({ deletion, entry })
@@ -117,12 +119,14 @@ export abstract class MergingReplica extends Replica {
       const kept = this.table.read(discarded.key)
       this.emit({ kind: 'conflict', conflict: { key: discarded.key, discarded, kept } })
     }
+
     for (const [key, deletion] of this.tombstones.entries()) {
       const kept = this.table.read(key)
       if (kept === undefined) continue
       this.tombstones.delete(key)
       this.#reportDeletion(deletion, kept)
     }
+
     this.#discarded = []
   }
 

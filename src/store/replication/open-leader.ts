@@ -82,13 +82,16 @@ export class OpenLeader extends LogLeader {
     const { options, punctuality } = this.replica
     this.#dropUnresponsive()
     this.#askAllIfLate()
+
     if (punctuality.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
       for (const peer of this.#joins.keys()) this.replica.send(peer, this.replica.hello(false))
     }
+
     if (!this.#isHandingOver) super.tick()
     this.#processJoins()
+
     if (options.loader === undefined && this.#handover.isDue(this.replica.now)) {
       for (const peer of this.followers.keys()) this.replica.sendHandover(peer)
     }
@@ -147,6 +150,7 @@ export class OpenLeader extends LogLeader {
     const [name] = waiting
     if (name === undefined) return
     if (waiting.size > 1 || options.durable) return this.awaitAllReplies()
+
     // The writer does not need the leader to confirm its own copy.
     const writer = this.followers.get(name)
     const others = [...this.followers.values()].filter(
@@ -154,6 +158,7 @@ export class OpenLeader extends LogLeader {
     )
     let missing = this.#requiredFollowers(this.#matchIndexes(), commitIndex) - (writer?.counts ? 1 : 0)
     if (missing > 0) this.replica.wakeAfter(ACK_TIMEOUT_HEARTBEATS * options.heartbeat)
+
     for (const follower of others.sort((a, b) => a.lateAt - b.lateAt)) {
       if (missing-- <= 0) return
       follower.awaitReply(log.last.sequence)
@@ -175,6 +180,7 @@ export class OpenLeader extends LogLeader {
     const indexes = this.#matchIndexes()
     const half = Math.floor(indexes.length / 2)
     const majority = indexes[half] as number
+
     for (const follower of this.followers.values()) {
       // If this follower is behind the majority, its copy can complete a majority for further entries.
       const isBehind = !follower.isTransferring && follower.matchIndex <= majority
@@ -182,6 +188,7 @@ export class OpenLeader extends LogLeader {
       const reached = this.#requiredFollowers(indexes, completed) < half ? indexes[0] : completed
       follower.commitIfStored = follower.counts ? reached : undefined
     }
+
     this.#completeHandover()
     this.sendToFollowers()
   }
@@ -347,14 +354,17 @@ export class OpenLeader extends LogLeader {
     const merge = this.#merge
     const { joinId, index } = part
     if (merge?.peer !== peer || merge.joinId !== joinId) return
+
     merge.contacted(this.replica.now)
     // All later writes must have higher versions than the other side's writes.
     if (merge.highestTerm >= this.replica.leaderTerm.epoch) this.replica.startTerm(merge.highestTerm)
+
     const merged = merge.add(part)
     if (merged === undefined) {
       this.#removeJoin(peer)
       return this.replica.emit({ kind: 'incompatible', peer, reason: 'a part of its state is missing' })
     }
+
     for (const operation of merged) this.appendOwn(operation)
     this.replica.send(peer, { kind: 'merge-part-received', joinId, index })
     this.#continueMerge()

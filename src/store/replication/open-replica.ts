@@ -208,6 +208,7 @@ export class OpenReplica extends MergingReplica {
         this.#clearLeaderFlag(peer)
       }
     }
+
     if (this.now - this.#helloSentAt < heartbeat) return
     this.#helloSentAt = this.now
     const asked = leaderSilenceMs >= lease / 2 ? this.peers.keys() : this.#unresponsive
@@ -294,6 +295,7 @@ export class OpenReplica extends MergingReplica {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
       this.#sendHello()
     }
+
     this.#chooseLeader()
     const hasBecomeLeader = hello.isLeader && known?.isLeader === false
     if (peer === chosen && peer === this.#selectedLeader && hasBecomeLeader) this.#join(peer)
@@ -309,11 +311,13 @@ export class OpenReplica extends MergingReplica {
       return
     }
     if (chosen === this.#selectedLeader && this.leading === undefined) return
+
     this.#switchLeader(chosen)
     if (this.leading !== undefined) {
       this.stopLeading()
       this.#sendHello()
     }
+
     this.setLeader(undefined)
     if (chosen !== undefined) this.#join(chosen)
   }
@@ -358,12 +362,14 @@ export class OpenReplica extends MergingReplica {
     this.#guard.becameLeader()
     this.#hasData = true
     this.allIndex = 0
+
     const withData = [...this.peers].filter(([name, { hasData }]) => hasData && !this.#unresponsive.has(name))
     this.leading = new OpenLeader(
       this,
       withData.map(([name]) => name),
       predecessor,
     )
+
     this.startTerm(0)
     this.setLeader(this.options.self)
     this.#sendHello()
@@ -485,11 +491,13 @@ export class OpenReplica extends MergingReplica {
       if (this.#isFollowing) this.#join(peer)
       return
     }
+
     this.#lastSentAt = append.sentAt
     this.commitIndex = Math.max(this.commitIndex, append.commitIndex)
     this.#commitIfStored = append.commitIfStored ?? 0
     this.logStored()
     this.allIndex = append.allIndex
+
     const { bytes } = this.log
     for (const entry of entries) this.log.append(entry)
     this.#accepted(peer, term.epoch, append.commitIndex)
@@ -518,6 +526,7 @@ export class OpenReplica extends MergingReplica {
     const { leaderTerm: term, log, persistence } = this
     const received = log.last.sequence
     this.replies.sent(persistence.failed || persistence.savedIndex === received)
+
     this.send(this.#selectedLeader, {
       kind: 'appended',
       term,

@@ -44,10 +44,12 @@ export class Persistence {
       this.#rewriteId = undefined
       this.failed = false
     }
+
     let index = 0
     while ((this.#saving[0]?.id ?? Number.POSITIVE_INFINITY) <= id) {
       index = (this.#saving.shift() as { index: number }).index
     }
+
     if (index <= this.savedIndex) return false
     this.savedIndex = index
     return true

@@ -103,17 +103,21 @@ export class Snapshot {
         this.#deleted = this.#preserved.values()
         break
       }
+
       const [key, entry] = next.value
       const preserved = this.#preserved.get(key)
       if (preserved === undefined) return entry
       if (preserved.read || preserved.entry === undefined) continue
+
       preserved.read = true
       return preserved.entry
     }
+
     for (let next = this.#deleted.next(); !next.done; next = this.#deleted.next()) {
       const { deleted, read, entry } = next.value
       if (deleted && !read && entry !== undefined) return entry
     }
+
     this.#done = true
     return undefined
   }

@@ -88,6 +88,7 @@ export class StateUpload {
       room -= key.length + (bytes?.length ?? 0)
       entries.push({ key, version, bytes, ...lifetime, origin })
     }
+
     return entries
   }
 }

@@ -103,15 +103,19 @@ export class VoterLeader extends LogLeader {
     const follower = this.followers.get(peer)
     if (follower === undefined || compareTerms(reply.term, leaderTerm) !== 0) return
     if (members.isOutdated(peer, reply.incarnation)) return
+
     members.learn([[peer, reply.incarnation]])
     // The follower voted for a candidate that lost, or all members have restarted without data. Either way, it can
     // follow only a leader with a later term.
     if (compareTerms(reply.currentTerm, leaderTerm) > 0) return this.replica.enterTerm(reply.currentTerm)
+
     follower.counts = reply.recovered && members.has(peer)
     if (reply.matchIndex === undefined) return follower.mismatched(reply.hint, reply.sentAt)
+
     follower.contacted(Math.min(reply.sentAt, this.replica.now))
     const hasStoredAll = follower.counts && reply.matchIndex === reply.hint
     follower.matched(Math.min(reply.matchIndex, log.last.sequence), hasStoredAll)
+
     const contact = this.#quorumValue(
       (voter) => (voter.counts ? voter.lastContact : Number.NEGATIVE_INFINITY),
       this.replica.now,
@@ -152,6 +156,7 @@ export class VoterLeader extends LogLeader {
     const reached = this.#quorumValue((voter) => (voter.counts ? voter.matchIndex : 0), own)
     // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2).
     if (reached < this.facts.termStart) return
+
     this.replica.commitTo(reached)
     let all = own
     for (const voter of members.names) {
@@ -159,6 +164,7 @@ export class VoterLeader extends LogLeader {
       const follower = this.followers.get(voter)
       all = Math.min(all, follower?.counts ? follower.matchIndex : 0)
     }
+
     this.replica.allIndex = Math.max(allIndex, Math.min(all, this.replica.commitIndex))
   }
 }

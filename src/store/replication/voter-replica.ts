@@ -94,6 +94,7 @@ export class VoterReplica extends Voter {
       if (this.connectedMembers < this.members.quorum) this.stepDown()
       return
     }
+
     if (this.leaderTerm.loader === peer) {
       this.dropParts()
       this.#forgetLeader()
@@ -178,6 +179,7 @@ export class VoterReplica extends Voter {
     this.#termStart = this.log.last.sequence + 1
     this.allIndex = 0
     this.dropParts()
+
     const acceptsWrites = this.loaders.includes(this.options.self)
     const facts = { acceptsWrites, termStart: this.#termStart, unanimous }
     this.leading = new VoterLeader(this, facts, startedAt)
@@ -235,6 +237,7 @@ export class VoterReplica extends Voter {
       this.setLeader(undefined)
       if (this.members.includesSelf && !this.persistence.failed) this.#saveTerm()
     }
+
     this.leaderContacted()
     this.owners.logReceived(this.now)
     return true
@@ -263,6 +266,7 @@ export class VoterReplica extends Voter {
       if (previous.sequence <= this.table.lastApplied.sequence && !this.recovered) this.#diverged = true
       return this.#reject(peer, append)
     }
+
     const { bytes } = this.log
     for (const entry of entries) {
       const { sequence } = entry.version
@@ -272,6 +276,7 @@ export class VoterReplica extends Voter {
       if (existing !== undefined) this.truncate(sequence - 1)
       this.log.append(entry)
     }
+
     this.#matchIndex = Math.max(this.#matchIndex ?? 0, previous.sequence + entries.length)
     this.replies.received(append.canWait, this.log.bytes - bytes)
     this.allIndex = append.allIndex
@@ -355,6 +360,7 @@ export class VoterReplica extends Voter {
         unanimous: this.#unanimous && compareTerms(this.votedTerm, this.leaderTerm) === 0,
       })
     }
+
     const canReply = this.#isTermSaved && this.#matchIndex !== undefined && this.peers.has(this.leaderTerm.loader)
     if (this.replies.isDue && canReply) {
       // Acknowledge before applying, so that the leader can commit an entry before a client that has read it here asks
@@ -363,6 +369,7 @@ export class VoterReplica extends Voter {
       this.replies.sent(reply.matchIndex === reply.hint)
       this.send(this.leaderTerm.loader, reply)
     }
+
     this.#followCommit()
   }
 }

@@ -186,9 +186,11 @@ export abstract class Voter extends Replica {
     const { heartbeat, self } = this.options
     this.#electionAt =
       this.now + (preVote ? heartbeat / 2 : 2 * heartbeat) + (this.#precedingCandidates.length * heartbeat) / 4
+
     const term = { epoch: this.currentTerm.epoch + 1, loader: self }
     const election = new Election(term, preVote, this.now)
     this.#election = election
+
     const requestVotes = (): void => {
       if (this.#election !== election) return
       election.addVote(self, this.#ballot)
@@ -197,6 +199,7 @@ export abstract class Voter extends Replica {
       this.#countVotes()
     }
     if (preVote) return requestVotes()
+
     this.enterTerm(term)
     this.votedTerm = term
     this.persistence.saveMeta(requestVotes)
@@ -211,6 +214,7 @@ export abstract class Voter extends Replica {
       this.send(peer, { kind: 'vote', term, preVote, granted, currentTerm: this.currentTerm, ...this.#ballot })
     }
     if (!granted || preVote) return reply()
+
     this.enterTerm(term)
     this.votedTerm = term
     if (this.recovered) this.#leaderSeenAt = this.now
@@ -228,6 +232,7 @@ export abstract class Voter extends Replica {
       if (compareTerms(vote.currentTerm, this.currentTerm) > 0) this.enterTerm(vote.currentTerm)
       return
     }
+
     this.members.learn([[peer, vote.incarnation]])
     election.addVote(peer, vote)
     this.#countVotes()
@@ -339,6 +344,7 @@ export abstract class Voter extends Replica {
       })
     }
     if (incarnation <= known) return reply()
+
     this.members.learn([[peer, incarnation]])
     this.#election?.removeVote(peer)
     if (this.peers.has(peer)) this.leading?.follow(peer)

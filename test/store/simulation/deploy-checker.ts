@@ -116,6 +116,7 @@ class Deploys implements SimulationObserver {
         yield* this.#replace(batch, hasProbe)
         if (random.chance(0.5)) yield* this.#until(() => batch.every(({ alive }) => !alive))
       }
+
       yield* this.#until(() => this.#running.every(({ name }) => !this.#leaving.has(name)))
     }
     this.#isDone = true

@@ -143,6 +143,7 @@ export class RoleCluster implements SimulationObserver {
     const actor = new Actor(process, this.simulation.members !== undefined, () => this.simulation.clock(process))
     this.#actors.set(process, actor)
     for (const [key, { version }] of process.replica.table.entries()) actor.candidates.changed(key, version)
+
     const tick = (): void => {
       if (!process.alive) return
       this.simulation.handle(process, () => {
@@ -172,8 +173,10 @@ export class RoleCluster implements SimulationObserver {
   #act(actor: Actor): void {
     const { candidates, process, roles } = actor
     if (candidates.actions.length === 0) return
+
     const { actions } = candidates
     candidates.actions = []
+
     // A store does this after the current event, too.
     this.simulation.at(0, () => {
       this.simulation.handle(process, () => {
@@ -207,6 +210,7 @@ export class RoleCluster implements SimulationObserver {
   #ended(actor: Actor, key: string): void {
     const holding = actor.holdings.get(key)
     if (holding === undefined || holding.isLost) return
+
     holding.isLost = true
     for (const other of this.#actors.values()) {
       if (!other.process.alive || other.process.paused || other === actor) continue
@@ -225,8 +229,10 @@ export class RoleCluster implements SimulationObserver {
     this.#observer.applied?.(process, entry)
     const [{ client, replica }, { client: from, operation, request }] = [process, entry]
     if (operation.kind !== 'write' || replica.table.outcome(from, request) !== undefined) return
+
     const [write] = operation.writes
     if (write?.bytes === undefined || !write.key.startsWith('data ')) return
+
     const { key, role, fence } = JSON.parse(Buffer.from(write.bytes).toString()) as Record<'key' | 'role', string> & {
       fence: number
     }
@@ -234,6 +240,7 @@ export class RoleCluster implements SimulationObserver {
     if (version === undefined || fenceOf(version) !== fence) {
       this.#observer.fail(`${client} applies a write of ${from} with the old fence ${fence} of ${role}`)
     }
+
     const place = `${client} ${role}`
     const before = this.#seen.get(place) ?? 0
     if (fence < before)
@@ -272,9 +279,11 @@ export class RoleCluster implements SimulationObserver {
     this.#observer.ended?.(process, request, code)
     const actor = this.#actorOf(process)
     if (request === actor.renewal) return this.#renewed(actor, false)
+
     const [put, deletion] = [actor.puts.get(request), actor.deletes.get(request)]
     actor.puts.delete(request)
     actor.deletes.delete(request)
+
     this.simulation.at(1000, () => {
       if (!process.alive) return
       if (put !== undefined && actor.roles.has(put)) this.#put(actor, put)
@@ -419,6 +428,7 @@ class RoleSchedule extends ScheduledCluster {
     simulation.run(STARTUP + FAULTS + RECOVERY)
     this.#checkHolders()
     this.#checkLocks()
+
     const { overlap } = this.cluster
     if (this.options.voters && overlap > 0) this.fail(`two nodes took themselves for a holder for ${overlap} ms`)
     return { granted: this.#granted, lost: this.#lost, ...writes, overlap, faults: this.faults.counts }
@@ -429,12 +439,14 @@ class RoleSchedule extends ScheduledCluster {
     const cluster = this.cluster
     this.#granted++
     if (this.#unserved.delete(key)) return cluster.leave(process, key)
+
     // Some of these come after the node has left, or lost the role.
     for (let i = random.below(4); i > 0; i--) {
       cluster.simulation.at(random.next() ** 2 * 8000, () => {
         if (process.alive) cluster.write(process, key, role, fence)
       })
     }
+
     // After the faults, the queues must become empty.
     const longest = cluster.simulation.now < STARTUP + FAULTS ? 2000 : 10
     if (role[0] === 'lock') cluster.simulation.at(random.next() ** 2 * longest, () => this.#leave(process, key))

@@ -53,12 +53,14 @@ export class ScheduleFaults {
     const random = this.#random
     const simulation = this.#simulation
     this.#until = until
+
     const next = (): void => {
       if (simulation.now >= until) return
       this.#fault()
       simulation.at(200 + random.next() ** 2 * 8000, next)
     }
     simulation.at(random.below(3000), next)
+
     // A loader that computes for a part of each second hands over.
     const loader = [...simulation.processes.values()].find(({ replica }) => replica.acceptsWrites)
     if (loader !== undefined && random.chance(0.3)) this.#keepBusy(loader, 150 + random.below(300))
@@ -95,6 +97,7 @@ export class ScheduleFaults {
     const count = (): void => {
       this.counts[kind] = (this.counts[kind] ?? 0) + 1
     }
+
     switch (kind) {
       case 'kill':
       case 'kill-loader':
@@ -127,9 +130,11 @@ export class ScheduleFaults {
         // connects only to the old loader.
         const voters = processes.filter(({ name }) => this.#members?.includes(name) && name !== loader?.name)
         if (loader === undefined || voters.length < 2) return
+
         const victim = random.pick(voters)
         count()
         for (const name of names) if (name !== loader.name) simulation.links.block(loader.name, name)
+
         simulation.at(800 + random.below(2500), () => {
           if (!victim.alive || !this.#canLose(victim.name, true)) return
           for (const name of names)
@@ -137,6 +142,7 @@ export class ScheduleFaults {
           this.#end(victim, false, true, 20 + random.below(300))
           simulation.links.unblock(loader.name, victim.name)
         })
+
         simulation.at(6000 + random.below(6000), () => simulation.links.unblockAll())
         return
       }
@@ -156,6 +162,7 @@ export class ScheduleFaults {
               simulation.links.block(a, b)
           }
         }
+
         simulation.at(1000 + random.next() * 12_000, () => simulation.links.unblockAll())
         return
       }
@@ -172,6 +179,7 @@ export class ScheduleFaults {
               else simulation.links.block(a, b)
             }
           }
+
           simulation.at(1000 + random.next() * 6000, () =>
             times > 1 ? regroup(times - 1) : simulation.links.unblockAll(),
           )
@@ -184,6 +192,7 @@ export class ScheduleFaults {
       case 'late': {
         // Messages wait in one or both directions, as they do when packets are lost or a receiver is busy.
         if (names.length < 2) return
+
         count()
         const name = random.pick(names)
         const [sends, receives] = random.pick([
@@ -191,10 +200,12 @@ export class ScheduleFaults {
           [true, false],
           [false, true],
         ] as const)
+
         for (const other of random.chance(0.5) ? names : [random.pick(names)]) {
           if (sends) simulation.links.mute(name, other)
           if (receives) simulation.links.mute(other, name)
         }
+
         simulation.at(500 + random.next() * 12_000, () => simulation.links.unmuteAll())
         return
       }
@@ -203,9 +214,11 @@ export class ScheduleFaults {
         const victim = anyone()
         const named = this.#members ?? simulation.options.loader ?? []
         if (victim === undefined || named.includes(victim.name)) return
+
         count()
         simulation.kill(victim)
         simulation.loseDisk(victim.name)
+
         const name = `${victim.name}'`
         this.#names[this.#names.indexOf(victim.name)] = name
         simulation.at(300 + random.below(3000), () => this.#startIfEnded(name))
@@ -225,6 +238,7 @@ export class ScheduleFaults {
       case 'disk': {
         const victim = anyone()
         if (victim === undefined || !this.#durable || victim.diskFailed || victim.paused) return
+
         count()
         simulation.failDisk(victim)
         const isRepaired = random.chance(0.5)

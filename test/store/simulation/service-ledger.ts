@@ -53,12 +53,14 @@ export class Ledger {
       },
       recall: Number,
     }
+
     function* mergeInSteps(changes: ReadonlyMap<string, Term | undefined>): Generator<string[]> {
       for (const [key, value] of changes) {
         mergeOne(key, value)
         yield [key]
       }
     }
+
     const mergeAtOnce = (changes: ReadonlyMap<string, Term | undefined>): void => {
       for (const [key, value] of changes) mergeOne(key, value)
     }

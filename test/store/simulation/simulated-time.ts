@@ -17,6 +17,7 @@ export class SimulatedTime {
     const events = this.#events
     let index = events.length
     events.push(event)
+
     while (index > 0) {
       const parent = (index - 1) >> 1
       const above = events[parent] as Event
@@ -24,6 +25,7 @@ export class SimulatedTime {
       events[index] = above
       index = parent
     }
+
     events[index] = event
   }
 
@@ -41,6 +43,7 @@ export class SimulatedTime {
     const events = this.#events
     const moved = events.pop() as Event
     if (events.length === 0) return
+
     let at = 0
     for (;;) {
       let child = 2 * at + 1
@@ -50,6 +53,7 @@ export class SimulatedTime {
       events[at] = events[child] as Event
       at = child
     }
+
     events[at] = moved
   }
 }

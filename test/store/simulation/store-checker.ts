@@ -118,6 +118,7 @@ class Schedule implements SimulationObserver {
     const others = options.voters ? random.below(3) : 2 + random.below(4)
     this.#names = Array.from({ length: voters + others }, (_, i) => `n${i}`)
     this.#members = options.voters ? this.#names.slice(0, voters) : undefined
+
     const eligible = this.#members ?? this.#names
     const loader = random.pick([undefined, undefined, eligible.slice(0, 1), eligible.slice(0, 2)])
     this.#simulation = new StoreSimulation(
@@ -133,9 +134,11 @@ class Schedule implements SimulationObserver {
       },
       this,
     )
+
     const { durable } = options
     const [simulation, names, members] = [this.#simulation, this.#names, this.#members]
     this.#faults = new ScheduleFaults({ simulation, random, names, members, durable })
+
     const fail = (message: string): never => this.#fail(message)
     this.#leases = new LeaseWatch((process) => simulation.clock(process), fail)
     this.#counter = new CounterWatch(fail)
@@ -192,6 +195,7 @@ class Schedule implements SimulationObserver {
     const random = this.#random
     if (random.chance(0.2)) return this.#askLease(process)
     if (random.chance(0.4)) return this.#writeOwn(process)
+
     const operation: Operation | Increment = random.chance(0.3)
       ? { kind: 'increment', key: COUNTER, by: 1 + random.below(3), ttl: random.pick([undefined, 2000]), stale: 0 }
       : {
@@ -206,6 +210,7 @@ class Schedule implements SimulationObserver {
     const id = `${process.client}/${request}`
     if (operation.kind === 'increment') this.#counter.requested(id, operation.by)
     this.#pending.set(id, { process, operation, acknowledged: this.#highestAcknowledged })
+
     if (random.chance(0.05)) {
       this.#simulation.at(random.below(4000), () => {
         if (!this.#pending.delete(id)) return
@@ -241,8 +246,10 @@ class Schedule implements SimulationObserver {
       this.#simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
       return
     }
+
     const request = ++process.request
     this.#leaseKeys.set(`${process.client}/${request}`, key)
+
     this.#simulation.handle(process, () =>
       process.replica.requests.requestLease({
         kind: 'lease-request',
@@ -253,6 +260,7 @@ class Schedule implements SimulationObserver {
         wait: random.chance(0.9),
       }),
     )
+
     if (random.chance(0.1)) {
       this.#simulation.at(random.below(3000), () => {
         this.#endLease(process, request, undefined)
@@ -283,9 +291,11 @@ class Schedule implements SimulationObserver {
     // Without members, a value that one side of a partition has deleted can come back from the other side, with its old
     // version.
     const shown = this.#members === undefined ? undefined : this.#shown.get(place)
+
     if (shown !== undefined && version.compare(shown) < 0) {
       this.#fail(`${process.client} shows ${key} at ${version} after ${shown} (${cause})`)
     }
+
     this.#shown.set(place, version)
     this.#own.change(process, change)
     if (this.#members === undefined && hasFate(key)) this.#fates.change(process, change)
@@ -301,15 +311,18 @@ class Schedule implements SimulationObserver {
     this.#counter.settled(id, outcome, written)
     this.#settled.set(id, outcome)
     this.#own.settled(process.client, request)
+
     const pending = this.#pending.get(id)
     this.#pending.delete(id)
     if (this.#members === undefined) return
+
     const { sequence } = outcome.version
     if (pending !== undefined && sequence <= pending.acknowledged) {
       this.#fail(
         `${id} has the index ${sequence}, but ${pending.acknowledged} was acknowledged before it was requested`,
       )
     }
+
     this.#highestAcknowledged = Math.max(this.#highestAcknowledged, sequence)
   }
 
@@ -321,11 +334,13 @@ class Schedule implements SimulationObserver {
   lease(process: SimulatedProcess, request: number, verdict: LeaseVerdict): void {
     const key = this.#leaseKeys.get(`${process.client}/${request}`)
     if (verdict.kind !== 'granted' || key === undefined) return
+
     if (process.replica.acceptsWrites) this.#leases.grant(process, process.name, key, request)
     const random = this.#random
     const { expected } = verdict
     const fate = random.next()
     if (fate > 0.9) return
+
     this.#simulation.at(random.below(3000), () => {
       if (!process.alive) return
       if (fate < 0.7) {
@@ -334,14 +349,17 @@ class Schedule implements SimulationObserver {
         const id = this.#simulation.submit(process, { kind: 'write', writes: [write] }, 'majority', {
           lease: request,
         })
+
         this.#pending.set(`${process.client}/${id}`, {
           process,
           operation: { kind: 'write', writes: [write] },
           acknowledged: this.#highestAcknowledged,
         })
+
         this.#leases.over(process, process.name, request)
         return
       }
+
       this.#endLease(process, request, fate < 0.8 ? 'failed' : undefined)
     })
   }

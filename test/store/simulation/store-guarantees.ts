@@ -112,9 +112,11 @@ export class CounterWatch {
     const by = this.#requested.get(id)
     const [write] = operation.kind === 'write' ? operation.writes : []
     if (by === undefined || write?.bytes === undefined || this.#contained.has(`${version}`)) return
+
     const current = table.live(write.key, at)
     const isAsExpected = write.expected === 'absent' ? current === undefined : write.expected?.equals(current?.version)
     if (table.isOver(client, request) || !isAsExpected) return
+
     const sum = Number(decode(write.bytes))
     const before = current === undefined ? 0 : Number(decode(current.bytes))
     const contained = current === undefined ? new Set<string>() : this.#contained.get(`${current.origin}`)
@@ -174,19 +176,23 @@ export class ValueFates {
     if (isBack && !this.#overwritten.has(textOf(previous)) && !this.#conflicted.has(textOf(previous))) {
       this.#fail(`${process.client} replaces ${key} at ${previous.version} by ${version} (${cause})`)
     }
+
     if (previous !== undefined && cause !== 'merge' && cause !== 'resync') this.#overwritten.add(textOf(previous))
     if (previous !== undefined && entry === undefined && cause !== 'expire') note(this.#deleted, process, previous)
     if (entry !== undefined) note(this.#held, process, entry)
+
     if (cause === 'put' || cause === 'delete') {
       const write = `${version}`
       // The loader is the first to apply it.
       if (!this.#known.has(write)) this.#known.set(write, VersionVector.of(process.replica.table.vector.copy()))
     }
+
     const deletions = getOrAdd(this.#deletions, process, () => new Map<string, Version>())
     const deletion = deletions.get(key)
     if (cause === 'delete') deletions.set(key, version)
     else if (entry !== undefined) deletions.delete(key)
     if (entry === undefined || deletion === undefined || (cause !== 'merge' && cause !== 'resync')) return
+
     const isConcurrent =
       this.#known.get(`${entry.origin}`)?.covers(deletion) === false &&
       this.#known.get(`${deletion}`)?.covers(entry.origin) === false
@@ -202,6 +208,7 @@ export class ValueFates {
   check(processes: Iterable<SimulatedProcess>): void {
     const there = new Set<string>()
     for (const { replica } of processes) for (const [, entry] of replica.table.entries()) there.add(textOf(entry))
+
     for (const [process, held] of this.#held) {
       if (!process.alive) continue
       for (const [value, key] of held) {
@@ -209,6 +216,7 @@ export class ValueFates {
         this.#fail(`${value} of ${key} was on ${process.client}, and is lost without a conflict event`)
       }
     }
+
     for (const [process, deleted] of this.#deleted) {
       if (!process.alive) continue
       for (const [value, key] of deleted) {
@@ -216,6 +224,7 @@ export class ValueFates {
           this.#fail(`${value} of ${key} was deleted on ${process.client}, and is back without a conflict event`)
       }
     }
+
     for (const { process, entry } of this.#restored) {
       if (!process.alive || this.#kept.has(textOf(entry))) continue
       this.#fail(`${textOf(entry)} replaces a deletion of ${entry.key} on ${process.client} without a conflict event`)
@@ -284,6 +293,7 @@ export class OwnKeys {
       const key = `own ${client}`
       const witness = alive.find((process) => (this.#seen.get(process)?.get(key) ?? 0) >= acknowledged)
       if (witness === undefined) continue
+
       for (const { client: reader, replica } of alive) {
         const found = numberIn(replica.table.read(key))
         if (found >= acknowledged) continue
@@ -337,12 +347,14 @@ export class StoreHistory {
         found.refused?.key === outcome.refused?.key
       if (!isSame) this.#fail(`${id} got another outcome than it has in the log`)
     }
+
     for (const process of processes) {
       const position = process.replica.table.lastApplied.sequence
       if (position < acknowledgedTo) this.#fail(`${process.client} has applied only up to ${position}`)
       const entries = new Map(process.replica.table.entries())
       if (position === last && entries.size !== table.size)
         this.#fail(`${process.client} has other keys than it should`)
+
       for (const [key, { version }] of position === last ? table : []) {
         if (!version.equals(entries.get(key)?.version))
           this.#fail(`${process.client} has another ${key} than it should`)
@@ -359,28 +371,35 @@ export class StoreHistory {
     for (let sequence = 1; sequence <= last; sequence++) {
       const entry = this.#entries.get(sequence)
       if (entry === undefined) return this.#fail(`no replica has applied ${sequence} of ${last}`)
+
       const { operation, client, request, version } = entry
       if (operation.kind === 'expire') {
         for (const { key, version: at } of operation.expired) if (at.equals(table.get(key)?.version)) table.delete(key)
       }
+
       if (operation.kind !== 'write') continue
       const floor = Math.max(floors.get(client) ?? 0, entry.floor)
       floors.set(client, floor)
+
       const id = `${client}/${request}`
       if (request < floor || done.has(id)) continue
+
       const refused = operation.writes.find(({ key, expected }) => {
         const current = table.get(key)
         if (expected === 'absent') return current !== undefined && !((current.expiresAt ?? Infinity) <= entry.at)
         return expected !== undefined && !expected.equals(current?.version)
       })
       const changed: boolean[] = []
+
       for (const { key, bytes, ttl, stale } of refused === undefined ? operation.writes : []) {
         changed.push(bytes !== undefined || table.has(key))
         if (bytes === undefined) table.delete(key)
         else table.set(key, { version, expiresAt: ttl === undefined ? undefined : entry.at + ttl + stale })
       }
+
       done.set(id, { version, changed, refused: refused && { key: refused.key, current: undefined } })
     }
+
     return { last, table, done }
   }
 }

@@ -88,6 +88,7 @@ export class StoreSimulation {
     const offset = this.random.below(100_000)
     const wallOffset = 1_700_000_000_000 - offset + this.random.below(10_000)
     this.#wallOffsets.set(name, wallOffset)
+
     const disk = this.#disks.get(name)
     const found: Saved | undefined =
       disk?.meta === undefined && disk?.state === undefined && (disk?.entries.length ?? 0) === 0
@@ -122,15 +123,18 @@ export class StoreSimulation {
         ? openReplica({ ...options, openedAt: this.random.below(1000), sources: this.options.sources?.(name) }, saved)
         : new VoterReplica({ ...options, members }, saved)
     replica.actions = []
+
     const process = new SimulatedProcess(name, client, replica, rate, offset, this.#observer)
     const apply = replica.table.apply.bind(replica.table)
     replica.table.apply = (entry) => {
       this.#observer.applied(process, entry)
       return apply(entry)
     }
+
     this.processes.set(name, process)
     this.#observer.started?.(process)
     if (!this.#disks.has(name)) this.#disks.set(name, { meta: undefined, state: undefined, entries: [] })
+
     // As if another process could still write to the files.
     if (saved !== undefined && this.#lives % 3 === 0) this.handle(process, (now) => replica.saveAnew(now))
     this.at(this.random.below(TICK), () => this.#tick(process))
@@ -206,12 +210,15 @@ export class StoreSimulation {
       process.held.push(() => this.handle(process, run))
       return
     }
+
     const now = this.clock(process)
     run(now)
     this.#act(process)
+
     const { punctuality } = process.replica
     if (punctuality.isSlow && !this.#isQuiet(process, now)) this.#tickAfter(process, punctuality.next(now, false))
     if (process.flushing) return
+
     process.flushing = true
     this.at(this.random.next() * 2, () => this.#flush(process))
   }
@@ -295,6 +302,7 @@ export class StoreSimulation {
     const { tamper } = this.options.mutation ?? {}
     const message = tamper === undefined ? given : tamper(given, process.name, to)
     if (message === undefined) return
+
     this.links.send(process.name, to, () => {
       const receiver = this.processes.get(to)
       if (receiver === undefined) return
@@ -308,6 +316,7 @@ export class StoreSimulation {
   #atEnd(name: string): ReturnType<LinksHost['atEnd']> {
     const process = this.processes.get(name)
     if (process === undefined) return undefined
+
     return (run) =>
       this.handle(process, (now) =>
         run({
@@ -323,6 +332,7 @@ export class StoreSimulation {
   #save(process: SimulatedProcess): void {
     if (process.saving || process.saves.length === 0 || process.diskFailed) return
     process.saving = true
+
     // All waiting saves are written together.
     const saves = process.saves.slice()
     this.at(1 + this.random.next() ** 3 * 60, () => {
@@ -340,13 +350,16 @@ export class StoreSimulation {
     const save = this.options.mutation?.save?.(given) ?? given
     const disk = this.#disks.get(name)
     if (disk === undefined) return
+
     if (save.meta !== undefined) disk.meta = save.meta
     if (save.state !== undefined) {
       disk.state = readAll(save.state)
       disk.entries = []
     }
+
     const first = save.entries[0]?.version.sequence
     if (first === undefined) return
+
     disk.entries = disk.entries.filter(({ version }) => version.sequence < first)
     disk.entries.push(...save.entries)
   }
