@@ -1,12 +1,14 @@
 import type { LogEntry } from '../replication/log.ts'
-import type {
-  Append,
-  LeaseVerdict,
-  MergeEntry,
-  MergePart,
-  Message,
-  RefusalCode,
-  Request,
+import {
+  type Append,
+  type LeaseVerdict,
+  type MergeEntry,
+  type MergeHistoryVector,
+  type MergePart,
+  type Message,
+  NO_JOIN,
+  type RefusalCode,
+  type Request,
 } from '../replication/messages.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { entry, incarnations, keyVersion, requested, sessions, stored, vector } from './log-format.ts'
@@ -151,8 +153,20 @@ const verdict = union<LeaseVerdict>('answer', {
   failed: (io, { message, node }) => ({ kind: 'failed', message: io.text(message), node: io.name(node) }),
 })
 
+/** The messages that have their own tag on the wire. */
+type WireMessage = Exclude<Message, MergeHistoryVector>
+
+function toWire(given: Message): WireMessage {
+  return given.kind === 'merge-history' ? { kind: 'merge-request', joinId: NO_JOIN, vector: given.vector } : given
+}
+
+function fromWire(given: WireMessage): Message {
+  const isHistory = given.kind === 'merge-request' && given.joinId === NO_JOIN
+  return isHistory ? { kind: 'merge-history', vector: given.vector } : given
+}
+
 /** The wire format of each message type. */
-const message = union<Message>('message', {
+const message = union<WireMessage>('message', {
   hello: (io, given) => ({
     kind: 'hello',
     setup: io.text(given.setup),
@@ -296,11 +310,11 @@ const message = union<Message>('message', {
 /** @param to the packer to use. The returned bytes are valid until it is reused */
 export function packMessage(given: Message, to = new Packer()): Buffer {
   to.reset()
-  message(to, given)
+  message(to, toWire(given))
   return to.finish()
 }
 
 /** @throws PackError for invalid bytes */
 export function unpackMessage(bytes: Uint8Array, reader: ValueReader): Message {
-  return new Unpacker(bytes, reader).whole(message)
+  return fromWire(new Unpacker(bytes, reader).whole(message))
 }

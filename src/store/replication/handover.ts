@@ -1,18 +1,31 @@
+import type { RaftTerm } from './log.ts'
+import type { TimeoutNow } from './messages.ts'
 import type { Punctuality } from './punctuality.ts'
 
 /** Minimum time before a leader's first handover offer, and between two offers. */
 const OFFER_INTERVAL_MS = 60_000
 
+function timeoutNow(term: RaftTerm): TimeoutNow {
+  return { kind: 'timeout-now', term }
+}
+
 /**
- * Moves the leadership from a node that is often busy to one that is not. All writes pass through the leader, so they
- * wait while its event loop does something else.
+ * The three messages of a {@link Handover}. All of them are encoded as `timeout-now`, so the receiver's state decides
+ * which one has arrived: a leader receives only `accept`, and a follower receives `takeOver` if it has just accepted
+ * that leader's offer, and `offer` otherwise.
+ */
+export const handoverMessages = { offer: timeoutNow, accept: timeoutNow, takeOver: timeoutNow } as const
+
+/**
+ * Moves leadership away from a node whose event loop is often blocked. All writes pass through the leader, so they
+ * stall whenever it is busy.
  *
- * 1. The busy leader offers its role: it sends `timeout-now` to its followers.
- * 2. Calm followers return the message. The first answer counts.
- * 3. The leader appends nothing more. When that follower has its whole log, it gets the message again.
- * 4. The follower leads, and the old leader joins it. Until then, the new one appends nothing either.
+ * 1. The busy leader sends `offer` to its followers.
+ * 2. Responsive followers reply with `accept`. The first reply wins.
+ * 3. The leader stops appending. Once the successor has the whole log, the leader sends it `takeOver`.
+ * 4. The successor starts leading, but appends no requests until the old leader has joined it.
  *
- * Nodes of version 0.2.0 ignore the offer.
+ * Version 0.2.0 ignores the offer.
  */
 export class Handover {
   /** The follower that will lead next. */
@@ -67,14 +80,19 @@ export class Acceptance {
     this.#timeoutMs = heartbeat
   }
 
-  /** Handles a handover message from the leader. Returns whether to accept the offer, take over, or do nothing. */
-  offered(leader: string, now: number): 'answer' | 'lead' | undefined {
+  /** Whether the leader's message is `takeOver` rather than `offer`. Either message voids the earlier acceptance. */
+  consumeTakeOver(leader: string, now: number): boolean {
     const wasAccepted = this.#leader === leader && now - this.#since < this.#timeoutMs
     this.#leader = undefined
-    if (wasAccepted) return 'lead'
-    if (!this.#ticks.isCalm) return undefined
+    return wasAccepted
+  }
+
+  /** Accepts an offer if this node is responsive enough to lead. Returns whether it did. */
+  accept(leader: string, now: number): boolean {
+    if (!this.#ticks.isCalm) return false
+
     this.#leader = leader
     this.#since = now
-    return 'answer'
+    return true
   }
 }

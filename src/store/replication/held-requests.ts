@@ -1,6 +1,5 @@
-import { isOwner } from '../stored-entry.ts'
 import type { PeerLimits } from './actions.ts'
-import { sizeOf } from './log.ts'
+import { isEphemeralWrite, sizeOf } from './log.ts'
 import type { Request } from './messages.ts'
 
 /**
@@ -51,5 +50,5 @@ export function isConditional(request: Request): boolean {
 export function isExact({ fence, operation }: Request): boolean {
   if (fence !== undefined) return true
   if (operation.kind !== 'write') return false
-  return operation.writes.some(({ expected, stale }) => expected !== undefined || isOwner(stale))
+  return operation.writes.some((write) => write.expected !== undefined || isEphemeralWrite(write))
 }

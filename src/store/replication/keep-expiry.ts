@@ -7,8 +7,7 @@
 // as a no-op and uses the client's estimate.
 import type { Delete, Put } from '../engine.ts'
 import { lifetimeAfter } from '../increment.ts'
-import { NEVER } from '../stored-entry.ts'
-import type { Operation, Write } from './log.ts'
+import { ephemeralLifetime, type Operation, type Write } from './log.ts'
 import type { Tail } from './tail.ts'
 
 /** Followed by the index of the marked write. User keys cannot contain U+0000. */
@@ -41,7 +40,7 @@ export function keepExpiries(operation: Operation, tail: Pick<Tail, 'read'>, at:
 
       const { ttl, stale = 0 } = lifetimeAfter(current, {}, at)
       if (current.owner === undefined) return { ...write, ttl, stale }
-      return { ...write, ttl: ttl ?? NEVER, stale: current.owner }
+      return { ...write, ...ephemeralLifetime(current.owner, ttl) }
     })
   return { kind: 'write', writes }
 }

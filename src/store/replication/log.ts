@@ -1,4 +1,4 @@
-import type { StoredEntry } from '../stored-entry.ts'
+import { isOwner, NEVER, type StoredEntry } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 
 /**
@@ -115,10 +115,26 @@ export interface Write {
   readonly bytes: Uint8Array | undefined
   /** Time until the value becomes stale, in milliseconds from when the leader appends it. Undefined means never. */
   readonly ttl: number | undefined
-  /** How long a stale value can still be served, in milliseconds. An ephemeral write carries its owner here instead. */
+  /**
+   * How long a stale value can still be served, in milliseconds. An ephemeral write carries its owner here instead: see
+   * {@link ephemeralLifetime} and {@link isEphemeralWrite}.
+   */
   readonly stale: number
   /** The version that the key must have. On a mismatch, none of the operation's writes takes effect. */
   readonly expected: Version | 'absent' | undefined
+}
+
+/**
+ * Returns the lifetime fields of a write whose value is removed when `owner` is gone. The format has no owner field, so
+ * the owner is stored in `stale`, in a range that no duration reaches.
+ */
+export function ephemeralLifetime(owner: number, ttl?: number): Pick<Write, 'ttl' | 'stale'> {
+  return { ttl: ttl ?? NEVER, stale: owner }
+}
+
+/** Whether a write has an {@link ephemeralLifetime}. */
+export function isEphemeralWrite({ stale }: Write): boolean {
+  return isOwner(stale)
 }
 
 /** A value, or a deletion, that lost a conflict when a partition healed. */

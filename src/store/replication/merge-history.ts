@@ -38,12 +38,6 @@ export class Tombstones {
   }
 }
 
-/**
- * The `joinId` of a merge request that asks for nothing. Its vector is a part of the sender's {@link MergeHistory}.
- * Joins are counted from 1.
- */
-export const HISTORY = 0
-
 /** Maximum number of vectors in a {@link MergeHistory}. The oldest is dropped first. */
 const MAX_VECTORS = 16
 

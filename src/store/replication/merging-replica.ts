@@ -2,8 +2,8 @@ import type { StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { headOf, isServiceKey } from './kept-together.ts'
 import { type MergeOperation, type TermProgress, VersionVector } from './log.ts'
-import { HISTORY, MergeHistory, Tombstones } from './merge-history.ts'
-import type { MergeDiscarded, MergePartReceived, MergeRequest } from './messages.ts'
+import { MergeHistory, Tombstones } from './merge-history.ts'
+import type { MergeDiscarded, MergeHistoryVector, MergePartReceived, MergeRequest } from './messages.ts'
 import { Replica } from './replica.ts'
 import { StateUpload } from './state-upload.ts'
 import type { TableChange } from './table.ts'
@@ -56,11 +56,8 @@ export abstract class MergingReplica extends Replica {
     this.#restored = []
   }
 
-  /**
-   * Handles a merge request with the `joinId` {@link HISTORY}. A leader passes it on, because its followers report
-   * deletions, too.
-   */
-  protected historyReceived(message: MergeRequest): void {
+  /** Records a vector of an earlier partition. A leader forwards it, because its followers also report deletions. */
+  protected historyReceived(message: MergeHistoryVector): void {
     this.#history.add(message.vector)
     for (const peer of this.leading?.followers.keys() ?? []) this.send(peer, message)
   }
@@ -68,7 +65,7 @@ export abstract class MergingReplica extends Replica {
   /** Sends a peer the merge history that it may need to report its discarded deletions. */
   sendHistory(peer: string, known: readonly TermProgress[]): void {
     for (const vector of this.#history.beyond(known)) {
-      this.send(peer, { kind: 'merge-request', joinId: HISTORY, vector })
+      this.send(peer, { kind: 'merge-history', vector })
     }
   }
 

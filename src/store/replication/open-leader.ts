@@ -1,6 +1,6 @@
 import type { Action } from './actions.ts'
 import { FollowerProgress } from './followers.ts'
-import { Handover } from './handover.ts'
+import { Handover, handoverMessages } from './handover.ts'
 import { isConditional } from './held-requests.ts'
 import { compareTerms, type TermProgress } from './log.ts'
 import { type LedReplica, LogLeader } from './log-leader.ts'
@@ -19,7 +19,6 @@ interface OpenLeaderContext extends LedReplica {
   emit(action: Action): void
   hello(wantsReply: boolean): Hello
   startTerm(above: number): void
-  sendHandover(peer: string): void
   sendHistory(peer: string, known: readonly TermProgress[]): void
 }
 
@@ -93,7 +92,8 @@ export class OpenLeader extends LogLeader {
     this.#processJoins()
 
     if (options.loader === undefined && this.#handover.isDue(this.replica.now)) {
-      for (const peer of this.followers.keys()) this.replica.sendHandover(peer)
+      const offer = handoverMessages.offer(this.replica.leaderTerm)
+      for (const peer of this.followers.keys()) this.replica.send(peer, offer)
     }
   }
 
@@ -295,7 +295,7 @@ export class OpenLeader extends LogLeader {
     const { last } = this.replica.log
     this.followers.get(successor)?.awaitReply(last.sequence)
     if (this.followers.get(successor)?.matchIndex !== last.sequence) return
-    if (this.#handover.invites()) this.replica.sendHandover(successor)
+    if (this.#handover.invites()) this.replica.send(successor, handoverMessages.takeOver(this.replica.leaderTerm))
   }
 
   // Joins and merges

@@ -1,10 +1,9 @@
 import type { Version } from '../version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
-import { Acceptance } from './handover.ts'
+import { Acceptance, handoverMessages } from './handover.ts'
 import { type Candidate, preferredOf, rankWhileLeaving } from './leader-choice.ts'
 import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
 import { type LogEntry, noTerm } from './log.ts'
-import { HISTORY } from './merge-history.ts'
 import { stateOf } from './merge-saved.ts'
 import { MergingReplica } from './merging-replica.ts'
 import type { Append, Hello, Message } from './messages.ts'
@@ -218,7 +217,7 @@ export class OpenReplica extends MergingReplica {
   protected handle(peer: string, message: Message): void {
     switch (message.kind) {
       case 'timeout-now':
-        return this.#leadershipOffered(peer)
+        return this.#handoverReceived(peer)
       case 'join':
         this.leading?.removeFollower(peer)
         // If this node is not the leader yet, the peer rejoins when this node announces its leadership.
@@ -227,10 +226,8 @@ export class OpenReplica extends MergingReplica {
         this.leading?.removeFollower(peer)
         if (peer === this.#selectedLeader) this.#join(peer)
         return
-      case 'merge-request':
-        if (message.joinId === HISTORY) return this.historyReceived(message)
-        if (peer === this.#selectedLeader) this.#handleFromLeader(peer, message)
-        return
+      case 'merge-history':
+        return this.historyReceived(message)
       case 'merge-part':
         return this.leading?.mergePartReceived(peer, message)
       default:
@@ -324,8 +321,9 @@ export class OpenReplica extends MergingReplica {
 
   /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */
   #switchLeader(next: string | undefined): void {
-    if (this.#selectedLeader !== undefined && this.peers.has(this.#selectedLeader))
+    if (this.#selectedLeader !== undefined && this.peers.has(this.#selectedLeader)) {
       this.send(this.#selectedLeader, { kind: 'leave' })
+    }
     this.#selectedLeader = next
     if (next !== undefined) this.#contacts.set(next, this.now)
     this.#stopFollowing()
@@ -382,19 +380,17 @@ export class OpenReplica extends MergingReplica {
     this.leading?.appendOwn({ kind: 'none' })
   }
 
-  /** See `Handover`. */
-  sendHandover(peer: string): void {
-    this.send(peer, { kind: 'timeout-now', term: this.leaderTerm })
-  }
-
-  #leadershipOffered(peer: string): void {
+  /** Works out which of the {@link handoverMessages} has arrived, and handles it. */
+  #handoverReceived(peer: string): void {
     if (this.leading !== undefined) return this.leading.successorFound(peer)
     if (peer !== this.#selectedLeader || !this.#isFollowing || this.persistence.failed) return
-    const next = this.#acceptance.offered(peer, this.now)
-    if (next === 'answer') this.sendHandover(peer)
-    if (next !== 'lead') return
-    this.#clearLeaderFlag(peer)
-    this.#becomeLeader(peer)
+
+    if (this.#acceptance.consumeTakeOver(peer, this.now)) {
+      this.#clearLeaderFlag(peer)
+      this.#becomeLeader(peer)
+    } else if (this.#acceptance.accept(peer, this.now)) {
+      this.send(peer, handoverMessages.accept(this.leaderTerm))
+    }
   }
 
   // Leaving

@@ -1,6 +1,6 @@
-import { isOwner, type StoredEntry } from '../stored-entry.ts'
+import type { StoredEntry } from '../stored-entry.ts'
 import { fenceOf } from './ephemeral.ts'
-import type { LogEntry, Origin, Write } from './log.ts'
+import { isEphemeralWrite, type LogEntry, type Origin, type Write } from './log.ts'
 import { refusedBy, type Table } from './table.ts'
 
 /** The last unapplied log entry that changes a key. `write` is undefined if it removes the key. */
@@ -60,7 +60,7 @@ export class Tail {
     if (operation.kind === 'write' && refusedBy(operation.writes, read, at) === undefined) {
       for (const write of operation.writes) {
         this.#unapplied.set(write.key, { version, at, write: write.bytes && write })
-        if (isOwner(write.stale)) this.#fences.set(fenceOf(version), write.key)
+        if (isEphemeralWrite(write)) this.#fences.set(fenceOf(version), write.key)
       }
     } else if (operation.kind === 'expire') {
       for (const { key, version: expected } of operation.expired) {

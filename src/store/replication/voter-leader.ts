@@ -2,7 +2,7 @@ import { FollowerProgress } from './followers.ts'
 import { compareTerms, type RaftTerm } from './log.ts'
 import { type LedReplica, LogLeader, type TermFacts } from './log-leader.ts'
 import type { Members } from './members.ts'
-import type { Appended } from './messages.ts'
+import { type Appended, NO_JOIN } from './messages.ts'
 import type { Punctuality } from './punctuality.ts'
 
 /** The fraction of its lease that a leader relies on, allowing for 10% clock drift between nodes. */
@@ -58,7 +58,7 @@ export class VoterLeader extends LogLeader {
   /** Starts replicating to a node, keeping any requests that are held for it on this connection. */
   follow(peer: string): void {
     const held = this.followers.get(peer)?.held
-    this.followers.set(peer, new FollowerProgress(this.replica.log.last.sequence + 1, true, 0, held))
+    this.followers.set(peer, new FollowerProgress(this.replica.log.last.sequence + 1, true, NO_JOIN, held))
   }
 
   /**

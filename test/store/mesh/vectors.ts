@@ -197,6 +197,7 @@ export const messages: readonly Vector<Message>[] = [
   ['join', '0a040200036240681402030003614068ac02020114', { kind: 'join', joinId: 4, lastApplied: older, vector }],
   ['leave', '0b', { kind: 'leave' }],
   ['merge-request', '0c0402030003614068ac0202000362406814', { kind: 'merge-request', joinId: 4, vector }],
+  ['merge-history', '0c0002030003614068ac0202000362406814', { kind: 'merge-history', vector }],
   [
     'merge-part',
     '0d040002016b030003614068ac020103836101e1a499ffbc31c9ac99ffbc310002000362406814016c0301ac0200000000',
