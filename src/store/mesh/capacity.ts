@@ -3,7 +3,7 @@ import type { Replica } from '../replication/replica.ts'
 import { type MemoryGauge, type MemoryUsage, processGauge } from './memory-gauge.ts'
 
 const WARNING_THRESHOLD = 0.5
-/** The rest is needed for garbage, for a failover, and for the table's map, which doubles in size when it grows. */
+/** Leaves headroom for garbage, for a failover, and for the table's map, which doubles in size when it grows. */
 const FULL_THRESHOLD = 0.7
 /** How far usage must fall below a threshold to leave it, so that the state does not flap. */
 const HYSTERESIS = 0.05

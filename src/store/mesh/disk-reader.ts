@@ -70,7 +70,7 @@ export function* readDirectory(directory: string, options: ReadOptions): Steps<D
   return { saved: replay.finish(), invalid, tableBytes, logBytes }
 }
 
-/** The version of the last entry in a directory. Usually the end of its last log shows it. Keeps no values in memory. */
+/** The version of a directory's last entry, usually found at the end of its last log. Keeps no values in memory. */
 export function* readLastVersion(directory: string, reader: ValueReader): Steps<Version | undefined> {
   const { tablePath, logs } = currentFiles(directory)
   const paths = logs.map((number) => join(directory, `${number}.log`))

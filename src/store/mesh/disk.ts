@@ -60,7 +60,7 @@ export class Disk {
     this.#number = number
   }
 
-  /** Opens a directory, reads its contents, and repairs damaged files. `saved` is undefined if it has no usable data. */
+  /** Opens and reads a directory, and repairs damaged files. `saved` is undefined if it has no usable data. */
   static *open(directory: string, sync: boolean, options: ReadOptions): Steps<Repaired & { readonly disk: Disk }> {
     mkdirSync(directory, { recursive: true })
     let highest = 0

@@ -43,7 +43,7 @@ export class Storage {
   /** The current disk failure, if any. */
   #error: StoreError | undefined
   #timer: Timer | undefined
-  /** Since when the replica has been waiting for a directory that is being opened or closed. */
+  /** When the replica started waiting for a directory that is being opened or closed. */
   #waitingSince: number | undefined
   /** When a freed directory was last read. */
   #adoptedAt = Number.NEGATIVE_INFINITY

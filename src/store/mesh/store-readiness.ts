@@ -10,7 +10,7 @@ import { defaultTimeout } from '../timeout.ts'
 /** The wait for silent peers ends this long before calls time out, so that a frozen peer does not fail every start. */
 const TIMEOUT_MARGIN_MS = 2_000
 
-/** How long a new member waits to reach all other members: DNS may cache an old address, and a failed dial backs off. */
+/** How long a new member waits to reach the rest: DNS may cache an old address, and a failed dial backs off. */
 const MEMBERS_TIMEOUT_MS = DISCOVERY_TIMEOUT_MS + 10_000
 
 /** The parts of the engine that {@link StoreReadiness} uses. */

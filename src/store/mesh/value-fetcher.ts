@@ -25,7 +25,7 @@ interface Fetch {
  * Fetches values that a node with `keep: 'used'` has dropped, and serves such requests from other nodes.
  *
  * The node knows the version of every key and requests values by version. A version has the same value on every node,
- * so any member can reply. If the member has a newer version, that version reaches this node through the log.
+ * so any member can reply. If the member has another version, that version reaches this node through the log.
  */
 export class ValueFetcher {
   readonly #context: EngineContext

@@ -24,7 +24,7 @@ const MAX_OPERATION_BYTES = 1024 * 1024
  *
  * - If only one side has seen the other's value, that side has overwritten or deleted it, and its state wins. If
  *   neither has, the writes are concurrent: the leader's value wins, and the other is reported as a conflict.
- * - A key's version increases on every node, so merged values are rewritten with new versions. Each keeps its *origin*,
+ * - Versions must also increase on the other side, so values are rewritten with new versions. Each keeps its *origin*,
  *   the version of the original write. Judged by its new version alone, a value would look new to a side that has
  *   already deleted it.
  * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the

@@ -27,7 +27,7 @@ export interface OpenOptions extends ReplicaOptions {
  * - Connected nodes converge on one leader and one state.
  * - A leader accepts a follower only once its version vector covers the follower's, so joining never drops a write
  *   without merging it.
- * - The version of a key never decreases on any node.
+ * - Writes that follow a merge have higher versions than any earlier write on either side.
  *
  * **Leader selection.** All nodes apply the same rule to the same hellos. Nodes that have joined the store before rank
  * first, so an empty node never leads while another has data. Among those, the `loader` option decides. Without that
@@ -396,8 +396,9 @@ export class OpenReplica extends MergingReplica {
   // Leaving
 
   /**
-   * Prepares to leave, and reports whether a node that is staying has this replica's data. Call it until it is no longer
-   * `pending`. A follower whose leader is leaving too outlasts that leader, because it may have the only other copy.
+   * Prepares to leave, and reports whether a remaining node has this replica's data. Call it until the result is no
+   * longer `pending`. If a follower and its leader are both leaving, the follower waits for the leader, because it may
+   * have the only other copy.
    */
   handOver(isStaying: (peer: string) => boolean): 'done' | 'pending' | 'no-successor' {
     if (!this.#isLeaving) {

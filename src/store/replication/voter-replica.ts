@@ -207,7 +207,7 @@ export class VoterReplica extends Voter {
 
   protected refusal(): Refusal | undefined {
     const connected = this.connectedMembers
-    // The others are no majority without this node.
+    // This node's disk has failed, and the other connected members are not a majority.
     if (this.persistence.failed && connected <= this.members.quorum) return this.diskRefusal
     if (connected < this.members.quorum) {
       return { code: 'ERR_NO_QUORUM', message: `${connected} of ${this.members.names.length} members are connected` }

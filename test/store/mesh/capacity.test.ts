@@ -144,7 +144,7 @@ describe('the memory gauge', () => {
     expect(gauge.usage().share).toBeCloseTo(0.6)
   })
 
-  it('does not count data twice that was being loaded during a collection', () => {
+  it('does not double-count data that was being loaded during a collection', () => {
     const { gauge, heap } = createGauge()
     let store = { ...storeOf(0), isLoading: true }
     gauge.add(() => store)

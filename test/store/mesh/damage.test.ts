@@ -87,7 +87,7 @@ describe('a damaged log', () => {
     expect(readFileSync(`${path}.damaged`).equals(damaged)).toBe(true)
   })
 
-  it('leaves a member its vote after an interrupted write, unless writes were acknowledged without a flush', async () => {
+  it("keeps a member's vote after an interrupted write, unless writes were acknowledged without a flush", async () => {
     await writeLog(entries)
     const cut = (): Buffer => change(join(directory, '1.log'), (bytes) => bytes.subarray(0, -1))
 
@@ -98,7 +98,7 @@ describe('a damaged log', () => {
     expect(open(directory, false)).toMatchObject({ saved: { meta: { recovered: false } } })
   })
 
-  it('takes the later logs with it, because their entries would follow a gap', async () => {
+  it('causes later logs to be dropped, because their entries would follow a gap', async () => {
     await writeLog([entry(1), entry(2)])
     await writeLog([entry(3)])
     change(join(directory, '1.log'), (bytes) => bytes.subarray(0, -1))

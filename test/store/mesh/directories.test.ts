@@ -32,7 +32,7 @@ async function alone(use: (actor: Actor) => Promise<void>): Promise<void> {
 
 const keysOf = ({ engine }: Actor): string[] => Array.from(engine.entries(), ([key]) => key).sort()
 
-/** A process of another host has used the directory, and sent its last heartbeat so many milliseconds ago. */
+/** Leaves the lock of a process on another host, with a last heartbeat of the given age in milliseconds. */
 function leaveLock(age: number): void {
   const path = join(directory, 'lock')
   writeFileSync(path, JSON.stringify({ pid: 1, host: 'monday', system: 'another', token: 'a' }))
@@ -47,7 +47,7 @@ async function startKeeper(...role: string[]): Promise<OsProcess> {
 }
 
 describe('processes with the same directory', () => {
-  it('keep their values in directories of their own, and one of them finds all after a restart', async () => {
+  it('use separate subdirectories, and a single process finds all values after a restart', async () => {
     {
       await using stage = new Stage()
       const actors: Actor[] = []
@@ -75,12 +75,12 @@ describe('processes with the same directory', () => {
         await actor.engine.submit(put('only1'), WAIT)
       })
     }
-    // What was deleted does not come back from the other directories.
+    // Deleted keys are not resurrected from the other directories.
     await alone(async ({ engine }) => void (await engine.submit({ kind: 'delete', key: 'only2' }, WAIT)))
     await alone(async (actor) => expect(keysOf(actor)).toEqual(['only0', 'only1', 'same']))
   })
 
-  it('continue with the latest values, also if each was started before the last one had ended', async () => {
+  it('continue with the latest values, even if each starts before the previous process exits', async () => {
     await using stage = new Stage()
     let last: Actor | undefined
     for (let round = 0; round < 3; round++) {
@@ -94,7 +94,7 @@ describe('processes with the same directory', () => {
     await alone(async ({ engine }) => expect(engine.read('round')?.value).toBe(2))
   })
 
-  it('wait for one that closes its store, so that none starts without its values', async () => {
+  it('wait for a process that is closing its store, so that none starts without its values', async () => {
     await using stage = new Stage()
     const [a, b] = [await stage.node('a'), await stage.node('b')]
     const first = stage.open(a, { directory })
@@ -168,7 +168,7 @@ describe('a directory whose last process cannot be checked', () => {
     expect(readdirSync(directory)).toContain('process-2')
   })
 
-  it('is not written by a process that has slept meanwhile', { timeout: 180_000 }, async () => {
+  it('is not written by a process that was suspended during the takeover', { timeout: 180_000 }, async () => {
     await using keeper = await startKeeper()
     keeper.writeLine('put before')
     await keeper.waitForOutput(/^before: written$/, WAIT)
@@ -217,7 +217,7 @@ describe('a directory of a member', () => {
     expect(keysOf(second)).toEqual(['x'])
   })
 
-  it('has what a store without members has left, in whichever directory', async () => {
+  it('inherits the data of a store without members, from any subdirectory', async () => {
     await using stage = new Stage()
     const [a, b] = [await stage.node('a'), await stage.node('b')]
     const [first, second] = [stage.open(a, { directory }), stage.open(b, { directory })]
@@ -233,7 +233,7 @@ describe('a directory of a member', () => {
     }
   })
 
-  it('is not written by a process that has slept while another one used it', { timeout: 120_000 }, async () => {
+  it('is not written by a process that was suspended while another process used it', { timeout: 120_000 }, async () => {
     await using keeper = await startKeeper('member')
     keeper.writeLine('put before')
     await keeper.waitForOutput(/^before: written$/, WAIT)
@@ -252,7 +252,7 @@ describe('a directory of a member', () => {
     expect(keysOf(again)).toEqual(['before', 'last'])
   })
 
-  it('is used when a process on another host has ended that had it', { timeout: 120_000 }, async () => {
+  it('is reused after its holder on another host has exited', { timeout: 120_000 }, async () => {
     await using keeper = await startKeeper()
     await using stage = new Stage()
     const node = await stage.node('a')

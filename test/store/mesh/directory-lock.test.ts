@@ -40,13 +40,13 @@ function take(): DirectoryLock {
   return taken
 }
 
-/** A lock whose process sends no heartbeats, because it sleeps. */
+/** A lock whose process is suspended and sends no heartbeats. */
 function takeAsleep(): DirectoryLock {
   using _neverFires = vi.spyOn(systemClock, 'after').mockReturnValue({ cancel: () => {} })
   return take()
 }
 
-/** Makes the last heartbeat so many milliseconds old. */
+/** Backdates the last heartbeat by the given number of milliseconds. */
 function age(milliseconds: number): void {
   utimesSync(join(directory, 'lock'), new Date(), new Date(Date.now() - milliseconds))
 }
@@ -66,8 +66,8 @@ async function firstLine(holder: OsProcess): Promise<string | undefined> {
   return holder.output[0]
 }
 
-describe('the lock of a directory', () => {
-  it('can be held once at a time, also within one process', async () => {
+describe('a directory lock', () => {
+  it('has one holder at a time, even within one process', async () => {
     const first = take()
     const { pid } = process
     expect(tryToTake()).toMatchObject({ isRunning: true, store: 'sessions', busy: true })
@@ -101,7 +101,7 @@ describe('the lock of a directory', () => {
     }
   })
 
-  it.skipIf(process.platform !== 'linux')('is taken over if its pid belongs to another process by now', () => {
+  it.skipIf(process.platform !== 'linux')('is taken over if its pid has been reused', () => {
     take()
     rewrite({ started: '1' })
     take()
@@ -120,14 +120,14 @@ describe('the lock of a directory', () => {
     await vi.waitUntil(() => tryToTake() instanceof DirectoryLock, { timeout: 5000 })
     const [second] = locks.slice(-1) as [DirectoryLock]
     expect(second.isContested).toBe(true)
-    // The first process may only have slept.
+    // The first process may only have been suspended.
     expect(await first.isHeld()).toBe(false)
     expect(await second.isHeld()).toBe(true)
     first.release()
     expect(tryToTake()).toMatchObject({ isRunning: true })
   })
 
-  it('has heartbeats, which show that a process runs that cannot be checked', async () => {
+  it('sends heartbeats, which show that a process is alive when it cannot be checked directly', async () => {
     const lock = take()
     const { mtimeMs } = statSync(join(directory, 'lock'))
     await vi.waitUntil(() => statSync(join(directory, 'lock')).mtimeMs > mtimeMs, { timeout: 30_000 })
@@ -137,7 +137,7 @@ describe('the lock of a directory', () => {
     await vi.waitUntil(() => (tryToTake() as Holder).isRunning)
   }, 60_000)
 
-  it('is taken over 10 s after the last heartbeat also if the clock was set back', { timeout: 30_000 }, async () => {
+  it('is taken over 10 s after the last heartbeat, even if the clock was set back', { timeout: 30_000 }, async () => {
     takeAsleep()
     rewrite({ host: 'elsewhere' })
     age(-3_600_000)
@@ -147,7 +147,7 @@ describe('the lock of a directory', () => {
   })
 })
 
-/** What a command has to begin with to run in a container, as far as processes are concerned. */
+/** The command prefix that runs a process in a separate pid namespace, as a container does. */
 const CONTAINER = ['unshare', '--pid', '--fork', '--kill-child', '--mount-proc']
 const missing = spawnSync('unshare', [...CONTAINER.slice(1), 'true']).status === 0 ? [] : ['the right to use unshare']
 

@@ -77,7 +77,7 @@ describe('a disk', () => {
     expect(open()).toMatchObject({ saved: undefined, damage: undefined })
   })
 
-  it('returns what was written, also after several restarts', async () => {
+  it('returns what was written, even after several restarts', async () => {
     const first = open().disk
     await first.write([save([entry(1), entry(2)], undefined, meta(2)), save([entry(3)])])
     await first.close()
@@ -152,7 +152,7 @@ describe('a disk', () => {
     for (const [key, { bytes }] of entries) expect(saved?.state?.entries.get(key)?.bytes).toEqual(bytes)
   })
 
-  it('replaces its files by a snapshot', async () => {
+  it('replaces its files with a snapshot', async () => {
     const { disk } = open()
     await disk.write([save([entry(1)], undefined, meta(2))])
     await disk.write([save([], table(10), meta(2)), save([entry(11)])])
@@ -187,7 +187,7 @@ describe('a disk', () => {
     expect(sequences()).toEqual([11, 12])
   })
 
-  it('replaces its log by a table, and deletes the old files', async () => {
+  it('compacts its log into a table, and deletes the old files', async () => {
     const { disk } = open()
     await disk.write([save([entry(1), entry(2), entry(3)], undefined, meta(2))])
     await new Promise<void>((resolve, reject) => {

@@ -60,7 +60,7 @@ describeDisk('a disk that is full', () => {
     await expect(first.engine.submit(put('small', 1), WAIT)).rejects.toThrow(message)
     expect(first.failures.map((error) => error?.code)).toEqual(['ERR_STORE_DISK'])
     expect(first.engine.read('before')).toBeDefined()
-    // Longer than until the next attempt.
+    // Long enough for the next retry.
     for (const end = performance.now() + 6000; performance.now() < end; await setTimeout(200)) {
       await expect(first.engine.submit(put('small', 1), WAIT)).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
     }
@@ -75,7 +75,7 @@ describeDisk('a disk that is full', () => {
     await again.engine.close()
   })
 
-  it('has no damaged files, whatever part of a write was done', async () => {
+  it('has no damaged files, wherever a write was cut off', async () => {
     using small = new SmallDisk(1024)
     const { disk } = runToEnd(Disk.open(small.path, true, { reader }))
     await disk.write([save([entry(1, 1000)])])

@@ -21,7 +21,7 @@ const bytes = encode('forged')
 const write: Write = { key: 'forged', bytes, ttl: undefined, stale: 0, expected: undefined }
 const last = { vector: [{ epoch: 50, loader: 'nobody', sequence: 9 }], sessions: [] }
 
-/** A node with a correct handshake that sends any messages to stores. */
+/** A node that completes the handshake correctly and then sends arbitrary messages to stores. */
 class Liar implements AsyncDisposable {
   readonly name: string
   readonly client: string
@@ -36,7 +36,7 @@ class Liar implements AsyncDisposable {
     this.#setup = setup
   }
 
-  /** @param features what the node lists when it says that it is a Tsunagi node */
+  /** @param features the features that the node announces as a Tsunagi node */
   static async meet(
     { node }: Actor,
     cookie: string,
@@ -369,7 +369,7 @@ describe('a store with members', () => {
     const message = 'this node has too many pending writes'
     await liar.told(packMessage({ kind: 'refused', request: 99, code: 'ERR_LIMIT', message }))
     expect(liar.count(Buffer.from(message))).toBe(80)
-    // A correct node stays within the limit by itself.
+    // A correct node limits its own requests.
     const puts = Array.from({ length: 200 }, (_, i) =>
       follower.engine.submit({ kind: 'put', key: `own${i}`, value: i }, WAIT),
     )

@@ -37,7 +37,7 @@ it('no acknowledged write is lost when processes are killed while they write', {
           PATIENCE,
         )
       }
-      // Every third time both, so that there is no majority until one is back.
+      // Every third round kills both, so that there is no majority until one restarts.
       const victims = round % 3 === 2 ? names.slice(1) : [names[1 + (round % 2)] as string]
       for (const name of victims) {
         const writer = writers.get(name) as OsProcess

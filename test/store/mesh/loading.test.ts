@@ -183,7 +183,7 @@ describe('a long log', () => {
   it.each([
     ['without members', true, () => undefined],
     ['with members', false, ({ version }: LogEntry) => version],
-  ])('is applied while it is read, except for its end, %s', async (_, isLogCommitted, committed) => {
+  ])('is applied while it is read, except for its tail, %s', async (_, isLogCommitted, committed) => {
     await write(entries, committed)
 
     const { state, entries: unapplied = [] } = open(isLogCommitted).saved ?? {}

@@ -1,4 +1,4 @@
-// A process that locks a directory until it ends: `node --import tsx lock-holder.ts DIRECTORY`
+// A process that holds a directory lock until it exits: `node --import tsx lock-holder.ts DIRECTORY`
 import { DirectoryLock, Heartbeats } from '../../../src/store/mesh/directory-lock.ts'
 
 const [directory = ''] = process.argv.slice(2)

@@ -53,7 +53,7 @@ describe.each([
     expect(contents[2]).toEqual(contents[0])
   })
 
-  it('lets a message that follows a write to the loader find the write there', async () => {
+  it('makes a write visible on the loader to a message sent after it', async () => {
     await using stage = new Stage()
     const actors = await three(stage, {}, members)
     const loader = actors.find(({ engine }) => engine.status().role === 'loader') as Actor
@@ -271,7 +271,7 @@ describe('a mesh', () => {
     expect(a.engine.status()).toMatchObject({ excluded: [], nodes: [a.node.name, b.node.name] })
   })
 
-  it('tells a caller that waits for it that it was closed', async () => {
+  it('rejects a waiting caller when it is closed', async () => {
     await using stage = new Stage()
     const { engine } = stage.open(await stage.node('a'), { members: ['a@127.0.0.1', 'b@127.0.0.1'] })
     const ready = engine.ready({ timeout: 60_000 })
@@ -298,7 +298,7 @@ describe('a mesh', () => {
 })
 
 describe('a node without connections', () => {
-  it('gives a value its lifetime by the clock as it is then', async () => {
+  it("computes a value's expiry from the current wall clock", async () => {
     await using stage = new Stage()
     const { now } = Date
     let wasSetBy = 0
@@ -349,7 +349,7 @@ describe('a directory', () => {
   it.each([
     ['with members', true],
     ['without members', false],
-  ])('keeps what was acknowledged over the restart of all, %s', async (_name, members) => {
+  ])('keeps acknowledged writes across a restart of all nodes, %s', async (_name, members) => {
     await using stage = new Stage()
     const actors = await three(stage, {}, members)
     const names = actors.map(({ node }) => node.name)

@@ -15,7 +15,7 @@ describe('a message', () => {
     expect(packMessage(unpacked).toString('hex')).toBe(hex)
   })
 
-  it('has a vector of each kind', () => {
+  it('has a test vector for each kind', () => {
     const kinds = new Set(messages.map(([, hex]) => Number.parseInt(hex.slice(0, 2), 16)))
     expect([...kinds].sort((a, b) => a - b)).toEqual(Array.from({ length: 28 }, (_, kind) => kind))
     expect(() => unpackMessage(Uint8Array.of(28), reader)).toThrow('an unknown message')
@@ -29,7 +29,7 @@ describe('a message', () => {
     expect(() => unpackMessage(Buffer.concat([whole, Buffer.from([0])]), reader)).toThrow(PackError)
   })
 
-  it("brings no long values in a snapshot for a node with keep: 'used'", () => {
+  it("omits long values from a snapshot on a node with keep: 'used'", () => {
     const values = new FrozenValues({}, undefined, { isExempt: (key) => key === 'exempt', canDrop: () => true })
     const [, , snapshot] = messages.find(([title]) => title === 'snapshot') as Vector<SnapshotPart>
     const entries = ['k', 'exempt', 'short'].map((key) => {

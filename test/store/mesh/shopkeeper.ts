@@ -1,4 +1,5 @@
-// A process that keeps a store on disk, on a host of its own, and does what it reads: `put KEY` or `get KEY`.
+// A process that keeps a store on disk under a separate host name, and runs the commands it reads: `put KEY` or `get
+// KEY`.
 // `node --import tsx shopkeeper.ts HOST DIRECTORY [member]`
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'

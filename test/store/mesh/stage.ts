@@ -16,7 +16,7 @@ export interface Actor {
   readonly conflicts: Conflict[]
   /** The warnings that the engine has logged. */
   readonly warnings: string[]
-  /** What the engine has reported as failed; undefined: that it works again. */
+  /** The failures that the engine has reported. Undefined marks a recovery. */
   readonly failures: (StoreError | undefined)[]
   /** Resolves when `done` returns true. It is called after each event. */
   until(done: () => boolean): Promise<void>
@@ -24,7 +24,7 @@ export interface Actor {
 
 /** Nodes of one cluster in this process, each with an engine for the same store. */
 export class Stage implements AsyncDisposable {
-  /** That of {@link Cluster}. */
+  /** Delegates to {@link Cluster}. */
   readonly cookie = 'c'
   readonly #cluster = Cluster.create()
   readonly #engines = new Set<StoreEngine>()

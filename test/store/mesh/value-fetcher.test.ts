@@ -85,7 +85,7 @@ describe("a node with keep: 'used'", () => {
     expect(reader.stats).toMatchObject({ hits: 5, misses: 1, computed: 0 })
   })
 
-  it('keeps what it reads, and what was written lately', async () => {
+  it('keeps values that were recently read or written', async () => {
     await using cluster = await Cluster.start(1)
     const { reader, visits } = cluster
     await cluster.loader.store.put('k', large('v'))
@@ -169,7 +169,7 @@ describe("a node with keep: 'used'", () => {
     expect(await node.rpc(cluster.node.name, 'tsunagi_store', 'get', ['none'])).toBe(atom('error'))
   })
 
-  it('reads on while the loader leaves and another member takes over', async () => {
+  it('keeps reading while the loader leaves and another member takes over', async () => {
     await using cluster = await Cluster.start(3)
     const { loader, reader } = cluster
     const values = Object.fromEntries(Array.from({ length: 500 }, (_, i) => [`k${i}`, large(`v${i}`)]))
@@ -182,7 +182,7 @@ describe("a node with keep: 'used'", () => {
     expect(await reader.get('k1')).toBe(values.k1)
   })
 
-  it('requests large values one after the other', async () => {
+  it('requests large values one at a time', async () => {
     await using cluster = await Cluster.start(1)
     const { reader } = cluster
     const values = Object.fromEntries([...'abcd'].map((key) => [key, key.repeat(5_000_000)]))
@@ -191,7 +191,7 @@ describe("a node with keep: 'used'", () => {
     expect(read.map((value, i) => value === Object.values(values)[i])).toEqual([true, true, true, true])
   })
 
-  it('says so if no member is connected, keeps what it has, and reads when one is back', async () => {
+  it('reports that no member is connected, keeps its values, and reads again when a member returns', async () => {
     await using cluster = await Cluster.start(1)
     const { loader, node, reader, visits } = cluster
     await cluster.dropped({ gone: large('gone') })
@@ -228,7 +228,7 @@ describe("a node with keep: 'used'", () => {
     expect(await watched).toEqual({ value: undefined, done: true })
   })
 
-  it('finds out that a value was replaced or deleted while it asked for it', async () => {
+  it('detects that a value was replaced or deleted during the request', async () => {
     await using cluster = await Cluster.start(1)
     const { loader, reader } = cluster
     for (let i = 0; i < 50; i++) {
@@ -244,7 +244,7 @@ describe("a node with keep: 'used'", () => {
     }
   })
 
-  it('keeps distributed functions, and takes part in locks', async () => {
+  it('keeps distributed functions, and supports locks', async () => {
     const functions = { from: ['a@127.0.0.1', 'reader@127.0.0.1'] }
     await using cluster = await Cluster.start(1, { functions })
     const { loader, reader, visits } = cluster
@@ -263,7 +263,7 @@ describe("a node with keep: 'used'", () => {
   })
 })
 
-describe("the option keep: 'used'", () => {
+describe("the keep: 'used' option", () => {
   it.each<[string, StoreOptions, RegExp]>([
     ['without members', {}, /requires the `members` option/],
     ['on a member', { members: ['a@127.0.0.1', 'b@127.0.0.1'] }, /requires the `members` option.*not this node/],

@@ -5,7 +5,7 @@ import { Snapshot } from '../../../src/store/replication/snapshot.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/stored-entry.ts'
 import { Version } from '../../../src/store/version.ts'
 
-/** What it is, its bytes as version 0.2.0 writes them, and the same in memory. */
+/** A title, the bytes that version 0.2.0 writes, and the decoded value. */
 export type Vector<T> = readonly [title: string, hex: string, value: T]
 
 export const reader: ValueReader = { read: () => ({ value: undefined, shared: true }) }

@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest'
 import { Scene } from './scene.ts'
 
-/** By how much clocks are set. */
+/** How far the clocks are adjusted. */
 const SET = 600_000
 
 describe.each([
   { title: 'with members', options: { members: ['a', 'b', 'c'] } },
   { title: 'without members', options: { others: ['a', 'b', 'c'] } },
-])('when the clock of the loader is set, a value $title', ({ options }) => {
+])("when the loader's clock is adjusted, a value $title", ({ options }) => {
   function open() {
     const scene = new Scene({ latency: 5, ...options })
     const loader = scene.loader()
@@ -28,7 +28,7 @@ describe.each([
     return { scene, put, increment, keys, expiresAt, set }
   }
 
-  it('gets its lifetime by the new time', () => {
+  it('gets its lifetime from the new time', () => {
     const { scene, put, keys, expiresAt, set } = open()
     put('before', 60_000)
     for (const by of [SET, -2 * SET]) {
@@ -42,19 +42,19 @@ describe.each([
     expect(keys()).toEqual([])
   })
 
-  it('expires by the new time if that is later', () => {
+  it('expires by the new time if the clock is set forward', () => {
     const { scene, put, keys, set } = open()
     put('short', SET / 2)
     put('long', 2 * SET)
     set(SET)
-    // An idle loader looks at its clock with each heartbeat.
+    // An idle loader checks its clock on each heartbeat.
     scene.run(1300)
     expect(keys()).toEqual(['long'])
     scene.run(SET + 60_000)
     expect(keys()).toEqual([])
   })
 
-  it('keeps the time that it has left if the clock is set back', () => {
+  it('keeps its remaining TTL if the clock is set back', () => {
     const { scene, put, increment, keys, set } = open()
     put('short', 60_000)
     increment()
@@ -68,7 +68,7 @@ describe.each([
     expect(keys()).toEqual([])
   })
 
-  it('neither lives longer nor ends earlier if the clock was wrong for a while', () => {
+  it('expires neither late nor early if the clock was temporarily wrong', () => {
     const { scene, put, keys, set } = open()
     put('before', 2 * SET)
     set(SET)

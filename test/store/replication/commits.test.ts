@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { Scene } from './scene.ts'
 
-/** Milliseconds after which a write is complete on all nodes: messages take 0.1 ms here, and turns up to 2 ms. */
+/** Time for a write to complete on all nodes, in milliseconds. Messages take 0.1 ms here, and turns up to 2 ms. */
 const SOON = 20
 
 const kinds: [string, ConstructorParameters<typeof Scene>[0]][] = [
@@ -22,7 +22,7 @@ function silently(scene: Scene): void {
 }
 
 describe.each(kinds)('a write in %s', (_name, options) => {
-  it('is acknowledged as soon as enough nodes have it, whichever node has made it', () => {
+  it('is acknowledged as soon as enough nodes have it, whichever node submitted it', () => {
     const scene = new Scene({ ...options, latency: 0 })
     const [follower] = scene.others(scene.loader())
     for (const name of [scene.loader().name, follower?.name as string]) {
@@ -49,7 +49,7 @@ describe.each(kinds)('a write in %s', (_name, options) => {
 
 const names = (count: number): string[] => Array.from({ length: count }, (_, i) => `n${i}`)
 
-/** How often each kind of message was sent. */
+/** Counts the sent messages by kind. */
 function countsOf(scene: Scene): Record<string, number> {
   const counts: Record<string, number> = {}
   for (const { kind } of scene.sentMessages) counts[kind] = (counts[kind] ?? 0) + 1
@@ -60,7 +60,7 @@ describe('a write sends no more messages than its acknowledgement needs', () => 
   it.each([
     ['an open store of 2 nodes', { others: names(2) }, { append: 1, appended: 1 }, { submit: 1, append: 1 }],
     ['an open store of 3 nodes', { others: names(3) }, { append: 2, appended: 1 }, { submit: 1, append: 2 }],
-    // The second message to the follower says that the others have its write.
+    // The second message tells the follower that the other nodes have its write.
     [
       'an open store of 4 nodes',
       { others: names(4) },
@@ -74,7 +74,7 @@ describe('a write sends no more messages than its acknowledgement needs', () => 
       { submit: 1, append: 16, appended: 7 },
     ],
     ['3 members', { members: names(3) }, { append: 2, appended: 2 }, { submit: 1, append: 2, appended: 2 }],
-    // Each of the others learns when the write is committed.
+    // Every other node is told when the write is committed.
     [
       '3 members and 5 others',
       { members: names(3), others: ['x1', 'x2', 'x3', 'x4', 'x5'] },
@@ -97,7 +97,7 @@ describe('a write sends no more messages than its acknowledgement needs', () => 
   })
 })
 
-it('a write does not wait for a node that is frozen if others can take its place', () => {
+it('a write does not wait for a frozen node if other nodes can form the majority', () => {
   const scene = new Scene({ others: names(5), latency: 0 })
   for (const frozen of scene.others(scene.loader()).slice(0, 2)) {
     scene.simulation.pause(frozen)
@@ -105,7 +105,7 @@ it('a write does not wait for a node that is frozen if others can take its place
     scene.put(scene.loader().name, 'first')
     scene.run(40)
     expect(scene.settlements).toHaveLength(before + 1)
-    // The next ones no longer ask it.
+    // Later writes no longer ask the frozen node.
     for (let i = 1; i < 20; i++) {
       scene.put(scene.loader().name, `k${i}`)
       scene.run(8)
@@ -114,7 +114,7 @@ it('a write does not wait for a node that is frozen if others can take its place
   }
 })
 
-it('a write waits for no node that has left', () => {
+it('a write does not wait for a node that has left', () => {
   for (const gone of [1, 2]) {
     const scene = new Scene({ others: names(5), latency: 0, notice: 5 })
     const others = scene.others(scene.loader())
@@ -126,7 +126,7 @@ it('a write waits for no node that has left', () => {
   }
 })
 
-it('a value that a member has read can be read on the leader by a message that follows', () => {
+it('a value read on a member is readable on the leader by the time a later message arrives', () => {
   const scene = new Scene({ members: ['a', 'b', 'c'], latency: 0 })
   const [writer, reader] = scene.others(scene.loader())
   silently(scene)

@@ -4,9 +4,9 @@ import { seed } from '../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
-/** Schedules of each kind: few here, many with `npm run check:store`. */
+/** Number of schedules of each kind. `npm run check:store` runs many more. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 100)
-/** The number of schedules in which a missing rule must be noticed. */
+/** A disabled rule must be detected within this number of schedules. */
 const DETECTION_RUNS = 200
 
 describe('random deploys', () => {

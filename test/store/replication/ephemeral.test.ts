@@ -3,7 +3,7 @@ import { fenceOf } from '../../../src/store/replication/ephemeral.ts'
 import { NEVER } from '../../../src/store/stored-entry.ts'
 import { Scene } from './scene.ts'
 
-/** Writes a key that ends with its node. */
+/** Writes an ephemeral key. */
 function put(scene: Scene, name: string, key: string, expected?: 'absent'): void {
   const process = scene.process(name)
   const write = { key, bytes: Buffer.from(name), ttl: NEVER, stale: process.replica.owner, expected }
@@ -24,14 +24,14 @@ describe.each([
     return { scene, loader, first, second, third }
   }
 
-  it('end within 100 ms when their node is killed, and when it closes', () => {
+  it('are removed within 100 ms when their node is killed or closes', () => {
     const { scene, first, second, third } = open()
     for (const name of [first, second, third]) put(scene, name, name)
     scene.put(first, 'kept')
     scene.run(100)
     expect(keys(scene, third)).toEqual([first, second, third, 'kept'].sort())
     scene.simulation.kill(scene.process(first))
-    // A node notices the end of a connection within 100 ms in this simulation.
+    // In this simulation, a node notices a closed connection within 100 ms.
     scene.run(200)
     expect(keys(scene, third)).toEqual([second, third, 'kept'].sort())
     scene.simulation.close(scene.process(second))
@@ -39,7 +39,7 @@ describe.each([
     expect(keys(scene, third)).toEqual([third, 'kept'].sort())
   })
 
-  it('belong to the node that wrote them last, and to none after an ordinary write', () => {
+  it('belong to the node that wrote them last, and have no owner after an ordinary write', () => {
     const { scene, first, second, third } = open()
     for (const key of ['moved', 'plain', 'refused']) put(scene, first, key)
     scene.run(100)
@@ -52,7 +52,7 @@ describe.each([
     expect(keys(scene, third)).toEqual(['moved', 'plain'])
   })
 
-  it('end 5 s after their node was frozen', () => {
+  it('are removed 5 s after their node freezes', () => {
     const { scene, first, second } = open()
     put(scene, first, 'k')
     scene.run(1000)
@@ -66,7 +66,7 @@ describe.each([
     expect(keys(scene, first)).toEqual([])
   })
 
-  it('end when the loader is killed that wrote them, and stay when another one takes over', () => {
+  it('are removed when the loader that wrote them is killed, and survive a change of loader otherwise', () => {
     const { scene, loader, first, second } = open()
     put(scene, loader.name, 'loader')
     put(scene, first, 'follower')
@@ -78,7 +78,7 @@ describe.each([
     expect(keys(scene, second)).toEqual(['follower'])
   })
 
-  it('end when the loader is frozen that wrote them', () => {
+  it('are removed when the loader that wrote them freezes', () => {
     const { scene, loader, first, second } = open()
     put(scene, loader.name, 'loader')
     put(scene, first, 'follower')
@@ -88,7 +88,7 @@ describe.each([
     expect(keys(scene, second)).toEqual(['follower'])
   })
 
-  it('accept writes with their fence until they end, by the order of the log', () => {
+  it('allow fenced writes until they are removed, in log order', () => {
     const { scene, first, second } = open()
     put(scene, first, 'lock')
     scene.run(1000)
@@ -107,7 +107,7 @@ describe.each([
     expect(scene.refusals).toEqual([`${second} ERR_LOCK_LOST`])
   })
 
-  it('keep their fence when the next loader gets their request again', () => {
+  it('keep their fence when their request is resent to the next loader', () => {
     for (let delay = 0; delay < 20; delay++) {
       const { scene, loader, first } = open({ seed: delay })
       put(scene, first, 'lock')

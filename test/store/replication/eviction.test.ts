@@ -9,7 +9,7 @@ describe.each([
   ['with members', { members: names }],
   ['without members', { others: names }],
 ])('a store with limits, %s', (_name, nodes) => {
-  it('evicts what was not used for the longest time on any node', () => {
+  it('evicts the least recently used keys across all nodes', () => {
     const scene = new Scene({ ...nodes, cache: { ...NO_LIMIT, maxEntries: 3 } })
     const keys = () => [...scene.loader().replica.table.entries()].map(([key]) => key).sort()
     for (const key of ['k1', 'k2', 'k3']) {
@@ -46,8 +46,8 @@ describe.each([
   })
 })
 
-describe('a limited store of a node', () => {
-  it('counts evictions, tells them from expiries, and keeps locks and namespaces within the same limit', async () => {
+describe('a single-node store with limits', () => {
+  it('counts evictions separately from expiries, and keeps locks and namespaces within the same limit', async () => {
     await using stage = new Stage()
     const store = (await stage.node('a')).store({ maxEntries: 2 })
     await store.ready()
@@ -69,7 +69,7 @@ describe('a limited store of a node', () => {
     expect(store.stats.evicted).toBe(2)
   })
 
-  it('keeps the last values of a batch that is larger', async () => {
+  it('keeps the last values of a batch that exceeds the limit', async () => {
     await using stage = new Stage()
     const store = (await stage.node('a')).store({ maxEntries: 100 })
     await store.putMany(Array.from({ length: 2500 }, (_, i) => [`k${i}`, i]))

@@ -6,7 +6,7 @@ import { Version } from '../../../src/store/version.ts'
 
 const at = (sequence: number): Version => new Version(1, 'a', sequence)
 
-it('a snapshot is not sent again because of a reply that the follower sent before it had it', () => {
+it('a stale rejection does not cause a snapshot to be resent', () => {
   const log = new Log()
   log.reset(at(50))
   let snapshots = 0
@@ -22,7 +22,7 @@ it('a snapshot is not sent again because of a reply that the follower sent befor
   expect(fill(follower, 2, true)).toEqual(['append'])
   follower.mismatched(0, 1)
   expect(fill(follower, 3, false)).toEqual(['snapshot'])
-  // The reply to the second message, which was on its way.
+  // The reply to the second message, which was still in flight.
   follower.mismatched(0, 2)
   expect(fill(follower, 4, true)).toEqual(['append'])
   expect(snapshots).toBe(1)
@@ -31,7 +31,7 @@ it('a snapshot is not sent again because of a reply that the follower sent befor
   expect(fill(follower, 5, false)).toContain('snapshot')
 })
 
-it('a follower gets a new commit index only if it does not reach it by itself', () => {
+it('a follower is sent a new commit index only if it cannot infer it', () => {
   const log = new Log()
   log.reset(at(50))
   log.append({ version: at(51), at: 0, client: '', request: 0, floor: 0, operation: { kind: 'none' } })

@@ -3,7 +3,7 @@ import type { OpenReplica } from '../../../src/store/replication/open-replica.ts
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
-/** Lets a process compute for 200 ms in each second. */
+/** Blocks a process's event loop for 200 ms of every second. */
 function keepBusy(scene: Scene, process: SimulatedProcess): void {
   scene.simulation.pause(process)
   scene.simulation.at(200, () => scene.simulation.resume(process))
@@ -11,7 +11,7 @@ function keepBusy(scene: Scene, process: SimulatedProcess): void {
 }
 
 describe('a loader that is often busy', () => {
-  it('hands over to a node that is not, and loses no write', () => {
+  it('hands over to a responsive node without losing writes', () => {
     const scene = new Scene({ others: ['a', 'b', 'c'], latency: 10 })
     const busy = scene.loader()
     const [writer, alsoBusy] = scene.others(busy) as [SimulatedProcess, SimulatedProcess]
@@ -43,7 +43,7 @@ describe('a loader that is often busy', () => {
   })
 })
 
-describe('a copy', () => {
+describe('a snapshot transfer', () => {
   it('does not restart when the leader is blocked for longer than a heartbeat', () => {
     const scene = new Scene({ others: ['a', 'b'], absent: ['b'], latency: 20 })
     for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))
@@ -63,7 +63,7 @@ describe('a copy', () => {
 })
 
 describe('a leader that is leaving', () => {
-  it('completes one of several copies well before the others', () => {
+  it('completes one of several snapshot transfers well before the rest', () => {
     const joiners = ['b', 'c', 'd']
     const scene = new Scene({ others: ['a', ...joiners], absent: joiners, latency: 20 })
     for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))

@@ -9,8 +9,8 @@ function countOnAll(scene: Scene): void {
   for (const process of scene.all) scene.simulation.submit(process, increment, 'majority')
 }
 
-describe('increments of several nodes', () => {
-  it('are acknowledged one after the other, without waiting for a heartbeat', () => {
+describe('increments from several nodes', () => {
+  it('are acknowledged in sequence, without waiting for a heartbeat', () => {
     const scene = new Scene({ members: ['a', 'b', 'c'], others: ['d'], latency: 5 })
     for (let i = 0; i < 5; i++) countOnAll(scene)
     scene.run(900)
@@ -46,7 +46,7 @@ describe('increments of several nodes', () => {
       const acknowledged = scene.settlements.filter((name) => name !== killed.name)
       expect(acknowledged).toHaveLength(3 * 2 * ROUNDS)
       const sum = Number(decode(scene.loader().replica.table.read('n')?.bytes as Uint8Array))
-      // Those of the killed node may have been counted without an answer.
+      // The killed node's increments may have been applied without being acknowledged.
       expect(sum).toBeGreaterThanOrEqual(scene.settlements.length)
       expect(sum).toBeLessThanOrEqual(acknowledged.length + ROUNDS)
     }

@@ -3,9 +3,7 @@ import type { LeaseRequest } from '../../../src/store/replication/messages.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
-/**
- * The loader grants a lease while it accepts the holder as a follower again: its answer can arrive before its log does.
- */
+/** The loader grants a lease while the holder is rejoining it, so the grant can arrive before the log does. */
 describe.each(Array.from({ length: 10 }, (_, i) => i + 1))(
   'a lease that was granted just before its holder follows, seed %i',
   (seed) => {
@@ -34,14 +32,14 @@ describe.each(Array.from({ length: 10 }, (_, i) => i + 1))(
       return { scene, holder, other, lease }
     }
 
-    it('passes its failure on', () => {
+    it('propagates its failure', () => {
       const { scene, holder, other, lease } = open()
       scene.simulation.handle(holder, (now) => holder.replica.endLease(lease, 'no luck', now))
       scene.run(10)
       expect(scene.granted[1]).toMatchObject({ node: other.name, verdict: { kind: 'failed', message: 'no luck' } })
     })
 
-    it('passes its value on', () => {
+    it('propagates its value', () => {
       const { scene, holder, other, lease } = open()
       const write = { key: 'x', bytes: Buffer.from('made'), ttl: undefined, stale: 0, expected: 'absent' } as const
       scene.simulation.submit(holder, { kind: 'write', writes: [write] }, 'majority', { lease })

@@ -10,7 +10,7 @@ function write(scene: Scene, { name }: SimulatedProcess, key: string, expected?:
 }
 
 describe('a store with lag', () => {
-  it('brings several writes in one message to the nodes that wait for none, and soon', () => {
+  it('batches writes for nodes that are not waiting, and delivers them within the lag', () => {
     const appends = [0, 10].map((lag) => {
       const scene = new Scene({ others, latency: 0, lag })
       const [writer] = scene.others(scene.loader()) as [SimulatedProcess]
@@ -28,7 +28,7 @@ describe('a store with lag', () => {
     expect(gathered).toBeLessThan(exact / 2)
   })
 
-  it('acknowledges a write that two nodes have, but a condition only when a majority has it', () => {
+  it('acknowledges a plain write on two nodes, but a conditional write only on a majority', () => {
     for (const [lag, expected, acknowledged] of [
       [0, undefined, 0],
       [10, undefined, 1],
@@ -43,7 +43,7 @@ describe('a store with lag', () => {
     }
   })
 
-  it('sends a write with a condition at once, and those before it', () => {
+  it('sends a conditional write immediately, together with the writes before it', () => {
     const scene = new Scene({ others, latency: 0, lag: 500 })
     const loader = scene.loader()
     for (const key of ['first', 'second']) {

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
 import { Scene } from './scene.ts'
 
-/** Runs of each kind: few here, many with `npm run check:store`. */
+/** Number of runs of each kind. `npm run check:store` runs many more. */
 const RUNS = Math.ceil(Number(process.env.TSUNAGI_STORE_RUNS ?? 60) / 12)
 const three = ['a', 'b', 'c']
 
@@ -20,13 +20,13 @@ class Deploy {
     return this.#written.at(-1) as number
   }
 
-  /** Restarts one node after the other with the new members, each when the one before is ready. */
+  /** Restarts the nodes one at a time with the new member list, waiting for each to be ready. */
   run(members: readonly string[], order: readonly string[]): void {
     const { simulation } = this.#scene
     simulation.members = members
     for (const name of order) {
       const old = simulation.processes.get(name)
-      // Pending writes of a node are lost when it ends, so they must complete first.
+      // A node's pending writes are lost when it exits, so they must complete first.
       this.#scene.run(5000)
       if (old !== undefined) simulation.close(old)
       const back = simulation.now + 3000

@@ -21,7 +21,7 @@ function tableOf(loader: string, keys: number, bytes: Uint8Array): Table {
   return table
 }
 
-/** A table in which loaders have applied requests of one client, each of which writes its number. */
+/** A table in which loaders have applied one client's requests. Each request writes its own number. */
 function tableWith(writes: readonly [version: Version, request: number][]): Table {
   const table = new Table(reader, { change: () => {}, replaced: () => {}, conflict: () => {} })
   for (const [version, request] of writes) {
@@ -31,7 +31,7 @@ function tableWith(writes: readonly [version: Version, request: number][]): Tabl
   return table
 }
 
-/** Merges all that one side knows into the table of the other. */
+/** Merges one side's whole state into the other side's table. */
 function mergeInto(own: Table, theirs: Table, term: number): void {
   const join = { kind: 'join', joinId: 7, lastApplied: theirs.lastApplied, vector: theirs.vector.copy() } as const
   const merge = new Merge('b', join, own, new Tombstones(), () => true, 0)
@@ -56,19 +56,22 @@ describe('a write that two loaders have applied', () => {
   it.each([
     ['the first', first, second],
     ['the second', second, first],
-  ])('does not undo a later one of the same client, on a side that knows only that of %s', (_which, known, other) => {
-    const merged = tableWith([[other, 1]])
-    mergeInto(merged, tableWith([[known, 1]]), 4)
-    // This loader has had the other one, and takes over the result.
-    const own = tableWith([[known, 1]])
-    mergeInto(own, merged, 5)
-    const later = tableWith([
-      [known, 1],
-      [new Version(4, 'd', 2), 2],
-    ])
-    mergeInto(own, later, 6)
-    expect(`${Buffer.from(own.read('k')?.bytes ?? '')}`).toBe('2')
-  })
+  ])(
+    'does not undo a later write from the same client, on a side that knows only the copy from %s',
+    (_which, known, other) => {
+      const merged = tableWith([[other, 1]])
+      mergeInto(merged, tableWith([[known, 1]]), 4)
+      // This loader applied the other copy, and installs the merge result.
+      const own = tableWith([[known, 1]])
+      mergeInto(own, merged, 5)
+      const later = tableWith([
+        [known, 1],
+        [new Version(4, 'd', 2), 2],
+      ])
+      mergeInto(own, later, 6)
+      expect(`${Buffer.from(own.read('k')?.bytes ?? '')}`).toBe('2')
+    },
+  )
 })
 
 describe('the state of a joining node', () => {

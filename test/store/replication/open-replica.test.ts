@@ -10,7 +10,7 @@ const others = ['a', 'b', 'c']
 const deletion = { key: 'k', bytes: undefined, ttl: undefined, stale: 0, expected: undefined }
 
 describe('an open store', () => {
-  it('continues with another loader if the loader is silent for a lease, and has only one when it is back', () => {
+  it('fails over when the loader is unresponsive for a lease, and has a single loader after it returns', () => {
     const scene = new Scene({ others })
     const silent = scene.loader()
     const [b, c] = scene.others(silent).map(({ name }) => name) as [string, string]
@@ -34,7 +34,7 @@ describe('an open store', () => {
     if (writer === undefined) throw new Error('alone')
     scene.simulation.pause(paused)
     let written = 0
-    // The first writes wait in the sockets of the paused loader. It reads them when others lead already.
+    // The first writes are buffered in the paused loader's sockets. It reads them after it has been replaced.
     for (let time = 0; time < pause; time += 200) {
       scene.put(writer.name, 'visits', `${++written}`)
       scene.run(200)
@@ -59,7 +59,7 @@ describe('an open store', () => {
     expect(scene.settlements).toEqual([writer.name])
   })
 
-  it('gives a free slot to one node, also if the loader is killed or paused just then', () => {
+  it('gives a free slot to exactly one node, even if the loader is killed or paused at that moment', () => {
     for (let seed = 1; seed <= 40; seed++) {
       const scene = new Scene({ others: ['a', 'b', 'c', 'd'], seed, latency: 5, notice: 5 })
       const taken: string[] = []
@@ -84,7 +84,7 @@ describe('an open store', () => {
     }
   })
 
-  it('has another loader as soon as the old one has disconnected', () => {
+  it('fails over as soon as the loader disconnects', () => {
     const scene = new Scene({ others })
     scene.simulation.kill(scene.loader())
     scene.run(1000)
@@ -93,7 +93,7 @@ describe('an open store', () => {
     expect(scene.settlements).toHaveLength(1)
   })
 
-  it('has no loader while the only possible one is silent', () => {
+  it('has no loader while the only eligible node is unresponsive', () => {
     const scene = new Scene({ others, loader: ['a'] })
     const silent = scene.process('a')
     scene.simulation.pause(silent)
@@ -160,7 +160,7 @@ describe('an open store', () => {
     [['b', 'c', 'a']],
     [['c', 'a', 'b']],
     [['c', 'b', 'a']],
-  ])('does not get a deleted value back from a node that has followed another loader since: %j', (order) => {
+  ])('does not resurrect a deleted value from a node that has since followed another loader: %j', (order) => {
     const scene = new Scene({ others: order })
     const { links } = scene.simulation
     const part = (a: string, b: string): void => {
@@ -172,7 +172,7 @@ describe('an open store', () => {
     part('a', 'b')
     links.block('b', 'c')
     part('a', 'c')
-    // Each node is the loader of its own side.
+    // Each node leads one side of the partition.
     scene.put('b', 'other')
     scene.simulation.submit(scene.process('a'), { kind: 'write', writes: [deletion] }, 'majority')
     scene.run(3000)
@@ -299,7 +299,7 @@ describe('an open store', () => {
     ])
   })
 
-  it('keeps its loader when a paused node continues', () => {
+  it('keeps its loader when a paused node resumes', () => {
     const scene = new Scene({ others })
     const loader = scene.loader()
     const [paused] = scene.others(loader)
@@ -339,11 +339,11 @@ describe('a merge', () => {
     return operations.flatMap((operation) => (operation.kind === 'merge' ? operation.writes : []))
   }
 
-  it('takes over the writes and deletions of the other side', () => {
+  it("adopts the other side's writes and deletions", () => {
     expect(merge(() => true)).toMatchObject([{ key: 'new' }, { key: 'mine', bytes: undefined }])
   })
 
-  it('takes over nothing of keys for which the other side is not trusted', () => {
+  it('ignores keys for which the other side is not trusted', () => {
     expect(merge(() => false)).toEqual([])
     expect(merge((key) => key === 'mine')).toMatchObject([{ key: 'mine' }])
   })

@@ -5,9 +5,9 @@ import { checkRoles, RoleCluster, type RoleScheduleOptions } from '../simulation
 import type { Mutation, SimulatedProcess } from '../simulation/simulated-process.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
-/** Schedules of each kind: few here, many with `npm run check:store`. */
+/** Number of schedules of each kind. `npm run check:store` runs many more. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 10)
-/** The number of schedules in which a broken protocol must be noticed. */
+/** A broken protocol must be detected within this number of schedules. */
 const PATIENCE = 100
 
 describe.each([
@@ -77,7 +77,7 @@ describe.each([
   })
 })
 
-it('no second singleton starts after the loader was frozen, also without members', () => {
+it('no second singleton starts after the loader was frozen, even without members', () => {
   const singleton = ['singleton', 'x'] as const
   for (let run = 0; run < 60; run++) {
     const names = ['a', 'b', 'c', 'd']
@@ -102,7 +102,7 @@ it('no second singleton starts after the loader was frozen, also without members
     const processes = [...simulation.processes.values()]
     const loader = processes.find(({ replica }) => replica.acceptsWrites)
     if (loader === undefined) return expect.unreachable('there is no loader')
-    // In half of the runs, the loader is the one that holds it.
+    // In half of the runs, the loader holds the singleton.
     cluster.join(run % 2 === 0 ? loader : (processes.find((process) => process !== loader) ?? loader), singleton)
     simulation.run(simulation.now + 1000)
     for (const process of processes) cluster.join(process, singleton)
@@ -115,15 +115,15 @@ it('no second singleton starts after the loader was frozen, also without members
   }
 })
 
-it('a holder keeps its place when the write of its key is repeated after a refusal', () => {
+it('a holder keeps its queue position when its rejected write is retried', () => {
   for (const seed of [1375, 1598, 2386]) expect(checkRoles({ voters: true, seed }).overlap).toBe(0)
 })
 
-it('an old fence is refused, also if the loader of another partition has given out the same number', () => {
+it('a stale fence is rejected, even if the loader of another partition issued the same number', () => {
   expect(checkRoles({ voters: false, seed: 1640346579 }).refused).toBeGreaterThan(0)
 })
 
-/** Four nodes, of which one holds a lock and the others wait for it. */
+/** Four nodes: one holds a lock, and three wait for it. */
 function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
   const names = ['a', 'b', 'c', 'd']
   const events: string[] = []
@@ -159,7 +159,7 @@ function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
   return { events, holder: victim, simulation }
 }
 
-/** Returns after how many milliseconds the next node has the lock of one that was killed or frozen. */
+/** Returns the lock's failover time after its holder is killed or frozen, in milliseconds. */
 function takeover(options: RoleScheduleOptions, fault: string, ofLoader: boolean): number {
   const { events, holder: victim, simulation } = lockScene(options, ofLoader)
   const since = simulation.now

@@ -6,7 +6,7 @@ import type { TableConflict } from '../../../src/store/replication/table.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from '../simulation/simulated-process.ts'
 import { StoreSimulation } from '../simulation/store-simulation.ts'
 
-/** A simulated cluster without random faults, which has formed already. */
+/** An already formed, simulated cluster without random faults. */
 export class Scene implements SimulationObserver {
   readonly simulation: StoreSimulation
   readonly refusals: string[] = []

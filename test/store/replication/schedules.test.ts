@@ -4,9 +4,9 @@ import { seed } from '../../support/seed.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'
 import { checkSchedule, ScheduleError, type ScheduleOptions } from '../simulation/store-checker.ts'
 
-/** Schedules of each kind: few here, many with `npm run check:store`. */
+/** Number of schedules of each kind. `npm run check:store` runs many more. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 60)
-/** The number of schedules in which a broken protocol must be noticed. */
+/** A broken protocol must be detected within this number of schedules. */
 const PATIENCE = 400
 
 const kinds: [string, Omit<ScheduleOptions, 'seed'>][] = [
@@ -35,7 +35,7 @@ describe('random schedules', () => {
     if (!options.voters) expect(seen.conflicts).toBeGreaterThan(0)
   })
 
-  it('have the same result when they are run again', () => {
+  it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))
   })

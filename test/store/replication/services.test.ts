@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
 import { checkService } from '../simulation/service-checker.ts'
 
-/** Schedules of each kind: few here, many with `npm run check:store`. */
+/** Number of schedules of each kind. `npm run check:store` runs many more. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 10)
 
 describe('a service', () => {

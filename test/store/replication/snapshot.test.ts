@@ -47,7 +47,7 @@ const step = fc.oneof(
   fc.constant('read' as const),
 )
 
-it('a snapshot has what the table had, whatever is written while it is read', () => {
+it('a snapshot is unaffected by writes made while it is read', () => {
   fc.assert(
     fc.property(fc.array(step), fc.array(step), (before, after) => {
       const subject = new Subject()

@@ -78,7 +78,7 @@ function lead(replica: VoterReplica): void {
   expect(replica.acceptsWrites).toBe(true)
 }
 
-/** Lets `b` and `c` acknowledge the log up to an index. */
+/** Makes `b` and `c` acknowledge the log up to an index. */
 function appended(replica: VoterReplica, matchIndex: number): void {
   const term = { epoch: 8, loader: 'a' }
   const message = { kind: 'appended', hint: matchIndex, sentAt: 1, recovered: true, incarnation: 1 } as const
@@ -110,7 +110,7 @@ describe('a voter', () => {
     )
   })
 
-  it('that leads commits entries of earlier terms only with an entry of its own term: Raft, figure 8', () => {
+  it('that leads commits entries from earlier terms only through a current-term entry: Raft, figure 8', () => {
     const replica = voter()
     lead(replica)
     appended(replica, 140)
@@ -119,7 +119,7 @@ describe('a voter', () => {
     expect(replica.table.lastApplied.sequence).toBe(141)
   })
 
-  it('that follows commits an entry by itself if it completes the majority, the entry is on its disk, and its term is the current one', () => {
+  it('that follows infers a commit if its saved copy of a current-term entry completes the majority', () => {
     const replica = voter()
     greet(replica, 'b')
     replica.receive('b', { ...append(new Version(7, 'd', 130), 100), commitIfStored: 131 }, 1)
@@ -156,7 +156,7 @@ describe('a voter', () => {
     expect(submit(3)).not.toContainEqual(expect.objectContaining(refused))
   })
 
-  it('that leads keeps what a voter requested just before it said that it has lost its state', () => {
+  it('that leads keeps the requests that a voter sent just before reporting its state loss', () => {
     const replica = voter()
     lead(replica)
     greet(replica, 'd')
@@ -196,7 +196,7 @@ describe('a voter', () => {
     )
   })
 
-  it('does not count the vote of a voter that has lost its state since', () => {
+  it('ignores a vote from a voter that has since lost its state', () => {
     const replica = voter()
     for (const peer of ['b', 'c', 'd']) greet(replica, peer)
     for (let now = 0; !isCandidate(replica); now += 1000) replica.tick(now)
@@ -218,7 +218,7 @@ describe('a voter', () => {
     expect(replica.acceptsWrites).toBe(true)
   })
 
-  it('acknowledges entries only after its log has matched that of the leader', () => {
+  it("acknowledges entries only after its log has matched the leader's", () => {
     const replica = voter()
     greet(replica, 'b')
     replica.receive('b', append(new Version(9, 'b', 131), 120), 1)
@@ -279,7 +279,7 @@ describe('a voter', () => {
     },
   )
 
-  it('does not replace a loader that only it has lost, and follows it again when it is back', () => {
+  it('does not depose a loader that only it cannot reach, and follows that loader again later', () => {
     const scene = new Scene({ members: ['a', 'b', 'c'] })
     const loader = scene.loader()
     const [follower] = scene.others(loader)

@@ -71,7 +71,7 @@ export class RoleCluster implements SimulationObserver {
   readonly simulation: StoreSimulation
   /** The number of writes with a fence that took effect, and of those that were refused. */
   readonly writes = { accepted: 0, refused: 0 }
-  /** The longest time for which two running nodes took themselves for the holder of a role. */
+  /** The longest time during which two running nodes both believed that they held a role. */
   overlap = 0
   readonly #observer: RoleObserver
   readonly #actors = new Map<SimulatedProcess, Actor>()
@@ -90,7 +90,7 @@ export class RoleCluster implements SimulationObserver {
     return this.simulation.start(name)
   }
 
-  /** The nodes that take themselves for the holder of a role. */
+  /** The nodes that believe that they hold a role. */
   holders([kind, name]: Role): SimulatedProcess[] {
     const holds = ({ role, isLost }: Holding): boolean => role === `${kind} ${name}` && !isLost
     const actors = [...this.#actors.values()].filter(({ process }) => process.alive)
@@ -206,7 +206,7 @@ export class RoleCluster implements SimulationObserver {
     this.#observer.lost(actor.process, role, key)
   }
 
-  /** Compares the time for which a node has held a role with that of all others. */
+  /** Checks the period in which a node held a role for overlap with every other holder. */
   #ended(actor: Actor, key: string): void {
     const holding = actor.holdings.get(key)
     if (holding === undefined || holding.isLost) return
@@ -238,7 +238,7 @@ export class RoleCluster implements SimulationObserver {
     }
     const version = replica.table.read(key)?.version
     if (version === undefined || fenceOf(version) !== fence) {
-      this.#observer.fail(`${client} applies a write of ${from} with the old fence ${fence} of ${role}`)
+      this.#observer.fail(`${client} applies a write from ${from} with the old fence ${fence} for ${role}`)
     }
 
     const place = `${client} ${role}`
@@ -407,7 +407,7 @@ export abstract class ScheduledCluster implements RoleObserver {
 }
 
 class RoleSchedule extends ScheduledCluster {
-  /** The processes that take part. */
+  /** The participating processes. */
   readonly #users = new Set<SimulatedProcess>()
   /** After the faults: the keys of the candidates that have not got their locks yet. */
   readonly #unserved = new Set<string>()
@@ -454,7 +454,7 @@ class RoleSchedule extends ScheduledCluster {
 
   lost(process: SimulatedProcess, role: Role, key: string): void {
     this.#lost++
-    // What runs under the role needs a moment to end.
+    // The role's task needs a moment to stop.
     this.cluster.simulation.at(this.random.below(200), () => {
       this.#leave(process, key)
       if (role[0] !== 'lock' && process.alive) this.cluster.join(process, role)

@@ -61,7 +61,7 @@ export class ScheduleFaults {
     }
     simulation.at(random.below(3000), next)
 
-    // A loader that computes for a part of each second hands over.
+    // A loader that is blocked for part of each second triggers a handover.
     const loader = [...simulation.processes.values()].find(({ replica }) => replica.acceptsWrites)
     if (loader !== undefined && random.chance(0.3)) this.#keepBusy(loader, 150 + random.below(300))
   }
@@ -265,7 +265,7 @@ export class ScheduleFaults {
     })
   }
 
-  /** Whether a majority of the members keeps its state if this node ends. */
+  /** Whether a majority of the members keeps its state if this node is killed. */
   #canLose(name: string, losesDisk: boolean): boolean {
     if (this.#members === undefined || !this.#members.includes(name)) return true
     if (this.#durable && !losesDisk) return true
@@ -289,7 +289,7 @@ export class ScheduleFaults {
     })
   }
 
-  /** Ends a process, and starts its node again after some time. @param closes whether the store is closed first */
+  /** Stops a process, and restarts its node after a delay. @param closes whether the store is closed first */
   #end(process: SimulatedProcess, closes: boolean, losesDisk: boolean, downtime = this.#randomDowntime()): void {
     const simulation = this.#simulation
     const { name } = process

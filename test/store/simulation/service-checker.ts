@@ -312,7 +312,7 @@ class ServiceSchedule extends ScheduledCluster {
 
   // Checks
 
-  /** Describes what has not come to rest yet. */
+  /** Describes the activity that has not settled yet. */
   #unfinished(): string | undefined {
     for (const [number, { alive, client }] of this.#unanswered) if (alive) return `${client}/${number} has no reply`
     for (const { client, replica } of this.cluster.simulation.processes.values()) {

@@ -31,12 +31,12 @@ export interface SimulationOptions {
   readonly members: readonly string[] | undefined
   readonly loader: readonly string[] | undefined
   readonly durable: boolean
-  /** The option `lag` of the stores. Default 0. */
+  /** The stores' `lag` option. Defaults to 0. */
   readonly lag?: number | undefined
   readonly mutation?: Mutation | undefined
   /** The longest time that a message takes. Default 400. */
   readonly latency?: number
-  /** The longest time until a node notices the end of a connection. Default 100. */
+  /** The maximum time until a node notices a closed connection. Defaults to 100. */
   readonly notice?: number
   /** Makes the replicas of nodes that run an earlier version, in a store without members. Undefined for all others. */
   readonly released?: (options: OpenOptions, saved: Saved | undefined) => Replica | undefined
@@ -67,7 +67,7 @@ export interface SimulationObserver {
   leader?(process: SimulatedProcess, name: string | undefined): void
 }
 
-/** One run of a node, from its start to its end. */
+/** One run of a node, from startup to exit. */
 export class SimulatedProcess {
   readonly name: string
   /** The incarnation of the store, as in its requests. */
@@ -85,7 +85,7 @@ export class SimulatedProcess {
   /** Events that came while the process was paused. */
   readonly held: (() => void)[] = []
   flushing = false
-  /** Counts the plans for its next regular tick. Only the last one is carried out. */
+  /** Increases each time the next regular tick is scheduled. Only the latest schedule fires. */
   ticks = 0
   saves: PendingSave[] = []
   saving = false

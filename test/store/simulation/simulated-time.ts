@@ -11,7 +11,7 @@ export class SimulatedTime {
   readonly #events: Event[] = []
   #order = 0
 
-  /** Runs a function after so many milliseconds. Functions for the same time run in the order of the calls. */
+  /** Runs a function after a delay in milliseconds. Functions due at the same time run in scheduling order. */
   at(delay: number, run: () => void): void {
     const event = { at: this.now + Math.max(0, delay), order: this.#order++, run }
     const events = this.#events

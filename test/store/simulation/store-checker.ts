@@ -16,7 +16,7 @@ export interface ScheduleOptions {
   readonly voters: boolean
   /** Whether the nodes have disks. */
   readonly durable: boolean
-  /** The option `lag` of the stores. Default: 10 in every third schedule. */
+  /** The stores' `lag` option. Defaults to 10 in every third schedule. */
   readonly lag?: number
   /** Breaks the protocol, to test that the checks notice it. */
   readonly mutation?: Mutation | undefined
@@ -422,7 +422,7 @@ class Schedule implements SimulationObserver {
   }
 }
 
-/** Other keys have a check of their own. */
+/** Other keys are checked separately. */
 function hasFate(key: string): boolean {
   return key !== COUNTER && !OwnKeys.isOne(key)
 }

@@ -154,7 +154,7 @@ export class ValueFates {
   readonly #held = new Map<SimulatedProcess, Map<string, string>>()
   /** The values that each process has seen deleted, with their keys. */
   readonly #deleted = new Map<SimulatedProcess, Map<string, string>>()
-  /** What the loader of each write knew. */
+  /** The loader's version vector at each write. */
   readonly #known = new Map<string, VersionVector>()
   /** The last deletion of each key that a process has applied, if the key has no value since. */
   readonly #deletions = new Map<SimulatedProcess, Map<string, Version>>()
@@ -204,7 +204,7 @@ export class ValueFates {
     if (kept !== undefined) this.#kept.add(textOf(kept))
   }
 
-  /** Called after the faults. Values that only an ended process had can be lost. */
+  /** Called after the faults. Values that only a dead process had may be lost. */
   check(processes: Iterable<SimulatedProcess>): void {
     const there = new Set<string>()
     for (const { replica } of processes) for (const [, entry] of replica.table.entries()) there.add(textOf(entry))
@@ -213,7 +213,7 @@ export class ValueFates {
       if (!process.alive) continue
       for (const [value, key] of held) {
         if (there.has(value) || this.#overwritten.has(value) || this.#conflicted.has(value)) continue
-        this.#fail(`${value} of ${key} was on ${process.client}, and is lost without a conflict event`)
+        this.#fail(`${value} for ${key} was on ${process.client}, and is lost without a conflict event`)
       }
     }
 
@@ -221,7 +221,7 @@ export class ValueFates {
       if (!process.alive) continue
       for (const [value, key] of deleted) {
         if (there.has(value) && !this.#kept.has(value))
-          this.#fail(`${value} of ${key} was deleted on ${process.client}, and is back without a conflict event`)
+          this.#fail(`${value} for ${key} was deleted on ${process.client}, and is back without a conflict event`)
       }
     }
 
@@ -242,9 +242,9 @@ function textOf({ bytes }: StoredEntry): string {
 }
 
 /**
- * Gives each process a key that only it writes, with rising numbers. Nobody else writes the key, so no acknowledged
- * write may be undone, whatever happens to the connections and clocks: while a process lives that has seen a number,
- * the key has this number or a higher one.
+ * Gives each process a private key to which it writes increasing numbers. With a single writer, no acknowledged write
+ * may be undone, whatever happens to connections and clocks: as long as a process that has seen a number is alive, the
+ * key holds that number or a higher one.
  */
 export class OwnKeys {
   readonly #fail: (message: string) => never
@@ -297,7 +297,7 @@ export class OwnKeys {
       for (const { client: reader, replica } of alive) {
         const found = numberIn(replica.table.read(key))
         if (found >= acknowledged) continue
-        const what = `${reader} has ${found} of ${client}, although ${acknowledged} was acknowledged`
+        const what = `${reader} has ${found} for ${client}, although ${acknowledged} was acknowledged`
         this.#fail(`${what}, and ${witness.client} had it`)
       }
     }
@@ -370,7 +370,7 @@ export class StoreHistory {
     const last = Math.max(0, ...this.#entries.keys())
     for (let sequence = 1; sequence <= last; sequence++) {
       const entry = this.#entries.get(sequence)
-      if (entry === undefined) return this.#fail(`no replica has applied ${sequence} of ${last}`)
+      if (entry === undefined) return this.#fail(`no replica has applied entry ${sequence} (the last is ${last})`)
 
       const { operation, client, request, version } = entry
       if (operation.kind === 'expire') {

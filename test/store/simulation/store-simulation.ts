@@ -38,12 +38,12 @@ export class StoreSimulation {
   readonly options: SimulationOptions
   readonly processes = new Map<string, SimulatedProcess>()
   readonly links: SimulatedLinks
-  /** The option `members` of the nodes that start from now on. */
+  /** The `members` option for nodes that start from now on. */
   members: readonly string[] | undefined
   readonly #observer: SimulationObserver
   readonly #time = new SimulatedTime()
   readonly #disks = new Map<string, Disk>()
-  /** Milliseconds since 1970 when the monotonic clock of a node was 0. */
+  /** Wall-clock time minus monotonic time on a node, in milliseconds. */
   readonly #wallOffsets = new Map<string, number>()
   #lives = 0
 
@@ -68,7 +68,7 @@ export class StoreSimulation {
     return this.#time.now
   }
 
-  /** Runs a function after so many milliseconds. */
+  /** Runs a function after a delay in milliseconds. */
   at(delay: number, run: () => void): void {
     this.#time.at(delay, run)
   }
@@ -142,7 +142,7 @@ export class StoreSimulation {
     return process
   }
 
-  /** Ends a process immediately. Of the saves that are being written, some are lost. */
+  /** Kills a process. Some of its in-flight saves are lost. */
   kill(process: SimulatedProcess): void {
     process.alive = false
     this.processes.delete(process.name)
@@ -151,7 +151,7 @@ export class StoreSimulation {
     this.links.disconnect(process.name)
   }
 
-  /** Closes the store of a process, and then ends the process. */
+  /** Closes a process's store, and then stops the process. */
   close(process: SimulatedProcess): void {
     if (process.paused) return this.kill(process)
     process.replica.flush(this.clock(process))
@@ -187,7 +187,7 @@ export class StoreSimulation {
     for (const run of process.held.splice(0)) run()
   }
 
-  /** Sets the wall clock of a node forward by so many milliseconds, or back. */
+  /** Moves a node's wall clock forward or back by the given number of milliseconds. */
   setClock({ name }: SimulatedProcess, by: number): void {
     this.#wallOffsets.set(name, (this.#wallOffsets.get(name) as number) + by)
   }
@@ -248,12 +248,12 @@ export class StoreSimulation {
     })
   }
 
-  /** A process that was busy lately has an event loop that is not idle. */
+  /** The event loop of a recently busy process is not idle. */
   #isQuiet({ replica, resumedAt }: SimulatedProcess, now: number): boolean {
     return replica.isQuiet(now) && this.now - resumedAt > 2000
   }
 
-  /** Plans the next regular tick in so many milliseconds of the process's clock, in place of an earlier plan. */
+  /** Schedules the next regular tick, replacing any earlier schedule. The delay is on the process's clock. */
   #tickAfter(process: SimulatedProcess, delay: number): void {
     const plan = ++process.ticks
     this.at(delay / process.rate, () => {
