@@ -39,7 +39,10 @@ export class Opening {
     this.#report(reason)
   }
 
-  /** The directory is being read. That always makes progress, so only an explicit `timeout` ends a wait for it. */
+  /**
+   * Marks the directory as being read. Reading always makes progress, so calls time out only with an explicit
+   * `timeout`.
+   */
   loading(directory: string): void {
     this.#reason = `it is still loading ${directory}`
     this.#isLoading = true

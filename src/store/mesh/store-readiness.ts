@@ -7,7 +7,10 @@ import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
 import { defaultTimeout } from '../timeout.ts'
 
-/** The wait for silent peers ends this long before calls time out, so that a frozen peer does not fail every start. */
+/**
+ * The wait for unresponsive peers expires this long before calls time out, so that a frozen peer does not fail every
+ * startup.
+ */
 const TIMEOUT_MARGIN_MS = 2_000
 
 /** How long a new member waits to reach the rest: DNS may cache an old address, and a failed dial backs off. */

@@ -137,7 +137,7 @@ export class ValueFetcher {
       if (this.#requestedBytes > 0 && this.#requestedBytes + fetch.bytes > WINDOW_BYTES) return
       this.#unsent.delete(fetch)
       const entry = this.#replica.table.read(fetch.key)
-      // A snapshot has deleted the key. The next tick ends the wait.
+      // A snapshot has deleted the key. The next tick resolves the waiting callers.
       if (entry === undefined) continue
       fetch.member = member
       this.#requestedBytes += fetch.bytes

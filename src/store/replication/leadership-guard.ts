@@ -13,12 +13,12 @@ export interface DataSources {
 }
 
 /**
- * Keeps a replica without members from leading on stale or missing data. A silent peer is not a dead one: if a new node
- * led while the only node with data is busy, the two would diverge like the sides of a partition.
+ * Keeps a replica without members from leading on stale or missing data. An unresponsive peer is not necessarily dead:
+ * if a new node led while the only node with data is busy, the two would diverge like the sides of a partition.
  *
- * A replica is *unsure* after its start, and after a pause so long that the others may have moved on without it. An
- * unsure replica leads only once it has heard from a peer with data, or once no peer is silent. One responsive peer
- * with data is enough, because otherwise a single frozen follower would stall a healthy cluster.
+ * A replica is *unsure* after startup, and after a pause so long that its peers may have moved on without it. An unsure
+ * replica leads only once a peer with data has responded, or once no peer is unresponsive. One responsive peer with
+ * data is enough, because otherwise a single frozen follower would stall a healthy cluster.
  */
 export class LeadershipGuard {
   readonly #sources: DataSources | undefined

@@ -1,4 +1,4 @@
-// What the losing side of a partition changed in a service's state, stored until an instance has merged it.
+// The changes that the losing side of a partition made to a service's state, stored until an instance merges them.
 //
 //   key of a change:  SET_ASIDE_PREFIX service U+0000 change-set U+0000 name
 //   key of the seal:  SET_ASIDE_PREFIX service U+0000 change-set U+0000

@@ -324,7 +324,7 @@ export class VoterReplica extends Voter {
 
   protected snapshotInstalled(lastIncluded: Version): void {
     if (this.#diverged) {
-      // These indexes belong to the other history.
+      // The recorded indexes belong to the discarded history.
       this.#diverged = false
       this.#leaderCommit = { commitIndex: 0 }
       this.#matchIndex = undefined

@@ -178,9 +178,9 @@ export abstract class Voter extends Replica {
   /**
    * Becomes a candidate.
    *
-   * @param preVote only asks whether the others would vote for this node, so that a node which cannot win does not
-   *   disturb the leader (Ongaro 2014, section 9.6)
-   * @param transferredFrom the term of the leader that has transferred its leadership to this node
+   * @param preVote only asks whether the voters would grant their votes, so that a node that cannot win does not
+   *   disrupt the leader (Ongaro 2014, section 9.6)
+   * @param transferredFrom the term of the leader that transferred leadership to this node
    */
   protected startElection(preVote: boolean, transferredFrom: RaftTerm | undefined): void {
     const { heartbeat, self } = this.options
@@ -250,7 +250,7 @@ export abstract class Voter extends Replica {
     this.becomeLeader(election, unanimous)
   }
 
-  /** Whether the lease of the current leader allows a vote for another one. */
+  /** Whether the current leader's lease allows a vote for a new leader. */
   #mayLeaveLeader(transferredFrom: RaftTerm | undefined): boolean {
     if (transferredFrom !== undefined && compareTerms(transferredFrom, this.leaderTerm) === 0) return true
     return this.leading === undefined ? this.isLeaderSilent() : this.now >= this.leading.leaseUntil
