@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the last release, 0.3.0, from this repository's history, for the tests in test/released and test/days and for the
+# Builds the last release, 0.3.0, from this repository's history, for the tests in test/released and test/scenarios and for the
 # benchmarks. An existing build of the same commit is kept.
 #
 #   TSUNAGI_RELEASED_DIR   where it lives (default /var/cache/tsunagi-released)

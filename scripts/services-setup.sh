@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs, on Debian, the servers that strategies are tested against and the dependencies of test/days. Anything
+# Installs, on Debian, the servers that strategies are tested against and the dependencies of test/scenarios. Anything
 # already installed is skipped, so a second run is fast. No server is started: tests run their own servers, with
 # separate ports and directories.
 set -euo pipefail

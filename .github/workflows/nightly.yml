@@ -27,5 +27,5 @@ jobs:
         if: failure()
         with:
           name: scenario-logs
-          path: test/days/.cache/*.log
+          path: test/scenarios/.cache/*.log
           include-hidden-files: true

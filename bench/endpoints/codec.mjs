@@ -3,7 +3,7 @@
  * variants, which run in full rounds until the time is up.
  */
 import { deserialize, serialize } from 'node:v8'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 import { reading } from '../payloads.mjs'
 
 /**
@@ -55,7 +55,7 @@ function rate(work, inputs, ms) {
 /** @type {Codec} */
 let codec
 
-await obey({
+await serveCommands({
   async use(name) {
     const load = codecs[name]
     if (load === undefined) throw new Error(`there is no codec "${name}"`)

@@ -1,11 +1,11 @@
 /** Imports a module and starts a first node with it, in a fresh process. */
 import { pathToFileURL } from 'node:url'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 /** @type {any} */
 let imported
 
-await obey({
+await serveCommands({
   async import(name) {
     const begin = performance.now()
     imported = await import(name.startsWith('/') ? pathToFileURL(name).href : name)

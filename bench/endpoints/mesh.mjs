@@ -2,7 +2,7 @@
 import { subscribe } from 'node:diagnostics_channel'
 import { setTimeout as after } from 'node:timers/promises'
 import { startNode } from '../../dist/index.js'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 /** Time for the nodes to announce the last connection to each other. */
 const settleMs = 2_000
@@ -23,7 +23,7 @@ function countDials(epmdPort) {
   return () => dials
 }
 
-await obey({
+await serveCommands({
   /** Resolves when the mesh is fully connected. */
   async form(words, cookie, epmdPort) {
     const size = Number(words)

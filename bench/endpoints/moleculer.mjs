@@ -1,7 +1,7 @@
 /** Moleculer over its TCP transporter with fixed addresses: JSON, its default, with base64 for bytes. */
 import moleculer from 'moleculer'
 import { callers } from '../harness/callers.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 import { noise, payloadOf, reading } from '../payloads.mjs'
 
@@ -48,7 +48,7 @@ async function flood(payload, count) {
   await written
 }
 
-await obey({
+await serveCommands({
   async listen(port, peerPort) {
     broker = create('receiver', [`127.0.0.1:${port}/receiver`, `127.0.0.1:${peerPort}/sender`])
     broker.createService({

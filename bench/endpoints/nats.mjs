@@ -1,7 +1,7 @@
 /** nats.js through a nats-server: JSON for terms, bytes as they are, the callback form of subscriptions. */
 import { connect } from '@nats-io/transport-node'
 import { callers } from '../harness/callers.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 import { noise, payloadOf, reading } from '../payloads.mjs'
 
@@ -37,7 +37,7 @@ async function flood(payload, count) {
   await nats.flush()
 }
 
-await obey({
+await serveCommands({
   async listen(port) {
     nats = await connect({ servers: `127.0.0.1:${port}` })
     nats.subscribe('bench.tuple', { callback: (_error, message) => tally.take(message.json()[1]) })

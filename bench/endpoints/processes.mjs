@@ -1,7 +1,7 @@
 /** Compares the cost of a process with a minimal async function that awaits messages. Run with `--expose-gc`. */
 import { getHeapStatistics } from 'node:v8'
 import { atom, GenServer, startNode } from '../../dist/index.js'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 const node = await startNode({ name: 'bench@127.0.0.1', cookie: 'bench', listen: false, epmd: false })
 const go = atom('go')
@@ -106,7 +106,7 @@ function exchange(batches, size) {
   })
 }
 
-await obey({
+await serveCommands({
   /** Heap bytes per receiver, and the time to start the same number again with warm code. */
   async start(name = '', count = '') {
     const kind = kinds[name]

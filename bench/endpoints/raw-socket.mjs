@@ -4,7 +4,7 @@
  */
 import { connect, createServer } from 'node:net'
 import { callers } from '../harness/callers.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 import { noise, payloadOf } from '../payloads.mjs'
 
@@ -125,7 +125,7 @@ async function flood(socket, count, length) {
   }
 }
 
-await obey({
+await serveCommands({
   async listen() {
     const sinkPort = await listen((socket) => {
       socket.on(

@@ -2,12 +2,12 @@
 import { once } from 'node:events'
 import { staticNodes } from '../../dist/cluster/index.js'
 import { silentLogger, startNode } from '../../dist/index.js'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 /** @type {import('../../dist/index.js').TsunagiNode} */
 let node
 
-await obey({
+await serveCommands({
   async start(name, cookie, epmdPort, netTickTime, ...names) {
     node = await startNode({
       name,

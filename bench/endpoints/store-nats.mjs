@@ -2,7 +2,7 @@
 import { Kvm } from '@nats-io/kv'
 import { connect } from '@nats-io/transport-node'
 import { fill, keyOf, keysInTable, spread, writes } from '../harness/keys.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 /** @type {import('@nats-io/kv').KV} */
 let kv
@@ -12,7 +12,7 @@ const token = (key) => key.replace(' ', '_')
 /** @param {string} key @param {number} value */
 const put = (key, value) => kv.put(token(key), JSON.stringify(value))
 
-await obey({
+await serveCommands({
   async open(port) {
     const storage = /** @type {any} */ ('memory')
     kv = await new Kvm(await connect({ servers: `127.0.0.1:${port}` })).create('bench_kv', { history: 1, storage })

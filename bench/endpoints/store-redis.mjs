@@ -14,7 +14,7 @@ import {
   spread,
   writes,
 } from '../harness/keys.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 const release = `if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end`
 
@@ -26,7 +26,7 @@ let cache
 /** @param {string} key @param {number} value */
 const put = (key, value) => redis.set(key, JSON.stringify(value))
 
-await obey({
+await serveCommands({
   async open(port) {
     redis = new Redis({ host: '127.0.0.1', port: Number(port), enableAutoPipelining: true })
     redis.defineCommand('release', { numberOfKeys: 1, lua: release })

@@ -16,7 +16,7 @@ import {
   spread,
   writes,
 } from '../harness/keys.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 
 /** @type {import('../../dist/index.js').TsunagiNode} */
 let node
@@ -31,7 +31,7 @@ const wait = { timeout: 60_000 }
 /** @param {number} a @param {number} b */
 const add = (a, b) => a + b
 
-await obey({
+await serveCommands({
   async start(name, cookie, epmdPort) {
     node = await startNode({ name, cookie, epmd: { port: Number(epmdPort) } })
     return { address: name }

@@ -1,6 +1,6 @@
 /** A Tsunagi node, from today's build or the released one. */
 import { callers } from '../harness/callers.mjs'
-import { obey } from '../harness/obey.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 import { noise, payloadOf, reading } from '../payloads.mjs'
 
@@ -53,7 +53,7 @@ function monitor(count) {
   })
 }
 
-await obey({
+await serveCommands({
   async listen(entry, name, cookie, epmdPort, certificates) {
     tsunagi = await import(/** @type {string} */ (entry))
     const tls = certificates && {

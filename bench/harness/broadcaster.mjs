@@ -1,5 +1,5 @@
 import { createHistogram } from 'node:perf_hooks'
-import { obey } from './obey.mjs'
+import { serveCommands } from './serve-commands.mjs'
 import { Tally } from './tally.mjs'
 
 /**
@@ -30,7 +30,7 @@ export async function broadcaster(bus) {
   const tally = new Tally()
   const histogram = createHistogram()
   let timed = false
-  await obey({
+  await serveCommands({
     open: async (...words) => ({ address: await bus.open(...words) }),
     join: (address) => bus.join?.(address),
     ready: async (peers) => void (await bus.ready?.(Number(peers))),

@@ -59,12 +59,12 @@ var OptionError = class OptionError extends TsunagiError {
 		OptionError.prototype.name = "OptionError";
 	}
 };
-function messageOf(error) {
-	if (!(error instanceof Error)) return textOf(error);
+function errorMessage(error) {
+	if (!(error instanceof Error)) return safeString(error);
 	const { code, errors, message } = error;
-	return textOf(message) || (Array.isArray(errors) ? errors.map(messageOf).join("; ") : "") || code || error.name;
+	return safeString(message) || (Array.isArray(errors) ? errors.map(errorMessage).join("; ") : "") || code || error.name;
 }
-function textOf(thrown) {
+function safeString(thrown) {
 	try {
 		return String(thrown);
 	} catch {
@@ -83,7 +83,7 @@ function describe(value) {
 		default: return String(value);
 	}
 }
-// src/term/recognize.ts
+// src/term/type-guards.ts
 function isPlainObject(value) {
 	if (typeof value !== "object" || value === null) return false;
 	const prototype = Object.getPrototypeOf(value);
@@ -96,7 +96,7 @@ function isBytes(value) {
 	return value instanceof Uint8Array || node_util.types.isUint8Array(value);
 }
 var kind = Symbol.for("tsunagi.term");
-function acceptCopies(Class, name) {
+function brandClass(Class, name) {
 	Object.defineProperty(Class.prototype, kind, { value: name });
 	Object.defineProperty(Class, Symbol.hasInstance, { value: (value) => typeof value === "object" && value !== null && value[kind] === name });
 }
@@ -105,7 +105,7 @@ function isTermObject(value) {
 }
 var AtomImpl = class AtomImpl {
 	static {
-		acceptCopies(AtomImpl, "Atom");
+		brandClass(AtomImpl, "Atom");
 	}
 	name;
 	id;
@@ -114,7 +114,7 @@ var AtomImpl = class AtomImpl {
 	constructor(name, id) {
 		this.name = name;
 		this.id = id;
-		this.value = special.has(name) ? special.get(name) : this;
+		this.value = specialValues.has(name) ? specialValues.get(name) : this;
 		const utf8 = Buffer.allocUnsafeSlow(Buffer.byteLength(name));
 		utf8.write(name);
 		this.utf8 = utf8;
@@ -130,8 +130,8 @@ var AtomImpl = class AtomImpl {
 		return quoteAtom(this.name);
 	}
 };
-var RECENT_ATOMS = 4096;
-var special = new Map([
+var MAX_RECENT_ATOMS = 4096;
+var specialValues = new Map([
 	["true", true],
 	["false", false],
 	["nil", null],
@@ -156,20 +156,20 @@ function sharedTable() {
 	return created;
 }
 function atom(name) {
-	return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? make(name));
+	return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? createAtom(name));
 }
 function remember(found) {
-	if (table.recent.size >= RECENT_ATOMS) table.recent.clear();
+	if (table.recent.size >= MAX_RECENT_ATOMS) table.recent.clear();
 	table.recent.set(found.name, found);
 	return found;
 }
-function make(name) {
+function createAtom(name) {
 	if (name.length > 255 && [...name].length > 255) throw new TsunagiError("ERR_ENCODE", `an atom has at most 255 characters, got ${name.length}`);
 	if (!name.isWellFormed()) throw new TsunagiError("ERR_ENCODE", `an atom must be well-formed Unicode, got ${JSON.stringify(name)}`);
-	const made = new table.AtomClass(name, table.nextId++);
-	table.atoms.set(name, new WeakRef(made));
-	table.collected.register(made, name);
-	return made;
+	const created = new table.AtomClass(name, table.nextId++);
+	table.atoms.set(name, new WeakRef(created));
+	table.collected.register(created, name);
+	return created;
 }
 function isAtom(value) {
 	return value instanceof table.AtomClass;
@@ -184,9 +184,9 @@ function atomName(value) {
 	}
 }
 var AtomClass = table.AtomClass;
-var RESERVED = new Set("after and andalso band begin bnot bor bsl bsr bxor case catch cond div else end fun if let maybe not of or orelse receive rem try when xor".split(" "));
+var RESERVED_WORDS = new Set("after and andalso band begin bnot bor bsl bsr bxor case catch cond div else end fun if let maybe not of or orelse receive rem try when xor".split(" "));
 function quoteAtom(name) {
-	if (/^[a-z][a-zA-Z0-9_@]*$/.test(name) && !RESERVED.has(name)) return name;
+	if (/^[a-z][a-zA-Z0-9_@]*$/.test(name) && !RESERVED_WORDS.has(name)) return name;
 	return `'${escapeText(name, "'")}'`;
 }
 function escapeText(text, quote) {
@@ -225,7 +225,7 @@ function atomFromUtf8(bytes, start, length) {
 	return found;
 }
 // src/base/layout.ts
-function bufferOf(bytes) {
+function asBuffer(bytes) {
 	return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 // src/base/limits.ts
@@ -261,7 +261,7 @@ var defaults = {
 };
 var defaultLimits = Object.freeze(defaults);
 var warnings = new Set();
-function warnOfUnknown(options, known, of) {
+function warnAboutUnknownOptions(options, known, of) {
 	if (options === void 0) return;
 	const unknown = Object.keys(options).filter((name) => !known.includes(name));
 	if (unknown.length === 0) return;
@@ -271,11 +271,11 @@ function warnOfUnknown(options, known, of) {
 	process.emitWarning(warning, { code: "TSUNAGI_UNKNOWN_OPTION" });
 }
 function hintFor(name, known, path) {
-	const away = (candidate) => distance(candidate.toLowerCase(), name.toLowerCase());
-	const [nearest = ""] = known.toSorted((a, b) => away(a) - away(b));
-	return away(nearest) > 2 ? `known options are ${known.join(", ")}` : `did you mean ${path}${nearest}?`;
+	const distanceTo = (candidate) => editDistance(candidate.toLowerCase(), name.toLowerCase());
+	const [nearest = ""] = known.toSorted((a, b) => distanceTo(a) - distanceTo(b));
+	return distanceTo(nearest) > 2 ? `known options are ${known.join(", ")}` : `did you mean ${path}${nearest}?`;
 }
-function distance(a, b) {
+function editDistance(a, b) {
 	let row = Array.from({ length: b.length + 1 }, (_, i) => i);
 	for (let i = 1; i <= a.length; i++) {
 		const next = [i];
@@ -314,7 +314,7 @@ var EncodeError = class EncodeError extends TsunagiError {
 		EncodeError.prototype.name = "EncodeError";
 	}
 };
-var AROUND = 40;
+var CONTEXT_CHARS = 40;
 (class ParseError extends TsunagiError {
 	offset;
 	line;
@@ -326,8 +326,8 @@ var AROUND = 40;
 		const line = text.slice(0, start).split("\n").length;
 		const column = [...text.slice(start, offset)].length + 1;
 		const advice = hint === void 0 ? "" : `: ${hint}`;
-		const picture = drawing(text.slice(start, end === -1 ? text.length : end), offset - start);
-		super("ERR_PARSE", `${problem} (line ${line}, column ${column})${advice}\n${picture}`);
+		const excerpt = formatExcerpt(text.slice(start, end === -1 ? text.length : end), offset - start);
+		super("ERR_PARSE", `${problem} (line ${line}, column ${column})${advice}\n${excerpt}`);
 		this.offset = offset;
 		this.line = line;
 		this.column = column;
@@ -337,27 +337,27 @@ var AROUND = 40;
 		ParseError.prototype.name = "ParseError";
 	}
 });
-function drawing(line, at) {
-	const from = Math.max(0, at - AROUND);
-	const before = `${from > 0 ? "…" : ""}${visible(line.slice(from, at))}`;
-	return `  ${before}${`${visible(line.slice(at, at + AROUND))}${at + AROUND < line.length ? "…" : ""}`}\n  ${" ".repeat([...before].length)}^`;
+function formatExcerpt(line, at) {
+	const from = Math.max(0, at - CONTEXT_CHARS);
+	const before = `${from > 0 ? "…" : ""}${sanitize(line.slice(from, at))}`;
+	return `  ${before}${`${sanitize(line.slice(at, at + CONTEXT_CHARS))}${at + CONTEXT_CHARS < line.length ? "…" : ""}`}\n  ${" ".repeat([...before].length)}^`;
 }
-function visible(text) {
+function sanitize(text) {
 	return text.toWellFormed().replace(/\p{Cc}/gu, " ");
 }
 // src/term/printer.ts
 function printValue(value, options = {}) {
 	const pieces = new Printer(options).run(value);
 	if (options.indent === void 0 || options.indent <= 0) return oneLine(pieces);
-	return manyLines(pieces, options.width ?? 80, options.indent);
+	return wrapLines(pieces, options.width ?? 80, options.indent);
 }
-var MORE = "...";
+var ELLIPSIS = "...";
 var Printer = class {
 	#depth;
 	#limit;
 	#pieces = [];
 	#frames = [];
-	#around = new Set();
+	#ancestors = new Set();
 	#length = 0;
 	constructor({ depth, length }) {
 		this.#depth = Math.min(depth ?? defaultLimits.termDepth, defaultLimits.termDepth);
@@ -382,7 +382,7 @@ var Printer = class {
 			frame.empty = false;
 			if (this.#length < this.#limit) this.#value(value);
 			else {
-				this.#text(MORE);
+				this.#text(ELLIPSIS);
 				this.#close(frame);
 			}
 		}
@@ -400,10 +400,10 @@ var Printer = class {
 	}
 	#value(value) {
 		const shape = this.#shape(value);
-		if (typeof shape === "string") return this.#text(this.#cut(shape));
+		if (typeof shape === "string") return this.#text(this.#truncate(shape));
 		const container = value;
-		if (this.#around.has(container)) return this.#text("#Circular");
-		if (this.#frames.length >= this.#depth) return this.#text(MORE);
+		if (this.#ancestors.has(container)) return this.#text("#Circular");
+		if (this.#frames.length >= this.#depth) return this.#text(ELLIPSIS);
 		const outer = this.#frames.at(-1);
 		if (outer !== void 0) outer.open.leaves = false;
 		const open = {
@@ -422,12 +422,12 @@ var Printer = class {
 			start,
 			empty: true
 		});
-		this.#around.add(container);
+		this.#ancestors.add(container);
 		this.#add(open);
 	}
 	#close(frame) {
 		this.#frames.pop();
-		this.#around.delete(frame.value);
+		this.#ancestors.delete(frame.value);
 		this.#add({
 			kind: "close",
 			text: frame.close
@@ -467,25 +467,25 @@ var Printer = class {
 			parts: paired(properties(value), " => ")
 		};
 	}
-	get #left() {
+	get #remaining() {
 		return Math.max(0, this.#limit - this.#length);
 	}
 	#string(value) {
-		const text = value.length > this.#left ? value.slice(0, this.#left).replace(/[\ud800-\udbff]$/, "") : value;
+		const text = value.length > this.#remaining ? value.slice(0, this.#remaining).replace(/[\ud800-\udbff]$/, "") : value;
 		if (!text.isWellFormed()) return notATerm(value);
-		const more = text.length < value.length ? MORE : "";
+		const more = text.length < value.length ? ELLIPSIS : "";
 		if (text === "") return `<<${more}>>`;
 		if (/[\uFFFE\uFFFF]/.test(text)) return this.#bytes(Buffer.from(value, "utf8"));
 		const kind = /[^\0-\x7f]/.test(text) ? "/utf8" : "";
 		return `<<"${escapeText(text, "\"")}"${kind}${more}>>`;
 	}
 	#bytes(bytes) {
-		const shown = bytes.length * 4 > this.#left ? Math.floor(this.#left / 4) : bytes.length;
+		const shown = bytes.length * 4 > this.#remaining ? Math.floor(this.#remaining / 4) : bytes.length;
 		if (shown === bytes.length) return `<<${bytes.join(",")}>>`;
-		return `<<${[...bytes.subarray(0, shown), MORE].join(",")}>>`;
+		return `<<${[...bytes.subarray(0, shown), ELLIPSIS].join(",")}>>`;
 	}
-	#cut(text) {
-		return text.length > this.#left + 40 ? `${text.slice(0, this.#left).toWellFormed()}${MORE}` : text;
+	#truncate(text) {
+		return text.length > this.#remaining + 40 ? `${text.slice(0, this.#remaining).toWellFormed()}${ELLIPSIS}` : text;
 	}
 };
 function* properties(value) {
@@ -514,7 +514,7 @@ function oneLine(pieces) {
 	for (const { text } of pieces) out += text;
 	return out;
 }
-function manyLines(pieces, width, step) {
+function wrapLines(pieces, width, step) {
 	const levels = [];
 	let level = {
 		indent: 0,
@@ -612,7 +612,7 @@ var Identifier = class {
 };
 var Pid = class Pid extends Identifier {
 	static {
-		acceptCopies(Pid, "Pid");
+		brandClass(Pid, "Pid");
 	}
 	id;
 	serial;
@@ -633,7 +633,7 @@ var Pid = class Pid extends Identifier {
 };
 var Port = class Port extends Identifier {
 	static {
-		acceptCopies(Port, "Port");
+		brandClass(Port, "Port");
 	}
 	id;
 	constructor(node, id, creation) {
@@ -652,7 +652,7 @@ var Port = class Port extends Identifier {
 };
 var Reference = class Reference extends Identifier {
 	static {
-		acceptCopies(Reference, "Reference");
+		brandClass(Reference, "Reference");
 	}
 	words;
 	constructor(node, words, creation) {
@@ -681,7 +681,7 @@ var TERM_OPTIONS = [
 	"values"
 ];
 function print(term, options = {}) {
-	warnOfUnknown(options, [
+	warnAboutUnknownOptions(options, [
 		"depth",
 		"length",
 		"indent",
@@ -691,7 +691,7 @@ function print(term, options = {}) {
 }
 var Tuple = class Tuple extends Array {
 	static {
-		acceptCopies(Tuple, "Tuple");
+		brandClass(Tuple, "Tuple");
 	}
 	toJSON() {
 		return Array.from(this);
@@ -711,9 +711,9 @@ var Tuple = class Tuple extends Array {
 	}
 };
 function tuple(...elements) {
-	const made = new Tuple(elements.length);
-	for (let i = 0; i < elements.length; i++) made[i] = elements[i];
-	return made;
+	const result = new Tuple(elements.length);
+	for (let i = 0; i < elements.length; i++) result[i] = elements[i];
+	return result;
 }
 function isTuple(value) {
 	return value instanceof Tuple;
@@ -724,7 +724,7 @@ function* entries(map) {
 }
 var ImproperList = class ImproperList extends TermObject {
 	static {
-		acceptCopies(ImproperList, "ImproperList");
+		brandClass(ImproperList, "ImproperList");
 	}
 	elements;
 	tail;
@@ -749,7 +749,7 @@ var ImproperList = class ImproperList extends TermObject {
 };
 var Float = class Float extends TermObject {
 	static {
-		acceptCopies(Float, "Float");
+		brandClass(Float, "Float");
 	}
 	value;
 	constructor(value) {
@@ -766,7 +766,7 @@ var Float = class Float extends TermObject {
 };
 var Bitstring = class Bitstring extends TermObject {
 	static {
-		acceptCopies(Bitstring, "Bitstring");
+		brandClass(Bitstring, "Bitstring");
 	}
 	bytes;
 	bits;
@@ -789,7 +789,7 @@ var Bitstring = class Bitstring extends TermObject {
 };
 var NativeRecord = class NativeRecord extends TermObject {
 	static {
-		acceptCopies(NativeRecord, "NativeRecord");
+		brandClass(NativeRecord, "NativeRecord");
 	}
 	module;
 	name;
@@ -815,7 +815,7 @@ var NativeRecord = class NativeRecord extends TermObject {
 };
 var ExternalFun = class ExternalFun extends TermObject {
 	static {
-		acceptCopies(ExternalFun, "ExternalFun");
+		brandClass(ExternalFun, "ExternalFun");
 	}
 	module;
 	function;
@@ -832,7 +832,7 @@ var ExternalFun = class ExternalFun extends TermObject {
 };
 var Fun = class Fun extends TermObject {
 	static {
-		acceptCopies(Fun, "Fun");
+		brandClass(Fun, "Fun");
 	}
 	fields;
 	constructor(fields) {
@@ -853,7 +853,7 @@ var Fun = class Fun extends TermObject {
 // src/term/decoder.ts
 var float$1 = new Float64Array(1);
 var floatBytes$1 = new Uint8Array(float$1.buffer);
-var LARGE = 4096;
+var LARGE_BINARY_BYTES = 4096;
 var MAX_BIG_BYTES = 2 ** 27 - 1;
 var Decoder = class {
 	bytes = Buffer.alloc(0);
@@ -861,7 +861,7 @@ var Decoder = class {
 	end = 0;
 	refs;
 	refCount = 0;
-	lend = false;
+	zeroCopy = false;
 	#binaries = "auto";
 	#maps = "auto";
 	#exactFloats = false;
@@ -895,21 +895,21 @@ var Decoder = class {
 	fail(message) {
 		return new DecodeError(message, this.position);
 	}
-	#need(count) {
+	#consume(count) {
 		const { position } = this;
 		if (count > this.end - position) throw this.fail("the input ends inside a term");
 		this.position = position + count;
 		return position;
 	}
 	u8() {
-		return this.bytes[this.#need(1)];
+		return this.bytes[this.#consume(1)];
 	}
 	u16() {
-		const at = this.#need(2);
+		const at = this.#consume(2);
 		return this.bytes[at] << 8 | this.bytes[at + 1];
 	}
 	u32() {
-		const at = this.#need(4);
+		const at = this.#consume(4);
 		const { bytes } = this;
 		return (bytes[at] << 24 | bytes[at + 1] << 16 | bytes[at + 2] << 8 | bytes[at + 3]) >>> 0;
 	}
@@ -925,7 +925,7 @@ var Decoder = class {
 			case 119:
 			case 118:
 			case 100:
-			case 115: return this.#atomOf(kind).value;
+			case 115: return this.#readAtom(kind).value;
 			case 109: return this.#binary(this.u32());
 			case 104: return this.#tuple(this.u8(), depth);
 			case 116: return this.#map(this.u32(), depth);
@@ -955,9 +955,9 @@ var Decoder = class {
 		}
 	}
 	atom() {
-		return this.#atomOf(this.u8());
+		return this.#readAtom(this.u8());
 	}
-	#atomOf(kind) {
+	#readAtom(kind) {
 		switch (kind) {
 			case 82: {
 				const index = this.u8();
@@ -975,17 +975,17 @@ var Decoder = class {
 		}
 	}
 	#utf8Atom(length) {
-		const found = atomFromUtf8(this.bytes, this.#need(length), length);
+		const found = atomFromUtf8(this.bytes, this.#consume(length), length);
 		if (found === void 0) throw this.fail("an atom is not valid UTF-8, or too long");
 		return found;
 	}
 	#latin1Atom(length) {
-		const at = this.#need(length);
+		const at = this.#consume(length);
 		if (length > 255) throw this.fail("an atom has more than 255 characters");
 		return atom(this.bytes.toString("latin1", at, at + length));
 	}
-	#checkCount(count, least, depth) {
-		if (count * least > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`);
+	#checkCount(count, minBytesEach, depth) {
+		if (count * minBytesEach > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`);
 		if (depth >= this.#maxDepth) throw this.fail(`the term nests deeper than ${this.#maxDepth} levels`);
 		this.#countParts(count);
 	}
@@ -995,9 +995,9 @@ var Decoder = class {
 	}
 	#tuple(arity, depth) {
 		this.#checkCount(arity, 1, depth);
-		const made = new Tuple(arity);
-		for (let i = 0; i < arity; i++) made[i] = this.#term(depth + 1);
-		return made;
+		const result = new Tuple(arity);
+		for (let i = 0; i < arity; i++) result[i] = this.#term(depth + 1);
+		return result;
 	}
 	#list(length, depth) {
 		this.#checkCount(length, 1, depth);
@@ -1029,7 +1029,7 @@ var Decoder = class {
 		}
 	}
 	#byteList(length) {
-		const at = this.#need(length);
+		const at = this.#consume(length);
 		this.#countParts(length);
 		const { bytes } = this;
 		const list = [];
@@ -1037,7 +1037,7 @@ var Decoder = class {
 		return list;
 	}
 	#binary(length) {
-		const at = this.#need(length);
+		const at = this.#consume(length);
 		if (this.#binaries !== "bytes") {
 			const text = readUtf8(this.bytes, at, at + length);
 			if (text !== void 0) return text;
@@ -1051,9 +1051,9 @@ var Decoder = class {
 	}
 	#copy(at, length) {
 		const { bytes } = this;
-		if (this.lend && length * 2 > bytes.length) return new Uint8Array(bytes.buffer, bytes.byteOffset + at, length);
+		if (this.zeroCopy && length * 2 > bytes.length) return new Uint8Array(bytes.buffer, bytes.byteOffset + at, length);
 		const source = new Uint8Array(bytes.buffer, bytes.byteOffset + at, length);
-		if (length < LARGE) return Uint8Array.prototype.slice.call(source);
+		if (length < LARGE_BINARY_BYTES) return Uint8Array.prototype.slice.call(source);
 		const copy = new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
 		copy.set(source);
 		return copy;
@@ -1061,13 +1061,13 @@ var Decoder = class {
 	#bitBinary() {
 		const length = this.u32();
 		const bits = this.u8();
-		const at = this.#need(length);
+		const at = this.#consume(length);
 		if (bits < 1 || bits > 8 || length === 0) throw this.fail("a bit string has no bits");
 		if (bits < 8) return new Bitstring(this.#copy(at, length), bits);
 		return this.#binaries === "string" ? this.bytes.toString("utf8", at, at + length) : this.#bytes(at, length);
 	}
 	#newFloat() {
-		const at = this.#need(8);
+		const at = this.#consume(8);
 		const { bytes } = this;
 		for (let i = 0; i < 8; i++) floatBytes$1[7 - i] = bytes[at + i];
 		return this.#float(float$1[0]);
@@ -1077,14 +1077,14 @@ var Decoder = class {
 		return this.#exactFloats && Number.isInteger(value) ? new Float(value) : value;
 	}
 	#textFloat() {
-		const at = this.#need(31);
+		const at = this.#consume(31);
 		const text = this.bytes.toString("latin1", at, at + 31).replace(/\0+$/, "");
 		if (!/^\s*[-+]?\d+(\.\d*)?(e[-+]?\d+)?$/i.test(text)) throw this.fail("a float is not a number");
 		return this.#float(Number(text));
 	}
 	#big(length) {
 		const sign = this.u8();
-		const at = this.#need(length);
+		const at = this.#consume(length);
 		if (sign > 1) throw this.fail("the sign of an integer is neither 0 nor 1");
 		if (length <= 6) {
 			let value = 0;
@@ -1098,11 +1098,11 @@ var Decoder = class {
 		const small = Number(value);
 		return Number.isSafeInteger(small) ? small : value;
 	}
-	#reference(most) {
+	#reference(maxWords) {
 		const count = this.u16();
-		if (count < 1 || count > most) throw this.fail(`a reference has ${count} words`);
+		if (count < 1 || count > maxWords) throw this.fail(`a reference has ${count} words`);
 		const node = this.atom();
-		const creation = most === 5 ? this.u32() : this.u8() & 3;
+		const creation = maxWords === 5 ? this.u32() : this.u8() & 3;
 		const words = [];
 		for (let i = 0; i < count; i++) words.push(this.u32());
 		return new Reference(node, words, creation);
@@ -1117,7 +1117,7 @@ var Decoder = class {
 		const start = this.position;
 		const size = this.u32();
 		const arity = this.u8();
-		const uniq = this.#copy(this.#need(16), 16);
+		const uniq = this.#copy(this.#consume(16), 16);
 		const index = this.u32();
 		const count = this.u32();
 		const module = this.atom();
@@ -1168,27 +1168,27 @@ var Decoder = class {
 		this.#checkCount(pairs, 2, depth);
 		if (this.#maps === "map") return this.#fillMap(new Map(), pairs, depth);
 		const keys = [];
-		const made = {};
+		const result = {};
 		for (let i = 0; i < pairs; i++) {
 			const before = this.position;
 			const kind = this.bytes[before];
 			if (kind !== 82 && kind !== 119 && !isAtomTag(kind)) {
-				if (this.#maps === "object") return this.#fillObject(made, i, pairs, depth);
-				return this.#fillMap(new Map(keys.map((key) => [key.value, made[key.name]])), pairs - i, depth);
+				if (this.#maps === "object") return this.#fillObject(result, i, pairs, depth);
+				return this.#fillMap(new Map(keys.map((key) => [key.value, result[key.name]])), pairs - i, depth);
 			}
 			this.position = before + 1;
-			const key = this.#atomOf(kind);
+			const key = this.#readAtom(kind);
 			if (i < 9) {
 				for (let j = 0; j < i; j++) if (keys[j] === key) throw this.fail(`a map has the key ${key.name} twice`);
-			} else if (Object.hasOwn(made, key.name)) throw this.fail(`a map has the key ${key.name} twice`);
+			} else if (Object.hasOwn(result, key.name)) throw this.fail(`a map has the key ${key.name} twice`);
 			keys.push(key);
 			const value = this.#term(depth + 1);
-			if (key.name === "__proto__") setProperty(made, key.name, value);
-			else made[key.name] = value;
+			if (key.name === "__proto__") setProperty(result, key.name, value);
+			else result[key.name] = value;
 		}
-		return made;
+		return result;
 	}
-	#fillMap(made, pairs, depth) {
+	#fillMap(result, pairs, depth) {
 		const exactFloats = this.#exactFloats;
 		let seen;
 		for (let i = 0; i < pairs; i++) {
@@ -1201,12 +1201,12 @@ var Decoder = class {
 				seen ??= new Set();
 				if (seen.has(encoded)) throw this.fail("a map has the same key twice");
 				seen.add(encoded);
-			} else if (made.has(key) && (typeof key !== "string" || this.#binaries !== "string")) throw this.fail("a map has the same key twice");
-			made.set(key, this.#term(depth + 1));
+			} else if (result.has(key) && (typeof key !== "string" || this.#binaries !== "string")) throw this.fail("a map has the same key twice");
+			result.set(key, this.#term(depth + 1));
 		}
-		return made;
+		return result;
 	}
-	#fillObject(made, from, pairs, depth) {
+	#fillObject(result, from, pairs, depth) {
 		for (let i = from; i < pairs; i++) {
 			const start = this.position;
 			const kind = this.bytes[start];
@@ -1214,19 +1214,19 @@ var Decoder = class {
 			const key = read instanceof Float ? read.value : read;
 			if (typeof key !== "string" && typeof key !== "number" && typeof key !== "bigint") {
 				this.position = start;
-				throw this.fail("a map key that is no atom, text or number (maps: 'object')");
+				throw this.fail("a map key is not an atom, string or number (maps: 'object')");
 			}
-			setProperty(made, String(key), this.#term(depth + 1));
+			setProperty(result, String(key), this.#term(depth + 1));
 		}
-		return made;
+		return result;
 	}
 };
 function isAtomTag(kind) {
 	return kind === 82 || kind === 119 || kind === 118 || kind === 100 || kind === 115;
 }
-function setProperty(made, name, value) {
-	if (name !== "__proto__") made[name] = value;
-	else Object.defineProperty(made, name, {
+function setProperty(result, name, value) {
+	if (name !== "__proto__") result[name] = value;
+	else Object.defineProperty(result, name, {
 		value,
 		writable: true,
 		enumerable: true,
@@ -1284,109 +1284,109 @@ function shortAscii(bytes, at, length) {
 function jsonTerm(value) {
 	return convert(value, "", "", void 0);
 }
-function sent(value, options) {
+function toOutgoingTerm(value, options) {
 	return options.values === "json" ? jsonTerm(value) : value;
 }
-function convert(given, key, step, above) {
+function convert(given, key, step, parent) {
 	const value = hasToJSON(given) && !isBytes(given) && !isTermObject(given) ? given.toJSON(key) : given;
 	switch (typeof value) {
 		case "number": return Number.isFinite(value) ? value + 0 : null;
-		case "object": return value === null ? null : convertObject(value, step, above);
+		case "object": return value === null ? null : convertObject(value, step, parent);
 		case "function":
 		case "symbol": return;
 		default: return value;
 	}
 }
-function convertObject(value, step, above) {
+function convertObject(value, step, parent) {
 	if (isBytes(value)) return value;
 	if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
 	if (node_util.types.isAnyArrayBuffer(value)) return new Uint8Array(value);
-	if (node_util.types.isBoxedPrimitive(value)) return convert(value.valueOf(), "", step, above);
+	if (node_util.types.isBoxedPrimitive(value)) return convert(value.valueOf(), "", step, parent);
 	if (isTermObject(value) && !isTuple(value)) return value;
-	const here = {
+	const current = {
 		value,
 		step,
-		above
+		parent
 	};
-	for (let place = above; place !== void 0; place = place.above) if (place.value === value) throw new EncodeError("an object that contains itself has no Erlang form", pathOf(here));
-	if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, here));
-	if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, here) ?? null);
-	const made = {};
+	for (let node = parent; node !== void 0; node = node.parent) if (node.value === value) throw new EncodeError("an object that contains itself has no Erlang form", formatPath(current));
+	if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current));
+	if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null);
+	const result = {};
 	for (const key of Object.keys(value)) {
-		const item = convert(value[key], key, `.${key}`, here);
-		if (item !== void 0) setProperty(made, key, item);
+		const item = convert(value[key], key, `.${key}`, current);
+		if (item !== void 0) setProperty(result, key, item);
 	}
-	return made;
+	return result;
 }
 function hasToJSON(value) {
 	return (typeof value === "object" && value !== null || typeof value === "function") && typeof value.toJSON === "function";
 }
-function pathOf(place) {
-	return place.above === void 0 ? place.step : pathOf(place.above) + place.step;
+function formatPath(node) {
+	return node.parent === void 0 ? node.step : formatPath(node.parent) + node.step;
 }
-function received(term, options) {
+function fromIncomingTerm(term, options) {
 	if (options?.atoms !== "strings") return term;
-	return replaced(term, (part) => isAtom(part) ? part.name : part);
+	return replaceDeep(term, (part) => isAtom(part) ? part.name : part);
 }
-function replaced(value, replace) {
+function replaceDeep(value, replace) {
 	if (typeof value !== "object" || value === null) return value;
 	if (Array.isArray(value)) {
-		let made;
+		let result;
 		for (let i = 0; i < value.length; i++) {
-			const item = replaced(value[i], replace);
+			const item = replaceDeep(value[i], replace);
 			if (item !== value[i]) {
-				made ??= value.slice();
-				made[i] = item;
+				result ??= value.slice();
+				result[i] = item;
 			}
 		}
-		return made ?? value;
+		return result ?? value;
 	}
 	if (isMap(value)) {
 		const pairs = [...value];
-		const made = replaced(pairs, replace);
-		return made === pairs ? value : new Map(made);
+		const result = replaceDeep(pairs, replace);
+		return result === pairs ? value : new Map(result);
 	}
 	if (!isPlainObject(value)) return replace(value);
-	let made;
+	let result;
 	for (const key of Object.keys(value)) {
-		const item = replaced(value[key], replace);
+		const item = replaceDeep(value[key], replace);
 		if (item !== value[key]) {
-			made ??= { ...value };
-			made[key] = item;
+			result ??= { ...value };
+			result[key] = item;
 		}
 	}
-	return made ?? value;
+	return result ?? value;
 }
 // src/term/decode.ts
-var KNOWN$1 = [...TERM_OPTIONS, "limits"];
-var shared = new Decoder();
-var none = Buffer.alloc(0);
+var KNOWN_OPTIONS$1 = [...TERM_OPTIONS, "limits"];
+var sharedDecoder = new Decoder();
+var EMPTY_BUFFER = Buffer.alloc(0);
 function decode(bytes, options = {}) {
-	warnOfUnknown(options, KNOWN$1, "decode");
-	const input = bufferOf(bytes);
+	warnAboutUnknownOptions(options, KNOWN_OPTIONS$1, "decode");
+	const input = asBuffer(bytes);
 	if (input[0] !== 131) throw new DecodeError(`expected the version byte 131, got ${input[0] ?? "nothing"}`, 0);
-	let decoder = shared;
+	let decoder = sharedDecoder;
 	if (options.limits === void 0) decoder.configure(options);
 	else decoder = new Decoder(options, {
 		...defaultLimits,
 		...options.limits
 	});
 	if (input[1] === 80) {
-		const unpacked = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes);
-		decoder.reset(unpacked, 0, unpacked.length);
+		const inflated = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes);
+		decoder.reset(inflated, 0, inflated.length);
 	} else decoder.reset(input, 1, input.length);
 	try {
 		const term = decoder.read();
 		if (decoder.position !== decoder.end) throw decoder.fail("bytes are left over after the term");
-		return received(term, options);
+		return fromIncomingTerm(term, options);
 	} finally {
-		decoder.reset(none, 0, 0);
+		decoder.reset(EMPTY_BUFFER, 0, 0);
 	}
 }
-function inflate(input, most) {
+function inflate(input, maxBytes) {
 	if (input.length < 6) throw new DecodeError("the input ends inside a term", input.length);
 	const size = input.readUInt32BE(2);
-	if (size > most) throw new DecodeError(`the term would unpack to ${size} bytes; ${most} are allowed`, 2);
+	if (size > maxBytes) throw new DecodeError(`the term would decompress to ${size} bytes; ${maxBytes} are allowed`, 2);
 	const { inflateSync } = process.getBuiltinModule("node:zlib");
 	let result;
 	try {
@@ -1395,22 +1395,22 @@ function inflate(input, most) {
 			info: true
 		});
 	} catch (error) {
-		throw new DecodeError(`the compressed data does not unpack: ${error.message}`, 6);
+		throw new DecodeError(`the compressed data cannot be decompressed: ${error.message}`, 6);
 	}
-	if (result.buffer.length !== size) throw new DecodeError("the compressed data has another size than it states", 2);
+	if (result.buffer.length !== size) throw new DecodeError("the compressed data does not match its declared size", 2);
 	if (result.engine.bytesWritten !== input.length - 6) throw new DecodeError("bytes are left over after the term", 6);
 	return result.buffer;
 }
-function floatOf(value) {
+function floatValue(value) {
 	if (value instanceof Float) return value.value;
 	if (typeof value !== "number") return void 0;
 	return Number.isSafeInteger(value) && !Object.is(value, -0) ? void 0 : value;
 }
 function beamKey(term) {
-	return keyOf(term, true);
+	return computeKey(term, true);
 }
-function keyOf(term, loose) {
-	if (typeof term === "number" && floatOf(term) === void 0) return term;
+function computeKey(term, loose) {
+	if (typeof term === "number" && floatValue(term) === void 0) return term;
 	if (typeof term === "bigint") return Number.isSafeInteger(Number(term)) ? Number(term) : term;
 	if (atomName(term) !== void 0) return isAtom(term) ? term.value : term;
 	try {
@@ -1427,46 +1427,46 @@ function checkDepth(depth) {
 function keyText(term, depth, loose) {
 	checkDepth(depth);
 	const name = atomName(term);
-	if (name !== void 0) return text("a", name);
-	const float = floatOf(term);
+	if (name !== void 0) return stringKey("a", name);
+	const float = floatValue(term);
 	if (float !== void 0) return `f${Object.is(float, -0) && !loose ? "-0" : float};`;
 	if (typeof term === "number" || typeof term === "bigint") return `i${term};`;
-	if (typeof term === "string") return text("s", term.toWellFormed());
-	if (isBytes(term)) return bytes(term);
-	if (term instanceof Tuple) return all("t", term, depth, loose);
-	if (Array.isArray(term)) return all("l", term, depth, loose);
-	if (term instanceof ImproperList) return all("h", [...term.elements, term.tail], depth, loose);
-	if (term instanceof Pid) return text("p", term.key);
-	if (term instanceof Port) return text("o", term.key);
-	if (term instanceof Reference) return text("r", loose ? trimmed(term).key : term.key);
-	if (term instanceof Bitstring) return text(`x${term.bits}.`, latin1(term.bytes));
-	if (term instanceof ExternalFun) return all("e", [
+	if (typeof term === "string") return stringKey("s", term.toWellFormed());
+	if (isBytes(term)) return bytesKey(term);
+	if (term instanceof Tuple) return sequenceKey("t", term, depth, loose);
+	if (Array.isArray(term)) return sequenceKey("l", term, depth, loose);
+	if (term instanceof ImproperList) return sequenceKey("h", [...term.elements, term.tail], depth, loose);
+	if (term instanceof Pid) return stringKey("p", term.key);
+	if (term instanceof Port) return stringKey("o", term.key);
+	if (term instanceof Reference) return stringKey("r", loose ? trimTrailingZeros(term).key : term.key);
+	if (term instanceof Bitstring) return stringKey(`x${term.bits}.`, latin1(term.bytes));
+	if (term instanceof ExternalFun) return sequenceKey("e", [
 		term.module,
 		term.function,
 		term.arity
 	], depth, loose);
-	if (term instanceof Fun) return all("u", funParts(term), depth, loose);
-	if (term instanceof NativeRecord) return all("n", recordParts(term), depth, loose);
-	const pairs = Array.from(entries(term), (pair) => all("k", pair, depth, loose));
+	if (term instanceof Fun) return sequenceKey("u", funParts(term), depth, loose);
+	if (term instanceof NativeRecord) return sequenceKey("n", recordParts(term), depth, loose);
+	const pairs = Array.from(entries(term), (pair) => sequenceKey("k", pair, depth, loose));
 	return `m${pairs.length}:${pairs.sort().join("")}`;
 }
-function all(kind, terms, depth, loose) {
+function sequenceKey(kind, terms, depth, loose) {
 	let result = `${kind}${terms.length}:`;
 	for (const term of terms) result += keyText(term, depth + 1, loose);
 	return result;
 }
-function trimmed({ nodeAtom, words, creation }) {
+function trimTrailingZeros({ nodeAtom, words, creation }) {
 	const last = words.findLastIndex((word) => word !== 0);
 	return new Reference(nodeAtom, words.slice(0, Math.max(last, 0) + 1), creation);
 }
-function text(kind, value) {
+function stringKey(kind, value) {
 	return `${kind}${value.length}:${value}`;
 }
-function bytes(value) {
-	return (0, node_buffer.isUtf8)(value) ? text("s", bufferOf(value).toString("utf8")) : text("b", latin1(value));
+function bytesKey(value) {
+	return (0, node_buffer.isUtf8)(value) ? stringKey("s", asBuffer(value).toString("utf8")) : stringKey("b", latin1(value));
 }
 function latin1(value) {
-	return bufferOf(value).toString("latin1");
+	return asBuffer(value).toString("latin1");
 }
 function funParts({ fields }) {
 	const { module, arity, index, uniq, oldIndex, oldUniq, free } = fields;
@@ -1491,7 +1491,7 @@ function recordParts({ module, name, flags, fields }) {
 }
 // src/term/encoder.ts
 var MAX_DEPTH = 2e3;
-var BEAM = {
+var BEAM_LIMITS = {
 	integerBytes: 524280,
 	tupleElements: 2 ** 24 - 1,
 	funFree: 255
@@ -1544,7 +1544,7 @@ var Encoder = class {
 			out.bytes[out.position++] = 104;
 			out.bytes[out.position++] = length;
 		} else {
-			if (this.forBeam && length > BEAM.tupleElements) throw tooLarge("a tuple", length, BEAM.tupleElements, "elements");
+			if (this.forBeam && length > BEAM_LIMITS.tupleElements) throw tooLarge("a tuple", length, BEAM_LIMITS.tupleElements, "elements");
 			out.tag32(105, length);
 		}
 		this.#elements(tuple, depth);
@@ -1584,7 +1584,7 @@ var Encoder = class {
 		let hex = (value < 0n ? -value : value).toString(16);
 		if (hex.length % 2 === 1) hex = `0${hex}`;
 		const length = hex.length / 2;
-		if (this.forBeam && length > BEAM.integerBytes) throw tooLarge("an integer", length, BEAM.integerBytes, "bytes");
+		if (this.forBeam && length > BEAM_LIMITS.integerBytes) throw tooLarge("an integer", length, BEAM_LIMITS.integerBytes, "bytes");
 		out.ensure(length + 6);
 		if (length < 256) {
 			out.bytes[out.position++] = 110;
@@ -1718,15 +1718,15 @@ var Encoder = class {
 		const at = out.position - out.start;
 		out.tag32(116, 0);
 		let pairs = 0;
-		let areKeysWhole = true;
+		let keysWellFormed = true;
 		for (const key in value) {
 			if (!Object.hasOwn(value, key)) continue;
 			pairs++;
-			if (this.stringKeys) areKeysWhole = this.#string(key) && areKeysWhole;
+			if (this.stringKeys) keysWellFormed = this.#string(key) && keysWellFormed;
 			else this.atom(atom(key), true);
 			this.#term(value[key], depth + 1);
 		}
-		if (!areKeysWhole && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same text without the halves of surrogate pairs");
+		if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same string once their lone surrogates are replaced");
 		const { bytes } = out;
 		const position = out.start + at;
 		bytes[position + 1] = pairs >>> 24;
@@ -1779,7 +1779,7 @@ var Encoder = class {
 	#fun(value, depth) {
 		const out = this.out;
 		const { arity, uniq, index, module, oldIndex, oldUniq, pid, free } = value.fields;
-		if (this.forBeam && free.length > BEAM.funFree) throw tooLarge("a function", free.length, BEAM.funFree, "values");
+		if (this.forBeam && free.length > BEAM_LIMITS.funFree) throw tooLarge("a function", free.length, BEAM_LIMITS.funFree, "values");
 		out.u8(112);
 		const at = out.position - out.start;
 		out.u32(0);
@@ -1898,8 +1898,8 @@ var SystemTimer = class SystemTimer {
 	}
 };
 // src/term/writer.ts
-var MAX_IDLE_SIZE = 65536;
-var IDLE_SIZE = 4096;
+var MAX_IDLE_BYTES = 65536;
+var IDLE_BYTES = 4096;
 var Writer = class {
 	position = 0;
 	start = 0;
@@ -1915,19 +1915,19 @@ var Writer = class {
 		const old = this.bytes;
 		const unfinished = this.position - this.start;
 		const needed = unfinished + count;
-		const size = Math.max(Math.min(old.length * 2, Math.max(old.length, ENOUGH)), needed + (needed >> 1));
-		const fresh = bufferPool.take(size);
+		const size = Math.max(Math.min(old.length * 2, Math.max(old.length, POOLED_BUFFER_BYTES)), needed + (needed >> 1));
+		const fresh = bufferPool.acquire(size);
 		old.copy(fresh, 0, this.start, this.position);
-		if (this.onSeal === void 0) bufferPool.give(old);
+		if (this.onSeal === void 0) bufferPool.release(old);
 		else this.onSeal(old, this.start);
 		this.bytes = fresh;
 		this.start = 0;
 		this.position = unfinished;
 	}
 	reset() {
-		if (this.bytes.length > MAX_IDLE_SIZE) {
-			bufferPool.give(this.bytes);
-			this.bytes = Buffer.allocUnsafeSlow(IDLE_SIZE);
+		if (this.bytes.length > MAX_IDLE_BYTES) {
+			bufferPool.release(this.bytes);
+			this.bytes = Buffer.allocUnsafeSlow(IDLE_BYTES);
 		}
 		this.start = 0;
 		this.position = 0;
@@ -1979,33 +1979,33 @@ var Writer = class {
 		this.position = position + length;
 	}
 };
-var ENOUGH = 147456;
-var MAX_KEPT = 16;
+var POOLED_BUFFER_BYTES = 147456;
+var MAX_POOLED_BUFFERS = 16;
 var MAX_LARGE_BYTES = 33554432;
-var IDLE_TIME = 5e3;
+var IDLE_TIMEOUT_MS = 5e3;
 var BufferPool = class {
-	#usual = [];
+	#standard = [];
 	#large = [];
 	#largeBytes = 0;
-	#needed = false;
+	#recentlyUsed = false;
 	#timer;
-	take(size) {
+	acquire(size) {
 		if (size * 2 <= 147456) return Buffer.allocUnsafeSlow(size);
-		this.#needed = true;
+		this.#recentlyUsed = true;
 		if (size > 147456) return this.#takeLarge(size) ?? Buffer.allocUnsafeSlow(size);
-		return this.#usual.pop() ?? Buffer.allocUnsafeSlow(147456);
+		return this.#standard.pop() ?? Buffer.allocUnsafeSlow(147456);
 	}
-	give(buffer) {
+	release(buffer) {
 		const { length } = buffer;
-		if (length === 147456 && this.#usual.length < MAX_KEPT) this.#usual.push(buffer);
+		if (length === 147456 && this.#standard.length < MAX_POOLED_BUFFERS) this.#standard.push(buffer);
 		else if (length > 147456 && this.#largeBytes + length <= MAX_LARGE_BYTES) {
 			this.#large.push(buffer);
 			this.#largeBytes += length;
 		} else return;
-		this.#timer ??= systemClock.after(IDLE_TIME, this.#tick);
+		this.#timer ??= systemClock.after(IDLE_TIMEOUT_MS, this.#tick);
 	}
 	get bytes() {
-		return this.#usual.length * ENOUGH + this.#largeBytes;
+		return this.#standard.length * POOLED_BUFFER_BYTES + this.#largeBytes;
 	}
 	#takeLarge(size) {
 		let best = -1;
@@ -2022,56 +2022,56 @@ var BufferPool = class {
 	}
 	#tick = () => {
 		this.#timer = void 0;
-		if (!this.#needed) {
-			this.#usual.length = 0;
+		if (!this.#recentlyUsed) {
+			this.#standard.length = 0;
 			this.#large.length = 0;
 			this.#largeBytes = 0;
 		}
-		this.#needed = false;
-		if (this.bytes > 0) this.#timer = systemClock.after(IDLE_TIME, this.#tick);
+		this.#recentlyUsed = false;
+		if (this.bytes > 0) this.#timer = systemClock.after(IDLE_TIMEOUT_MS, this.#tick);
 	};
 };
 var bufferPool = new BufferPool();
 // src/term/encode.ts
-var KNOWN = [...TERM_OPTIONS, "compressed"];
-var INITIAL = 4096;
-var spare;
-function workbench() {
-	const writer = new Writer(INITIAL);
+var KNOWN_OPTIONS = [...TERM_OPTIONS, "compressed"];
+var INITIAL_BYTES = 4096;
+var cachedContext;
+function createContext() {
+	const writer = new Writer(INITIAL_BYTES);
 	return {
 		writer,
 		encoder: new Encoder(writer)
 	};
 }
-function takeWorkbench() {
-	const bench = spare ?? workbench();
-	spare = void 0;
-	return bench;
+function acquireContext() {
+	const context = cachedContext ?? createContext();
+	cachedContext = void 0;
+	return context;
 }
-function written(term, bench) {
-	const { writer, encoder } = bench;
+function writeTerm(term, context) {
+	const { writer, encoder } = context;
 	try {
 		encoder.write(term);
 	} catch (error) {
-		throw located(term, error, encoder);
+		throw withErrorPath(term, error, encoder);
 	}
 	const bytes = Buffer.allocUnsafe(writer.position);
 	writer.bytes.copy(bytes, 0, 0, writer.position);
 	writer.reset();
-	spare = bench;
+	cachedContext = context;
 	return bytes;
 }
 function encode(value, options) {
-	warnOfUnknown(options, KNOWN, "encode");
-	const term = options === void 0 ? value : sent(value, options);
+	warnAboutUnknownOptions(options, KNOWN_OPTIONS, "encode");
+	const term = options === void 0 ? value : toOutgoingTerm(value, options);
 	const compressed = options?.compressed ?? false;
-	const bench = takeWorkbench();
-	bench.encoder.stringKeys = options?.keys === "strings";
-	bench.writer.u8(131);
-	const bytes = written(term, bench);
-	return compressed === false ? bytes : deflated(bytes, compressed === true ? 6 : compressed);
+	const context = acquireContext();
+	context.encoder.stringKeys = options?.keys === "strings";
+	context.writer.u8(131);
+	const bytes = writeTerm(term, context);
+	return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed);
 }
-function deflated(bytes, level) {
+function compress(bytes, level) {
 	const { deflateSync } = process.getBuiltinModule("node:zlib");
 	const packed = deflateSync(bytes.subarray(1), { level });
 	if (packed.length + 5 >= bytes.length) return bytes;
@@ -2086,11 +2086,11 @@ function deflated(bytes, level) {
 	head.writeUInt32BE(bytes.length - 1, 2);
 	return Buffer.concat([head, packed]);
 }
-function located(term, error, by) {
-	if (error instanceof RangeError) return new EncodeError("a value is nested too deep for the stack, or contains itself");
+function withErrorPath(term, error, by) {
+	if (error instanceof RangeError) return new EncodeError("a value is nested too deeply for the stack, or contains itself");
 	if (!(error instanceof TsunagiError) || error.code !== "ERR_ENCODE") return error;
 	if (error instanceof EncodeError && error.path !== "") return error;
-	const probe = workbench();
+	const probe = createContext();
 	probe.encoder.stringKeys = by.stringKeys;
 	probe.encoder.forBeam = by.forBeam;
 	probe.encoder.nativeRecords = by.nativeRecords;
@@ -2182,8 +2182,8 @@ var Handlers = class {
 	}
 };
 // src/serve/input.ts
-var AHEAD = 32;
-var Input = class {
+var PREFETCH_COUNT = 32;
+var StreamArgument = class {
 	#ask;
 	#items = [];
 	#asked = 0;
@@ -2197,9 +2197,9 @@ var Input = class {
 		try {
 			for (;;) {
 				const ahead = this.#asked + this.#items.length;
-				if (!this.#isDone && ahead <= AHEAD / 2) {
-					this.#asked += AHEAD - ahead;
-					this.#ask(AHEAD - ahead);
+				if (!this.#isDone && ahead <= PREFETCH_COUNT / 2) {
+					this.#asked += PREFETCH_COUNT - ahead;
+					this.#ask(PREFETCH_COUNT - ahead);
 				}
 				if (this.#items.length > 0) yield this.#items.shift();
 				else if (this.#error !== void 0) throw this.#error;
@@ -2223,7 +2223,7 @@ var Input = class {
 	}
 };
 // src/serve/module-folder.ts
-var RELATIVE = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g;
+var RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g;
 var ModuleFolder = class {
 	#root;
 	#require;
@@ -2245,14 +2245,14 @@ var ModuleFolder = class {
 		const file = this.#find(name);
 		if (!this.#isProduction) this.#watch(file);
 		try {
-			return this.#keep(name, this.#require(file));
+			return this.#cache(name, this.#require(file));
 		} catch (error) {
 			const { code } = error;
 			if (code !== "ERR_REQUIRE_ASYNC_MODULE" && code !== "ERR_REQUIRE_ESM") throw withFile(error, file);
-			return import((0, node_url.pathToFileURL)(file).href).then((namespace) => this.#keep(name, namespace));
+			return import((0, node_url.pathToFileURL)(file).href).then((namespace) => this.#cache(name, namespace));
 		}
 	}
-	#keep(name, namespace) {
+	#cache(name, namespace) {
 		this.#loaded.set(name, namespace);
 		return namespace;
 	}
@@ -2260,13 +2260,13 @@ var ModuleFolder = class {
 		if (this.#modified.has(file) || file.includes(`${node_path.sep}node_modules${node_path.sep}`)) return;
 		this.#modified.set(file, modifiedAt(file));
 		const { resolve } = (0, node_module.createRequire)(file);
-		for (const [, path = ""] of (0, node_fs.readFileSync)(file, "utf8").matchAll(RELATIVE)) try {
+		for (const [, path = ""] of (0, node_fs.readFileSync)(file, "utf8").matchAll(RELATIVE_IMPORT)) try {
 			this.#watch(resolve(path));
 		} catch {}
 	}
 	#find(name) {
 		const path = (0, node_path.resolve)(this.#root, name);
-		if (isBelow(this.#root, path)) for (const request of [path, name]) {
+		if (isInside(this.#root, path)) for (const request of [path, name]) {
 			if (request === name && !this.#hasPackage(name)) continue;
 			try {
 				const file = this.#require.resolve(request);
@@ -2281,7 +2281,7 @@ var ModuleFolder = class {
 			".mts",
 			".cts"
 		].find((it) => (0, node_fs.existsSync)(path + it));
-		const hint = extension === void 0 ? "" : `. Do you mean '${name}${extension}'?`;
+		const hint = extension === void 0 ? "" : `. Did you mean '${name}${extension}'?`;
 		throw new Error(`Cannot find module '${name}' in ${this.#root}${hint}`);
 	}
 	#hasPackage(name) {
@@ -2289,32 +2289,32 @@ var ModuleFolder = class {
 		return (0, node_fs.existsSync)((0, node_path.join)(this.#root, "node_modules", scope, scope.startsWith("@") ? rest[0] ?? "" : ""));
 	}
 };
-function isBelow(folder, path) {
-	const way = (0, node_path.relative)(folder, path);
-	return way !== "" && way !== ".." && !way.startsWith(`..${node_path.sep}`) && !(0, node_path.isAbsolute)(way);
+function isInside(folder, path) {
+	const relativePath = (0, node_path.relative)(folder, path);
+	return relativePath !== "" && relativePath !== ".." && !relativePath.startsWith(`..${node_path.sep}`) && !(0, node_path.isAbsolute)(relativePath);
 }
 function withFile(error, file) {
 	if (!(error instanceof SyntaxError)) return error;
-	const place = error.stack?.includes(file) === true ? "" : `, in ${file} or a module that it imports`;
-	const cure = cureOf(file);
-	return place === "" && cure === "" ? error : new SyntaxError(`${error.message}${place}${cure}`);
+	const location = error.stack?.includes(file) === true ? "" : `, in ${file} or a module that it imports`;
+	const hint = syntaxErrorHint(file);
+	return location === "" && hint === "" ? error : new SyntaxError(`${error.message}${location}${hint}`);
 }
-function cureOf(file) {
-	if (/\.[jt]sx$/.test(file)) return ". Node.js runs no JSX: compile or bundle the file";
+function syntaxErrorHint(file) {
+	if (/\.[jt]sx$/.test(file)) return ". Node.js cannot run JSX: compile or bundle the file";
 	const { typescript } = process.features;
 	if (!/\.[cm]?ts$/.test(file) || typescript) return "";
-	return `. Node.js ${process.version} runs no TypeScript: use version 22.18 or newer, or compile the file`;
+	return `. Node.js ${process.version} cannot run TypeScript: use version 22.18 or newer, or compile the file`;
 }
 function modifiedAt(file) {
 	return (0, node_fs.statSync)(file, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 }
 // src/serve/pipes.ts
-var INPUT = 3;
-var OUTPUT = 4;
+var INPUT_FD = 3;
+var OUTPUT_FD = 4;
 function readFrames(onFrame) {
-	if (!isPipe(INPUT) || !isPipe(OUTPUT)) throw new TsunagiError("ERR_NO_PIPE", "there are no pipes to serve: a BEAM program has to start this process");
+	if (!isPipe(INPUT_FD) || !isPipe(OUTPUT_FD)) throw new TsunagiError("ERR_NO_PIPE", "there are no pipes to serve: this process must be started from the BEAM");
 	const input = new node_net.Socket({
-		fd: INPUT,
+		fd: INPUT_FD,
 		writable: false
 	});
 	let chunks = [];
@@ -2352,7 +2352,7 @@ function writeFrame(id, body) {
 	frame.writeUInt32BE(id, 4);
 	frame.set(body, 8);
 	for (let written = 0; written < frame.length;) try {
-		written += (0, node_fs.writeSync)(OUTPUT, frame, written);
+		written += (0, node_fs.writeSync)(OUTPUT_FD, frame, written);
 	} catch (error) {
 		const { code } = error;
 		if (code === "EPIPE") return;
@@ -2361,9 +2361,9 @@ function writeFrame(id, body) {
 	}
 }
 // src/serve/stream.ts
-var PARTS_AHEAD = 2;
-var PART_SIZE = 65536;
-var TURN = 5;
+var MAX_UNACKED_PARTS = 2;
+var PART_BYTES = 65536;
+var TIME_SLICE_MS = 5;
 function isStream(value) {
 	if (typeof value !== "object" || value === null) return false;
 	return Symbol.asyncIterator in value || "getReader" in value || isPipeable(value) || node_util.types.isGeneratorObject(value);
@@ -2405,7 +2405,7 @@ var ServedStream = class {
 	#send;
 	#items = [];
 	#size = 0;
-	#ahead = 0;
+	#unacked = 0;
 	#isClosed = false;
 	#proceed = () => {};
 	constructor(value, send) {
@@ -2414,16 +2414,16 @@ var ServedStream = class {
 	}
 	async run() {
 		try {
-			let turn = performance.now();
+			let sliceStart = performance.now();
 			for (;;) {
 				const { done, value } = await this.#source.next();
 				if (this.#isClosed) return;
 				if (done === true) break;
 				this.#add(encode(jsonTerm(value) ?? null, { keys: "strings" }));
-				while (this.#size >= PART_SIZE && !this.#isClosed) await new Promise((done) => this.#proceed = done);
-				if (performance.now() - turn < TURN) continue;
+				while (this.#size >= PART_BYTES && !this.#isClosed) await new Promise((done) => this.#proceed = done);
+				if (performance.now() - sliceStart < TIME_SLICE_MS) continue;
 				await (0, node_timers_promises.setImmediate)();
-				turn = performance.now();
+				sliceStart = performance.now();
 			}
 			if (this.#size > 0) this.#sendPart();
 		} catch (error) {
@@ -2433,7 +2433,7 @@ var ServedStream = class {
 		}
 	}
 	taken() {
-		this.#ahead--;
+		this.#unacked--;
 		if (this.#size > 0) this.#sendPart();
 	}
 	close() {
@@ -2447,29 +2447,29 @@ var ServedStream = class {
 		length.writeUInt32BE(item.length);
 		this.#items.push(length, item);
 		this.#size += 4 + item.length;
-		if (this.#ahead < PARTS_AHEAD) this.#sendPart();
+		if (this.#unacked < MAX_UNACKED_PARTS) this.#sendPart();
 	}
 	#sendPart() {
 		const part = Buffer.concat([Buffer.of(0), ...this.#items]);
 		this.#items = [];
 		this.#size = 0;
-		this.#ahead++;
+		this.#unacked++;
 		this.#proceed();
 		this.#send(part);
 	}
 };
 // src/serve/source-maps.ts
 var files = new Map();
-function sourcePlace(frame) {
+function mapStackFrame(frame) {
 	const [, before = "", file = "", line, column, after = ""] = /^(.*?)((?:file:\/\/)?\/[^()]*):(\d+):(\d+)(\)?)$/.exec(frame) ?? [];
 	if (file === "") return frame;
 	if (!files.has(file)) files.set(file, open(file));
 	const source = files.get(file);
 	const entry = source?.map.findEntry(Number(line) - 1, Number(column) - 1);
 	if (source === void 0 || entry === void 0 || !("originalSource" in entry)) return frame;
-	return `${before}${placeOf(entry.originalSource, source.url)}:${entry.originalLine + 1}:${entry.originalColumn + 1}${after}`;
+	return `${before}${resolveSourcePath(entry.originalSource, source.url)}:${entry.originalLine + 1}:${entry.originalColumn + 1}${after}`;
 }
-function placeOf(name, from) {
+function resolveSourcePath(name, from) {
 	const url = URL.canParse(name, from) ? new URL(name, from) : void 0;
 	return url?.protocol === "file:" ? (0, node_url.fileURLToPath)(url) : name;
 }
@@ -2495,38 +2495,38 @@ function readData(path) {
 // src/serve/thrown-error.ts
 var ERROR = atom("error");
 var VALUE = atom("value");
-var MOST_CAUSES = 5;
+var MAX_CAUSE_DEPTH = 5;
 var FRAME = /^\s+at /;
 var CALL = /^\s+at callFunction\b/;
 function errorTerm(error, isOurs, details, depth = 0) {
 	const { name, code, cause } = error ?? {};
 	const fields = [
 		typeof name === "string" ? name : "Error",
-		messageOf(error),
-		stackOf(error, isOurs)
+		errorMessage(error),
+		formatStack(error, isOurs)
 	].map((it) => it.toWellFormed());
 	if (!details) return tuple(ERROR, ...fields);
 	const hasCode = typeof code === "string" || typeof code === "number";
-	const causeTerm = cause == null || depth === MOST_CAUSES ? null : causeOf(cause, isOurs, depth + 1);
+	const causeTerm = cause == null || depth === MAX_CAUSE_DEPTH ? null : encodeCause(cause, isOurs, depth + 1);
 	return tuple(ERROR, ...fields, tuple(hasCode ? code : null, causeTerm));
 }
-function causeOf(cause, isOurs, depth) {
+function encodeCause(cause, isOurs, depth) {
 	if (cause instanceof Error) return errorTerm(cause, isOurs, true, depth);
 	try {
 		const value = jsonTerm(cause) ?? null;
 		encode(value);
 		return tuple(VALUE, value);
 	} catch {
-		return tuple(VALUE, messageOf(cause));
+		return tuple(VALUE, errorMessage(cause));
 	}
 }
-function stackOf(error, isOurs, depth = 0) {
+function formatStack(error, isOurs, depth = 0) {
 	const { stack, cause } = error ?? {};
 	if (typeof stack !== "string") return depth === 0 ? "" : (0, node_util.inspect)(error, { breakLength: Number.POSITIVE_INFINITY });
 	const lines = stack.split("\n");
 	const end = lines.findIndex((line) => CALL.test(line) && isOurs(line));
-	const own = lines.slice(0, end === -1 ? void 0 : end).filter((line) => !FRAME.test(line) || !(/\bnode:/.test(line) || isOurs(line))).map((line) => FRAME.test(line) ? sourcePlace(line) : line);
-	if (cause !== void 0 && depth < MOST_CAUSES) own.push(`[cause]: ${stackOf(cause, isOurs, depth + 1)}`);
+	const own = lines.slice(0, end === -1 ? void 0 : end).filter((line) => !FRAME.test(line) || !(/\bnode:/.test(line) || isOurs(line))).map((line) => FRAME.test(line) ? mapStackFrame(line) : line);
+	if (cause !== void 0 && depth < MAX_CAUSE_DEPTH) own.push(`[cause]: ${formatStack(cause, isOurs, depth + 1)}`);
 	return own.join("\n");
 }
 // src/serve/serve-modules.ts
@@ -2556,7 +2556,7 @@ async function serveModules(modules) {
 	const input = readFrames((frame) => {
 		const id = frame.readUInt32BE();
 		if (frame.length > 4) {
-			if (id === 0) calls.hear(decode(frame.subarray(4), {
+			if (id === 0) calls.handleControl(decode(frame.subarray(4), {
 				maps: "object",
 				atoms: "strings"
 			}));
@@ -2564,9 +2564,9 @@ async function serveModules(modules) {
 			return;
 		}
 		if (id !== 0) {
-			const place = waiting.findIndex((call) => call.readUInt32BE() === id);
-			if (place === -1) return calls.giveUp(id);
-			waiting.splice(place, 1);
+			const index = waiting.findIndex((call) => call.readUInt32BE() === id);
+			if (index === -1) return calls.cancel(id);
+			waiting.splice(index, 1);
 		}
 		writeFrame(id, EMPTY);
 	});
@@ -2602,7 +2602,7 @@ var Calls = class {
 			const args = values.some(isTuple) ? values.map((it) => isTuple(it) ? this.#input(id, it[1]) : it) : values;
 			const answer = (result) => {
 				if (view === STREAM_VIEW) return this.#stream(id, result, fail);
-				if (isStream(result)) throw refusedStream(result, path);
+				if (isStream(result)) throw rejectStream(result, path);
 				const term = view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? "null") : jsonTerm(result) ?? null;
 				this.#answer(id, encode(tuple(OK, term), { keys: "strings" }));
 			};
@@ -2615,11 +2615,11 @@ var Calls = class {
 			fail(error);
 		}
 	}
-	giveUp(id) {
+	cancel(id) {
 		this.#streams.get(id)?.close();
 		this.#endInputs(id);
 	}
-	hear(message) {
+	handleControl(message) {
 		switch (message[0]) {
 			case "handlers":
 				this.#hasDetails = true;
@@ -2632,7 +2632,7 @@ var Calls = class {
 		}
 	}
 	#input(id, index) {
-		const input = new Input((count) => {
+		const input = new StreamArgument((count) => {
 			if (this.#inputs.get(id)?.get(index) !== input) return;
 			const body = Buffer.alloc(9, 3);
 			body.writeUInt32BE(index, 1);
@@ -2647,7 +2647,7 @@ var Calls = class {
 		const inputs = this.#inputs.get(id);
 		if (inputs === void 0) return;
 		this.#inputs.delete(id);
-		for (const input of inputs.values()) input.end(new Error("The caller does not wait for the result any more"));
+		for (const input of inputs.values()) input.end(new Error("The caller is no longer waiting for the result"));
 	}
 	#answer(id, answer) {
 		this.running--;
@@ -2671,7 +2671,7 @@ function memory() {
 	body.writeBigUInt64BE(BigInt(bytes), 1);
 	return body;
 }
-function refusedStream(result, path) {
+function rejectStream(result, path) {
 	new ServedStream(result, () => {}).close();
 	return new TypeError(`${path.slice(1).join(".") || path[0]} returned a stream: call it with Tsunagi.JS.stream!`);
 }

@@ -1,7 +1,7 @@
 import { createRequire } from 'node:module'
 import { callbackify } from 'node:util'
 import type { SessionData, Store as SessionStoreType } from 'express-session'
-import { messageOf } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import { type Store, type StoreEntry, StoreError } from '../store/index.ts'
@@ -187,7 +187,7 @@ export class TsunagiSessionStore extends SessionStore {
 
   async #logFailure(err: unknown): Promise<void> {
     const opened = await this.#open().catch(() => undefined)
-    opened?.node.logger.warn({ err }, `express-session: a call without a callback failed: ${messageOf(err)}`)
+    opened?.node.logger.warn({ err }, `express-session: a call without a callback failed: ${errorMessage(err)}`)
   }
 }
 

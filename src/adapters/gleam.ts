@@ -2,7 +2,6 @@ import { randomInt } from 'node:crypto'
 import { CallError, type CallOptions, ExitError, type NamedAddress, type TsunagiNode } from '../index.ts'
 import { type Atom, atom, isAtom } from '../term/atom.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
-import { isBytes, isTermObject } from '../term/recognize.ts'
 import {
   Bitstring,
   entries,
@@ -14,6 +13,7 @@ import {
   type Tuple,
   tuple,
 } from '../term/term.ts'
+import { isBytes, isTermObject } from '../term/type-guards.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the constructors of custom types take any arguments
 type Class = new (...fields: any[]) => object

@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module'
-import { onNode } from '../base/given-node.ts'
+import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Delivery, PubSub, PubSubOptions, Subscription } from '../pubsub/index.ts'
@@ -42,7 +42,7 @@ export class TsunagiPubSub extends PubSubEngine {
   constructor(node: TsunagiNode | Promise<TsunagiNode>, { name = 'graphql', ...options }: TsunagiPubSubOptions = {}) {
     super()
     this.#hasBroker = (options.engine?.name ?? 'mesh') !== 'mesh'
-    this.#opened = onNode(node, (node) => ({
+    this.#opened = withNode(node, (node) => ({
       pubsub: node.pubsub(name, { binaries: 'string', ...options }),
       discovered: node.discovered(),
     }))

@@ -7,8 +7,8 @@ import type {
   Transport,
   WritePacket,
 } from '@nestjs/microservices'
-import { messageOf, TsunagiError } from '../base/errors.ts'
-import { onNode } from '../base/given-node.ts'
+import { errorMessage, TsunagiError } from '../base/errors.ts'
+import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import type { LocalNodeEvents, Process, TsunagiNode } from '../index.ts'
@@ -88,7 +88,7 @@ export class TsunagiServer extends Server<NodeListeners> {
   constructor(options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>) {
     super()
     this.#options = options
-    this.#started = onNode(options.node, (node) => node)
+    this.#started = withNode(options.node, (node) => node)
     this.initializeSerializer(options as never)
     this.initializeDeserializer(options as never)
   }
@@ -122,7 +122,7 @@ export class TsunagiServer extends Server<NodeListeners> {
 
   /** Adds a listener for a node event, such as `nodeup`. */
   override on<K extends keyof NodeListeners>(event: K, listener: NodeListeners[K]): void {
-    void onNode(this.#options.node, (node) => node.on(event, listener as never))
+    void withNode(this.#options.node, (node) => node.on(event, listener as never))
   }
 
   /** Returns the `node` option as it was passed, which may be a promise. */
@@ -186,7 +186,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   constructor(options: TsunagiClientOptions<TsunagiNode | Promise<TsunagiNode>>) {
     super()
     this.#options = options
-    this.#started = onNode(options.node, (node) => node)
+    this.#started = withNode(options.node, (node) => node)
     this.initializeSerializer(options as never)
     this.initializeDeserializer(options as never)
   }
@@ -206,7 +206,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   /** Adds a listener for a node event, such as `nodeup`. */
   override on<K extends keyof NodeListeners>(event: K, listener: NodeListeners[K]): void {
-    void onNode(this.#options.node, (node) => node.on(event, listener as never))
+    void withNode(this.#options.node, (node) => node.on(event, listener as never))
   }
 
   /** Returns the `node` option as it was passed, which may be a promise. */
@@ -307,7 +307,7 @@ function groupName(pattern: string, name = 'nestjs'): string {
 }
 
 function logFailure(node: TsunagiNode, err: unknown, what: string): void {
-  node.logger.error({ err }, `nestjs: ${what}: ${messageOf(err)}`)
+  node.logger.error({ err }, `nestjs: ${what}: ${errorMessage(err)}`)
 }
 
 /** Spawns a process that handles messages until it is stopped or its node closes. */

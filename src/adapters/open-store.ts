@@ -1,4 +1,4 @@
-import { onNode } from '../base/given-node.ts'
+import { withNode } from '../base/node-argument.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
 
@@ -6,7 +6,7 @@ import type { Store, StoreOptions } from '../store/index.ts'
  * The `lag` option for rate limiter stores. The loader's count is always exact, and another node needs the count only
  * when the client sends a request to that node.
  */
-export const LIMIT_LAG = 10
+export const RATE_LIMIT_LAG_MS = 10
 
 /** An adapter's store and the node that it belongs to. */
 export interface OpenStore {
@@ -21,7 +21,7 @@ export interface OpenStore {
  * @throws like `node.store`
  */
 export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions): () => Promise<OpenStore> {
-  const opened = onNode(given, (node) => ({ node, store: node.store(options) }))
+  const opened = withNode(given, (node) => ({ node, store: node.store(options) }))
 
   let ready = opened.then(async (it) => {
     await it.node.discovered()

@@ -3,7 +3,7 @@ import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions, Values } from '../store/index.ts'
 import { toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
-import { LIMIT_LAG, openStore } from './open-store.ts'
+import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
 
 checkPackage('express-rate-limit', 'tsunagi/rate-limit')
 
@@ -41,7 +41,7 @@ export class TsunagiRateLimitStore {
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, { prefix, ...options }: TsunagiRateLimitOptions = {}) {
-    this.#open = openStore(node, { name: 'rate-limit', lag: LIMIT_LAG, ...options })
+    this.#open = openStore(node, { name: 'rate-limit', lag: RATE_LIMIT_LAG_MS, ...options })
     this.prefix = text(prefix ?? 'rl:')
   }
 

@@ -6,7 +6,7 @@ import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
 import { remainingMs } from './expiry.ts'
 import { numeric, storeKey } from './input.ts'
-import { LIMIT_LAG, openStore } from './open-store.ts'
+import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
 
 const require = createRequire(import.meta.url)
 const { RateLimiterRedis, RateLimiterRes } = requireOptional<typeof import('rate-limiter-flexible')>(
@@ -46,7 +46,7 @@ export class RateLimiterTsunagi extends RateLimiterStore {
   /** @throws like `node.store` */
   constructor({ store, ...options }: RateLimiterTsunagiOptions) {
     super(options)
-    this.#open = openStore(options.storeClient, { name: 'rate-limiter-flexible', lag: LIMIT_LAG, ...store })
+    this.#open = openStore(options.storeClient, { name: 'rate-limiter-flexible', lag: RATE_LIMIT_LAG_MS, ...store })
   }
 
   /** Converts points that are given as a string, which the base class would concatenate to its limit. */

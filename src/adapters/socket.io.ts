@@ -6,25 +6,25 @@ import type {
   ClusterResponse,
   Session,
 } from 'socket.io-adapter'
-import { messageOf } from '../base/errors.ts'
-import { checkNode, onNode } from '../base/given-node.ts'
+import { errorMessage } from '../base/errors.ts'
 import { stderrLogger } from '../base/logger.ts'
-import { duration, knownOnly, plainObject } from '../base/options.ts'
+import { checkNode, withNode } from '../base/node-argument.ts'
+import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { queueMicrotask, yieldToEventLoop } from '../base/timers.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Delivery, EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
 import { jsonTerm, type Term } from '../term/index.ts'
-import { ClientRecovery, type Restored } from './socket-io/client-recovery.ts'
+import { ClientRecovery, type RestoredSession } from './socket-io/client-recovery.ts'
 import {
   ClusterAdapterWithHeartbeat,
+  expandMessage,
   fromTerm,
   type Message,
   MessageType,
   type SavedSession,
   SESSION,
-  sendable,
+  stripUnserializable,
   toTerm,
-  whole,
 } from './socket-io/messages.ts'
 
 /** Options of {@link createAdapter}. */
@@ -70,7 +70,7 @@ export function createAdapter(
 function checkArguments(node: unknown, options: TsunagiAdapterOptions): void {
   checkNode(node)
   plainObject(options, 'options', 'an object of options')
-  knownOnly(options, ['name', 'engine', 'heartbeatInterval', 'heartbeatTimeout'])
+  rejectUnknownOptions(options, ['name', 'engine', 'heartbeatInterval', 'heartbeatTimeout'])
 }
 
 /** The server-side event that requests a session from the other servers. */
@@ -135,7 +135,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       this.nsp.on(RESTORE, this.#handleRestore)
     }
 
-    const opened = onNode(node, (node) =>
+    const opened = withNode(node, (node) =>
       this.#open(node, node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) })),
     )
     const connecting = this.#connect(opened)
@@ -261,13 +261,13 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
    * Asks the other servers for a session. This is needed if this server started after the client disconnected, or after
    * an event that the client missed.
    */
-  async #restoreFromPeers(pid: string, offset: string): Promise<Restored | undefined> {
-    const answers = await new Promise<(Restored | null)[]>((resolve) => {
+  async #restoreFromPeers(pid: string, offset: string): Promise<RestoredSession | undefined> {
+    const answers = await new Promise<(RestoredSession | null)[]>((resolve) => {
       void this.serverSideEmit([
         RESTORE,
         pid,
         offset,
-        (_error: unknown, answers: (Restored | null)[]) => resolve(answers),
+        (_error: unknown, answers: (RestoredSession | null)[]) => resolve(answers),
       ])
     })
 
@@ -278,7 +278,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     return since === undefined ? undefined : { ...since, missed: [...known.missed, ...since.missed] }
   }
 
-  readonly #handleRestore = (pid: string, offset: string, answer: (restored: Restored | null) => void): void => {
+  readonly #handleRestore = (pid: string, offset: string, answer: (restored: RestoredSession | null) => void): void => {
     answer(this.#recovery?.restore(pid, offset) ?? null)
   }
 
@@ -309,7 +309,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     const message = this.#recovery === undefined ? given : this.#copy(given)
     const isClosed = this.#connection?.pubsub.closed === true
     if (isClosed && given.type === MessageType.BROADCAST) this.#logFailure(new Error('the node is closed'))
-    const offset = this.#recovery?.note(message)
+    const offset = this.#recovery?.record(message)
 
     const term = this.#encode(message)
     if (typeof term === 'string') this.#addToBatch(term)
@@ -385,11 +385,11 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   readonly #receive = (term: Term, { node = '' }: Delivery): void => {
     if (typeof term !== 'string' || !term.startsWith('[')) return this.#handleMessage(fromTerm(term), node)
-    for (const message of JSON.parse(term)) this.#handleMessage(whole<Message>(message), node)
+    for (const message of JSON.parse(term)) this.#handleMessage(expandMessage<Message>(message), node)
   }
 
   #handleMessage(message: Message, node: string): void {
-    const offset = this.#recovery?.note(message)
+    const offset = this.#recovery?.record(message)
     this.#servers.set(message.uid, node)
     switch (message.type) {
       case SESSION:
@@ -409,7 +409,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** Announces this server to the servers on a node. */
   readonly #announce = (node: string): void => {
     const heartbeat: Message = { type: MessageType.HEARTBEAT, uid: this.uid, nsp: this.nsp.name }
-    this.#recovery?.note(heartbeat)
+    this.#recovery?.record(heartbeat)
     this.#flush()
     this.#connection?.pubsub.directBroadcast(node, this.nsp.name, this.#encode(heartbeat))
   }
@@ -425,7 +425,9 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       return toTerm(message)
     } catch (error) {
       if (message.type !== MessageType.BROADCAST) {
-        return jsonTerm(sendable(message, (reason) => this.#logFailure(reason, 'was sent with a value omitted')))
+        return jsonTerm(
+          stripUnserializable(message, (reason) => this.#logFailure(reason, 'was sent with a value omitted')),
+        )
       }
       this.#encodeFailure = { error }
       throw error
@@ -435,7 +437,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */
   #logFailure(err: unknown, what = 'cannot be sent'): void {
     const namespace = this.nsp.name
-    const text = `socket.io: a message of ${namespace} ${what}: ${messageOf(err)}`
+    const text = `socket.io: a message of ${namespace} ${what}: ${errorMessage(err)}`
     if (this.#logged.has(text) || this.#logged.size === 1000) return
     this.#logged.add(text)
     const logger = this.#connection?.node.logger ?? stderrLogger

@@ -3,7 +3,7 @@ import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
 import { remainingMs } from './expiry.ts'
 import { milliseconds, numeric, storeKey, text } from './input.ts'
-import { LIMIT_LAG, openStore } from './open-store.ts'
+import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
 
 checkPackage('@nestjs/throttler', 'tsunagi/throttler')
 
@@ -37,7 +37,7 @@ export class TsunagiThrottlerStorage {
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions = {}) {
-    this.#open = openStore(node, { name: 'throttler', lag: LIMIT_LAG, ...options })
+    this.#open = openStore(node, { name: 'throttler', lag: RATE_LIMIT_LAG_MS, ...options })
   }
 
   /**

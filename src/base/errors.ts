@@ -136,16 +136,16 @@ export class OptionError extends TsunagiError {
 }
 
 /** Returns an error's message, or any other thrown value as a string. */
-export function messageOf(error: unknown): string {
+export function errorMessage(error: unknown): string {
   if (!(error instanceof Error)) return safeString(error)
   const { code, errors, message } = error as NodeJS.ErrnoException & { readonly errors?: readonly unknown[] }
   // The AggregateError from connecting to several addresses has an empty message.
-  return safeString(message) || (Array.isArray(errors) ? errors.map(messageOf).join('; ') : '') || code || error.name
+  return safeString(message) || (Array.isArray(errors) ? errors.map(errorMessage).join('; ') : '') || code || error.name
 }
 
-/** Like {@link messageOf}, but prefixed with the error's name: `TypeError: …`. */
-export function namedMessageOf(error: unknown): string {
-  return error instanceof Error ? `${error.name}: ${messageOf(error)}` : safeString(error)
+/** Like {@link errorMessage}, but prefixed with the error's name: `TypeError: …`. */
+export function errorMessageWithName(error: unknown): string {
+  return error instanceof Error ? `${error.name}: ${errorMessage(error)}` : safeString(error)
 }
 
 function safeString(thrown: unknown): string {

@@ -35,7 +35,7 @@ interface Emitter {
 }
 
 /** Adds listeners for several events. Returns a function that removes them. */
-export function follow<Events extends EventMap<Events>>(
+export function addListeners<Events extends EventMap<Events>>(
   emitter: Emitter,
   listeners: { readonly [K in keyof Events]?: (...args: Events[K]) => void },
 ): () => void {

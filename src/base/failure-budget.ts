@@ -5,9 +5,9 @@ import { plainAddress } from './node-name.ts'
 export interface FailureBudgetOptions {
   readonly clock: Clock
   /** The burst size: how many consecutive failures an address is allowed. `Infinity` disables the limit. */
-  readonly most: number
+  readonly maxFailures: number
   /** How long an empty budget takes to refill completely, in milliseconds. It refills gradually. */
-  readonly per: number
+  readonly refillMs: number
   /** The maximum number of addresses to track. The least recently failed address is evicted first. Default 10,000. */
   readonly addresses?: number
 }
@@ -32,7 +32,7 @@ export class FailureBudget {
   /** Addresses that have succeeded, ordered by their last success. */
   readonly #succeeded = new Set<string>()
 
-  constructor({ clock, most, per, addresses = 10_000 }: FailureBudgetOptions) {
+  constructor({ clock, maxFailures: most, refillMs: per, addresses = 10_000 }: FailureBudgetOptions) {
     this.#clock = clock
     this.#capacity = most
     this.#refillMs = per
@@ -40,9 +40,9 @@ export class FailureBudget {
   }
 
   /** Returns the milliseconds until an address may try again. 0 means now. */
-  wait(address: string): number {
+  retryAfterMs(address: string): number {
     const plain = normalizeAddress(address)
-    const bucket = this.#buckets.get(this.#succeeded.has(plain) ? plain : blockOf(plain))
+    const bucket = this.#buckets.get(this.#succeeded.has(plain) ? plain : addressBlock(plain))
     if (bucket === undefined) return 0
     const left = this.#remaining(bucket)
     return left >= 1 ? 0 : ((1 - left) * this.#refillMs) / this.#capacity
@@ -52,15 +52,15 @@ export class FailureBudget {
   charge(address: string): number {
     if (this.#capacity === Number.POSITIVE_INFINITY) return this.#capacity
     const plain = normalizeAddress(address)
-    const block = blockOf(plain)
+    const block = addressBlock(plain)
     const left = this.#charge(block)
     return block !== plain && this.#succeeded.has(plain) ? this.#charge(plain) : left
   }
 
   /** Records that an address has succeeded. */
-  prove(address: string): void {
+  recordSuccess(address: string): void {
     const plain = normalizeAddress(address)
-    if (plain === blockOf(plain)) return
+    if (plain === addressBlock(plain)) return
     this.#succeeded.delete(plain)
     this.#succeeded.add(plain)
     if (this.#succeeded.size > this.#maxAddresses)
@@ -90,7 +90,7 @@ function normalizeAddress(address: string): string {
  * Returns the address block that shares a budget. The owner of one IPv6 address usually controls its whole /64.
  * Link-local addresses are tracked individually, because all machines on a network share that /64.
  */
-export function blockOf(address: string): string {
+export function addressBlock(address: string): string {
   const plain = normalizeAddress(address)
   if (!plain.includes(':') || /^fe[89ab]/.test(plain)) return plain
   const [head = '', tail] = plain.split('::')

@@ -6,7 +6,7 @@ export interface Layout<T> {
 }
 
 /** Views the bytes as a Buffer without copying them. */
-export function bufferOf(bytes: Uint8Array): Buffer {
+export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }
 

@@ -30,7 +30,7 @@ function print(message: string): void {
 export const silentLogger: Logger = { debug() {}, info() {}, warn() {}, error() {} }
 
 /** A logger that calls one function for all levels. */
-export function loggerBy(log: (level: keyof Logger, data: object, message: string) => void): Logger {
+export function createLogger(log: (level: keyof Logger, data: object, message: string) => void): Logger {
   return {
     debug: (data, message) => log('debug', data, message),
     info: (data, message) => log('info', data, message),
@@ -40,18 +40,18 @@ export function loggerBy(log: (level: keyof Logger, data: object, message: strin
 }
 
 /** Creates a child logger that adds `data` to each entry and prefixes each message with `name`. */
-export function loggerOf(logger: Logger, name: string, data: object): Logger {
-  return loggerBy((level, more, message) => logger[level]({ ...data, ...more }, `${name}: ${message}`))
+export function childLogger(logger: Logger, name: string, data: object): Logger {
+  return createLogger((level, more, message) => logger[level]({ ...data, ...more }, `${name}: ${message}`))
 }
 
 /**
  * Wraps a user's logger, so that its errors do not affect the node. Messages that it fails to log go to the default
  * logger, after a warning with the cause.
  */
-export function contained(logger: Logger): Logger {
+export function guardLogger(logger: Logger): Logger {
   if (logger === stderrLogger || logger === silentLogger) return logger
   let failed = false
-  return loggerBy((level, data, message) => {
+  return createLogger((level, data, message) => {
     const fail = (error: unknown): void => {
       const why = error instanceof Error ? error.message : describe(error)
       if (!failed) stderrLogger.warn({ err: error }, `the logger of this node failed: ${why}`)

@@ -71,6 +71,6 @@ export function visitorName(): string {
 }
 
 /** Whether a name belongs to a temporary `tsunagi` CLI node of any version. */
-export function isVisitor(name: string): boolean {
+export function isCliNode(name: string): boolean {
   return /^tsunagi-[0-9a-f]{12}@/.test(name)
 }

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from './clock.ts'
-import { ignoreAbort, listenToAbort } from './wait.ts'
+import { addAbortCallback, removeAbortCallback } from './wait.ts'
 
 /**
  * A pending operation. It settles exactly once, with whichever comes first: a result, an error, a timeout or an abort.
@@ -30,11 +30,11 @@ export class Pending<T> {
   }
 
   /** Calls {@link giveUp} when the signal aborts. */
-  follow(signal: AbortSignal | undefined): void {
+  abortOn(signal: AbortSignal | undefined): void {
     if (signal === undefined) return
     this.#signal = signal
     this.#onAbort = () => this.giveUp(signal.reason)
-    listenToAbort(signal, this.#onAbort)
+    addAbortCallback(signal, this.#onAbort)
   }
 
   resolve(value: T): void {
@@ -57,7 +57,7 @@ export class Pending<T> {
     if (this.isSettled) return false
     this.isSettled = true
     this.#timer?.cancel()
-    if (this.#onAbort !== undefined) ignoreAbort(this.#signal, this.#onAbort)
+    if (this.#onAbort !== undefined) removeAbortCallback(this.#signal, this.#onAbort)
     this.settled()
     return true
   }

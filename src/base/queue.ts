@@ -1,4 +1,4 @@
-import { ignoreAbort, listenToAbort } from './wait.ts'
+import { addAbortCallback, removeAbortCallback } from './wait.ts'
 
 /** Options for {@link AsyncQueue}. */
 export interface QueueOptions {
@@ -29,7 +29,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     this.#signal = options.signal
     this.#onClose = options.onClose
     if (this.#signal?.aborted) this.#closed = true
-    listenToAbort(this.#signal, this.#abort)
+    addAbortCallback(this.#signal, this.#abort)
   }
 
   get length(): number {
@@ -67,7 +67,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
   close(): void {
     if (this.#closed) return
     this.#closed = true
-    ignoreAbort(this.#signal, this.#abort)
+    removeAbortCallback(this.#signal, this.#abort)
     for (const waiting of this.#waiting.splice(0)) waiting({ value: undefined, done: true })
     this.#onClose?.()
   }

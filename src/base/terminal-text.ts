@@ -22,7 +22,7 @@ export function printableLines(text: string): string {
 const ALLOWED_FORMATTING = /(\u001b\[(?:[0-47]|2[2-47]|[39]\d)m|\t|\r?\n)/
 
 /** Makes text safe to print but keeps line breaks, tabs and colors. */
-export function harmless(text: string): string {
+export function printableWithColors(text: string): string {
   return text
     .split(ALLOWED_FORMATTING)
     .map((part, at) => (at % 2 === 1 ? part : printable(part)))

@@ -19,11 +19,11 @@ export const WAIT_OPTIONS = ['timeout', 'signal'] as const
 const abortCallbacks = new WeakMap<AbortSignal, Set<() => void>>()
 
 /**
- * Calls `callback` when the signal aborts, unless it is removed with {@link ignoreAbort}. All of a signal's callbacks
+ * Calls `callback` when the signal aborts, unless it is removed with {@link removeAbortCallback}. All of a signal's callbacks
  * share one listener: Node.js warns of a memory leak if a signal has more than ten, and an application may pass one
  * signal to many calls.
  */
-export function listenToAbort(signal: AbortSignal | undefined, callback: () => void): void {
+export function addAbortCallback(signal: AbortSignal | undefined, callback: () => void): void {
   if (signal === undefined || signal.aborted) return
   const known = abortCallbacks.get(signal)
   if (known !== undefined) {
@@ -40,7 +40,7 @@ export function listenToAbort(signal: AbortSignal | undefined, callback: () => v
   signal.addEventListener('abort', run, { once: true })
 }
 
-export function ignoreAbort(signal: AbortSignal | undefined, callback: () => void): void {
+export function removeAbortCallback(signal: AbortSignal | undefined, callback: () => void): void {
   if (signal !== undefined) abortCallbacks.get(signal)?.delete(callback)
 }
 
@@ -93,13 +93,13 @@ export async function withTimeout<T>(
   else if (typeof timeout !== 'number' || !(timeout >= 0)) {
     limit.abort(new OptionError('timeout', timeout, 'milliseconds'))
   } else if (timeout !== Number.POSITIVE_INFINITY) timer = clock.after(timeout, expire, { keepAlive: true })
-  listenToAbort(signal, onAbort)
+  addAbortCallback(signal, onAbort)
 
   try {
     return await abortable(work, limit.signal)
   } finally {
     timer?.cancel()
-    ignoreAbort(signal, onAbort)
+    removeAbortCallback(signal, onAbort)
   }
 }
 
@@ -115,12 +115,12 @@ export async function abortable<T>(work: Work<T>, signal: AbortSignal): Promise<
   const aborted = new Promise<never>((_, reject) => {
     onAbort = () => reject(signal.reason)
   })
-  listenToAbort(signal, onAbort)
+  addAbortCallback(signal, onAbort)
 
   try {
     return await Promise.race([typeof work === 'function' ? work(signal) : work, aborted])
   } finally {
-    ignoreAbort(signal, onAbort)
+    removeAbortCallback(signal, onAbort)
   }
 }
 

@@ -16,10 +16,10 @@ import type {
 import { hasCode } from '../base/errors.ts'
 import { checkPackage } from '../base/optional-package.ts'
 import { type Connection, connect, type TsunagiConnection } from './connection.ts'
-import { normalize, workerFacts } from './normalize.ts'
+import { normalize, workerSettings } from './normalize.ts'
 import type { QueueClient } from './queue-client.ts'
 import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
-import { QueueError, type WorkerFacts } from './queues/operation.ts'
+import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import { type Arguments, type OperationName, operationNames, type Result } from './queues/operations.ts'
 import type { Marker } from './queues/queue.ts'
 import { checkJobSize, splitBulk } from './request-size.ts'
@@ -30,7 +30,7 @@ checkPackage('bullmq', 'tsunagi/bullmq')
 type FactoryOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerOptions, 'connection'>>
 
 /** The user of a backend: a `Worker` (its options), `QueueEvents` (`'reader'`) or any other class (undefined). */
-type Role = WorkerFacts | 'reader' | undefined
+type Role = WorkerSettings | 'reader' | undefined
 
 /** BullMQ treats this message as a lost connection, and does not report it as an error. */
 const CONNECTION_CLOSED = 'Connection is closed.'
@@ -51,7 +51,7 @@ type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<
  */
 export const createTsunagiBackend = ((name, opts, kind = {}) => {
   const given = opts as FactoryOptions
-  const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerFacts(given) : undefined
+  const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
   return new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
 }) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
 
@@ -78,7 +78,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   readonly #prefix: string
   readonly #connection: Connection
   readonly #ready: Promise<void>
-  readonly #worker: WorkerFacts | undefined
+  readonly #worker: WorkerSettings | undefined
   readonly #names = new Set<string>()
   /** In-flight requests, which must complete before a node owned by this backend leaves the cluster. */
   readonly #inFlight = new Set<Promise<unknown>>()

@@ -17,7 +17,7 @@ export function clientId(node: TsunagiNode): string {
   return `${node.name} ${node.listening?.port ?? 0} ${Math.random().toString(36).slice(2, 10)}`
 }
 
-export function nodeOf(client: string): string {
+export function clientNode(client: string): string {
   return client.slice(0, client.indexOf(' '))
 }
 
@@ -28,7 +28,7 @@ export function probeClient(client: string, clock: Clock, signal: AbortSignal): 
 }
 
 /** Detects processes that have exited while they had active jobs. */
-export class Clients {
+export class ClientMonitor {
   readonly #node: TsunagiNode
   readonly #signal: AbortSignal
   readonly #clientsWithJobs: () => Iterable<string>
@@ -58,22 +58,22 @@ export class Clients {
   /** Checks each process that has jobs and is not connected. */
   checkDisconnected(): void {
     const connected = new Set([this.#node.name, ...this.#node.nodes()])
-    for (const client of this.#clientsWithJobs()) if (!connected.has(nodeOf(client))) this.#startProbing(client)
+    for (const client of this.#clientsWithJobs()) if (!connected.has(clientNode(client))) this.#startProbing(client)
   }
 
   /** Records a request from a client. */
-  seen(client: string): void {
-    const node = nodeOf(client)
+  recordRequest(client: string): void {
+    const node = clientNode(client)
     if (this.#current.get(node) === client) return
     this.#current.set(node, client)
     // A node name belongs to one process at a time, so any earlier client with this name has exited.
-    for (const other of this.#clientsWithJobs()) if (other !== client && nodeOf(other) === node) this.#onExit(other)
+    for (const other of this.#clientsWithJobs()) if (other !== client && clientNode(other) === node) this.#onExit(other)
   }
 
   /** Handles the loss of the connection to a node. */
-  lost(node: string): void {
+  handleNodeDown(node: string): void {
     this.#current.delete(node)
-    for (const client of this.#clientsWithJobs()) if (nodeOf(client) === node) this.#startProbing(client)
+    for (const client of this.#clientsWithJobs()) if (clientNode(client) === node) this.#startProbing(client)
   }
 
   #startProbing(client: string): void {
@@ -105,7 +105,7 @@ export class Clients {
       hasAccepted ||= result === 'accepted'
 
       await pause(hasAccepted ? backoff.next() : Math.max(0, deadline - clock.now()), clock, this.#signal)
-      if (this.#node.nodes().includes(nodeOf(client))) return false
+      if (this.#node.nodes().includes(clientNode(client))) return false
       if (!hasAccepted) return true
     } while ([...this.#clientsWithJobs()].includes(client))
     return false

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { OptionError } from '../base/errors.ts'
-import { onNode } from '../base/given-node.ts'
+import { withNode } from '../base/node-argument.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { boolean, type Check, listOf, plainObject, resolveOptions, string } from '../base/options.ts'
 import type { StartOptions, TsunagiNode } from '../index.ts'
@@ -54,7 +54,7 @@ export function connect(given: TsunagiConnection): Connection {
 /** Checks the options first, so that invalid ones start no node. */
 function opener(options: QueueStoreOptions): (node: QueuesConnection['node']) => Promise<QueueClient> {
   const resolved = resolveOptions(options, EXPECTED, RULES, 'connection.')
-  return (node) => onNode(node, (started) => QueueClient.of(started, resolved))
+  return (node) => withNode(node, (started) => QueueClient.of(started, resolved))
 }
 
 interface OwnedNode {

@@ -3,9 +3,9 @@
 // them into null and the queues expect the declared types.
 import type { JobsOptions, WorkerOptions } from 'bullmq'
 import { OptionError } from '../base/errors.ts'
-import { defined, withoutNulls } from '../base/options.ts'
+import { withoutNulls, withoutUndefined } from '../base/options.ts'
 import type { NewJob } from './queues/adding.ts'
-import { checkName, type WorkerFacts } from './queues/operation.ts'
+import { checkName, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName } from './queues/operations.ts'
 import { type Retention, retention } from './queues/retention.ts'
 
@@ -142,7 +142,7 @@ const CONVERTERS: { readonly [Name in OperationName]?: readonly Convert[] } = {
   retryFinishedJob: [text],
   retryFinishedJobs: [unchanged, number, number],
   retryJob: [text, Boolean, optionalText, withFailure],
-  setQueueMeta: [(values: object) => allText(defined(withoutNulls(values)))],
+  setQueueMeta: [(values: object) => allText(withoutUndefined(withoutNulls(values)))],
   setRateLimit: [number],
   trimEvents: [number],
   updateData: [text, (data) => data ?? '{}'],
@@ -157,7 +157,7 @@ export function normalize<Name extends OperationName>(name: Name, args: Argument
 }
 
 /** Extracts the options of a worker that its requests carry. @throws OptionError */
-export function workerFacts(opts: Partial<Omit<WorkerOptions, 'connection'>>): WorkerFacts {
+export function workerSettings(opts: Partial<Omit<WorkerOptions, 'connection'>>): WorkerSettings {
   const { limiter } = opts
   const max = number(limiter?.max, 'limiter.max')
   return {

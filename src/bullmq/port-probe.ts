@@ -1,7 +1,7 @@
 import { connect } from 'node:net'
 import type { Clock } from '../base/clock.ts'
 import { splitNodeName } from '../base/node-name.ts'
-import { ignoreAbort, listenToAbort } from '../base/wait.ts'
+import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
 
@@ -23,12 +23,12 @@ export function probePort(node: string, port: number, clock: Clock, signal: Abor
     const timer = clock.after(PROBE_TIMEOUT_MS, giveUp)
     const settle = (result: ProbeResult): void => {
       timer.cancel()
-      ignoreAbort(signal, giveUp)
+      removeAbortCallback(signal, giveUp)
       socket.destroy()
       resolve(result)
     }
 
-    listenToAbort(signal, giveUp)
+    addAbortCallback(signal, giveUp)
     socket.once('connect', () => settle('accepted'))
     // Not `once`: more errors can follow.
     socket.on('error', ({ code }: NodeJS.ErrnoException) => settle(code === 'ECONNREFUSED' ? 'refused' : 'unreachable'))

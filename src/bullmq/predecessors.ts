@@ -1,7 +1,7 @@
 import { setLatest } from '../base/maps.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Pid } from '../term/index.ts'
-import { nodeOf, probeClient } from './clients.ts'
+import { clientNode, probeClient } from './clients.ts'
 
 /** The `pg` scope in which each running service instance is a member of the group with its service's name. */
 const SERVICE_SCOPE = 'tsunagi_service'
@@ -37,7 +37,7 @@ export class Predecessors {
 
   /** @param client the client id that the previous server recorded */
   async mayBeServing(client: string, signal: AbortSignal): Promise<boolean> {
-    const name = nodeOf(client)
+    const name = clientNode(client)
     if (!this.#servers.has(name)) return false
 
     const result = await probeClient(client, this.#node.clock, signal)

@@ -4,7 +4,7 @@
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'silent'] as const
 
 /** The columns that `tsunagi top` can sort by. */
-export const SORTS = ['node', 'state', 'rtt', 'in', 'out', 'queue', 'reconnects'] as const
+export const SORT_COLUMNS = ['node', 'state', 'rtt', 'in', 'out', 'queue', 'reconnects'] as const
 
 export const DEMOS = ['cluster', 'store'] as const
 

@@ -1,7 +1,7 @@
 import { Argument, Command, InvalidArgumentError, Option } from 'commander'
 import { parseListenAddress } from '../config/listen-address.ts'
 import type { ListenOptions } from '../node/node-options.ts'
-import { type DashboardAddress, DEMOS, LOG_LEVELS, SORTS } from './choices.ts'
+import { type DashboardAddress, DEMOS, LOG_LEVELS, SORT_COLUMNS } from './choices.ts'
 
 /**
  * All subcommands with their arguments, options and help. Their implementations are loaded when they run, so that the
@@ -184,7 +184,7 @@ export function createCommands(): Command[] {
     })
       .option('--all', "also show the links of the node's peers")
       .option('--interval <ms>', 'time between updates, in milliseconds', integerArgument(200, 3_600_000), 2000)
-      .addOption(new Option('--sort <column>', 'sort by this column').choices(SORTS).default('node'))
+      .addOption(new Option('--sort <column>', 'sort by this column').choices(SORT_COLUMNS).default('node'))
       .option('--once', 'print one table and exit')
       .action(lazily(async () => (await import('./top.ts')).top))
       .addHelpText('after', example('tsunagi top app@127.0.0.1 --cookie secret')),

@@ -1,13 +1,13 @@
 import { hostname } from 'node:os'
 import type { Argument, Command, Option } from 'commander'
-import { defined } from '../base/options.ts'
+import { withoutUndefined } from '../base/options.ts'
 import { printable } from '../base/terminal-text.ts'
 import { listNames } from '../epmd/client.ts'
 import { epmdEnvironment } from '../epmd/options.ts'
 import { COMPLETE } from './hidden-commands.ts'
 import type { Inventory } from './inventory.ts'
 import { type OutputOptions, report } from './output.ts'
-import { pathOf } from './usage-error.ts'
+import { commandPath } from './usage-error.ts'
 
 /** A placeholder candidate that tells the shell to complete file names. */
 export const FILES = ':files'
@@ -168,7 +168,7 @@ async function valueCandidates(
   if (/<file>/.test(placeholder)) return [{ value: FILES, description }]
   if (/^node$|<node(\.\.\.)?>/.test(placeholder)) return await localNodes(position)
   const names =
-    NAME_SELECTORS[placeholder.startsWith('--store ') ? 'store' : `${pathOf(position.command)}${placeholder}`]
+    NAME_SELECTORS[placeholder.startsWith('--store ') ? 'store' : `${commandPath(position.command)}${placeholder}`]
   return names === undefined ? [] : await remoteCandidates(position, names)
 }
 
@@ -198,14 +198,14 @@ async function remoteCandidates(position: Position, names: NameSelector): Promis
   const { args, used } = position
   const target = args[0] ?? ''
   const options = {
-    ...defined({ cookie: used.get('--cookie'), sslDistOptfile: used.get('--ssl-dist-optfile') }),
+    ...withoutUndefined({ cookie: used.get('--cookie'), sslDistOptfile: used.get('--ssl-dist-optfile') }),
     epmdPort: epmdPort(position),
     timeout: REQUEST_TIMEOUT_MS,
   }
 
   try {
-    const { withGuest } = await import('./guest.ts')
-    const { inventoryOf } = await import('./inventory.ts')
+    const { withCliNode: withGuest } = await import('./cli-node.ts')
+    const { fetchInventory: inventoryOf } = await import('./inventory.ts')
     const inventory = await withGuest(target, options, (cliNode, node) =>
       inventoryOf(cliNode, node, REQUEST_TIMEOUT_MS),
     )

@@ -1,14 +1,14 @@
 import { type Diagnosis, diagnose } from '../cluster/diagnose.ts'
-import { type GuestOptions, startGuest } from './guest.ts'
+import { type CliNodeOptions, startCliNode } from './cli-node.ts'
 import { columns, paintFor, report } from './output.ts'
 
-interface DoctorOptions extends GuestOptions {
+interface DoctorOptions extends CliNodeOptions {
   readonly as?: string
 }
 
 /** Implements `tsunagi doctor`. */
 export async function doctor(target: string, options: DoctorOptions): Promise<void> {
-  const cliNode = await startGuest(target, options, { name: options.as })
+  const cliNode = await startCliNode(target, options, { name: options.as })
   try {
     const diagnosis = await diagnose(cliNode, target, { timeout: options.timeout })
     report(options, diagnosis, describe(diagnosis))

@@ -1,7 +1,7 @@
-import { AskError, askReport } from '../observe/ask-node.ts'
 import { beamNames } from '../observe/beam-node.ts'
-import type { ReportQuestion } from '../observe/report/questions.ts'
 import type { PubSubReport, StoreReport } from '../observe/report/report.ts'
+import type { ReportRequest } from '../observe/report/requests.ts'
+import { ObserveRequestError, requestReport } from '../observe/report-client.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
 
 /** The named resources on a node that commands can refer to. */
@@ -17,9 +17,9 @@ export interface Inventory {
  *
  * @throws AskError if the node does not report its inventory
  */
-export async function inventoryOf(cliNode: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
+export async function fetchInventory(cliNode: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
   const options = { timeout, signal: AbortSignal.timeout(timeout) }
-  const question: ReportQuestion = {
+  const question: ReportRequest = {
     parts: ['processes', 'pubsubs', 'stores'],
     run: null,
     revision: 0,
@@ -27,10 +27,10 @@ export async function inventoryOf(cliNode: TsunagiNode, node: string, timeout: n
   }
 
   try {
-    const { processes, pubsubs, stores } = await askReport(cliNode, node, question, options)
+    const { processes, pubsubs, stores } = await requestReport(cliNode, node, question, options)
     return { names: processes?.names ?? [], pubsubs: pubsubs ?? [], stores: stores ?? [] }
   } catch (error) {
-    if (!(error instanceof AskError) || error.state !== 'absent') throw error
+    if (!(error instanceof ObserveRequestError) || error.state !== 'absent') throw error
     return { names: await beamNames(cliNode, node, options), pubsubs: [], stores: [] }
   }
 }

@@ -1,5 +1,5 @@
 import { styleText } from 'node:util'
-import { harmless, printable } from '../base/terminal-text.ts'
+import { printable, printableWithColors } from '../base/terminal-text.ts'
 
 /** Options for all commands. */
 export interface OutputOptions {
@@ -11,7 +11,7 @@ export interface OutputOptions {
  * line breaks and color codes. Text from other nodes must first go through `printable`, which replaces those too.
  */
 export function report({ json }: OutputOptions, data: object, text: string): void {
-  process.stdout.write(`${json === true ? jsonLine(data) : harmless(text)}\n`)
+  process.stdout.write(`${json === true ? jsonLine(data) : printableWithColors(text)}\n`)
 }
 
 /** Data as a line of JSON without control characters. */
@@ -37,7 +37,7 @@ export function columns(texts: readonly (readonly string[])[]): string {
 }
 
 /** Truncates text to a width, with an ellipsis. */
-export function cutTo(text: string, width: number): string {
+export function truncateToWidth(text: string, width: number): string {
   if (text.length <= width) return text
   return width <= 0 ? '' : `${text.slice(0, width - 1)}…`
 }
@@ -47,7 +47,7 @@ export function wrap(text: string, width: number): string[] {
   const lines: string[] = []
   for (const word of text.split(' ')) {
     const last = lines.at(-1)
-    if (last === undefined || last.length + 1 + word.length > width) lines.push(cutTo(word, width))
+    if (last === undefined || last.length + 1 + word.length > width) lines.push(truncateToWidth(word, width))
     else lines[lines.length - 1] = `${last} ${word}`
   }
   return lines
@@ -59,7 +59,7 @@ export type Paint = Readonly<Record<(typeof STYLES)[number], (text: string) => s
 
 /** Returns functions that color text. They return it unchanged if the stream should not use colors. */
 export function paintFor(stream: { readonly isTTY?: boolean }): Paint {
-  const useColors = wantsColours(stream)
+  const useColors = shouldUseColors(stream)
   const style = (how: keyof Paint) => (text: string) =>
     useColors ? styleText(how, text, { validateStream: false }) : text
   return Object.fromEntries(STYLES.map((how) => [how, style(how)])) as Paint
@@ -70,7 +70,7 @@ export function paintFor(stream: { readonly isTTY?: boolean }): Paint {
  * disable colors). Otherwise, terminals use colors unless `NO_COLOR` or `NODE_DISABLE_COLORS` is set or `TERM` is
  * `dumb`.
  */
-export function wantsColours(
+export function shouldUseColors(
   { isTTY }: { readonly isTTY?: boolean },
   env: Readonly<Record<string, string | undefined>> = process.env,
 ): boolean {

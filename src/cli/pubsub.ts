@@ -4,12 +4,12 @@ import { mesh } from '../pubsub/mesh/mesh.ts'
 import type { PubSub } from '../pubsub/pubsub.ts'
 import { parse, print } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
-import { CONNECT_TIMEOUT, type EndlessOptions, type GuestOptions, withGuest } from './guest.ts'
+import { type CliNodeOptions, CONNECT_TIMEOUT_MS, type StreamingOptions, withCliNode } from './cli-node.ts'
 import { report } from './output.ts'
-import { peersOf } from './remote.ts'
-import { onInterrupt, TIME_IS_UP } from './wait.ts'
+import { listPeers } from './remote.ts'
+import { onInterrupt, TIMEOUT_REASON } from './wait.ts'
 
-interface PubOptions extends GuestOptions {
+interface PubOptions extends CliNodeOptions {
   readonly only?: boolean
 }
 
@@ -36,7 +36,7 @@ export async function pub(
     else pubsub.broadcast(topic, message)
     report(options, { pubsub: pubsub.name, topic, nodes }, `broadcast to ${nodes.join(', ')}`)
   }
-  await withGuest(target, options, broadcast, { mesh: !isOnly })
+  await withCliNode(target, options, broadcast, { mesh: !isOnly })
 }
 
 /** Waits until the node has joined the pub/sub. @throws TsunagiError `ERR_TIMEOUT` */
@@ -50,12 +50,12 @@ async function waitForNode(pubsub: PubSub, node: string, timeout: number): Promi
 
 /** Connects to a node's peers. Peers that do not respond in time are skipped. */
 async function connectToPeers(cliNode: TsunagiNode, node: string, timeout: number): Promise<void> {
-  const { visible, hidden } = await peersOf(cliNode, node, timeout)
+  const { visible, hidden } = await listPeers(cliNode, node, timeout)
   // Messages are ordered, so a peer has announced any pub/subs it has by the time its ping reply arrives.
   await Promise.all([...visible, ...hidden].map((peer) => cliNode.ping(peer, { timeout })))
 }
 
-interface SubOptions extends EndlessOptions {
+interface SubOptions extends StreamingOptions {
   readonly pattern?: boolean
   readonly count?: number
 }
@@ -65,9 +65,9 @@ export async function sub(target: string, name: string, topic: string, options: 
   const { pattern = false, count = Number.POSITIVE_INFINITY, timeout } = options
   const interrupt = onInterrupt(timeout)
 
-  await withGuest(
+  await withCliNode(
     target,
-    { ...options, timeout: timeout ?? CONNECT_TIMEOUT },
+    { ...options, timeout: timeout ?? CONNECT_TIMEOUT_MS },
     async (cliNode) => {
       const pubsub = cliNode.pubsub(name)
       // On stderr, so that stdout has only the messages.
@@ -89,7 +89,7 @@ export async function sub(target: string, name: string, topic: string, options: 
         process.stderr.write(`${messages.dropped} messages were dropped because the output is too slow\n`)
       }
 
-      if (interrupt.signal.reason === TIME_IS_UP && options.count !== undefined && received < count) {
+      if (interrupt.signal.reason === TIMEOUT_REASON && options.count !== undefined && received < count) {
         throw new TsunagiError('ERR_TIMEOUT', `received ${received} of ${count} messages within ${timeout} ms`)
       }
     },

@@ -6,14 +6,14 @@ import { ConnectError } from '../link/errors.ts'
 import type { Process } from '../process/process.ts'
 import { atom, isAtom, isTuple, parse, print, type Term, tuple } from '../term/index.ts'
 import { isList } from '../term/term.ts'
+import { type CliNodeOptions, inProcess, pretty, withCliNode } from './cli-node.ts'
 import { nextStep } from './failure.ts'
-import { type GuestOptions, inProcess, pretty, withGuest } from './guest.ts'
 import { columns, paintFor, report } from './output.ts'
 
 /** Implements `tsunagi ping`. */
-export async function ping(target: string, options: GuestOptions): Promise<void> {
+export async function ping(target: string, options: CliNodeOptions): Promise<void> {
   try {
-    await withGuest(target, options, async (cliNode, node) => {
+    await withCliNode(target, options, async (cliNode, node) => {
       const startedAt = systemClock.now()
       const answer = await cliNode.ping(node, { timeout: options.timeout })
       const ms = Number((systemClock.now() - startedAt).toFixed(2))
@@ -32,15 +32,15 @@ export async function ping(target: string, options: GuestOptions): Promise<void>
   }
 }
 
-function reportPang(options: GuestOptions, node: string, code: string | undefined, reason: string): void {
+function reportPang(options: CliNodeOptions, node: string, code: string | undefined, reason: string): void {
   report(options, { node, answer: 'pang', code, reason }, `pang: ${reason}`)
   process.exitCode = 1
 }
 
 /** Implements `tsunagi nodes`. */
-export async function nodes(target: string, options: GuestOptions): Promise<void> {
-  await withGuest(target, options, async (cliNode, node) => {
-    const peers = await peersOf(cliNode, node, options.timeout)
+export async function nodes(target: string, options: CliNodeOptions): Promise<void> {
+  await withCliNode(target, options, async (cliNode, node) => {
+    const peers = await listPeers(cliNode, node, options.timeout)
     const rows = Object.entries(peers).flatMap(([type, names]) => names.map((name) => [name, type]))
     const text = rows.length === 0 ? `${node} is not connected to any other node` : columns(rows)
     report(options, { node, ...peers }, text)
@@ -50,7 +50,7 @@ export async function nodes(target: string, options: GuestOptions): Promise<void
 type Peers = Readonly<Record<'visible' | 'hidden', readonly string[]>>
 
 /** Returns a node's peers, excluding the CLI node. */
-export async function peersOf(cliNode: LocalNode, node: string, timeout: number): Promise<Peers> {
+export async function listPeers(cliNode: LocalNode, node: string, timeout: number): Promise<Peers> {
   const ask = async (kind: string): Promise<string[]> => {
     // This is how `rpc:call` used the `rex` process before OTP 23. All nodes support it.
     const request = tuple(atom('call'), atom('erlang'), atom('nodes'), [atom(kind)], atom('user'))
@@ -65,19 +65,19 @@ export async function peersOf(cliNode: LocalNode, node: string, timeout: number)
 }
 
 /** Implements `tsunagi call`. */
-export async function call(target: string, name: string, term: string, options: GuestOptions): Promise<void> {
+export async function call(target: string, name: string, term: string, options: CliNodeOptions): Promise<void> {
   const request = parse(term)
-  await withGuest(target, options, async (cliNode, node) => {
+  await withCliNode(target, options, async (cliNode, node) => {
     const reply = await cliNode.call({ name, node }, request, { timeout: options.timeout })
     report(options, { node, name, reply: print(reply) }, pretty(reply))
   })
 }
 
 /** Implements `tsunagi rpc`. */
-export async function rpc(target: string, name: string, list: string, options: GuestOptions): Promise<void> {
+export async function rpc(target: string, name: string, list: string, options: CliNodeOptions): Promise<void> {
   const { module, fn } = parseFunction(name)
   const args = parseArguments(list)
-  await withGuest(target, options, async (cliNode, node) => {
+  await withCliNode(target, options, async (cliNode, node) => {
     const result = await cliNode.rpc(node, module, fn, args, { timeout: options.timeout })
     report(options, { node, module, function: fn, result: print(result) }, pretty(result))
   })
@@ -99,9 +99,9 @@ export function parseArguments(text: string): readonly Term[] {
 }
 
 /** Implements `tsunagi send`. */
-export async function send(target: string, name: string, term: string, options: GuestOptions): Promise<void> {
+export async function send(target: string, name: string, term: string, options: CliNodeOptions): Promise<void> {
   const message = parse(term)
-  await withGuest(target, options, async (cliNode, node) => {
+  await withCliNode(target, options, async (cliNode, node) => {
     await inProcess(cliNode, async (self) => {
       await checkRegistered(self, name, node, options.timeout)
       // `withCliNode` flushes the connection before it closes it.

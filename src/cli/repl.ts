@@ -3,14 +3,14 @@ import { type REPLServer, type ReplOptions, start } from 'node:repl'
 import { PassThrough } from 'node:stream'
 import { inspect } from 'node:util'
 import { systemClock } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { homeFile } from '../base/home-file.ts'
-import { harmless, printable } from '../base/terminal-text.ts'
+import { printable, printableWithColors } from '../base/terminal-text.ts'
 import * as tsunagi from '../index.ts'
 import { type Observatory, openObservatory } from '../observe/index.ts'
 import { isAtom } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
-import { columns, wantsColours } from './output.ts'
+import { columns, shouldUseColors } from './output.ts'
 
 /**
  * Runs the Node.js REPL with top-level await. The node, its common methods and all `tsunagi` exports are in scope.
@@ -50,7 +50,7 @@ export async function openTerminal(
   output.write(
     `\`node\` is ${name}. You can use await. .help lists commands. Tab completes node and process names in quotes.\n`,
   )
-  const useColors = wantsColours(output as { isTTY?: boolean })
+  const useColors = shouldUseColors(output as { isTTY?: boolean })
   const server = start({ prompt: `${name}> `, useColors, writer: writerFor(useColors), ...streams })
   completeStrings(server, node)
   addCommands(server, node)
@@ -60,7 +60,7 @@ export async function openTerminal(
 
 /** Prints values as Node.js does, but escapes control characters, because errors may contain text from peers. */
 function writerFor(colors: boolean): (value: unknown) => string {
-  return (value) => harmless(inspect(value, { showProxy: true, colors }))
+  return (value) => printableWithColors(inspect(value, { showProxy: true, colors }))
 }
 
 /** Keeps the history in `~/.tsunagi_repl_history`, or in `TSUNAGI_REPL_HISTORY`; an empty value disables it. */
@@ -95,9 +95,9 @@ function addCommands(server: REPLServer, node: TsunagiNode): void {
       async action(text) {
         this.clearBufferedCommand()
         try {
-          this.output.write(`${harmless(await action(text.trim()))}\n`)
+          this.output.write(`${printableWithColors(await action(text.trim()))}\n`)
         } catch (error) {
-          this.output.write(`${printable(messageOf(error))}\n`)
+          this.output.write(`${printable(errorMessage(error))}\n`)
         }
         this.displayPrompt()
       },

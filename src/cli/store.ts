@@ -3,14 +3,21 @@ import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../process/process.ts'
 import { atom, isAtom, isTuple, parse, print, type Term, tuple } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
-import { CONNECT_TIMEOUT, type EndlessOptions, type GuestOptions, inProcess, pretty, withGuest } from './guest.ts'
-import { inventoryOf } from './inventory.ts'
+import {
+  type CliNodeOptions,
+  CONNECT_TIMEOUT_MS,
+  inProcess,
+  pretty,
+  type StreamingOptions,
+  withCliNode,
+} from './cli-node.ts'
+import { fetchInventory } from './inventory.ts'
 import { columns, type OutputOptions, report } from './output.ts'
 import { parseArguments } from './remote.ts'
 import { UsageError } from './usage-error.ts'
 import { interruptible } from './wait.ts'
 
-interface StoreOptions extends GuestOptions {
+interface StoreOptions extends CliNodeOptions {
   /** The store's name. */
   readonly store: string
 }
@@ -20,7 +27,7 @@ interface PutOptions extends StoreOptions {
   readonly expected?: string
 }
 
-interface WatchOptions extends EndlessOptions {
+interface WatchOptions extends StreamingOptions {
   readonly store: string
   readonly prefix?: string
   readonly once?: boolean
@@ -31,9 +38,9 @@ const ERROR = atom('error')
 const SYNCED = atom('synced')
 
 /** Implements `tsunagi store list`. */
-export function list(target: string, options: GuestOptions): Promise<void> {
-  return withGuest(target, options, async (cliNode, node) => {
-    const { stores } = await inventoryOf(cliNode, node, options.timeout)
+export function list(target: string, options: CliNodeOptions): Promise<void> {
+  return withCliNode(target, options, async (cliNode, node) => {
+    const { stores } = await fetchInventory(cliNode, node, options.timeout)
     const rows = stores.map(({ name, size, engine, loader }) => [
       name,
       `${size} keys`,
@@ -110,7 +117,7 @@ export async function watch(target: string, key: string | undefined, options: Wa
     inProcess(cliNode, (self) => {
       return interruptible((signal) => follow(self, node, request, options, signal), options.timeout)
     })
-  await withGuest(target, { ...options, timeout: options.timeout ?? CONNECT_TIMEOUT }, follower)
+  await withCliNode(target, { ...options, timeout: options.timeout ?? CONNECT_TIMEOUT_MS }, follower)
 }
 
 async function follow(
@@ -120,7 +127,7 @@ async function follow(
   options: WatchOptions,
   signal: AbortSignal,
 ): Promise<void> {
-  const watcher = unwrapOk(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT }))
+  const watcher = unwrapOk(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT_MS }))
   self.monitor(watcher as never)
 
   for (;;) {
@@ -150,7 +157,7 @@ function withStore(
   options: StoreOptions,
   action: (ask: (request: Term) => Promise<Term>, node: string) => Promise<void>,
 ): Promise<void> {
-  return withGuest(target, options, (cliNode, node) => {
+  return withCliNode(target, options, (cliNode, node) => {
     const { store: name, timeout } = options
     return action((request) => cliNode.call({ name, node }, request, { timeout }), node)
   })

@@ -1,10 +1,10 @@
 import { printable } from '../base/terminal-text.ts'
 import type { Observatory } from '../observe/observatory.ts'
 import type { Busiest, LinkView, NodeView } from '../observe/view.ts'
-import type { SORTS } from './choices.ts'
-import { cutTo, type Paint, wrap } from './output.ts'
+import type { SORT_COLUMNS } from './choices.ts'
+import { type Paint, truncateToWidth, wrap } from './output.ts'
 
-export type SortColumn = (typeof SORTS)[number]
+export type SortColumn = (typeof SORT_COLUMNS)[number]
 
 interface TableOptions {
   readonly sort: SortColumn
@@ -85,7 +85,7 @@ export function table(links: readonly LinkView[], options: TableOptions): readon
     for (const [at, text] of row.entries()) {
       const width = widths[at] as number
       const padded = columns[at]?.right ? text.padStart(width) : text.padEnd(at === row.length - 1 ? 0 : width)
-      const shown = cutTo(padded, left)
+      const shown = truncateToWidth(padded, left)
       if (shown !== '') cells.push(style(shown, at))
       left -= shown.length + 2
       if (left <= 0) break
@@ -158,7 +158,7 @@ export function busiestLines({ mailboxes, queues, servers, topics }: Busiest, wi
     ['QUEUES', queues.map((queue) => `${queue.from} to ${queue.to} ${bytes(queue.bytes, '')}`)],
   ]
   const shown = lists.filter(([, items]) => items.length > 0)
-  return shown.map(([title, items]) => cutTo(`${title.padEnd(14)}${items.map(printable).join(', ')}`, width))
+  return shown.map(([title, items]) => truncateToWidth(`${title.padEnd(14)}${items.map(printable).join(', ')}`, width))
 }
 
 /** The data of one update. */

@@ -3,14 +3,14 @@ import { TsunagiError } from '../base/errors.ts'
 import { openObservatory } from '../observe/index.ts'
 import type { Observatory } from '../observe/observatory.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
-import { SORTS } from './choices.ts'
-import { type GuestOptions, withGuest } from './guest.ts'
-import { cutTo, paintFor, report } from './output.ts'
+import { SORT_COLUMNS } from './choices.ts'
+import { type CliNodeOptions, withCliNode } from './cli-node.ts'
+import { paintFor, report, truncateToWidth } from './output.ts'
 import { Screen } from './screen.ts'
 import { busiestLines, type Sample, type SortColumn, summary, table, takeSample } from './top-table.ts'
-import { interruptible, pause, untilSeen } from './wait.ts'
+import { interruptible, pause, waitForObservation } from './wait.ts'
 
-interface TopOptions extends GuestOptions {
+interface TopOptions extends CliNodeOptions {
   readonly all?: boolean
   readonly interval: number
   readonly sort: SortColumn
@@ -30,7 +30,7 @@ export async function top(target: string, options: TopOptions): Promise<void> {
         await print(cliNode, node, sample, options, signal)
       }
     }
-    return withGuest(target, options, show, { mesh: options.all === true, signal })
+    return withCliNode(target, options, show, { mesh: options.all === true, signal })
   })
 }
 
@@ -58,7 +58,7 @@ async function waitForFirstReport(
     return state === 'refused' || state === 'invalid' || (state === 'answers' && hasRates)
   }
 
-  await untilSeen(observatory, sections, hasAnswered, { timeout, signal })
+  await waitForObservation(observatory, sections, hasAnswered, { timeout, signal })
 }
 
 /** Prints a table, or a line of JSON, at each interval until the connection is lost. */
@@ -122,9 +122,9 @@ async function showOnScreen({ target, guest: cliNode, sample, options, signal }:
     const lost = cliNode.nodes().includes(seen.node) ? '' : ' – disconnected, reconnecting'
     const title = `${summary(seen)}${lost}${paused ? ' – paused' : `, every ${options.interval / 1000} s`}`
     screen.draw({
-      head: [paint.bold(cutTo(title, width)), '', paint.inverse(titles.padEnd(width))],
+      head: [paint.bold(truncateToWidth(title, width)), '', paint.inverse(titles.padEnd(width))],
       body: rows.length === 0 ? [paint.dim('no links')] : rows,
-      foot: ['', ...busiestLines(seen.busiest, width), paint.dim(cutTo(HELP, width))],
+      foot: ['', ...busiestLines(seen.busiest, width), paint.dim(truncateToWidth(HELP, width))],
     })
   }
 
@@ -133,7 +133,7 @@ async function showOnScreen({ target, guest: cliNode, sample, options, signal }:
       paused = !paused
     },
     s: () => {
-      sort = SORTS[(SORTS.indexOf(sort) + 1) % SORTS.length] as typeof sort
+      sort = SORT_COLUMNS[(SORT_COLUMNS.indexOf(sort) + 1) % SORT_COLUMNS.length] as typeof sort
     },
     r: () => {
       reverse = !reverse

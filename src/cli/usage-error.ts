@@ -9,7 +9,7 @@ export class UsageError extends Error {
   /** Converts a Commander error. Returns it unchanged if it only signals that the help or version was printed. */
   static of(error: CommanderError, command: Command): CommanderError | UsageError {
     if (error.exitCode === 0 || error.code === 'commander.help') return error
-    return new UsageError(formatMessage(error, command), `See: tsunagi ${pathOf(command)}--help`)
+    return new UsageError(formatMessage(error, command), `See: tsunagi ${commandPath(command)}--help`)
   }
 
   constructor(message: string, step: string) {
@@ -51,6 +51,6 @@ function describeExpected(code: string, message: string, command: Command): stri
 }
 
 /** Returns the subcommand path with a trailing space, such as `store get `, or '' for the root command. */
-export function pathOf(command: Command): string {
-  return command.parent === null ? '' : `${pathOf(command.parent)}${command.name()} `
+export function commandPath(command: Command): string {
+  return command.parent === null ? '' : `${commandPath(command.parent)}${command.name()} `
 }

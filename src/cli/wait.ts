@@ -8,12 +8,12 @@ import type { SectionName } from '../observe/view.ts'
 const TERMINATION_SIGNALS = ['SIGINT', 'SIGTERM'] as const
 
 /** The abort reason that indicates a timeout. */
-export const TIME_IS_UP = 'timeout'
+export const TIMEOUT_REASON = 'timeout'
 
 /**
  * Returns a signal that aborts on the first SIGINT or SIGTERM. A second one terminates the process immediately.
  *
- * @param timeout if set, the signal also aborts after this delay in ms, with {@link TIME_IS_UP}
+ * @param timeout if set, the signal also aborts after this delay in ms, with {@link TIMEOUT_REASON}
  * @returns the signal, and a function that restores the default behavior
  */
 export function onInterrupt(timeout?: number): { readonly signal: AbortSignal; readonly release: () => void } {
@@ -26,7 +26,7 @@ export function onInterrupt(timeout?: number): { readonly signal: AbortSignal; r
   const timer =
     timeout === undefined
       ? undefined
-      : systemClock.after(timeout, () => controller.abort(TIME_IS_UP), { keepAlive: true })
+      : systemClock.after(timeout, () => controller.abort(TIMEOUT_REASON), { keepAlive: true })
   const release = (): void => {
     timer?.cancel()
     for (const signal of TERMINATION_SIGNALS) process.off(signal, onSignal)
@@ -63,7 +63,7 @@ export function pause(ms: number, signal: AbortSignal): Promise<void> {
  * Resolves when `test` returns true or after `timeout` ms, whichever comes first. `test` is rerun whenever the given
  * observatory sections change. Rejects with the signal's reason if it aborts.
  */
-export async function untilSeen(
+export async function waitForObservation(
   observatory: Observatory,
   sections: readonly SectionName[],
   test: () => boolean,

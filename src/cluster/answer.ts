@@ -1,4 +1,4 @@
-import { describe, messageOf, TsunagiError } from '../base/errors.ts'
+import { describe, errorMessage, TsunagiError } from '../base/errors.ts'
 import { splitNodeName } from '../base/node-name.ts'
 import { syncResult } from '../base/promise-like.ts'
 import { parsePeer } from '../node/node-options.ts'
@@ -56,7 +56,7 @@ export class DiscoveredNodes {
         break
       }
       try {
-        const node = typeof item === 'string' ? fromText(item) : fromObject(item)
+        const node = typeof item === 'string' ? parseFoundNode(item) : fromObject(item)
         if (!found.has(node.name)) found.set(node.name, node)
       } catch (error) {
         rejected.add(item, error)
@@ -99,7 +99,7 @@ class RejectedNames {
 
   add(value: unknown, error: unknown): void {
     this.#count++
-    if (this.list.length < MAX_REJECTED) this.list.push({ value: describe(value), reason: messageOf(error) })
+    if (this.list.length < MAX_REJECTED) this.list.push({ value: describe(value), reason: errorMessage(error) })
   }
 
   /** @throws TsunagiError */
@@ -180,7 +180,7 @@ export function passesFilter(name: string, filter: SelectionOptions['filter']): 
 }
 
 /** Parses `b@host` or `b@host:9100`. @throws OptionError */
-export function fromText(text: unknown, option = 'name'): FoundNode {
+export function parseFoundNode(text: unknown, option = 'name'): FoundNode {
   const { name, port } = parsePeer(text, option)
   return port === undefined ? { name } : { name, port }
 }

@@ -1,9 +1,9 @@
 import { TsunagiError } from '../base/errors.ts'
 import { isLoopbackHost } from '../base/node-name.ts'
-import { instance, knownOnly } from '../base/options.ts'
+import { instance, rejectUnknownOptions } from '../base/options.ts'
 import { type WaitOptions, withTimeout } from '../base/wait.ts'
 import { LocalNode } from '../kernel/local-node.ts'
-import { epmdDirectory, isOpenToOthers } from '../node/epmd-directory.ts'
+import { epmdDirectory, isReachableRemotely } from '../node/epmd-directory.ts'
 import { parsePeer } from '../node/node-options.ts'
 import { atom, isAtom, isTuple, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
@@ -43,7 +43,7 @@ export async function diagnose(
 ): Promise<Diagnosis> {
   const node = await given
   instance(node, 'node', 'a node', (it) => it instanceof LocalNode)
-  knownOnly(options, ['timeout', 'signal'])
+  rejectUnknownOptions(options, ['timeout', 'signal'])
   const peer = parsePeer(name, 'name')
   const { timeout = 30_000, signal } = options
   const { clock } = node.serviceHost
@@ -129,7 +129,7 @@ async function inspectLocalEpmd(
 
   if (names === undefined) return { open: false, message: 'this machine has no EPMD' }
 
-  const open = await isOpenToOthers(epmd.port)
+  const open = await isReachableRemotely(epmd.port)
   const audience = open === undefined ? 'anyone who can reach it' : open ? 'other machines too' : 'this machine only'
   const list = names.map(({ name }) => name).sort()
   const shown = list.length === 0 ? 'none' : list.slice(0, MAX_LISTED_NODES).join(', ')

@@ -6,7 +6,7 @@ import type { FoundNode } from './strategy.ts'
 import type { FailedNode, TopologyReports } from './topology-reports.ts'
 
 /** The result of pruning. */
-export interface Pruned {
+export interface PruneResult {
   readonly pruned: readonly string[]
   readonly failed: readonly FailedNode[]
 }
@@ -56,7 +56,7 @@ export class Membership {
    * Applies an answer: connects to its nodes, stops reconnecting to lost nodes, and prunes. Errors from `#connections`
    * are propagated.
    */
-  async apply(selected: SelectedNodes, immediate: boolean, signal: AbortSignal): Promise<Pruned> {
+  async apply(selected: SelectedNodes, immediate: boolean, signal: AbortSignal): Promise<PruneResult> {
     const before = this.#found
     const now = this.#host.clock.now()
     this.#found = selected.nodes
@@ -96,7 +96,7 @@ export class Membership {
     this.#connections.close()
   }
 
-  async #prune(signal: AbortSignal): Promise<Pruned> {
+  async #prune(signal: AbortSignal): Promise<PruneResult> {
     const { clock } = this.#host
     const pruned: string[] = []
     const failed: FailedNode[] = []

@@ -5,11 +5,11 @@ import { isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
-import { boolean, flagOf, knownOnly, plainObject } from '../base/options.ts'
+import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
 import type { PullStrategy } from './strategy.ts'
-import { belongTogether, clusterMark, isBuildStep, isTestRun } from './test-run.ts'
+import { clusterTag, isBuildStep, isTestRun, tagsMatch } from './test-run.ts'
 
 /** The object form of `startNode`'s `cluster` option. */
 export interface ClusterOptions {
@@ -33,7 +33,7 @@ export interface NamedCluster {
   readonly name: string
   readonly peers: readonly string[]
   readonly apart: boolean
-  /** See {@link clusterMark}. */
+  /** See {@link clusterTag}. */
   readonly mark: string
 }
 
@@ -41,7 +41,7 @@ export interface NamedCluster {
 export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   const options = typeof cluster === 'string' ? { name: cluster } : cluster
   plainObject(options, 'cluster', 'a name such as "shop", or { name, peers }')
-  knownOnly(options, ['name', 'peers', 'apart'], 'cluster.')
+  rejectUnknownOptions(options, ['name', 'peers', 'apart'], 'cluster.')
   const { name } = options
   if (typeof name !== 'string' || !/^[\w.-]{1,64}$/.test(name)) {
     const option = typeof cluster === 'string' ? 'cluster' : 'cluster.name'
@@ -49,7 +49,7 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   }
   const peers = resolvePeers(options.peers)
   const apart = isApart(options.apart) ?? (isTestRun(peers.length === 0) || isBuildStep())
-  return { name, peers, apart, mark: clusterMark(name, apart) }
+  return { name, peers, apart, mark: clusterTag(name, apart) }
 }
 
 function resolvePeers(given: ClusterOptions['peers']): readonly string[] {
@@ -67,7 +67,7 @@ function isApart(given: boolean | undefined): boolean | undefined {
   if (given !== undefined) return boolean(given, 'cluster.apart')
   const text = process.env.TSUNAGI_APART
   if (!text) return undefined
-  const flag = flagOf(text)
+  const flag = parseBooleanFlag(text)
   if (flag === undefined) throw new OptionError('TSUNAGI_APART', text, 'true or false')
   return flag
 }
@@ -83,7 +83,11 @@ function split(text: string): string[] {
  *
  * @param attempt appended to the name if 2 or more, because other nodes in this process have taken the earlier names
  */
-export async function nameFor({ name }: NodeOptions, { peers }: NamedCluster, attempt: number): Promise<string> {
+export async function defaultNodeName(
+  { name }: NodeOptions,
+  { peers }: NamedCluster,
+  attempt: number,
+): Promise<string> {
   const host = peers.length === 0 ? '127.0.0.1' : await ownAddress(peers)
   return `${name ?? `${programName()}-${process.pid}${attempt === 1 ? '' : `-${attempt}`}`}@${host}`
 }
@@ -159,7 +163,7 @@ export function namedCluster({ name, mark, peers }: NamedCluster, neighbors: Set
     if (cluster === undefined) return false
     const [other = ''] = cluster.split('/')
     if (other !== name) neighbors.add(other)
-    return belongTogether(cluster, mark)
+    return tagsMatch(cluster, mark)
   })
   return {
     name: 'cluster',

@@ -1,4 +1,4 @@
-import { checkoutOf } from '../base/checkout.ts'
+import { findGitRoot } from '../base/git-root.ts'
 import type { ServiceHost } from '../kernel/service-host.ts'
 import type { Atom } from '../term/index.ts'
 import type { NamedCluster } from './named-cluster.ts'
@@ -9,7 +9,7 @@ const featurePrefix = (cluster: string): string => `checkout:${cluster}:`
 /** Returns the feature that advertises the checkout. Empty in production, multi-host clusters and test runs. */
 export function checkoutFeatures({ name, peers, apart }: NamedCluster): readonly string[] {
   const { NODE_ENV } = process.env
-  const folder = apart || peers.length > 0 || NODE_ENV === 'production' ? undefined : checkoutOf(process.cwd())
+  const folder = apart || peers.length > 0 || NODE_ENV === 'production' ? undefined : findGitRoot(process.cwd())
   return folder === undefined ? [] : [`${featurePrefix(name)}${folder}`]
 }
 

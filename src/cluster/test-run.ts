@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { checkoutOf } from '../base/checkout.ts'
+import { findGitRoot } from '../base/git-root.ts'
 
 /** Environment variables in which test runners number their parallel workers. The last one is Playwright's. */
 const WORKER_ID_VARIABLES = [
@@ -41,12 +41,12 @@ export function isBuildStep(): boolean {
  * `checkout` is a hash of the checkout's path, and `worker` is the test runner's worker number. Either can be empty.
  * Nodes in a build step use the worker `build`.
  */
-export function clusterMark(name: string, inTestRun: boolean): string {
+export function clusterTag(name: string, inTestRun: boolean): string {
   if (!inTestRun) return name
   const worker = isBuildStep()
     ? 'build'
     : (WORKER_ID_VARIABLES.map((variable) => process.env[variable]).find(Boolean) ?? '')
-  const folder = checkoutOf(process.cwd())
+  const folder = findGitRoot(process.cwd())
   const checkout = folder === undefined ? '' : createHash('sha256').update(folder).digest('hex').slice(0, 8)
   return `${name}/test/${checkout}/${worker.replace(/\W/g, '').slice(0, 20)}`
 }
@@ -56,7 +56,7 @@ export function clusterMark(name: string, inTestRun: boolean): string {
  * started for the whole test run. An empty checkout matches every checkout, because a test may have started the node in
  * a temporary directory.
  */
-export function belongTogether(a: string, b: string): boolean {
+export function tagsMatch(a: string, b: string): boolean {
   if (a === b) return true
   const [name, , checkout, worker] = a.split('/')
   const [otherName, , otherCheckout, otherWorker] = b.split('/')

@@ -1,8 +1,8 @@
 import { channel } from 'node:diagnostics_channel'
 import type { EventEmitter } from 'node:events'
-import { messageOf, TsunagiError } from '../base/errors.ts'
+import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { EventHub } from '../base/events.ts'
-import { type Logger, loggerOf } from '../base/logger.ts'
+import { childLogger, type Logger } from '../base/logger.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
@@ -11,7 +11,7 @@ const MAX_REPORTED = 1000
 
 /** Returns a logger scoped to one topology. */
 export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logger' | 'topology'>): Logger {
-  return loggerOf(logger, `topology ${topology}`, { topology })
+  return childLogger(logger, `topology ${topology}`, { topology })
 }
 
 /** Reports the actions of a topology to the log, to listeners, to `events()` and on `node:diagnostics_channel`. */
@@ -57,7 +57,8 @@ export class TopologyReports {
    * Call this after a successful lookup. `errors` and `rejected` list the parts of the answer that could not be used.
    */
   answered(errors: readonly unknown[], rejected: readonly RejectedName[]): void {
-    if (errors.length > 0) this.#warnOnce(`part of the answer is missing: ${errors.map(messageOf).join('; ')}`, errors)
+    if (errors.length > 0)
+      this.#warnOnce(`part of the answer is missing: ${errors.map(errorMessage).join('; ')}`, errors)
     else if (this.#failing !== undefined) {
       this.#failing = undefined
       this.#logger.info({}, 'discovery has recovered')
@@ -71,7 +72,7 @@ export class TopologyReports {
   }
 
   failed(error: DiscoveryError): void {
-    this.#warnOnce(messageOf(error.cause), error)
+    this.#warnOnce(errorMessage(error.cause), error)
     this.#hub.emit({ type: 'discovery-failed', error }, error)
   }
 
@@ -211,7 +212,7 @@ export class DiscoveryError extends TsunagiError {
   readonly strategy: string
 
   constructor(topology: string, strategy: string, cause: unknown) {
-    super('ERR_DISCOVERY', `topology ${topology}: ${strategy} failed: ${messageOf(cause)}`, { cause })
+    super('ERR_DISCOVERY', `topology ${topology}: ${strategy} failed: ${errorMessage(cause)}`, { cause })
     this.topology = topology
     this.strategy = strategy
   }

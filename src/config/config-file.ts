@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { extname } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { messageOf } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { decodeFile } from '../base/text-file.ts'
 import {
   dns,
@@ -62,7 +62,7 @@ async function readModule(path: string): Promise<unknown> {
     if (typeof exported === 'function') exported = await exported()
   } catch (cause) {
     const where = cause instanceof SyntaxError ? ` (run \`node ${path}\` to see where)` : ''
-    throw new ConfigError(path, `${messageOf(cause)}${where}`, { cause })
+    throw new ConfigError(path, `${errorMessage(cause)}${where}`, { cause })
   }
 
   if (exported === undefined) throw new ConfigError(path, 'expected a default export, `export default { name: … }`')
@@ -83,7 +83,7 @@ async function readJson(path: string): Promise<unknown> {
   try {
     text = decodeFile(await readFile(path))
   } catch (cause) {
-    throw new ConfigError(path, messageOf(cause), { cause })
+    throw new ConfigError(path, errorMessage(cause), { cause })
   }
   try {
     return JSON.parse(text)

@@ -1,4 +1,4 @@
-import { defined, flagOf } from '../base/options.ts'
+import { parseBooleanFlag, withoutUndefined } from '../base/options.ts'
 import { checkStartOptions, type StartOptions } from '../tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { mergeListen, parseListenAddress } from './listen-address.ts'
@@ -21,7 +21,7 @@ export const variables: Readonly<Record<string, Read>> = {
   TSUNAGI_CLUSTER: (cluster) => ({ cluster }),
   TSUNAGI_CONNECT_TO: (text) => ({ connectTo: text.split(',').map((name) => name.trim()) }),
   TSUNAGI_VISIBLE: (text) => {
-    const visible = flagOf(text)
+    const visible = parseBooleanFlag(text)
     return visible === undefined ? 'true or false' : { visible }
   },
   TSUNAGI_LISTEN: (text) => {
@@ -47,7 +47,7 @@ export function environmentOptions(env: Environment): StartOptions {
     }
     withSource(name, () => checkStartOptions(given))
     const listen = mergeListen(options.listen, given.listen)
-    options = { ...options, ...given, ...defined({ listen }) }
+    options = { ...options, ...given, ...withoutUndefined({ listen }) }
   }
 
   if (options.name !== undefined && options.sname !== undefined) {

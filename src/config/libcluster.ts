@@ -1,4 +1,4 @@
-import { defined } from '../base/options.ts'
+import { withoutUndefined } from '../base/options.ts'
 import { dns, dnsSrv, erlangHosts, gossip, kubernetes, localEpmd, postgres, staticNodes } from '../cluster/index.ts'
 import { equal, isAtom, parse, type Term } from '../term/index.ts'
 import type { StartOptions } from '../tsunagi.ts'
@@ -83,7 +83,7 @@ export const translations: Readonly<Record<string, Translation>> = {
   'Elixir.Cluster.Strategy.DNSPoll': (config) => ({
     strategy: dns({
       query: config.take('query')?.text() ?? '',
-      ...defined({ basename: config.take('node_basename')?.text() }),
+      ...withoutUndefined({ basename: config.take('node_basename')?.text() }),
     }),
     ...takeInterval(config, 'polling_interval'),
   }),
@@ -94,7 +94,7 @@ export const translations: Readonly<Record<string, Translation>> = {
   'Elixir.Cluster.Strategy.Kubernetes.DNS': (config) => ({
     strategy: dns({
       query: config.take('service')?.text() ?? '',
-      ...defined({ basename: config.take('application_name')?.text() }),
+      ...withoutUndefined({ basename: config.take('application_name')?.text() }),
     }),
     ...takeInterval(config, 'polling_interval'),
   }),
@@ -102,7 +102,7 @@ export const translations: Readonly<Record<string, Translation>> = {
     const service = `${config.take('service')?.text() ?? ''}.${config.take('namespace')?.text() ?? 'default'}`
     const query = `${service}.svc.${process.env.CLUSTER_DOMAIN || 'cluster.local.'}`
     return {
-      strategy: dnsSrv({ query, ...defined({ basename: config.take('application_name')?.text() }) }),
+      strategy: dnsSrv({ query, ...withoutUndefined({ basename: config.take('application_name')?.text() }) }),
       ...takeInterval(config, 'polling_interval'),
     }
   },
@@ -116,7 +116,7 @@ export const unsupported: Readonly<Record<string, string>> = {
 }
 
 function gossipOptions(config: Settings) {
-  return defined({
+  return withoutUndefined({
     port: config.take('port')?.integer(1, 65535),
     bind: config.take('if_addr')?.address(),
     address: config.take('multicast_addr')?.address(),
@@ -132,7 +132,7 @@ function kubernetesOptions(config: Settings) {
   config.take('kubernetes_use_cached_resources')?.boolean()
   const domain = config.take('kubernetes_cluster_name')?.text()
   const server = config.take('kubernetes_master')?.text()
-  return defined({
+  return withoutUndefined({
     selector: config.take('kubernetes_selector')?.text(),
     service: config.take('kubernetes_service_name')?.text(),
     basename: config.take('kubernetes_node_basename')?.text(),
@@ -146,14 +146,14 @@ function kubernetesOptions(config: Settings) {
 }
 
 function postgresOptions(config: Settings) {
-  const connection = defined({
+  const connection = withoutUndefined({
     host: config.take('hostname')?.text(),
     port: config.take('port')?.integer(1, 65535),
     database: config.take('database')?.text(),
     username: config.take('username')?.text(),
     password: config.take('password')?.text(),
   })
-  return defined({
+  return withoutUndefined({
     connection,
     channel: config.take('channel_name')?.text(),
     heartbeatInterval: config.take('heartbeat_interval')?.integer(1, 2 ** 31),

@@ -1,11 +1,11 @@
 import { resolve } from 'node:path'
-import { defined, knownOnly, plainObject, string } from '../base/options.ts'
+import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
 import { checkStartOptions, type StartOptions } from '../tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
 import { environmentOptions } from './environment.ts'
 import { mergeListen } from './listen-address.ts'
-import { tlsOfOptfile } from './ssl-dist-optfile.ts'
+import { loadOptfileTls } from './ssl-dist-optfile.ts'
 import { exists, readSysConfig } from './sys-config.ts'
 
 /** Options for {@link loadConfig}. */
@@ -51,7 +51,7 @@ export interface Config {
  */
 export async function loadConfig(options: LoadConfigOptions = {}): Promise<Config> {
   plainObject(options, 'options', 'an object such as { file }')
-  knownOnly(options, ['file', 'cwd', 'env', 'sslDistOptfile'])
+  rejectUnknownOptions(options, ['file', 'cwd', 'env', 'sslDistOptfile'])
 
   const { env = process.env, cwd = process.cwd() } = options
   const fromEnvironment = environmentOptions(env)
@@ -62,11 +62,11 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
 
   const given = options.sslDistOptfile ?? (env.TSUNAGI_SSL_DIST_OPTFILE || undefined)
   const optfile = given === undefined ? undefined : resolve(cwd, string(given, 'sslDistOptfile'))
-  const secured = optfile === undefined ? undefined : await tlsOfOptfile(optfile)
+  const secured = optfile === undefined ? undefined : await loadOptfileTls(optfile)
 
   return {
     options: {
-      ...override(fromFile, { ...fromEnvironment, ...defined({ listen }) }),
+      ...override(fromFile, { ...fromEnvironment, ...withoutUndefined({ listen }) }),
       ...(secured && { tls: secured.tls }),
     },
     file,

@@ -27,7 +27,7 @@ export class Setting {
   invalid(expected: string): ConfigError {
     const option = this.path
     const message = `${option === '' ? '' : `${option}: `}expected ${expected}, got`
-    const text = textOf(this.term)
+    const text = charlistToString(this.term)
     if (isSecret(option, text ?? print(this.term))) {
       return new ConfigError(this.source, `${message} another value (not shown)`, { option })
     }
@@ -78,7 +78,7 @@ export class Setting {
     const { term } = this
     if (typeof term === 'string') return term
     if (isAtom(term)) return term.name
-    return textOf(term) ?? raise(this.invalid('a string'))
+    return charlistToString(term) ?? raise(this.invalid('a string'))
   }
 
   /** An IP address: a string, `{127,0,0,1}`, or a tuple of eight numbers for IPv6. */
@@ -122,7 +122,7 @@ export function duplicate({ source, path }: Setting): ConfigError {
 }
 
 /** Converts an Erlang string (a list of code points); undefined for any other term. */
-export function textOf(term: Term): string | undefined {
+export function charlistToString(term: Term): string | undefined {
   if (!Array.isArray(term) || isTuple(term)) return undefined
   let text = ''
   for (const code of term as readonly Term[]) {

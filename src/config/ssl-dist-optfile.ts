@@ -1,8 +1,8 @@
-import { defined } from '../base/options.ts'
+import { withoutUndefined } from '../base/options.ts'
 import { isAtom, isTuple, tuple } from '../term/index.ts'
 import type { StartOptions } from '../tsunagi.ts'
 import { ConfigError } from './config-error.ts'
-import { Setting, Settings, textOf } from './setting.ts'
+import { charlistToString, Setting, Settings } from './setting.ts'
 import { readTerm } from './sys-config.ts'
 
 type TlsSource = NonNullable<StartOptions['tls']>
@@ -85,7 +85,7 @@ export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> 
  *
  * @throws ConfigError
  */
-export async function tlsOfOptfile(
+export async function loadOptfileTls(
   path: string,
 ): Promise<{ readonly tls: TlsSource; readonly ignored: readonly string[] }> {
   const { ignored } = await readSslDistOptfile(path)
@@ -106,7 +106,7 @@ function readRole(setting: Setting | undefined): Settings {
 
 function toRoleOptions(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptions {
   const verify = role.take('verify')?.oneOf('verify_peer', 'verify_none')
-  return defined({
+  return withoutUndefined({
     verify: verify === undefined ? defaultVerify : verify === 'verify_peer' ? 'peer' : 'none',
     certFile: role.take('certfile')?.text(),
     keyFile: role.take('keyfile')?.text(),
@@ -139,10 +139,10 @@ function readVersions(setting: Setting | undefined): { minVersion?: TlsVersion; 
 /** OTP accepts both OpenSSL cipher names and standard TLS names. */
 function readCiphers(setting: Setting | undefined): string | undefined {
   if (setting === undefined) return undefined
-  const text = textOf(setting.term)
+  const text = charlistToString(setting.term)
   if (text !== undefined) return text
   const names = setting.list('a list of cipher names').map((term) => {
-    const name = typeof term === 'string' ? term : textOf(term)
+    const name = typeof term === 'string' ? term : charlistToString(term)
     if (name === undefined) throw setting.invalid('a list of cipher names')
     return opensslName(name)
   })

@@ -1,12 +1,12 @@
 import { access, readFile } from 'node:fs/promises'
 import { dirname, extname, resolve } from 'node:path'
-import { defined } from '../base/options.ts'
+import { withoutUndefined } from '../base/options.ts'
 import { decodeErlangFile } from '../base/text-file.ts'
 import { Float, isAtom, isTuple, ParseError, parseAll, type Term } from '../term/index.ts'
 import type { StartOptions } from '../tsunagi.ts'
 import { ConfigError } from './config-error.ts'
 import { libclusterTopologies } from './libcluster.ts'
-import { duplicate, mayBeSecret, Setting, Settings, textOf } from './setting.ts'
+import { charlistToString, duplicate, mayBeSecret, Setting, Settings } from './setting.ts'
 
 type Applications = Map<string, Settings>
 
@@ -42,7 +42,7 @@ async function readInto(applications: Applications, path: string, { cwd, depth }
 
   const seen = new Set<string>()
   for (const entry of whole.list('a list, [{Application, Parameters}].')) {
-    const included = textOf(entry)
+    const included = charlistToString(entry)
     if (included !== undefined) {
       await readInto(applications, await findIncluded(included, dirname(path), cwd), { cwd, depth: depth + 1 })
       continue
@@ -119,7 +119,7 @@ export function kernelOptions(kernel: Settings): { options: StartOptions; ignore
   const setup = readSetupTimeMs(kernel.get('net_setuptime'))
   if (setup !== undefined) kernel.delete('net_setuptime')
 
-  const options: StartOptions = defined({
+  const options: StartOptions = withoutUndefined({
     syncNodes: takeSyncNodes(kernel),
     netTickTime: tick && tick * 1000,
     setupTimeout: setup,
@@ -151,7 +151,7 @@ function takeSyncNodes(kernel: Settings): StartOptions['syncNodes'] {
   if (timeout === undefined) return undefined
   return {
     timeout: timeout.time('milliseconds'),
-    ...defined({ mandatory: mandatory?.nodes(), optional: optional?.nodes() }),
+    ...withoutUndefined({ mandatory: mandatory?.nodes(), optional: optional?.nodes() }),
   }
 }
 

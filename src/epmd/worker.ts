@@ -1,6 +1,6 @@
 /** Entry point of the worker thread that `server-thread.ts` starts. It imports only the server, to start quickly. */
 import { parentPort, workerData } from 'node:worker_threads'
-import { loggerBy } from '../base/logger.ts'
+import { createLogger } from '../base/logger.ts'
 import { EpmdServer } from './server.ts'
 import type { ThreadMessage, ThreadOptions } from './server-thread.ts'
 
@@ -8,7 +8,7 @@ const send = (message: ThreadMessage): void => parentPort?.postMessage(message)
 
 const server = new EpmdServer({
   ...(workerData as ThreadOptions),
-  logger: loggerBy((level, data, text) => send({ type: 'log', level, data: { ...data, err: undefined }, text })),
+  logger: createLogger((level, data, text) => send({ type: 'log', level, data: { ...data, err: undefined }, text })),
 })
 server.on('addresses', (addresses) => send({ type: 'listening', addresses }))
 

@@ -4,7 +4,7 @@ import type { Clock } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { checkNodeName, inDialOrder } from '../base/node-name.ts'
-import { duration, integer, knownOnly, oneOf } from '../base/options.ts'
+import { duration, integer, oneOf, rejectUnknownOptions } from '../base/options.ts'
 import { setImmediate } from '../base/timers.ts'
 import { until, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import type { LinkTls } from '../link/carrier.ts'
@@ -13,8 +13,14 @@ import type { LinkStats } from '../link/link.ts'
 import type { AcceptCounts } from '../link/listener.ts'
 import type { OwnCertificate } from '../link/tls-credentials.ts'
 import { type Cookie, checkCookie } from '../node/access.ts'
-import { closeFoundation, type Foundation, NodeCore, openFoundation } from '../node/node-core.ts'
-import { type About, type NodeOptions, type PeerAddress, parsePeer, resolveNodeOptions } from '../node/node-options.ts'
+import { closeNodeResources, NodeCore, type NodeResources, openNodeResources } from '../node/node-core.ts'
+import {
+  type ClusterMetadata,
+  type NodeOptions,
+  type PeerAddress,
+  parsePeer,
+  resolveNodeOptions,
+} from '../node/node-options.ts'
 import type { LocalNodeEvents, MonitorNodesOptions, NodeEvent } from '../node/node-reports.ts'
 import { type PeerInfo, peerInfo } from '../node/peers.ts'
 import { syncNodes } from '../node/sync-nodes.ts'
@@ -27,7 +33,7 @@ import type { ProcessCounts } from '../process/process-system.ts'
 import type { SupervisorOptions } from '../process/supervisor/options.ts'
 import type { Supervisor } from '../process/supervisor/supervisor.ts'
 import { type Atom, atom, type Pid, type Sendable, type Term } from '../term/index.ts'
-import { received, receivedFrom, sent } from '../term/json-values.ts'
+import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import type { Global } from './global/global.ts'
 import { Kernel } from './net-kernel.ts'
 import type { PgScope } from './pg/pg-scope.ts'
@@ -38,7 +44,7 @@ import { rethrowToCaller } from './rpc/outcome.ts'
 import { makeProxy, type ProxyOptions, type RemoteModule, type RpcOptions } from './rpc/rpc.ts'
 import type { ServiceHost } from './service-host.ts'
 
-export type { Foundation } from '../node/node-core.ts'
+export type { NodeResources as Foundation } from '../node/node-core.ts'
 export type { LocalNodeEvents } from '../node/node-reports.ts'
 
 /** The state and the counters of one link. */
@@ -65,7 +71,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   /** How long GenServers may take to terminate when the node closes, in milliseconds. */
   #terminateGraceMs: number | undefined
 
-  protected constructor(foundation: Foundation) {
+  protected constructor(foundation: NodeResources) {
     super()
     this.name = foundation.options.name.full
     this.#core = new NodeCore(foundation, this)
@@ -84,12 +90,12 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    */
   protected static async startAs<N extends LocalNode>(
     given: NodeOptions,
-    make: (foundation: Foundation) => N,
-    about?: About,
+    make: (foundation: NodeResources) => N,
+    about?: ClusterMetadata,
   ): Promise<N> {
     const options = resolveNodeOptions(given, about)
     let node: N | undefined
-    const foundation = await openFoundation(options, {
+    const foundation = await openNodeResources(options, {
       admits: (address) => (node === undefined ? false : node.#core.listener.admits(address)),
       accept: (carrier) => (node === undefined ? carrier.destroy() : node.#core.listener.accept(carrier)),
     })
@@ -102,7 +108,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
       if (options.syncNodes !== undefined) await node.holdEvents(syncNodes(node.#core, options.syncNodes))
       return node
     } catch (error) {
-      await (node === undefined ? closeFoundation(foundation) : node.close())
+      await (node === undefined ? closeNodeResources(foundation) : node.close())
       throw error
     }
   }
@@ -210,7 +216,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   call<To extends Destination>(to: To, request: RequestOf<To>, options?: CallOptions): Promise<ReplyOf<To>> {
     const { options: own, processes } = this.#core
     const ask = () => processes.call(to, this.#toOutgoing(request) as RequestOf<To>, options) as Promise<Term>
-    return receivedFrom(ask, options?.terms ?? own.terms) as Promise<ReplyOf<To>>
+    return fromCallResult(ask, options?.terms ?? own.terms) as Promise<ReplyOf<To>>
   }
 
   /** Casts to a GenServer on any node. */
@@ -236,7 +242,8 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   ): Promise<MultiCallResult> {
     const [nodes, name, request, options] = this.#withDefaultNodes(args)
     const { replies, badNodes } = await this.#core.processes.multiCall(nodes, name, this.#toOutgoing(request), options)
-    for (const [node, reply] of replies) replies.set(node, received(reply, options?.terms ?? this.#core.options.terms))
+    for (const [node, reply] of replies)
+      replies.set(node, fromIncomingTerm(reply, options?.terms ?? this.#core.options.terms))
     return { replies, badNodes }
   }
 
@@ -389,7 +396,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    */
   async connect(name: string | readonly string[], options: WaitOptions = {}): Promise<void> {
     this.#assertOpen()
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     if (this.#leaving !== undefined) throw new TsunagiError('ERR_CLOSED', `the node ${this.name} is leaving`)
 
     const peers = Array.isArray(name) ? name.map((each, i) => parsePeer(each, `name[${i}]`)) : [parsePeer(name, 'name')]
@@ -414,7 +421,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   async disconnect(name: string): Promise<void> {
     const peer = atom(parsePeer(name, 'name').name)
     const connector = this.#core.peers.find(peer)
-    this.#kernel.mesh.announceEnd(peer)
+    this.#kernel.mesh.announceDisconnect(peer)
     connector?.disconnect()
     connector?.unwant(CONNECT_TO)
   }
@@ -425,7 +432,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    */
   async ping(name: string, options: WaitOptions = {}): Promise<'pong' | 'pang'> {
     this.#assertOpen()
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     const peer = parsePeer(name, 'name')
     options.signal?.throwIfAborted()
     if (peer.name === this.name) return 'pong'
@@ -472,7 +479,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * @throws TsunagiError `ERR_TIMEOUT`
    */
   async ready(options: WaitOptions & { readonly nodes?: number } = {}): Promise<void> {
-    knownOnly(options, ['nodes', ...WAIT_OPTIONS])
+    rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
     const { nodes = 1 } = options
     integer(0, Number.MAX_SAFE_INTEGER)(nodes, 'nodes')
 
@@ -552,7 +559,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   ): Promise<PromiseSettledResult<Term>[]> {
     const results = await this.#kernel.rpc.multicall(names, module, fn, this.#toOutgoingArgs(args), options)
     const reading = options?.terms ?? this.#core.options.terms
-    return results.map((it) => (it.status === 'rejected' ? it : { ...it, value: received(it.value, reading) }))
+    return results.map((it) => (it.status === 'rejected' ? it : { ...it, value: fromIncomingTerm(it.value, reading) }))
   }
 
   /**
@@ -573,7 +580,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    */
   spawnAt(name: string, module: string, fn: string, args?: readonly Sendable[], options?: WaitOptions): Promise<Pid> {
     const ask = () => this.#kernel.rpc.spawn(name, module, fn, this.#toOutgoingArgs(args), options)
-    return receivedFrom(ask, {}).catch(rethrowToCaller) as Promise<Pid>
+    return fromCallResult(ask, {}).catch(rethrowToCaller) as Promise<Pid>
   }
 
   /**
@@ -600,7 +607,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * @throws TsunagiError `ERR_NOCONNECTION` without a link
    */
   async drained(name: string, options: WaitOptions = {}): Promise<void> {
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     const peer = atom(name)
     const link = this.#core.peers.linkTo(peer)
     if (link === undefined && name !== this.name) {
@@ -650,7 +657,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * @throws OptionError
    */
   async leave(options: { readonly deadline?: number } = {}): Promise<void> {
-    knownOnly(options, ['deadline'])
+    rejectUnknownOptions(options, ['deadline'])
     const deadline = duration(options.deadline ?? 5000, 'deadline')
     this.#leaving ??= this.#leave(deadline, options.deadline ?? HANDOVER_TIMEOUT_MS)
     await this.#leaving
@@ -714,17 +721,19 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
 
   #rpc(name: string, module: string, fn: string, args?: readonly Sendable[], options?: RpcOptions): Promise<Term> {
     const ask = () => this.#kernel.rpc.call(name, module, fn, this.#toOutgoingArgs(args), options)
-    return receivedFrom(ask, options?.terms ?? this.#core.options.terms)
+    return fromCallResult(ask, options?.terms ?? this.#core.options.terms)
   }
 
   #toOutgoing(value: unknown): Term {
-    return sent(value, this.#core.options.terms)
+    return toOutgoingTerm(value, this.#core.options.terms)
   }
 
   /** Converts arguments individually, because JSON arrays cannot contain `undefined`. */
   #toOutgoingArgs(args: readonly Sendable[] | undefined): readonly Term[] | undefined {
     const { terms } = this.#core.options
-    return terms.values === 'json' && Array.isArray(args) ? args.map((each) => sent(each, terms)) : (args as Term[])
+    return terms.values === 'json' && Array.isArray(args)
+      ? args.map((each) => toOutgoingTerm(each, terms))
+      : (args as Term[])
   }
 
   #assertOpen(): void {

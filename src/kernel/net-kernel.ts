@@ -4,14 +4,14 @@ import type { ServerHandlers } from '../process/gen-server.ts'
 import { atom, isTuple, type Term, tuple } from '../term/index.ts'
 import { Global } from './global/global.ts'
 import { NameServer } from './global/name-server.ts'
-import type { AskErlang } from './mesh/learned-names.ts'
+import type { ErlangCall } from './mesh/learned-names.ts'
 import { Mesh } from './mesh/mesh.ts'
-import { Pg } from './pg/pg-scope.ts'
+import { PgScopeRegistry } from './pg/pg-scope.ts'
 import type { NodeFinder } from './pg/scope-server.ts'
-import { Exposed, exposeBuiltins } from './rpc/exposed.ts'
+import { ExposedRegistry, exposeBuiltins } from './rpc/exposed.ts'
 import { Rex } from './rpc/rex.ts'
 import { Rpc } from './rpc/rpc.ts'
-import { Runner, SpawnRequests } from './rpc/rpc-server.ts'
+import { RpcRunner, SpawnRequests } from './rpc/rpc-server.ts'
 import { ServiceHost } from './service-host.ts'
 
 /** Timeout for asking a BEAM node whether it has `pg:monitor/2`. */
@@ -19,10 +19,10 @@ const PROBE_TIMEOUT_MS = 1000
 
 /** The services that every node runs: the equivalent of OTP's `kernel` application, plus the mesh. */
 export class Kernel {
-  readonly exposed = new Exposed()
+  readonly exposed = new ExposedRegistry()
   readonly rpc: Rpc
   readonly mesh: Mesh
-  readonly pg: Pg
+  readonly pg: PgScopeRegistry
   readonly host: ServiceHost
   readonly global: Global
 
@@ -32,12 +32,12 @@ export class Kernel {
     void core.processes.start(netKernel(isLongHost(name.host), netTickTime), { name: 'net_kernel', terms: {} })
     exposeBuiltins(this.exposed, netTickTime, (kind) => core.nodes(kind))
 
-    const runner = core.add(new Runner(core, this.exposed))
+    const runner = core.add(new RpcRunner(core, this.exposed))
     core.add(new SpawnRequests(core, runner))
     new Rex(core, runner)
     this.rpc = new Rpc(core, runner)
 
-    const ask: AskErlang = (peer, fn, args, timeout) => this.rpc.call(peer.name, 'erlang', fn, args, { timeout })
+    const ask: ErlangCall = (peer, fn, args, timeout) => this.rpc.call(peer.name, 'erlang', fn, args, { timeout })
     this.mesh = core.add(new Mesh(core, ask))
     core.add(this.rpc)
 
@@ -49,7 +49,7 @@ export class Kernel {
       },
       found: (name, peer) => this.mesh.found(name, peer),
     }
-    this.pg = core.add(new Pg(core, visible ? undefined : finder))
+    this.pg = core.add(new PgScopeRegistry(core, visible ? undefined : finder))
 
     this.host = core.add(new ServiceHost(core, this.mesh))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)

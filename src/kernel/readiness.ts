@@ -1,4 +1,4 @@
-import { boolean, integer, knownOnly } from '../base/options.ts'
+import { boolean, integer, rejectUnknownOptions } from '../base/options.ts'
 import type { ServiceHost } from './service-host.ts'
 
 /** Options for `node.isReady()`. */
@@ -19,7 +19,7 @@ export function unreadyReason(
   { connected, isLeaving }: { readonly connected: number; readonly isLeaving: boolean },
   options: ReadinessOptions,
 ): string | undefined {
-  knownOnly(options, ['nodes', 'quorum'])
+  rejectUnknownOptions(options, ['nodes', 'quorum'])
   const { nodes, quorum = false } = options
   if (nodes !== undefined) integer(0, Number.MAX_SAFE_INTEGER)(nodes, 'nodes')
   boolean(quorum, 'quorum')

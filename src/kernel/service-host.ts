@@ -3,18 +3,18 @@ import type { Limits } from '../base/limits.ts'
 import type { Logger } from '../base/logger.ts'
 import type { NodeName } from '../base/node-name.ts'
 import type { ConnectError } from '../link/errors.ts'
-import type { Welcome } from '../link/handshake-state.ts'
+import type { AdmissionStatus } from '../link/handshake-state.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
+import type { AutoNamedProcess } from '../node/auto-named-process.ts'
 import type { Connector, ConnectorState } from '../node/connector.ts'
-import type { Nameless } from '../node/nameless.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import type { ProcessSystem } from '../process/process-system.ts'
 import type { ServiceHandler, ServiceProcess } from '../process/service-process.ts'
 import { type Atom, atom, type DecodeOptions, type TermOptions } from '../term/index.ts'
+import { InitialDiscovery } from './initial-discovery.ts'
 import { MESH_INTEREST } from './mesh/learned-names.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import { ReplicatedData } from './replicated-data.ts'
-import { Surroundings } from './surroundings.ts'
 
 /** The state of the connection to a peer. */
 export interface LinkState {
@@ -22,7 +22,7 @@ export interface LinkState {
   /** Why the last dial failed; undefined after a success, and before the first dial has finished. */
   readonly error: ConnectError | undefined
   /** How the peer answered our dial; undefined if the peer dialed us or there is no connection. */
-  readonly welcome?: Welcome | undefined
+  readonly welcome?: AdmissionStatus | undefined
 }
 
 /** Describes a closed connection. */
@@ -34,7 +34,7 @@ export interface LostLink {
   readonly ours: boolean
   readonly hidden: boolean
   /** Identifies the peer's OS process, if its node name was generated. */
-  readonly nameless: Nameless | undefined
+  readonly nameless: AutoNamedProcess | undefined
 }
 
 /** Observes a node's connections and connection attempts. Callbacks must not throw. */
@@ -72,7 +72,7 @@ export class ServiceHost implements NodeService {
   /** The EPMD that the node uses; undefined when it uses none. */
   readonly epmd: { readonly host: string; readonly port: number } | undefined
   readonly processes: ProcessSystem
-  readonly surroundings: Surroundings
+  readonly surroundings: InitialDiscovery
   readonly data: ReplicatedData
   readonly #core: NodeCore
   readonly #mesh: Mesh
@@ -95,7 +95,7 @@ export class ServiceHost implements NodeService {
     this.epmd = resolvedEpmd
 
     this.processes = core.processes
-    this.surroundings = core.add(new Surroundings(core))
+    this.surroundings = core.add(new InitialDiscovery(core))
     this.data = core.add(new ReplicatedData(core, mesh))
     this.#core = core
     this.#mesh = mesh
@@ -155,7 +155,7 @@ export class ServiceHost implements NodeService {
   }
 
   /** Identifies the OS process of a peer or of this node, if its node name was generated. */
-  namelessOf(node: Atom): Nameless | undefined {
+  namelessOf(node: Atom): AutoNamedProcess | undefined {
     return node === this.self ? this.#mesh.nameless : this.#core.peers.find(node)?.nameless
   }
 

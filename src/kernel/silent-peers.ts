@@ -27,7 +27,7 @@ export class SilentPeers {
       .filter((connector) => {
         const { link, ours } = connector
         if (link !== undefined) return ours && !this.#hasAnswered(link, time, onAnswer)
-        return connector.isUnresponsive || (includeUntried && connector.isUntried)
+        return connector.isUnresponsive || (includeUntried && connector.awaitsFirstAttempt)
       })
       .map(({ peer }) => peer.name)
   }

@@ -33,7 +33,7 @@ export const FRAGMENT_BYTES = 64 * 1024
  * Messages above this size are sent in fragments. It is a little more than one fragment, so that a 64 KiB binary and
  * its envelope are still sent whole.
  */
-export const FRAGMENT_ABOVE = FRAGMENT_BYTES + 1024
+export const FRAGMENT_THRESHOLD_BYTES = FRAGMENT_BYTES + 1024
 
 /**
  * Preallocation for an incoming message. Its buffer starts at up to `RESERVED_BYTES` and grows to as much as
@@ -296,7 +296,7 @@ const ATOM_HEADER_OFFSET = 6
  * The peer limits how many bytes and messages it reassembles concurrently. The scheduler assumes that the peer's limits
  * equal this node's, and holds back messages that would exceed them.
  */
-export class BigMessages {
+export class FragmentScheduler {
   readonly #outbox: Outbox
   readonly #maxStreams: number
   readonly #maxBytes: number
@@ -326,7 +326,7 @@ export class BigMessages {
   }
 
   /** Whether a message from `from` to `to` may have to wait for an in-flight message. */
-  holds(from: Source, to: Target): boolean {
+  mayDelay(from: Source, to: Target): boolean {
     if (this.#atStreamLimit) return true
     const sender = this.#senders.get(from.key)
     return sender !== undefined && (sender.streams.has(targetKey(to)) || mustWait(sender, to))

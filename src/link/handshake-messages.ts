@@ -1,5 +1,5 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
-import { bufferOf, bytes, fields, type Layout, mapped, rest, sized, text, u16, u32, u64 } from '../base/layout.ts'
+import { asBuffer, bytes, fields, type Layout, mapped, rest, sized, text, u16, u32, u64 } from '../base/layout.ts'
 import { splitNodeName } from '../base/node-name.ts'
 import { DFLAG } from './flags.ts'
 
@@ -89,7 +89,7 @@ function message<T extends object>(
       return Buffer.concat([Buffer.from(tag), (layouts[tag] as Layout<T>).write(value)])
     },
     decode(bytes) {
-      const message = bufferOf(bytes)
+      const message = asBuffer(bytes)
       if (message.length === 0) return malformed(`an empty message instead of ${what}`)
 
       const layout = layouts[message.toString('latin1', 0, 1)]
@@ -109,7 +109,7 @@ function atomBytes(text: string): Uint8Array {
   return Buffer.from(text, 'latin1')
 }
 
-const atomText = (bytes: Uint8Array): string => bufferOf(bytes).toString('latin1')
+const atomText = (bytes: Uint8Array): string => asBuffer(bytes).toString('latin1')
 
 /** `any*`: bytes that later versions may add. */
 function withTrailingBytes<T>(layout: Layout<T>): Layout<T> {

@@ -49,7 +49,7 @@ export interface DialConfig extends CommonConfig {
   /** The version to start with. Default 6. Only OTP 22 and older need 5. */
   readonly version?: HandshakeVersion
   /** Called when the peer still has a link to this node. Returns whether to replace that link. Default: true. */
-  readonly stillWanted?: () => boolean
+  readonly shouldReplace?: () => boolean
 }
 
 /** Configuration of an accepting node. */
@@ -102,15 +102,15 @@ export interface Peer extends Identity {
  * was also dialing, and has abandoned its own attempt. `alive`: the acceptor still had a link to a node of that name,
  * which the new link replaces.
  */
-export type Welcome = 'ok' | 'ok_simultaneous' | 'alive'
+export type AdmissionStatus = 'ok' | 'ok_simultaneous' | 'alive'
 
-export type DiallerState =
+export type DialerState =
   | { readonly phase: 'await-status' }
-  | { readonly phase: 'await-challenge'; readonly own: Identity; readonly welcome: Welcome }
+  | { readonly phase: 'await-challenge'; readonly own: Identity; readonly welcome: AdmissionStatus }
   | {
       readonly phase: 'await-ack'
       readonly own: Identity
-      readonly welcome: Welcome
+      readonly welcome: AdmissionStatus
       readonly peer: Peer
       readonly challenge: number
     }
@@ -131,7 +131,7 @@ export interface Accepted {
   readonly replaces: boolean
 }
 
-export type HandshakeState = DiallerState | AcceptorState | { readonly phase: 'over' }
+export type HandshakeState = DialerState | AcceptorState | { readonly phase: 'over' }
 
 export type HandshakeEvent =
   /** A complete message without its length prefix. */
@@ -161,7 +161,7 @@ export interface HandshakeResult {
   /** The flags that both nodes announced. They apply to both directions. */
   readonly flags: bigint
   /** The status with which the peer admitted this node. Undefined for incoming connections. */
-  readonly welcome?: Welcome
+  readonly welcome?: AdmissionStatus
 }
 
 /** The result of an event. */

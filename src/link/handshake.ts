@@ -17,7 +17,7 @@ import {
   type Accepted,
   type Decision,
   type DialConfig,
-  type DiallerState,
+  type DialerState,
   fail,
   type HandshakeConfig,
   type HandshakeEvent,
@@ -32,7 +32,7 @@ import {
 export function startHandshake(config: HandshakeConfig): Step {
   if (config.role === 'acceptor') return proceed({ phase: 'await-name' })
   const { own, peerName } = config
-  const refusal = refuseToDial(own, peerName) ?? config.refuses?.(peerName)
+  const refusal = validateDialTarget(own, peerName) ?? config.refuses?.(peerName)
   if (refusal !== undefined) return fail(refusal)
 
   const version = 'name' in own ? (config.version ?? 6) : 6
@@ -88,7 +88,7 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
  * Returns an error if dialing `peerName` cannot succeed: the name is invalid or is this node's own, or one node uses a
  * long name and the other a short name. OTP also rejects such a mismatch on the dialing side.
  */
-export function refuseToDial(own: DialConfig['own'], peerName: string): ConnectError | undefined {
+export function validateDialTarget(own: DialConfig['own'], peerName: string): ConnectError | undefined {
   const peer = splitNodeName(peerName)
   if (peer === undefined) {
     const reason = `${JSON.stringify(peerName)} is not a node name: it must have the form name@host`
@@ -123,7 +123,7 @@ interface Phase<Config, State> {
 
 type Phases = {
   readonly [S in Exclude<HandshakeState, { phase: 'over' }> as S['phase']]: Phase<
-    S extends DiallerState ? DialConfig : AcceptConfig,
+    S extends DialerState ? DialConfig : AcceptConfig,
     S
   >
 }
@@ -161,7 +161,7 @@ const phases: Phases = {
         case 'ok_simultaneous':
           return proceed({ phase: 'await-challenge', own, welcome: status.status })
         case 'alive': {
-          const goOn = config.stillWanted?.() ?? true
+          const goOn = config.shouldReplace?.() ?? true
           const answer = wire.aliveAnswer.encode({ goOn })
           if (goOn) return proceed({ phase: 'await-challenge', own, welcome: 'alive' }, answer)
           const reason = `${peerName} is already connected`

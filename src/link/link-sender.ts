@@ -1,6 +1,6 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { Limits } from '../base/limits.ts'
-import { located } from '../term/encode.ts'
+import { withErrorPath } from '../term/encode.ts'
 import { type AtomRefs, Encoder } from '../term/encoder.ts'
 import { EncodeError } from '../term/errors.ts'
 import { type Atom, Pid, type Reference, type Term, tuple } from '../term/index.ts'
@@ -10,7 +10,7 @@ import { type AtomBudget, NoAtomCache, OutgoingAtomCache } from './atom-cache.ts
 import type { Carrier } from './carrier.ts'
 import * as op from './control.ts'
 import { DFLAG } from './flags.ts'
-import { BigMessages, FRAGMENT_ABOVE, messageTooLarge, type Source, type Target } from './fragments.ts'
+import { FRAGMENT_THRESHOLD_BYTES, FragmentScheduler, messageTooLarge, type Source, type Target } from './fragments.ts'
 import { Outbox } from './outbox.ts'
 
 /** Options of a {@link LinkSender}. */
@@ -50,7 +50,7 @@ export class LinkSender {
   readonly #limits: Limits
   readonly #options: LinkSenderOptions
   readonly #outbox: Outbox
-  readonly #fragments: BigMessages
+  readonly #fragments: FragmentScheduler
   readonly #mainWriter: MessageWriter
   readonly #refs: AtomRefs
   readonly #framing: { readonly header: boolean }
@@ -74,7 +74,7 @@ export class LinkSender {
       onRoom: () => this.#fragments.feed(),
       onWritten: () => this.#onWritten(),
     })
-    this.#fragments = new BigMessages(this.#outbox, options.limits)
+    this.#fragments = new FragmentScheduler(this.#outbox, options.limits)
 
     const cached = this.#has(DFLAG.DIST_HDR_ATOM_CACHE)
     this.#framing = { header: cached || this.#has(DFLAG.FRAGMENTS) }
@@ -111,17 +111,17 @@ export class LinkSender {
     this.#mainWriter.isForTsunagi = true
     this.#options.budget?.removeLimits()
     // Assume that the peer's limit equals this node's until the peer announces its own (`LARGEST_MESSAGE_FEATURE`).
-    this.largest = this.#limits.fragmentedBytes
+    this.maxMessageBytes = this.#limits.fragmentedBytes
   }
 
   /** The size of the largest message that the peer accepts, in bytes. Larger ones throw `ERR_LIMIT`. */
-  get largest(): number {
+  get maxMessageBytes(): number {
     return this.#maxMessageBytes
   }
 
-  set largest(bytes: number) {
+  set maxMessageBytes(bytes: number) {
     this.#maxMessageBytes = bytes
-    this.#mainWriter.largest = bytes
+    this.#mainWriter.maxMessageBytes = bytes
   }
 
   /** @throws TsunagiError `ERR_LIMIT` if the peer rejects messages of this size, in bytes. */
@@ -356,7 +356,7 @@ export class LinkSender {
       markBytes: this.#isForTsunagi,
       nativeRecords,
     })
-    writer.largest = this.#maxMessageBytes
+    writer.maxMessageBytes = this.#maxMessageBytes
     return writer
   }
 
@@ -373,7 +373,7 @@ export class LinkSender {
    * position among the other messages is not known yet.
    */
   #begin(from: Source, to: Target, arity: number, operation: number): MessageWriter {
-    const mustWait = this.#fragments.busy && this.#fragments.holds(from, to)
+    const mustWait = this.#fragments.busy && this.#fragments.mayDelay(from, to)
     const writer = mustWait
       ? this.#createWriter(new Writer(1024), new NoAtomCache(this.#options.budget))
       : this.#mainWriter
@@ -384,7 +384,7 @@ export class LinkSender {
   #end(writer: MessageWriter, from: Source, to: Target): boolean {
     const size = writer.end()
     this.messages++
-    if (writer === this.#mainWriter && size <= FRAGMENT_ABOVE) this.#outbox.commit(size)
+    if (writer === this.#mainWriter && size <= FRAGMENT_THRESHOLD_BYTES) this.#outbox.commit(size)
     else this.#queueLargeMessage(writer, from, to, size)
     if (this.queuedBytes <= this.#limits.linkHighWater) return true
     this.#full = true
@@ -394,7 +394,7 @@ export class LinkSender {
   #queueLargeMessage(writer: MessageWriter, from: Source, to: Target, size: number): void {
     const { bodyOffset } = writer
     const { frame, slab } = this.#outbox.take(writer.out)
-    const fragmented = size > FRAGMENT_ABOVE && this.#has(DFLAG.FRAGMENTS)
+    const fragmented = size > FRAGMENT_THRESHOLD_BYTES && this.#has(DFLAG.FRAGMENTS)
     this.#fragments.add(from, to, { frame, slab, bodyOffset, fragmented })
   }
 
@@ -440,7 +440,7 @@ export class MessageWriter extends Encoder {
   #headerBytes = 0
   #unfinished = false
   /** The size of the largest message that the peer accepts, in bytes. */
-  largest = Number.POSITIVE_INFINITY
+  maxMessageBytes = Number.POSITIVE_INFINITY
 
   constructor(out: Writer, framing: Framing, refs: AtomRefs, options: WriterOptions) {
     super(out)
@@ -508,7 +508,7 @@ export class MessageWriter extends Encoder {
     }
 
     const bytes = out.position - out.start
-    if (bytes > this.largest) throw messageTooLarge(bytes, this.largest, 'the other node')
+    if (bytes > this.maxMessageBytes) throw messageTooLarge(bytes, this.maxMessageBytes, 'the other node')
   }
 
   /**
@@ -561,6 +561,6 @@ export class MessageWriter extends Encoder {
     out.position = out.start
     if (out.bytes.length > MAX_RETAINED_BYTES) out.detach(NEW_BUFFER_BYTES)
     this.#cache?.rewind()
-    return located(term, error, this)
+    return withErrorPath(term, error, this)
   }
 }

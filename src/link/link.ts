@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
-import { bufferOf } from '../base/layout.ts'
+import { asBuffer } from '../base/layout.ts'
 import type { Limits } from '../base/limits.ts'
 import { isTurnOver, nextTurn } from '../base/turn.ts'
 import { Decoder } from '../term/decoder.ts'
@@ -10,9 +10,9 @@ import { AtomBudget, IncomingAtomCache } from './atom-cache.ts'
 import type { LinkTls } from './carrier.ts'
 import { ControlReader, type SignalHandler } from './control-reader.ts'
 import { ProtocolError } from './errors.ts'
-import { DFLAG, LARGEST_MESSAGE } from './flags.ts'
+import { DFLAG, LARGEST_MESSAGE_FEATURE } from './flags.ts'
 import { IncomingFragments, messageTooLarge } from './fragments.ts'
-import { isHidden, type Welcome } from './handshake-state.ts'
+import { type AdmissionStatus, isHidden } from './handshake-state.ts'
 import { LinkSender } from './link-sender.ts'
 import type { Established } from './setup.ts'
 
@@ -67,7 +67,7 @@ export class Link {
   /** Undefined without TLS. */
   readonly tls: LinkTls | undefined
   /** The status with which the peer admitted this node. Undefined for incoming connections. */
-  readonly welcome: Welcome | undefined
+  readonly welcome: AdmissionStatus | undefined
   /** Sends signals to the peer. */
   readonly send: LinkSender
   /** The features that the peer has announced; see `flags.ts`. Empty until its list arrives. */
@@ -156,11 +156,11 @@ export class Link {
   }
 
   /** Call this when the peer has identified itself as a Tsunagi node and listed its features. */
-  greeted(features: readonly string[]): void {
+  setPeerFeatures(features: readonly string[]): void {
     this.#features = new Set(features)
     this.send.peerIsTsunagi()
-    const largest = this.featureValue(LARGEST_MESSAGE)
-    if (largest !== undefined && Number(largest) > 0) this.send.largest = Number(largest)
+    const largest = this.featureValue(LARGEST_MESSAGE_FEATURE)
+    if (largest !== undefined && Number(largest) > 0) this.send.maxMessageBytes = Number(largest)
   }
 
   /** Whether the peer has listed a feature; see `flags.ts`. */
@@ -294,7 +294,7 @@ export class Link {
   #message(bytes: Buffer, start: number, end: number, owned: boolean, size: number): void {
     this.#messagesIn++
     const decoder = this.#decoder
-    decoder.lend = owned
+    decoder.zeroCopy = owned
     decoder.reset(bytes, start, end)
     this.#control.read(size)
   }
@@ -365,7 +365,7 @@ export class FrameReader {
 
   /** @throws ProtocolError if a frame is longer than the limit; or any error of `onFrame` */
   push(chunk: Uint8Array): void {
-    const bytes = bufferOf(chunk)
+    const bytes = asBuffer(chunk)
     const end = bytes.length
     let at = 0
     while (at < end) {

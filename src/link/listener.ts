@@ -37,7 +37,7 @@ export interface ListenerOptions {
   /** Called for every failure, including those that are not logged. */
   readonly onFailed?: (failed: FailedAccept) => void
   /** Called when a peer that was admitted by name fails to complete its handshake. */
-  readonly onGivenUp?: (peerName: string) => void
+  readonly onAbandoned?: (peerName: string) => void
 }
 
 /** Results of incoming connections. */
@@ -82,7 +82,7 @@ export class Listener {
     this.#options = options
     const { failedHandshakes, pendingHandshakes } = options.limits ?? defaultLimits
     this.#limit = pendingHandshakes
-    this.#budget = new FailureBudget({ clock: options.clock, most: failedHandshakes, per: MINUTE_MS })
+    this.#budget = new FailureBudget({ clock: options.clock, maxFailures: failedHandshakes, refillMs: MINUTE_MS })
     this.#log = new FailureLog(options.logger, options.clock)
   }
 
@@ -140,7 +140,7 @@ export class Listener {
   }
 
   /** Aborts incoming handshakes from a peer, because this node is now dialing that peer. */
-  dismiss(peerName: string): void {
+  abortHandshakesFrom(peerName: string): void {
     const reason = `${peerName} did not complete its connection, so this node dials it`
     for (const [setup, name] of this.#setups) {
       if (name === peerName) setup.abort(new ConnectError('ERR_CONNECT_SIMULTANEOUS', peerName, reason))
@@ -148,7 +148,7 @@ export class Listener {
   }
 
   #isRateLimited(address: string | undefined): boolean {
-    if (address === undefined || this.#budget.wait(address) === 0) return false
+    if (address === undefined || this.#budget.retryAfterMs(address) === 0) return false
     this.#refused++
     return true
   }
@@ -172,7 +172,7 @@ export class Listener {
     this.#established++
     const { remoteAddress } = established.carrier
     this.#log.succeeded(remoteAddress, established.peer.name)
-    if (remoteAddress !== undefined) this.#budget.prove(remoteAddress)
+    if (remoteAddress !== undefined) this.#budget.recordSuccess(remoteAddress)
     this.#options.onEstablished(established)
   }
 
@@ -180,7 +180,7 @@ export class Listener {
   #end(setup: Setup): void {
     const peerName = this.#setups.get(setup)
     this.#setups.delete(setup)
-    if (peerName !== undefined) this.#options.onGivenUp?.(peerName)
+    if (peerName !== undefined) this.#options.onAbandoned?.(peerName)
   }
 
   #failed(setup: Setup, error: unknown, address: string | undefined): void {

@@ -181,7 +181,7 @@ export class Outbox {
 
   /** Called when all data of a slab has been sent. */
   #recycle(slab: Slab): void {
-    if (slab.sealed !== undefined) return bufferPool.give(slab.sealed)
+    if (slab.sealed !== undefined) return bufferPool.release(slab.sealed)
     const { writer } = this
     if (slab !== this.#slab || writer.start !== this.#flushedOffset || writer.position !== writer.start) return
     writer.start = 0

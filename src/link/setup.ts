@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../base/clock.ts'
 import { defaultLimits } from '../base/limits.ts'
-import { ignoreAbort, listenToAbort } from '../base/wait.ts'
+import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
 import type { Carrier } from './carrier.ts'
 import { advanceHandshake, startHandshake } from './handshake.ts'
 import type {
@@ -76,7 +76,7 @@ export class Setup {
       return
     }
 
-    listenToAbort(signal, this.#onAbort)
+    addAbortCallback(signal, this.#onAbort)
     carrier.open({
       data: (chunk) => this.#data(chunk),
       drain: () => {},
@@ -166,7 +166,7 @@ export class Setup {
   #end(): void {
     this.#over = true
     this.#timer?.cancel()
-    ignoreAbort(this.#options.signal, this.#onAbort)
+    removeAbortCallback(this.#options.signal, this.#onAbort)
   }
 }
 

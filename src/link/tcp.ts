@@ -34,7 +34,7 @@ export async function openSocket(options: DialTcpOptions): Promise<Socket> {
   signal?.throwIfAborted()
 
   const address = isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`
-  const socketOptions = { host, port, autoSelectFamily: true, noDelay: true, highWaterMark: HIGH_WATER }
+  const socketOptions = { host, port, autoSelectFamily: true, noDelay: true, highWaterMark: HIGH_WATER_BYTES }
   const socket = connect(socketOptions)
   const connected = new Promise<Socket>((resolve, reject) => {
     socket.once('connect', () => resolve(socket))
@@ -108,7 +108,7 @@ export interface TcpListener extends AsyncDisposable {
 export async function listenTcp(options: ListenTcpOptions): Promise<TcpListener> {
   const { host, port = 0, onCarrier, onError, clock } = options
   const carry = options.carry ?? ((socket) => new SocketCarrier(socket, 'tcp', clock))
-  const socketOptions = { pauseOnConnect: true, noDelay: true, keepAlive: true, highWaterMark: HIGH_WATER }
+  const socketOptions = { pauseOnConnect: true, noDelay: true, keepAlive: true, highWaterMark: HIGH_WATER_BYTES }
   const server = createServer(socketOptions, (socket) => {
     // A peer that has already disconnected has no address.
     const address = socket.remoteAddress
@@ -156,7 +156,7 @@ async function startListening(server: Server, host: string, port: number): Promi
 /** A closing connection is destroyed after making no progress for this long. */
 const LINGER_MS = 5000
 /** `write` returns false while more bytes than this are queued. Node.js' default differs between releases. */
-export const HIGH_WATER = 256 * 1024
+export const HIGH_WATER_BYTES = 256 * 1024
 
 /** A {@link Carrier} over a socket. */
 export class SocketCarrier implements Carrier {

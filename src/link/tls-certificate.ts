@@ -30,7 +30,7 @@ export function describeCertificate(x509: X509Certificate): Certificate {
 }
 
 /** Returns all certificates of a PEM file in order. @throws the error of `X509Certificate` for an invalid one */
-export function certificatesOf(pem: string): X509Certificate[] {
+export function parseCertificates(pem: string): X509Certificate[] {
   const blocks = pem.match(
     /-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----[^-]*-----END (?:TRUSTED |X509 )?CERTIFICATE-----/g,
   )

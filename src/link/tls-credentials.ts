@@ -2,11 +2,11 @@ import { constants, createHash, createPrivateKey, randomBytes, type X509Certific
 import { readFile } from 'node:fs/promises'
 import { createSecureContext, type SecureContext } from 'node:tls'
 import type { Clock, Timer } from '../base/clock.ts'
-import { messageOf, TsunagiError } from '../base/errors.ts'
+import { errorMessage, TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { decodeFile } from '../base/text-file.ts'
 import { wallClock } from '../base/timers.ts'
-import { type Certificate, certificatesOf, describeCertificate } from './tls-certificate.ts'
+import { type Certificate, describeCertificate, parseCertificates } from './tls-certificate.ts'
 import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
 
 /** One of the node's own certificates and the role it is used for, or the certificate of an issuing CA. */
@@ -115,7 +115,7 @@ export class TlsCredentials implements Disposable {
       if (changed) logger.info({ certificates: this.#settings.certificates }, 'loaded new certificates for new links')
       return changed
     } catch (error) {
-      const reason = messageOf(error)
+      const reason = errorMessage(error)
       if (this.#failure !== reason)
         logger.warn({ err: error }, `cannot use the new certificates, keeping the old ones: ${reason}`)
       this.#failure = reason
@@ -224,7 +224,7 @@ function checkKey(
 
 function parseCertificatesOrThrow(text: string, label: string): X509Certificate[] {
   try {
-    return certificatesOf(text)
+    return parseCertificates(text)
   } catch (cause) {
     throw credentialsError(`${label} contains an invalid certificate`, cause)
   }
@@ -238,12 +238,12 @@ function credentialsError(reason: string, cause?: unknown): TsunagiError {
 function ownCertificates(client: PemData, server: PemData | undefined): OwnCertificate[] {
   const found = new Map<string, OwnCertificate>()
   for (const [use, material] of [['server', server] as const, ['client', client] as const]) {
-    const [own, ...intermediates] = certificatesOf(material?.cert ?? '')
+    const [own, ...intermediates] = parseCertificates(material?.cert ?? '')
     if (own === undefined) continue
     const same = found.get(own.fingerprint256)
     found.set(own.fingerprint256, { ...describeCertificate(own), use: same === undefined ? use : 'both' })
 
-    const authorities = [...intermediates, ...certificatesOf(material?.ca ?? '')]
+    const authorities = [...intermediates, ...parseCertificates(material?.ca ?? '')]
     for (let x509: X509Certificate | undefined = own; x509 !== undefined; ) {
       const child: X509Certificate = x509
       x509 = authorities.find((each) => !found.has(each.fingerprint256) && child.checkIssued(each))

@@ -4,10 +4,10 @@ import {
   type Check,
   duration,
   fn,
-  knownOnly,
   oneOf,
   plainObject,
   type Resolved,
+  rejectUnknownOptions,
   resolveOptions,
   string,
   withoutNulls,
@@ -205,7 +205,7 @@ export function resolveTls(given: unknown, listens: boolean): ResolvedTls {
 function resolveRole(shared: TlsRoleOptions, given: TlsRoleOptions | undefined, name: string): ResolvedTlsRole {
   const path = given === undefined ? 'tls.' : `${name}.`
   const own = withoutNulls(plainObject<TlsRoleOptions>(given ?? {}, name, EXPECTED_TYPE))
-  knownOnly(own, ROLE_OPTIONS, path)
+  rejectUnknownOptions(own, ROLE_OPTIONS, path)
   const role = resolveOptions(mergeRoleOptions(shared, own), EXPECTED_TYPE, ROLE_RULES, path)
 
   for (const kind of ['cert', 'key', 'ca'] as const) {

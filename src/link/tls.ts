@@ -7,7 +7,7 @@ import { syncResult } from '../base/promise-like.ts'
 import { withTimeout } from '../base/wait.ts'
 import type { Carrier, LinkTls } from './carrier.ts'
 import { ConnectError, type ConnectErrorCode } from './errors.ts'
-import { type DialTcpOptions, HIGH_WATER, openSocket, SocketCarrier } from './tcp.ts'
+import { type DialTcpOptions, HIGH_WATER_BYTES, openSocket, SocketCarrier } from './tcp.ts'
 import { type Certificate, describeCertificate } from './tls-certificate.ts'
 import { type CredentialsOptions, TlsCredentials, type TlsSettings } from './tls-credentials.ts'
 
@@ -89,7 +89,7 @@ class TlsCarrier extends SocketCarrier {
     }
 
     const names = certificate.names.join(', ') || certificate.subject
-    if (allowedNames !== undefined && !isAmong(certificate, allowedNames)) {
+    if (allowedNames !== undefined && !matchesAllowedName(certificate, allowedNames)) {
       const what = `has a certificate without any of the names in tls.allowedNames; its names are ${names}`
       return tlsError(['ERR_CONNECT_TLS_NAME', what], peerName)
     }
@@ -104,9 +104,9 @@ class TlsCarrier extends SocketCarrier {
       error && explainTls(error, this.#peerName, this.#peerName !== undefined && hasNoCertificate(this.#settings))
     if (explained instanceof ConnectError || this.hasReceived) return explained
     // A Tsunagi node that accepts a connection checks the certificate after the handshake.
-    if (this.#peerName !== undefined) return closedAfterTls(this.#peerName, error)
+    if (this.#peerName !== undefined) return closedAfterTlsError(this.#peerName, error)
     // A port scan sends nothing at all.
-    return this.#tls === undefined && this.#socket.bytesRead > 0 ? closedInTls(undefined, error) : error
+    return this.#tls === undefined && this.#socket.bytesRead > 0 ? closedDuringTlsError(undefined, error) : error
   }
 
   #negotiated(): void {
@@ -123,7 +123,7 @@ class TlsCarrier extends SocketCarrier {
     const { server, requireCertificate } = this.#settings
     if (server?.verify === 'peer' && (requireCertificate || this.#socket.getPeerX509Certificate() !== undefined)) {
       const error = verifyError(this.#socket)
-      if (error !== undefined) return void this.#socket.destroy(untrusted(error, undefined))
+      if (error !== undefined) return void this.#socket.destroy(untrustedError(error, undefined))
       this.#verified = true
     }
     this.#describe()
@@ -193,7 +193,7 @@ export function acceptTls(raw: Socket, settings: TlsSettings, clock: Clock = sys
     secureContext: serverContext,
     requestCert: server?.verify === 'peer',
     rejectUnauthorized: requireCertificate,
-    highWaterMark: HIGH_WATER,
+    highWaterMark: HIGH_WATER_BYTES,
   }
   const socket = new TLSSocket(raw, tlsOptions)
   return new TlsCarrier(socket, settings, clock)
@@ -225,7 +225,7 @@ export async function dialTls(options: DialTlsOptions): Promise<Carrier> {
     rejectUnauthorized: client.verify === 'peer',
     checkServerIdentity: (_, certificate) =>
       checkHost === false || client.verify === 'none' ? undefined : checkServerIdentity(name, certificate),
-    highWaterMark: HIGH_WATER,
+    highWaterMark: HIGH_WATER_BYTES,
   }
 
   const socket = connect(tlsOptions)
@@ -246,9 +246,11 @@ function handshakeError(error: Error, node: string, settings: TlsSettings): Erro
   const explained = explainTls(error, node, hasNoCertificate(settings))
   if (explained instanceof ConnectError) return explained
   const { code } = error as NodeJS.ErrnoException
-  if (code === 'ECONNRESET' || code === 'EPIPE') return closedInTls(node, error)
+  if (code === 'ECONNRESET' || code === 'EPIPE') return closedDuringTlsError(node, error)
   // OpenSSL verification errors have no `syscall`. A system error means that the connection was lost.
-  return (error as NodeJS.ErrnoException).syscall === undefined ? untrusted(error, node) : closedInTls(node, error)
+  return (error as NodeJS.ErrnoException).syscall === undefined
+    ? untrustedError(error, node)
+    : closedDuringTlsError(node, error)
 }
 
 function hasNoCertificate({ client }: TlsSettings): boolean {
@@ -295,7 +297,7 @@ export function coversHost(x509: X509Certificate, host: string): boolean {
 }
 
 /** Whether one of the certificate's names, or `CN:` and its common name, matches one of the patterns. */
-export function isAmong({ names, subject }: Certificate, patterns: readonly string[]): boolean {
+export function matchesAllowedName({ names, subject }: Certificate, patterns: readonly string[]): boolean {
   const commonNames = subject.split(', ').flatMap((part) => (part.startsWith('CN=') ? [`CN:${part.slice(3)}`] : []))
   return patterns.some((pattern) => [...names, ...commonNames].some((name) => matches(pattern, name)))
 }
@@ -415,21 +417,21 @@ export function explainTls(error: Error, peerName: string | undefined, isAnonymo
  * Creates the error for a peer's certificate that this node does not accept. Includes OpenSSL's text if the cause is
  * not listed above.
  */
-export function untrusted(error: Error, peerName: string | undefined): ConnectError {
+export function untrustedError(error: Error, peerName: string | undefined): ConnectError {
   const { code = '' } = error as NodeJS.ErrnoException
   const diagnosis = verificationErrors[code] ?? ['ERR_CONNECT_TLS_UNTRUSTED', 'has an invalid certificate']
   return tlsError(diagnosis, peerName, errorDetail(error), error)
 }
 
 /** The peer closed the connection during the TLS handshake, or right after it, without an alert. */
-export function closedInTls(peerName: string | undefined, cause?: Error): ConnectError {
+export function closedDuringTlsError(peerName: string | undefined, cause?: Error): ConnectError {
   const what =
     "closed the connection during the TLS handshake: it does not accept this node's certificate, or does not use TLS"
   return tlsError(['ERR_CONNECT_TLS', what], peerName, undefined, cause)
 }
 
 /** The peer completed the TLS handshake, and then closed the connection without sending anything. */
-export function closedAfterTls(peerName: string, cause?: Error): ConnectError {
+export function closedAfterTlsError(peerName: string, cause?: Error): ConnectError {
   const what =
     "closed the connection right after the TLS handshake: it does not accept this node's certificate (see its log), " +
     'or is not an Erlang node'

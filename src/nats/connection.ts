@@ -57,7 +57,7 @@ const CONNECTION_OPTIONS = [
 ] as const satisfies readonly (keyof NatsConnectionOptions)[]
 
 /** The engine-specific options, and where the engine gets its connection. */
-export type NatsSetup<R extends Rules> = Resolved<R> & { readonly source: Source }
+export type NatsSetup<R extends Rules> = Resolved<R> & { readonly source: ConnectionSource }
 
 /**
  * Validates the engine-specific options against `rules`, and the connection options. Error messages omit the values of
@@ -101,7 +101,7 @@ function checkConnection(connection: NatsConnection, others: object): NatsConnec
 }
 
 /** An existing connection, or the options for a new one. */
-export type Source = { readonly connection: NatsConnection } | { readonly options: NodeConnectionOptions }
+export type ConnectionSource = { readonly connection: NatsConnection } | { readonly options: NodeConnectionOptions }
 
 /** Members shared by the pub/sub and store engine factories. */
 export interface NatsFactory<Setup> {
@@ -111,7 +111,7 @@ export interface NatsFactory<Setup> {
 }
 
 /** Creates the shared part of a factory. Two factories are equivalent if their settings and connection match. */
-export function natsFactory<Setup extends { readonly source: Source }>(setup: Setup): NatsFactory<Setup> {
+export function natsFactory<Setup extends { readonly source: ConnectionSource }>(setup: Setup): NatsFactory<Setup> {
   const same = (other: { readonly name: string }): boolean => {
     if (other.name !== 'nats' || !('setup' in other)) return false
     const [{ source, ...rest }, { source: theirs, ...others }] = [setup, other.setup as Setup]
@@ -120,7 +120,7 @@ export function natsFactory<Setup extends { readonly source: Source }>(setup: Se
   return { name: 'nats', setup, same }
 }
 
-function sameSource(a: Source, b: Source): boolean {
+function sameSource(a: ConnectionSource, b: ConnectionSource): boolean {
   if ('connection' in a) return 'connection' in b && a.connection === b.connection
   return 'options' in b && isDeepStrictEqual(a.options, b.options)
 }
@@ -158,7 +158,7 @@ interface Stoppable {
  * A caller-supplied connection is used for as long as it is open, and the session never closes it.
  */
 export class NatsSession {
-  readonly #source: Source
+  readonly #source: ConnectionSource
   readonly #clock: Clock
   readonly #listener: SessionListener
   readonly #abort = new AbortController()
@@ -169,7 +169,7 @@ export class NatsSession {
   /** A permanent failure: the package is missing, or the caller-supplied connection was closed. */
   failure: TsunagiError | undefined
 
-  constructor(source: Source, clock: Clock, listener: SessionListener) {
+  constructor(source: ConnectionSource, clock: Clock, listener: SessionListener) {
     this.#source = source
     this.#clock = clock
     this.#listener = listener

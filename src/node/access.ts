@@ -251,7 +251,7 @@ const COMMON_WORDS =
  * Warns at startup if other machines can reach the node without TLS or with a guessable cookie. Neither is a risk on
  * loopback.
  */
-export function warnOfExposure(logger: Logger, { listening, tls, cookies }: Exposure): void {
+export function warnIfExposed(logger: Logger, { listening, tls, cookies }: Exposure): void {
   if (listening === undefined || isLoopbackHost(listening.host)) return
   const where = `${listening.host} port ${listening.port}`
 
@@ -261,13 +261,13 @@ export function warnOfExposure(logger: Logger, { listening, tls, cookies }: Expo
   }
 
   for (const cookie of cookies) {
-    if (!isWeak(cookie)) continue
+    if (!isWeakCookie(cookie)) continue
     const text = `listens on ${where} with a cookie that can be guessed: use a random cookie of ${MIN_COOKIE_LENGTH} characters or more`
     return logger.warn({ ...listening }, text)
   }
 }
 
 /** Whether a cookie is too short once common words are removed, or has too few distinct characters. */
-export function isWeak(cookie: string): boolean {
+export function isWeakCookie(cookie: string): boolean {
   return cookie.toLowerCase().replace(COMMON_WORDS, '').length < MIN_COOKIE_LENGTH || new Set(cookie).size < 6
 }

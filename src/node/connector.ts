@@ -1,13 +1,13 @@
 import { Backoff } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import { type Deferred, deferred } from '../base/wait.ts'
 import { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import { type Atom, atom } from '../term/index.ts'
-import type { Dial, DialGate, Dialled, OnReached, Turn } from './dial.ts'
-import type { Nameless } from './nameless.ts'
+import type { AutoNamedProcess } from './auto-named-process.ts'
+import type { DialGate, DialProgress, DialRequest, DialResult, OnReached } from './dial.ts'
 
 /** If a link stays up this long, the reconnect backoff is reset. */
 const STABLE_LINK_MS = 1000
@@ -38,14 +38,14 @@ const NO_INTERESTS: readonly Interest[] = []
  * A node may know thousands of names and has a connector for each, most of them waiting for their turn to dial. Rarely
  * needed state is therefore created lazily.
  */
-export class Connector implements Turn {
+export class Connector implements DialRequest {
   readonly peer: Atom
   /** The port to dial without asking EPMD. */
   port: number | undefined
   /** Whether the peer is known to be a Tsunagi node. */
   ours = false
   /** Information about the peer's OS process, if the peer's name was generated automatically. */
-  nameless: Nameless | undefined
+  nameless: AutoNamedProcess | undefined
   /**
    * Set when the peer has announced that it will disconnect: `now`, or `soon` (once its running calls have finished).
    * The value is kept until a new link is established.
@@ -73,7 +73,7 @@ export class Connector implements Turn {
   #yieldTimer: Timer | undefined
   /** Set after the peer's incoming dial failed to produce a link, so that our next dial doesn't yield again. */
   #refusesToYield = false
-  #redial: Redial | undefined
+  #redial: RedialTimer | undefined
   /**
    * Whether the last dial timed out after the host accepted the connection, which suggests a hung or overloaded node.
    */
@@ -137,7 +137,7 @@ export class Connector implements Turn {
   }
 
   /** Whether a peer is wanted and no dial has failed since it was found or its connection was lost. */
-  get isUntried(): boolean {
+  get awaitsFirstAttempt(): boolean {
     return this.#needsLink && this.lastError === undefined
   }
 
@@ -217,7 +217,7 @@ export class Connector implements Turn {
    * Queues a signal until there is a link, and dials. Returns false if the queue is full. With `force`, the signal is
    * always queued because the caller relies on its effect, as with a process link or a monitor.
    */
-  hold(signal: Held, force = false): boolean {
+  hold(signal: QueuedSignal, force = false): boolean {
     if (this.#link !== undefined) {
       signal(this.#link)
       return true
@@ -231,7 +231,7 @@ export class Connector implements Turn {
   }
 
   /** Starts the dial. Called by the gate. */
-  begin(dial: Dial): void {
+  begin(dial: DialProgress): void {
     this.#queued = undefined
     if (this.#isAccepting) {
       dial.done()
@@ -251,12 +251,12 @@ export class Connector implements Turn {
   }
 
   /** Called when the peer's incoming dial has failed to produce a link. */
-  peerGaveUp(): void {
+  onPeerDialFailed(): void {
     if (this.#yieldTimer !== undefined && !this.#isAccepting) this.#dialWithoutYielding()
   }
 
   /** Adopts a connection after its handshake, whichever side initiated it. Replaces any existing link. */
-  take(connection: Dialled): Link {
+  adopt(connection: DialResult): Link {
     // Letting our own dial continue could only produce a duplicate link.
     this.#stopDial()
     this.#yieldTimer?.cancel()
@@ -335,7 +335,7 @@ export class Connector implements Turn {
     queueMicrotask(() => this.#dialFailed(dial, refusal))
   }
 
-  async #run(dial: AbortController, { done, reached }: Dial): Promise<void> {
+  async #run(dial: AbortController, { done, reached }: DialProgress): Promise<void> {
     this.#dial = dial
     this.#hasReachedPeer = false
     this.#lastDialHung = false
@@ -347,7 +347,7 @@ export class Connector implements Turn {
       reached(isReached)
     }
 
-    let connection: Dialled
+    let connection: DialResult
     try {
       connection = await this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached)
     } catch (error) {
@@ -363,7 +363,7 @@ export class Connector implements Turn {
       return this.#dialFailed(dial, dial.signal.reason)
     }
     this.#dial = undefined
-    this.take(connection)
+    this.adopt(connection)
   }
 
   #dialFailed(dial: AbortController, error: unknown): void {
@@ -382,7 +382,7 @@ export class Connector implements Turn {
 
   /** Waits for the link that the peer's incoming dial is about to establish. */
   #awaitPeer(): void {
-    this.#yieldTimer = this.#options.clock.after(this.#options.patience, () => this.#dialWithoutYielding())
+    this.#yieldTimer = this.#options.clock.after(this.#options.yieldTimeoutMs, () => this.#dialWithoutYielding())
   }
 
   /**
@@ -431,7 +431,7 @@ export class Connector implements Turn {
     const isFinal = this.lastError?.permanent === true && this.onlyLearned
     const shouldRetry = this.#interests.some(({ kind }) => kind !== 'once')
     if (isFinal || !shouldRetry || this.#barred || this.#closed || this.pending) return
-    this.#redial ??= new Redial(this.#options.clock)
+    this.#redial ??= new RedialTimer(this.#options.clock)
     this.#redial.schedule(() => this.#requestDial())
   }
 
@@ -453,9 +453,9 @@ export class Connector implements Turn {
 export type ConnectorState = 'connected' | 'connecting' | 'waiting' | 'barred' | 'idle'
 
 /** Opens connections to nodes by name. */
-export interface Dialler {
+export interface Dialer {
   /** Finds a node, connects, and runs the handshake. Rejects with a ConnectError, or the signal's reason. */
-  dial(name: string, port: number | undefined, signal: AbortSignal, reached: OnReached): Promise<Dialled>
+  dial(name: string, port: number | undefined, signal: AbortSignal, reached: OnReached): Promise<DialResult>
   /** Whether an incoming handshake from the node has been admitted but has not completed yet. */
   isAccepting(name: string): boolean
   /** Aborts the node's incomplete incoming handshakes. */
@@ -474,17 +474,17 @@ export interface ConnectorEvents {
 
 /** Options shared by all of a node's connectors. `onUp` opens the link. */
 export interface ConnectorOptions extends ConnectorEvents {
-  readonly dialler: Dialler
+  readonly dialler: Dialer
   readonly clock: Clock
   /** Dials wait here for their turn. */
   readonly gate: DialGate
   /** The maximum number of signals queued for a peer while connecting. */
   readonly dialQueue: number
   /** How long to wait for a peer's incoming dial after yielding to it, in milliseconds. */
-  readonly patience: number
+  readonly yieldTimeoutMs: number
   /** Returns an error if dialing the peer is not allowed. */
   refusal(connector: Connector): ConnectError | undefined
-  createLink(connection: Dialled, connector: Connector): Link
+  createLink(connection: DialResult, connector: Connector): Link
   /** Called when the connector is no longer needed. */
   onIdle(connector: Connector): void
 }
@@ -514,12 +514,12 @@ export function dialAborted(name: string): ConnectError {
 /** Wraps any other error that a dial rejected with. */
 export function asConnectError(error: unknown, name: string): ConnectError {
   if (error instanceof ConnectError) return error
-  const reason = `${name}: ${messageOf(error)}`
+  const reason = `${name}: ${errorMessage(error)}`
   return new ConnectError('ERR_CONNECT_CLOSED', name, reason, { cause: error })
 }
 
 /** Schedules reconnect attempts with exponential backoff. */
-export class Redial {
+export class RedialTimer {
   readonly #clock: Clock
   readonly #backoff = new Backoff()
   #timer: Timer | undefined
@@ -558,11 +558,11 @@ export class Redial {
 }
 
 /** A queued signal: a function that sends it once the link is up. */
-export type Held = (link: Link) => void
+export type QueuedSignal = (link: Link) => void
 
 /** The signals and callers waiting for the link to a peer. */
 export class LinkWaiters {
-  readonly #held: Held[] = []
+  readonly #held: QueuedSignal[] = []
   #connected: Deferred<Link> | undefined
 
   /** The number of queued signals. */
@@ -576,7 +576,7 @@ export class LinkWaiters {
     return this.#connected.promise
   }
 
-  hold(signal: Held): void {
+  hold(signal: QueuedSignal): void {
     this.#held.push(signal)
   }
 

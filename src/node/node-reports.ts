@@ -4,7 +4,7 @@ import type { ErrorCode } from '../base/errors.ts'
 import { Callbacks, emit } from '../base/events.ts'
 import type { Logger } from '../base/logger.ts'
 import { setLatest } from '../base/maps.ts'
-import { knownOnly, oneOf } from '../base/options.ts'
+import { oneOf, rejectUnknownOptions } from '../base/options.ts'
 import { AsyncQueue } from '../base/queue.ts'
 import type { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
@@ -253,7 +253,7 @@ export class NodeMonitors {
   readonly #queues = new Set<{ queue: AsyncQueue<NodeEvent>; nodeType: 'visible' | 'hidden' | 'all' }>()
 
   open(options: MonitorNodesOptions = {}): AsyncQueue<NodeEvent> {
-    knownOnly(options, ['nodeType', 'signal'])
+    rejectUnknownOptions(options, ['nodeType', 'signal'])
     const { nodeType = 'all', signal } = options
     oneOf('all', 'visible', 'hidden')(nodeType, 'nodeType')
     const entry = {

@@ -1,7 +1,15 @@
-import { compareNames, isVisitor, splitNodeName } from '../base/node-name.ts'
+import { compareNames, isCliNode, splitNodeName } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
-import { about, type Found, isCurrent, isWord, listOf, membersOf, type NameOf } from './found.ts'
-import { runsAfter } from './report/absences.ts'
+import {
+  type Finding,
+  formatList,
+  isCurrent,
+  isShellSafe,
+  liveMembers,
+  type NodeNameFormatter,
+  nodeFinding,
+} from './finding.ts'
+import { inferIsRunning } from './report/absences.ts'
 import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
@@ -15,13 +23,13 @@ const CORRELATION_WINDOW_MS = 30_000
  *
  * @param alarmed nodes that already have an alarm-level problem
  */
-export function absentNodes(
+export function findAbsentNodes(
   model: ClusterModel,
   pairs: readonly OddPair[],
   now: number,
   alarmed: ReadonlySet<string>,
-  nameOf: NameOf,
-): Found[] {
+  nameOf: NodeNameFormatter,
+): Finding[] {
   const departed = [...model.departures]
   const restarting = new Set(
     [...model.nodes].flatMap(({ vitals }) => {
@@ -31,7 +39,7 @@ export function absentNodes(
     }),
   )
 
-  const found: Found[] = []
+  const found: Finding[] = []
   const unreachable: Unreachable[] = findUnresponsiveNodes(model)
   for (const departure of departed) {
     const { at, heardAt, hidden, left, node, ours, reason } = departure
@@ -73,7 +81,7 @@ const LOSS_DESCRIPTIONS: Readonly<Record<string, string>> = {
 interface ConnectFailure {
   readonly reason: string
   readonly runs: boolean | undefined
-  readonly cure: Pick<Found, 'advice' | 'command'>
+  readonly cure: Pick<Finding, 'advice' | 'command'>
 }
 
 /** Advice for nodes that are running but cannot connect, by error code. */
@@ -85,7 +93,7 @@ const ADVICE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
 
 /** Finds why the last connection to or from a node failed. Checks the local node first, then all other nodes. */
 function findConnectFailure(name: string, model: ClusterModel): ConnectFailure | undefined {
-  const command = isWord(name) ? `tsunagi doctor ${name}` : null
+  const command = isShellSafe(name) ? `tsunagi doctor ${name}` : null
   const unknown = { advice: 'It is running but cannot connect. Check which step fails.', command }
   for (const { links, refusals, sees } of [model.self, ...model.nodes]) {
     const refusal = refusals.find(({ node }) => node === name)
@@ -96,7 +104,7 @@ function findConnectFailure(name: string, model: ClusterModel): ConnectFailure |
     const { code, reason } = link.error
     const advice = ADVICE_BY_ERROR_CODE[code]
     const cure = advice === undefined ? unknown : { advice, command: null }
-    return { reason: stripNodeName(reason, name), runs: runsAfter(code), cure }
+    return { reason: stripNodeName(reason, name), runs: inferIsRunning(code), cure }
   }
 
   return undefined
@@ -147,10 +155,14 @@ function findUnresponsiveNodes(model: ClusterModel): Unreachable[] {
  * Classifies unreachable nodes. A single node is probably hung. If several nodes on other hosts become unreachable at
  * about the same time, a network partition is assumed, and they may well still be connected to each other.
  */
-function classifyUnreachableNodes(all: readonly Unreachable[], model: ClusterModel, nameOf: NameOf): Found[] {
+function classifyUnreachableNodes(
+  all: readonly Unreachable[],
+  model: ClusterModel,
+  nameOf: NodeNameFormatter,
+): Finding[] {
   const names = new Set(all.map(({ node }) => node))
   const hostOf = (node: string): string => splitNodeName(node)?.host ?? node
-  const here = membersOf(model).filter((node) => !names.has(node.name) && (node.isSelf || node.sees !== undefined))
+  const here = liveMembers(model).filter((node) => !names.has(node.name) && (node.isSelf || node.sees !== undefined))
   const reachable = new Set([model.self, ...here].map(({ name }) => hostOf(name)))
   const onUnreachableHosts = all.filter(({ node }) => !reachable.has(hostOf(node)))
 
@@ -161,16 +173,16 @@ function classifyUnreachableNodes(all: readonly Unreachable[], model: ClusterMod
   })
 
   const single = all.filter((one) => !split.includes(one))
-  const found = single.map(({ isConnected, node, since }): Found => {
+  const found = single.map(({ isConnected, node, since }): Finding => {
     const base = { subject: nameOf(node), nodes: [node], since }
     if (isConnected) return { ...base, kind: 'silent', reason: null }
-    const command = isWord(node) ? `tsunagi status --dismiss ${node}` : null
+    const command = isShellSafe(node) ? `tsunagi status --dismiss ${node}` : null
     return { ...base, kind: 'silent', reason: null, noted: true, advice: TIMED_OUT_ADVICE, command, dismissible: true }
   })
   if (split.length === 0) return found
 
   const nodes = split.map(({ node }) => node).sort(compareNames)
-  const short = (names: readonly string[]): string => listOf(names.map(nameOf), 8, ' ')
+  const short = (names: readonly string[]): string => formatList(names.map(nameOf), 8, ' ')
   const reason = `here: ${short(here.map(({ name }) => name).sort(compareNames))} | unreachable: ${short(nodes)}`
   const times = split.flatMap(({ since }) => since ?? [])
   const since = times.length === 0 ? undefined : Math.min(...times)
@@ -183,16 +195,16 @@ const TIMED_OUT_ADVICE =
   'Its process is hung or its host is unreachable. Restart it. If it was removed permanently, dismiss the loss.'
 
 /** Finds pairs of running nodes that are not connected to each other. */
-function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, nameOf: NameOf): Found[] {
+function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
   const found = new Map<string, OddPair[]>()
   for (const pair of pairs) {
     const { from, to } = pair
-    if (isVisitor(from) || isVisitor(to)) continue
+    if (isCliNode(from) || isCliNode(to)) continue
     const key = [from, to].sort().join(' ')
     found.set(key, [...(found.get(key) ?? []), pair])
   }
 
-  return Array.from(found.values(), (both): Found => {
+  return Array.from(found.values(), (both): Finding => {
     const [{ from, to }] = both as [OddPair]
     const errors = both.flatMap((pair) => {
       const error = model.find(pair.from)?.links.find((link) => link.to === pair.to)?.error
@@ -240,9 +252,13 @@ function disconnectedSince(from: string, to: string, model: ClusterModel): numbe
 }
 
 /** Finds expected nodes that never connected, and nodes that return but are rejected, such as for a wrong cookie. */
-function findMissingNodes(departed: readonly DepartureReport[], model: ClusterModel, nameOf: NameOf): Found[] {
+function findMissingNodes(
+  departed: readonly DepartureReport[],
+  model: ClusterModel,
+  nameOf: NodeNameFormatter,
+): Finding[] {
   const gone = new Map(departed.map((departure) => [departure.node, departure]))
-  const found = new Map<string, Found>()
+  const found = new Map<string, Finding>()
   for (const node of model.nodes) {
     if (node.state !== 'connecting') continue
 
@@ -253,7 +269,7 @@ function findMissingNodes(departed: readonly DepartureReport[], model: ClusterMo
     if (departure !== undefined && (!departure.left || failure?.runs !== true)) continue
 
     const cure = failure?.runs === true ? failure.cure : {}
-    const base = about(node, 'missing', nameOf, failure?.reason ?? null)
+    const base = nodeFinding(node, 'missing', nameOf, failure?.reason ?? null)
     const times = [...model.nodes].flatMap(({ links, name }) => {
       return links.some(({ to, wantedBy }) => to === node.name && wantedBy.length > 0)
         ? (lostAt(name, node.name, model) ?? [])

@@ -1,11 +1,11 @@
 import type { LocalNode } from '../kernel/local-node.ts'
 import { RpcError } from '../kernel/rpc/outcome.ts'
 import { atom, ExternalFun, isAtom, isTuple, Pid, print, type Term, type Tuple } from '../term/index.ts'
-import { AskError, type AskOptions, asAskError } from './ask-node.ts'
 import type { SupervisorView } from './observatory.ts'
 import { REPORT_LIMITS } from './report/report.ts'
-import { pidText } from './report/reporter.ts'
-import { cut } from './shape.ts'
+import { formatPid } from './report/reporter.ts'
+import { ObserveRequestError, type ObserveRequestOptions, toRequestError } from './report-client.ts'
+import { truncate } from './shape.ts'
 import type { NodeView, Runtime } from './view.ts'
 
 /** The properties of a BEAM node that do not change while it is running. */
@@ -75,7 +75,11 @@ const GLEAM_MODULES = [
  *
  * @throws ObserveRequestError
  */
-export async function identifyBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamIdentity> {
+export async function identifyBeam(
+  node: LocalNode,
+  name: string,
+  options: ObserveRequestOptions,
+): Promise<BeamIdentity> {
   const results = await callBatch(node, name, IDENTITY_CALLS, options)
   const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = results
   const elixir = await elixirVersion(node, name, options)
@@ -97,7 +101,7 @@ export async function identifyBeam(node: LocalNode, name: string, options: AskOp
 }
 
 /** Reads the current state of a BEAM node, in one call. @throws ObserveRequestError */
-export async function askBeam(node: LocalNode, name: string, options: AskOptions): Promise<BeamState> {
+export async function readBeamState(node: LocalNode, name: string, options: ObserveRequestOptions): Promise<BeamState> {
   const [visible, hidden, registered, processes, runQueue, memory] = await callBatch(node, name, STATE_CALLS, options)
   const names = toNames(registered, MAX_SORTED_NAMES)
   return {
@@ -112,7 +116,7 @@ export async function askBeam(node: LocalNode, name: string, options: AskOptions
 }
 
 /** The registered names of a BEAM node, sorted; at most 20,000. @throws ObserveRequestError */
-export async function beamNames(node: LocalNode, name: string, options: AskOptions): Promise<string[]> {
+export async function beamNames(node: LocalNode, name: string, options: ObserveRequestOptions): Promise<string[]> {
   const [registered] = await callBatch(node, name, [['erlang', 'registered']], options)
   return toNames(registered, MAX_SORTED_NAMES).sort()
 }
@@ -127,7 +131,11 @@ const MAX_SUPERVISORS = 200
  *
  * @throws ObserveRequestError
  */
-export async function beamSupervisors(node: LocalNode, name: string, options: AskOptions): Promise<SupervisorView[]> {
+export async function beamSupervisors(
+  node: LocalNode,
+  name: string,
+  options: ObserveRequestOptions,
+): Promise<SupervisorView[]> {
   const callForEach = async (
     module: string,
     fn: string,
@@ -171,7 +179,7 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
       const children = Array.isArray(list) ? list.filter((child) => isTuple(child) && child.length === 4) : []
       const registered = names[at]
       found.push({
-        pid: pidText(pid),
+        pid: formatPid(pid),
         name: isTuple(registered) ? toText(registered[1]) : null,
         strategy: null,
         restarts: null,
@@ -193,8 +201,8 @@ export async function beamSupervisors(node: LocalNode, name: string, options: As
 /** `{Id, Child, Type, Modules}`, where `Child` is a pid, `restarting` or `undefined`. */
 function beamChild([id, child, type]: Tuple): SupervisorView['children'][number] {
   return {
-    id: isAtom(id) || typeof id === 'string' ? toText(id) : cut(print(id), 60),
-    pid: isPid(child) ? pidText(child) : null,
+    id: isAtom(id) || typeof id === 'string' ? toText(id) : truncate(print(id), 60),
+    pid: isPid(child) ? formatPid(child) : null,
     type: type === atom('supervisor') ? 'supervisor' : 'worker',
     state: isPid(child) ? 'running' : child === atom('restarting') ? 'restarting' : 'stopped',
     crashes: 0,
@@ -214,7 +222,7 @@ async function callBatch(
   node: LocalNode,
   name: string,
   calls: readonly RemoteCall[],
-  options: AskOptions,
+  options: ObserveRequestOptions,
 ): Promise<readonly Term[]> {
   const apply = new ExternalFun(atom('erlang'), atom('apply'), 3)
   const modules = calls.map(([module]) => atom(module))
@@ -222,20 +230,24 @@ async function callBatch(
   const args = calls.map(([, , ...rest]) => rest)
   const results = await call(node, name, 'lists', 'zipwith3', [apply, modules, functions, args], options)
   if (Array.isArray(results) && results.length === calls.length) return results
-  throw new AskError('invalid', 'its response is malformed')
+  throw new ObserveRequestError('invalid', 'its response is malformed')
 }
 
-async function elixirVersion(node: LocalNode, name: string, options: AskOptions): Promise<string | undefined> {
+async function elixirVersion(
+  node: LocalNode,
+  name: string,
+  options: ObserveRequestOptions,
+): Promise<string | undefined> {
   try {
     return toText(await call(node, name, 'Elixir.System', 'version', [], options))
   } catch (error) {
-    if (error instanceof AskError && error.state === 'absent') return undefined
+    if (error instanceof ObserveRequestError && error.state === 'absent') return undefined
     throw error
   }
 }
 
 /** Modules are loaded on first use, so a Gleam node that has not used any of these yet is reported as Erlang. */
-async function runsGleam(node: LocalNode, name: string, options: AskOptions): Promise<boolean> {
+async function runsGleam(node: LocalNode, name: string, options: ObserveRequestOptions): Promise<boolean> {
   const calls = GLEAM_MODULES.map((module): RemoteCall => ['erlang', 'module_loaded', atom(module)])
   return (await callBatch(node, name, calls, options)).includes(true)
 }
@@ -246,14 +258,14 @@ async function call(
   module: string,
   fn: string,
   args: readonly Term[],
-  options: AskOptions,
+  options: ObserveRequestOptions,
 ): Promise<Term> {
-  if (!node.serviceHost.isConnected(atom(name))) throw new AskError('none', 'it is not connected')
+  if (!node.serviceHost.isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
   try {
     return await node.rpc(name, module, fn, args, { ...options, terms: { binaries: 'auto', maps: 'map' } })
   } catch (error) {
     const isMissing = error instanceof RpcError && error.code === 'ERR_RPC_UNDEF'
-    throw isMissing ? new AskError('absent', `it has no ${module}:${fn}`) : asAskError(error)
+    throw isMissing ? new ObserveRequestError('absent', `it has no ${module}:${fn}`) : toRequestError(error)
   }
 }
 
@@ -275,8 +287,8 @@ function toCount(term: Term): number {
 
 /** Converts a binary, a charlist or an atom to a string. */
 function toText(term: Term): string {
-  if (typeof term === 'string') return cut(term, 60)
-  if (isAtom(term)) return cut(term.name, 60)
+  if (typeof term === 'string') return truncate(term, 60)
+  if (isAtom(term)) return truncate(term.name, 60)
   if (!Array.isArray(term)) return ''
   const codes = term
     .slice(0, 60)

@@ -4,7 +4,7 @@ import type { ChartColumn, ChartNode, ChartsView, Metric } from './view.ts'
 /** Ten minutes of data. */
 const COLUMNS = 120
 /** The interval between columns. */
-export const CHART_STEP = 5000
+export const CHART_STEP_MS = 5000
 const MAX_CHARTS = 100
 
 const METRICS: ReadonlySet<string> = new Set<Metric>([
@@ -33,12 +33,12 @@ export class Charts {
 
   /** Starts with ten minutes of empty columns, which `fill` can backfill. */
   constructor(now: number) {
-    this.#times = Array.from({ length: COLUMNS }, (_, i) => now - (COLUMNS - 1 - i) * CHART_STEP)
+    this.#times = Array.from({ length: COLUMNS }, (_, i) => now - (COLUMNS - 1 - i) * CHART_STEP_MS)
   }
 
   get view(): ChartsView {
     this.#view ??= {
-      step: CHART_STEP,
+      step: CHART_STEP_MS,
       times: [...this.#times],
       nodes: Array.from(this.#nodes, ([node, series]): ChartNode => {
         return { node, series: Object.fromEntries(Array.from(series, ([metric, points]) => [metric, [...points]])) }
@@ -67,7 +67,7 @@ export class Charts {
   /** Fills gaps with samples that a node recorded itself. Their times must be on this node's clock. */
   fill(node: string, samples: readonly Sample[]): void {
     for (const { at, values } of samples) {
-      const column = COLUMNS - 1 - Math.round(((this.#times.at(-1) as number) - at) / CHART_STEP)
+      const column = COLUMNS - 1 - Math.round(((this.#times.at(-1) as number) - at) / CHART_STEP_MS)
       if (column >= 0 && column < COLUMNS) this.#put(node, column, values, true)
     }
     this.#view = undefined

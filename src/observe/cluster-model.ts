@@ -1,4 +1,4 @@
-import { compareNames, isVisitor } from '../base/node-name.ts'
+import { compareNames, isCliNode } from '../base/node-name.ts'
 import { KnownNode } from './known-node.ts'
 import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
@@ -83,17 +83,17 @@ export class ClusterModel {
 
       const link = own.get(node.name)
       if (link?.state === 'connected') {
-        node.become('connected', now)
+        node.setState('connected', now)
         node.rtt = link.rtt ?? undefined
-        if (this.self.tsunagiPeers.has(node.name)) node.becomeTsunagi()
+        if (this.self.tsunagiPeers.has(node.name)) node.markAsTsunagi()
         continue
       }
 
       if (node.state === 'connected') node.disconnected()
-      if (seen.has(node.name)) node.become('remote', now)
-      else if (link?.state === 'barred') node.become('barred', now)
-      else if (wanted.has(node.name)) node.become('connecting', now)
-      else node.become('down', now)
+      if (seen.has(node.name)) node.setState('remote', now)
+      else if (link?.state === 'barred') node.setState('barred', now)
+      else if (wanted.has(node.name)) node.setState('connecting', now)
+      else node.setState('down', now)
 
       if (node.answer.state !== 'none') node.fail('none', 'it is not connected')
       const isForgotten = node.state === 'down' && now - node.since > DOWN_NODE_TTL_MS && !lost.has(node.name)
@@ -114,7 +114,7 @@ export class ClusterModel {
   }
 
   #add(name: string, now: number): void {
-    if (this.#nodes.has(name) || this.#nodes.size >= MAX_NODES || isVisitor(name)) return
+    if (this.#nodes.has(name) || this.#nodes.size >= MAX_NODES || isCliNode(name)) return
     this.#nodes.set(name, new KnownNode(name, false, now))
   }
 }
@@ -148,7 +148,7 @@ const SETTLE_TIME_MS = 2000
  * Finds pairs of running nodes that should be connected, but where one node does not report the connection. A
  * connection is expected if the node is trying to connect, if the peer reports it, or if both are visible BEAM nodes.
  */
-export class OddPairs {
+export class OddPairDetector {
   readonly #firstSeen = new Map<string, { readonly pair: OddPair; readonly at: number }>()
   #pairs: readonly OddPair[] = []
   #isPending = false
@@ -183,7 +183,7 @@ export class OddPairs {
     }
 
     this.#isPending = [...this.#firstSeen.values()].some(
-      ({ at, pair }) => now - at < SETTLE_TIME_MS && !isVisitor(pair.from),
+      ({ at, pair }) => now - at < SETTLE_TIME_MS && !isCliNode(pair.from),
     )
 
     this.#pairs = [...this.#firstSeen.values()].filter((it) => isSettled(it, model, now)).map(({ pair }) => pair)

@@ -2,24 +2,24 @@ import { randomBytes } from 'node:crypto'
 import type { Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { callSafely } from '../base/events.ts'
-import { onNode } from '../base/given-node.ts'
-import { boolean, knownOnly } from '../base/options.ts'
+import { withNode } from '../base/node-argument.ts'
+import { boolean, rejectUnknownOptions } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { wallClock as systemWallClock } from '../base/timers.ts'
-import { CHART_STEP, Charts } from './charts.ts'
-import { ClusterModel, OddPairs } from './cluster-model.ts'
-import { namesIn } from './found.ts'
+import { CHART_STEP_MS, Charts } from './charts.ts'
+import { ClusterModel, OddPairDetector } from './cluster-model.ts'
+import { createNameFormatter } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
 import { NodePoller } from './node-poller.ts'
 import type { Action, ActionResult, Observatory, PageOf, PageQuery, TailMessage, Update } from './observatory.ts'
-import { KINDS } from './problem-kinds.ts'
+import { PROBLEM_DEFINITIONS } from './problem-kinds.ts'
 import type { ObservedNode } from './report/observed-node.ts'
-import type { Part } from './report/questions.ts'
 import type { Report, Sample } from './report/report.ts'
-import { type Reporter, reporterOf } from './report/reporter.ts'
-import { Requests } from './requests.ts'
+import { getReporter, type Reporter } from './report/reporter.ts'
+import type { Part } from './report/requests.ts'
+import { RequestRouter } from './request-router.ts'
 import { SECTIONS, Sections } from './sections.ts'
-import { hasDoubtfulStore } from './store-problems.ts'
+import { hasUnhealthyStore } from './store-problems.ts'
 import { Timeline } from './timeline.ts'
 import { VerdictWriter } from './verdict.ts'
 import type { ChartColumn, SectionName, TimelineEvent, Verdict, View } from './view.ts'
@@ -76,8 +76,8 @@ export function openObservatory(
   node: ObservedNode | Promise<ObservedNode>,
   options: ObservatoryOptions = {},
 ): Observatory | Promise<Observatory> {
-  if (isPromiseLike(node)) return onNode(node, (node) => openObservatory(node, options))
-  knownOnly(options, ['actions', 'tail', 'wallClock'])
+  if (isPromiseLike(node)) return withNode(node, (node) => openObservatory(node, options))
+  rejectUnknownOptions(options, ['actions', 'tail', 'wallClock'])
   if (node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
   return new ClusterObservatory(node, options)
 }
@@ -95,10 +95,10 @@ class ClusterObservatory implements Observatory {
   readonly #model: ClusterModel
   readonly #timeline: Timeline
   readonly #charts: Charts
-  readonly #pairs = new OddPairs()
+  readonly #pairs = new OddPairDetector()
   readonly #verdicts = new VerdictWriter()
   readonly #poller: NodePoller
-  readonly #requests: Requests
+  readonly #requests: RequestRouter
   readonly #sections: Sections
   readonly #followers = new UpdateFollowers()
   readonly #stop: (() => void)[]
@@ -116,14 +116,14 @@ class ClusterObservatory implements Observatory {
     this.tails = boolean(tail, 'tail')
     this.self = node.name
     this.#node = node
-    this.#reporter = reporterOf(node, wallClock)
+    this.#reporter = getReporter(node, wallClock)
 
     const now = this.#now
     this.#model = new ClusterModel(node.name, now)
-    this.#timeline = new Timeline(now, 1000, (name) => namesIn(this.#model)(name))
+    this.#timeline = new Timeline(now, 1000, (name) => createNameFormatter(this.#model)(name))
     this.#charts = new Charts(now)
     this.#columnAt = node.serviceHost.clock.now()
-    this.#requests = new Requests(this.#model, this.#reporter)
+    this.#requests = new RequestRouter(this.#model, this.#reporter)
 
     this.#poller = new NodePoller(node, () => this.#now, {
       onReport: (known, report) => this.#recordHistory(known, report),
@@ -241,7 +241,7 @@ class ClusterObservatory implements Observatory {
    */
   #partsWithProblems(): Part[] {
     const nodes = [...this.#model.nodes]
-    const parts: Part[] = nodes.some(hasDoubtfulStore) ? ['stores'] : []
+    const parts: Part[] = nodes.some(hasUnhealthyStore) ? ['stores'] : []
     if (nodes.some(({ topologies }) => topologies.some(({ errors }) => errors.length > 0))) parts.push('topologies')
     return parts
   }
@@ -276,7 +276,7 @@ class ClusterObservatory implements Observatory {
       ...self.lastEvent,
       watched: this.#pollMode === 'watched',
     })
-    self.take(report, this.#now)
+    self.applyReport(report, this.#now)
     this.#recordHistory(self, report)
     this.#model.update(this.#now)
   }
@@ -298,7 +298,7 @@ class ClusterObservatory implements Observatory {
   #recordProblems(): void {
     for (const { at, isOver, problem } of this.#verdicts.takeChanges()) {
       const { kind, level, nodes, reason, what } = problem
-      if (KINDS[kind].inJournal === true) continue
+      if (PROBLEM_DEFINITIONS[kind].inJournal === true) continue
       const severity = isOver ? 'good' : level === 'alarm' ? 'error' : 'warning'
       const entry = { kind: 'observe', severity, text: isOver ? `resolved: ${what}` : what } as const
       this.#timeline.note(nodes[0] ?? this.self, at, {
@@ -333,7 +333,7 @@ class ClusterObservatory implements Observatory {
   /** Adds a column to the charts, if one is due. */
   #addColumn(): ChartColumn | null {
     const { clock } = this.#node.serviceHost
-    if (clock.now() - this.#columnAt < CHART_STEP * 0.95) return null
+    if (clock.now() - this.#columnAt < CHART_STEP_MS * 0.95) return null
     this.#columnAt = clock.now()
     const values = new Map<string, Sample['values']>()
     for (const known of this.#model.nodes) {

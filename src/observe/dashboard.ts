@@ -1,4 +1,4 @@
-import { onNode } from '../base/given-node.ts'
+import { withNode } from '../base/node-argument.ts'
 import { openObservatory } from './cluster-observatory.ts'
 import type { Dashboard, MountedDashboard } from './http/dashboard.ts'
 import {
@@ -25,7 +25,7 @@ export function openDashboard(
   node: ObservedNode | Promise<ObservedNode>,
   options: DashboardOptions = {},
 ): Promise<Dashboard> {
-  return onNode(node, async (node) => {
+  return withNode(node, async (node) => {
     const resolved = resolveDashboardOptions(options, '')
     const { serveDashboard } = await import('./http/dashboard.ts')
     return serveDashboard(node, observatoryFor(node, resolved), resolved)
@@ -46,7 +46,7 @@ export function mountDashboard(
   node: ObservedNode | Promise<ObservedNode>,
   options: MountOptions,
 ): Promise<MountedDashboard> {
-  return onNode(node, async (node) => {
+  return withNode(node, async (node) => {
     const resolved = resolveMountOptions(options)
     const { attachDashboard } = await import('./http/dashboard.ts')
     return attachDashboard(node, observatoryFor(node, resolved), resolved)

@@ -1,6 +1,6 @@
 import { compareNames } from '../base/node-name.ts'
 import type { BeamIdentity, BeamState } from './beam-node.ts'
-import { mapTraffic, type Reading, sampleOf, TrafficMeter } from './report/meters.ts'
+import { computeSample, mapTraffic, type Reading, TrafficMeter } from './report/meters.ts'
 import type {
   DepartureReport,
   FailureReport,
@@ -116,9 +116,9 @@ export class KnownNode {
   /** The static properties of a BEAM node. */
   identity: BeamIdentity | undefined
   /** Whether a request to the node is in flight. */
-  asking = false
+  isRequestPending = false
   /** When the node was last polled, on the monotonic clock. */
-  askedAt = Number.NEGATIVE_INFINITY
+  requestedAt = Number.NEGATIVE_INFINITY
   /** The last journal event received from the node, and the run that the event belongs to. */
   lastEvent: { run: string | null; revision: number } = { run: null, revision: 0 }
   #report: Report | undefined
@@ -145,14 +145,14 @@ export class KnownNode {
     return !this.isTsunagi && this.facts.runtime !== 'unknown'
   }
 
-  become(state: NodeView['state'], now: number): void {
+  setState(state: NodeView['state'], now: number): void {
     if (this.state === state) return
     this.state = state
     this.since = now
   }
 
   /** Marks the node as a Tsunagi node based on a peer's information, even if it sends no reports itself. */
-  becomeTsunagi(): void {
+  markAsTsunagi(): void {
     if (!this.isTsunagi) this.facts = { ...UNKNOWN_FACTS, runtime: 'typescript' }
   }
 
@@ -173,7 +173,7 @@ export class KnownNode {
   /**
    * Applies a Tsunagi node's report, whose times must be on the local clock. Omitted parts keep their previous values.
    */
-  take(report: Report, now: number): void {
+  applyReport(report: Report, now: number): void {
     const isNewRun = this.#report?.run !== report.run
     if (isNewRun) this.#resetCounters()
     this.#report = report
@@ -190,12 +190,12 @@ export class KnownNode {
   }
 
   /** Returns when a condition started according to the node, or undefined if unknown. See `ConditionStartTimes`. */
-  onset(condition: string): number | undefined {
+  conditionStart(condition: string): number | undefined {
     return Object.hasOwn(this.vitals?.onsets ?? {}, condition) ? this.vitals?.onsets[condition] : undefined
   }
 
   /** Applies the state read from a BEAM node. */
-  takeBeam(identity: BeamIdentity, state: BeamState, now: number): void {
+  applyBeamState(identity: BeamIdentity, state: BeamState, now: number): void {
     const { hidden, memory, nameCount, names, processes, runQueue, visible } = state
     const { os, runtime, startedAt, versions } = identity
     const memoryOf = (kind: string): number | null => memory[kind] ?? null
@@ -262,7 +262,7 @@ export class KnownNode {
     if (reading === undefined || this.sees === undefined) return undefined
     this.#column = reading
     if (before === undefined || reading.at <= before.at) return undefined
-    return { ...sampleOf(before, reading).values, ...rtt }
+    return { ...computeSample(before, reading).values, ...rtt }
   }
 
   #markResponded(now: number): void {
@@ -382,7 +382,7 @@ export class KnownNode {
     const reading = { at, node, traffic: this.#traffic.total, queued }
     this.#reading = reading
     this.#column ??= reading
-    this.#sample = before === undefined ? undefined : sampleOf(before, reading).values
+    this.#sample = before === undefined ? undefined : computeSample(before, reading).values
     const seconds = before === undefined ? 0 : (at - before.at) / 1000
     this.#linkRates = new Map(
       seconds === 0 ? [] : Array.from(deltas, ([to, all]) => [to, mapTraffic((key) => perSecond(all[key], seconds))]),

@@ -1,11 +1,11 @@
 import { setMaxListeners } from 'node:events'
 import { atom } from '../term/index.ts'
-import { AskError, type AskOptions, askReport } from './ask-node.ts'
-import { askBeam, identifyBeam } from './beam-node.ts'
+import { identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import type { ObservedNode } from './report/observed-node.ts'
-import type { Part } from './report/questions.ts'
 import type { Report } from './report/report.ts'
+import type { Part } from './report/requests.ts'
+import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
 
 const REQUEST_TIMEOUT_MS = 5000
 /** How long to wait before polling a node again after it rejected a request or sent an invalid response. */
@@ -40,7 +40,7 @@ export class NodePoller {
     setMaxListeners(0, this.#closing.signal)
   }
 
-  get options(): AskOptions {
+  get options(): ObserveRequestOptions {
     return { timeout: REQUEST_TIMEOUT_MS, signal: this.#closing.signal }
   }
 
@@ -49,7 +49,7 @@ export class NodePoller {
    * fails, and never rejects.
    */
   async poll(known: KnownNode, options: PollOptions): Promise<void> {
-    if (known.asking || known.state !== 'connected') return
+    if (known.isRequestPending || known.state !== 'connected') return
 
     const now = this.#node.serviceHost.clock.now()
     const { state } = known.answer
@@ -58,19 +58,19 @@ export class NodePoller {
       state === 'refused' || state === 'invalid' ? RETRY_AFTER_REJECTION_MS : isBeam ? options.beamInterval : 0
 
     // Rounds can come slightly early.
-    if (now - known.askedAt < interval * 0.9) return
+    if (now - known.requestedAt < interval * 0.9) return
 
-    known.asking = true
-    known.askedAt = now
+    known.isRequestPending = true
+    known.requestedAt = now
     try {
       if (isBeam || !(await this.#pollReport(known, options))) await this.#pollBeam(known)
     } catch (error) {
       if (this.#closing.signal.aborted) return
-      if (!(error instanceof AskError)) return this.#fail(known, error)
+      if (!(error instanceof ObserveRequestError)) return this.#fail(known, error)
       if (error.state === 'none') return known.fail('waiting', error.message)
       known.fail(error.state === 'absent' ? 'refused' : error.state, error.message)
     } finally {
-      known.asking = false
+      known.isRequestPending = false
     }
   }
 
@@ -85,17 +85,17 @@ export class NodePoller {
     try {
       const question = { parts: wanted, ...known.lastEvent, watched }
       const askedAt = this.#wallNow()
-      const report = await askReport(this.#node, known.name, question, this.options, (origin) => {
+      const report = await requestReport(this.#node, known.name, question, this.options, (origin) => {
         return known.compareClocks(origin, this.#wallNow(), askedAt)
       })
       if (this.#closing.signal.aborted || known.state !== 'connected') return true
-      known.take(report, this.#wallNow())
+      known.applyReport(report, this.#wallNow())
       this.#events.onReport(known, report)
       return true
     } catch (error) {
-      if (!(error instanceof AskError) || error.state !== 'absent') throw error
+      if (!(error instanceof ObserveRequestError) || error.state !== 'absent') throw error
       if (!this.#node.serviceHost.isOurs(atom(known.name))) return false
-      throw new AskError('refused', 'it does not report its state (observable: false)')
+      throw new ObserveRequestError('refused', 'it does not report its state (observable: false)')
     }
   }
 
@@ -104,9 +104,9 @@ export class NodePoller {
     const identity =
       (known.confirmed ? known.identity : undefined) ?? (await identifyBeam(this.#node, name, this.options))
     const before = known.sees
-    const state = await askBeam(this.#node, name, this.options)
+    const state = await readBeamState(this.#node, name, this.options)
     if (this.#closing.signal.aborted || known.state !== 'connected') return
-    known.takeBeam(identity, state, this.#wallNow())
+    known.applyBeamState(identity, state, this.#wallNow())
     if (before === undefined || known.sees === undefined) return
     for (const peer of known.sees) if (!before.has(peer)) this.#events.onPeerChange(known, peer, true)
     for (const peer of before) if (!known.sees.has(peer)) this.#events.onPeerChange(known, peer, false)

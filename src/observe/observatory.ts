@@ -1,4 +1,4 @@
-import type { actionResultFields, childFields, hitFields, keyFields, supervisorFields } from './report/questions.ts'
+import type { actionResultFields, childFields, hitFields, keyFields, supervisorFields } from './report/requests.ts'
 import type { Fields } from './shape.ts'
 import type { ChartColumn, ProcessView, SectionName, TimelineEvent, TopicView, View } from './view.ts'
 

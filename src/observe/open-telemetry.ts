@@ -1,8 +1,8 @@
 import type { Attributes, Context, Span, SpanKind, TextMapPropagator, Tracer, TracerProvider } from '@opentelemetry/api'
-import { messageOf } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { hostOf } from '../base/node-name.ts'
 import { loadOptional } from '../base/optional-package.ts'
-import { knownOnly } from '../base/options.ts'
+import { rejectUnknownOptions } from '../base/options.ts'
 import { onCompletion } from '../base/promise-like.ts'
 import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../process/call-trace.ts'
 
@@ -34,7 +34,7 @@ export interface OpenTelemetryOptions {
  * missing.
  */
 export function openTelemetry(options: OpenTelemetryOptions = {}): Tracing {
-  knownOnly(options, ['tracerProvider', 'propagator'])
+  rejectUnknownOptions(options, ['tracerProvider', 'propagator'])
   return {
     async open() {
       const load = () => import('@opentelemetry/api')
@@ -98,7 +98,7 @@ class OpenTelemetryTracer implements CallTracer {
   #end(span: Span, failure?: { readonly error: unknown }): void {
     if (failure !== undefined) {
       const { error } = failure
-      const message = messageOf(error)
+      const message = errorMessage(error)
       span.recordException(error instanceof Error ? error : message)
       span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message })
       span.setAttribute('error.type', errorType(error))

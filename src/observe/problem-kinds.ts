@@ -1,5 +1,5 @@
 /** The severity, messages and timing that define a problem kind. */
-export interface Kind {
+export interface ProblemDefinition {
   readonly level: 'warning' | 'alarm'
   readonly one: (subject: string) => string
   readonly many: (count: number) => string
@@ -235,7 +235,7 @@ const ALL = {
     steady: 0,
     inJournal: true,
   },
-} satisfies Readonly<Record<string, Kind>>
+} satisfies Readonly<Record<string, ProblemDefinition>>
 
 /**
  * The kind of a problem, listed from most to least severe.
@@ -271,4 +271,4 @@ const ALL = {
  */
 export type ProblemKind = keyof typeof ALL
 
-export const KINDS: Readonly<Record<ProblemKind, Kind>> = ALL
+export const PROBLEM_DEFINITIONS: Readonly<Record<ProblemKind, ProblemDefinition>> = ALL

@@ -1,6 +1,6 @@
-import { isVisitor } from '../base/node-name.ts'
+import { isCliNode } from '../base/node-name.ts'
 import type { Charts } from './charts.ts'
-import type { ClusterModel, OddPairs } from './cluster-model.ts'
+import type { ClusterModel, OddPairDetector } from './cluster-model.ts'
 import type { KnownNode, KnownPubSub } from './known-node.ts'
 import type { StoreReport } from './report/report.ts'
 import type { Timeline } from './timeline.ts'
@@ -31,7 +31,7 @@ export type OverviewFacts = Pick<Overview, 'at' | 'instance' | 'actions' | 'tail
 
 export interface SectionSources {
   readonly model: ClusterModel
-  readonly pairs: OddPairs
+  readonly pairs: OddPairDetector
   readonly timeline: Timeline
   readonly charts: Charts
   overview(): OverviewFacts
@@ -209,7 +209,7 @@ function inferVisibility(name: string, model: ClusterModel): NodeView['visibilit
 const MAX_LINKS = 2000
 
 function buildLinks(model: ClusterModel): LinksView {
-  const links = model.reporting().flatMap((node) => node.links.filter(({ to }) => !isVisitor(to)))
+  const links = model.reporting().flatMap((node) => node.links.filter(({ to }) => !isCliNode(to)))
   return { links: links.slice(0, MAX_LINKS), total: links.length }
 }
 

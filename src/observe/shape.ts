@@ -12,7 +12,7 @@ export type Shaped<S> = S extends Shape<infer T> ? T : never
 export function text(max: number): Shape<string> {
   return (value, path) => {
     if (typeof value !== 'string') throw invalidValue(path, 'a string')
-    return cut(value, max)
+    return truncate(value, max)
   }
 }
 
@@ -68,7 +68,7 @@ export function byName<T>(max: number, nameLength: number, shape: Shape<T>): Sha
     const found: [string, T][] = []
     for (const [name, item] of Object.entries(object(value, path))) {
       if (found.length === max) break
-      found.push([cut(name, nameLength), shape(item, `${path}.${cut(name, nameLength)}`, ahead)])
+      found.push([truncate(name, nameLength), shape(item, `${path}.${truncate(name, nameLength)}`, ahead)])
     }
     return Object.fromEntries(found)
   }
@@ -94,7 +94,7 @@ export function fields<S extends Record<string, Shape<unknown>>>(
 }
 
 /** Truncates a string to `max` UTF-16 code units, without splitting a surrogate pair. */
-export function cut(value: string, max: number): string {
+export function truncate(value: string, max: number): string {
   if (value.length <= max) return value
   const end = value.slice(0, max - 1)
   return `${end.isWellFormed() ? end : end.slice(0, -1)}…`

@@ -1,5 +1,5 @@
 import type { ClusterModel } from './cluster-model.ts'
-import { type Found, isCurrent, type NameOf } from './found.ts'
+import { type Finding, isCurrent, type NodeNameFormatter } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
 import type { StoreReport } from './report/report.ts'
 
@@ -15,7 +15,7 @@ interface StoreOnNode {
 const DISK_FULL_PATTERN = /cannot write to its disk: (.+): ENOSPC/
 
 /** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
-export function hasDoubtfulStore({ stores }: KnownNode): boolean {
+export function hasUnhealthyStore({ stores }: KnownNode): boolean {
   return stores.some((store) => isBlocked(store) || (store.excluded ?? []).length > 0)
 }
 
@@ -24,7 +24,7 @@ function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
 }
 
 /** Finds stores that reject writes or are divided. Each store is reported once. */
-export function storeProblems(model: ClusterModel, nameOf: NameOf): Found[] {
+export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
   const stores = new Map<string, StoreOnNode[]>()
   for (const node of model.nodes) {
     if (!isCurrent(node)) continue
@@ -38,7 +38,7 @@ export function storeProblems(model: ClusterModel, nameOf: NameOf): Found[] {
   ]).flat()
 }
 
-function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NameOf): Iterable<Found> {
+function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
   const rest: StoreOnNode[] = []
   for (const { node, store } of open) {
     const path = DISK_FULL_PATTERN.exec(store.missing ?? '')?.[1]
@@ -75,7 +75,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NameOf
 
 /** Returns the earliest time at which any of the nodes recorded a problem with the store. */
 function problemStart(open: readonly StoreOnNode[]): number | undefined {
-  const times = open.flatMap(({ node, store }) => node.onset(`store ${store.name}`) ?? [])
+  const times = open.flatMap(({ node, store }) => node.conditionStart(`store ${store.name}`) ?? [])
   return times.length === 0 ? undefined : Math.min(...times)
 }
 
@@ -90,7 +90,7 @@ function groupByOption(
 }
 
 /** Finds connected nodes that have a store with the same name open but do not share its data. */
-function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NameOf): Iterable<Found> {
+function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
   const options = [
     ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
     ['engine', groupByOption(open, ({ engine }) => engine)],

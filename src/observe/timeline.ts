@@ -1,4 +1,4 @@
-import { isVisitor, splitNodeName } from '../base/node-name.ts'
+import { isCliNode, splitNodeName } from '../base/node-name.ts'
 import type { JournalEntry } from './report/journal.ts'
 import type { EventReport } from './report/report.ts'
 import type { TimelineEvent, TimelineView } from './view.ts'
@@ -82,7 +82,7 @@ export class Timeline {
 
   /** Adds a journal entry of a node, or merges it with an existing event. Its times must be on this node's clock. */
   add(node: string, run: string, entry: EventReport): void {
-    if (entry.peer !== null && isVisitor(entry.peer)) return
+    if (entry.peer !== null && isCliNode(entry.peer)) return
 
     const origin = JSON.stringify([node, run, entry.id])
     const merged = this.#byOrigin.get(origin) ?? this.#findShared(node, entry)

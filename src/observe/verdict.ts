@@ -1,8 +1,8 @@
-import { compareNames, isVisitor } from '../base/node-name.ts'
+import { compareNames, isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
-import { type Found, isWord, listOf, membersOf } from './found.ts'
+import { type Finding, formatList, isShellSafe, liveMembers } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
-import { KINDS } from './problem-kinds.ts'
+import { PROBLEM_DEFINITIONS } from './problem-kinds.ts'
 import { findProblems } from './problems.ts'
 import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 
@@ -13,12 +13,12 @@ const MAX_LISTED_PER_KIND = 2
 /** A sampled problem is resolved once it has not been seen for this long. */
 const RESOLVE_AFTER_MS = 5000
 
-const SEVERITY_ORDER = Object.keys(KINDS)
+const SEVERITY_ORDER = Object.keys(PROBLEM_DEFINITIONS)
 /** Problem kinds whose identity does not depend on the affected nodes, because that set can vary between reports. */
 const CLUSTER_WIDE_KINDS: ReadonlySet<ProblemKind> = new Set(['split', 'divided', 'store', 'restarts'])
 
 interface TrackedFinding {
-  found: Found
+  found: Finding
   /** When the problem was first and last seen. */
   readonly firstAt: number
   lastAt: number
@@ -51,12 +51,14 @@ export class VerdictWriter {
     this.#track(findProblems(model, pairs, now, this.#alarmed), now)
     const confirmed = [...this.#tracked.values()].filter(({ counts }) => counts)
     this.#alarmed = new Set(
-      confirmed.filter(({ found: { kind } }) => KINDS[kind].level === 'alarm').flatMap(({ found }) => found.nodes),
+      confirmed
+        .filter(({ found: { kind } }) => PROBLEM_DEFINITIONS[kind].level === 'alarm')
+        .flatMap(({ found }) => found.nodes),
     )
 
     const problems = groupProblems(confirmed).slice(0, MAX_PROBLEMS)
     const [worst] = problems
-    const members = membersOf(model)
+    const members = liveMembers(model)
     const up = members.length === 0 ? [model.self] : members
     const text = worst?.text ?? connectionText(up, model)
     const state = JSON.stringify([worst?.kind, worst?.nodes, worst?.item, up.map((node) => node.name).sort()])
@@ -82,7 +84,7 @@ export class VerdictWriter {
     return this.#changes.splice(0)
   }
 
-  #track(problems: readonly Found[], now: number): void {
+  #track(problems: readonly Finding[], now: number): void {
     const present = new Set<string>()
     for (const found of problems) {
       const key = findingId(found)
@@ -93,7 +95,7 @@ export class VerdictWriter {
       const since = tracked.lastAt === now ? earliest(tracked.found.since, found.since) : found.since
       Object.assign(tracked, { found: { ...found, since }, lastAt: now })
       const begin = (found.noted ? found.since : undefined) ?? tracked.firstAt
-      if (tracked.counts || (found.shownAt ?? now) - begin < KINDS[found.kind].steady) continue
+      if (tracked.counts || (found.shownAt ?? now) - begin < PROBLEM_DEFINITIONS[found.kind].steady) continue
       tracked.counts = true
       this.#changes.push({ problem: toProblem([tracked]), at: found.since ?? tracked.firstAt, isOver: false })
     }
@@ -118,7 +120,7 @@ function earliest(a: number | undefined, b: number | undefined): number | undefi
 }
 
 /** Builds a stable ID for a finding, which stays the same even if its reason or the reporting nodes change. */
-function findingId({ item, kind, nodes }: Found): string {
+function findingId({ item, kind, nodes }: Finding): string {
   const isShared = CLUSTER_WIDE_KINDS.has(kind)
   return [kind, ...(isShared ? [] : nodes), ...(item === undefined ? [] : [item])].join(' ')
 }
@@ -141,10 +143,10 @@ function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
 function toProblem(group: readonly TrackedFinding[]): Problem {
   const [{ found }] = group as [TrackedFinding]
   const { clearsAt = null, item = null, kind, links = [], subject } = found
-  const { advice, clears, dismissible = false, level, many, one } = KINDS[kind]
+  const { advice, clears, dismissible = false, level, many, one } = PROBLEM_DEFINITIONS[kind]
   const isSingle = group.length === 1
   const subjects = group.map((it) => it.found.subject).sort(compareNames)
-  const reason = isSingle ? found.reason : listOf(subjects, 3)
+  const reason = isSingle ? found.reason : formatList(subjects, 3)
   const what = isSingle ? one(subject) : many(group.length)
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
 
@@ -172,9 +174,9 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
   }
 }
 
-function suggestCommand({ kind, nodes }: Found): string | null {
-  const { command } = KINDS[kind]
-  return command !== undefined && nodes.every(isWord) ? command(...nodes) : null
+function suggestCommand({ kind, nodes }: Finding): string | null {
+  const { command } = PROBLEM_DEFINITIONS[kind]
+  return command !== undefined && nodes.every(isShellSafe) ? command(...nodes) : null
 }
 
 function suggestGroupCommand(kind: ProblemKind): string | null {
@@ -192,19 +194,19 @@ function connectionText(up: readonly KnownNode[], model: ClusterModel): string {
 /** When the links between these nodes were established. */
 function linkTimes(nodes: readonly KnownNode[]): number[] {
   return nodes.flatMap(({ links }) =>
-    links.flatMap(({ to, upSince }) => (upSince === null || isVisitor(to) ? [] : [upSince])),
+    links.flatMap(({ to, upSince }) => (upSince === null || isCliNode(to) ? [] : [upSince])),
   )
 }
 
 function formatSentence(level: Verdict['level'], text: string, since: number, now: number): string {
-  if (level === 'good') return `${text}, stable for ${lasting(now - since)}`
+  if (level === 'good') return `${text}, stable for ${formatElapsed(now - since)}`
   const at = new Date(since)
   const day = now - since > DAY_MS ? `${at.toISOString().slice(0, 10)} ` : ''
   return `${text} since ${day}${at.toTimeString().slice(0, 8)}`
 }
 
 /** Formats a duration with a single unit, such as `3 h`. */
-export function lasting(ms: number): string {
+export function formatElapsed(ms: number): string {
   const minutes = Math.floor(ms / 60_000)
   if (minutes < 1) return 'less than a minute'
   if (minutes < 120) return `${minutes} min`

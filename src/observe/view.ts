@@ -11,7 +11,6 @@
  * can contain any character: render it as text, never as HTML.
  */
 import type { ProblemKind } from './problem-kinds.ts'
-import type { topicViewFields } from './report/questions.ts'
 import type {
   eventFields,
   linkErrorFields,
@@ -29,6 +28,7 @@ import type {
   topologyFields,
   trafficFields,
 } from './report/report.ts'
+import type { topicViewFields } from './report/requests.ts'
 import type { Fields } from './shape.ts'
 
 export type { ProblemKind } from './problem-kinds.ts'

@@ -33,7 +33,7 @@ export interface RegisteredName {
 }
 
 /** Converts a destination to an address. `localNode` is the name of this node. @throws OptionError */
-export function addressOf(to: Destination, localNode: Atom): Address {
+export function toAddress(to: Destination, localNode: Atom): Address {
   if (to instanceof Pid || to instanceof Reference) return to
   if (typeof to === 'string' && to !== '') return { name: atom(to), node: localNode }
   if (isAtom(to)) return { name: to, node: localNode }
@@ -51,7 +51,7 @@ export function nodeOf(address: Address): Atom {
 }
 
 /** Returns the pid or registered name that identifies the process in signals sent to its node. */
-export function targetOf(address: Pid | RegisteredName): Pid | Atom {
+export function toSignalTarget(address: Pid | RegisteredName): Pid | Atom {
   return address instanceof Pid ? address : address.name
 }
 

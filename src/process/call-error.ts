@@ -55,7 +55,7 @@ export class CallError extends TsunagiError {
 }
 
 /** Creates the error for a call whose monitor fired with `reason`. */
-export function callErrorOf(target: Address, reason: Term): CallError {
+export function callErrorFromExit(target: Address, reason: Term): CallError {
   const to = formatTarget(target)
   if (reason === NOPROC) return new CallError('ERR_NOPROC', `call to ${to}: no such process`, target, reason)
   if (reason === NOCONNECTION) {

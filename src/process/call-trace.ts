@@ -57,7 +57,7 @@ type Channels = ReturnType<typeof createChannels>
  * Invokes `listener` for every completed call that a node in this Node.js process makes (`call`) or handles (`serve`).
  * Returns a function that unsubscribes. Subscribing adds a small overhead to each call.
  */
-export function followCalls(kind: 'call' | 'serve', listener: (call: CallMessage) => void): () => void {
+export function subscribeToCalls(kind: 'call' | 'serve', listener: (call: CallMessage) => void): () => void {
   const channels = [`tsunagi:${kind}:ok`, `tsunagi:${kind}:error`]
   for (const channel of channels) subscribe(channel, listener as (message: unknown) => void)
   return () => {
@@ -203,6 +203,6 @@ export function attachCarrier(message: Term, carrier: TraceCarrier | undefined):
 }
 
 /** Returns the trace context of a message. */
-export function carrierOf(message: Term): TraceCarrier | undefined {
+export function getCarrier(message: Term): TraceCarrier | undefined {
   return typeof message === 'object' && message !== null ? carriers.get(message) : undefined
 }

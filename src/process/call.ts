@@ -1,5 +1,5 @@
 import { hasCode, OptionError, withStackOfCaller } from '../base/errors.ts'
-import { duration, warnOfUnknown } from '../base/options.ts'
+import { duration, warnAboutUnknownOptions } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred } from '../base/wait.ts'
 import { type Atom, atom } from '../term/atom.ts'
@@ -7,15 +7,15 @@ import { EncodeError } from '../term/errors.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
 import { type DecodeOptions, type Sendable, TERM_OPTIONS, type Term } from '../term/term.ts'
 import {
-  addressOf,
   type CallOptions,
   checkName,
   type Destination,
   nodeOf,
   type RegisteredName,
-  targetOf,
+  toAddress,
+  toSignalTarget,
 } from './address.ts'
-import { CallError, callErrorOf, timeoutError } from './call-error.ts'
+import { CallError, callErrorFromExit, timeoutError } from './call-error.ts'
 import { attachCarrier, OutgoingCall } from './call-trace.ts'
 import { type ExitSource, NOPROC } from './exit-reason.ts'
 import { callMessage, castMessage, GEN_CALL, isReply } from './gen.ts'
@@ -50,17 +50,17 @@ export function call(
   const { timeout = 5000, signal } = options
 
   try {
-    warnOfUnknown(options, CALL_OPTIONS, 'call')
-    warnOfUnknown(options.terms, TERM_OPTIONS, 'terms')
+    warnAboutUnknownOptions(options, CALL_OPTIONS, 'call')
+    warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
-    const target = addressOf(to, table.router.nodeAtom)
+    const target = toAddress(to, table.router.nodeAtom)
     if (target instanceof Reference) throw new OptionError('to', to, 'a pid or a name: an alias cannot be monitored')
 
     const pending = new PendingCall(table, caller, target, options.terms ?? caller.terms)
     pending.expireAfter(timeout, table.clock, () => pending.fail(timeoutError(target, timeout)))
-    pending.follow(signal)
-    pending.ask(label, request)
+    pending.abortOn(signal)
+    pending.send(label, request)
     return pending.reply
   } catch (error) {
     return Promise.reject(error)
@@ -76,7 +76,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   next: Watcher | undefined = undefined
   readonly ref: Reference
   /** This call's index in the caller's list of pending calls. */
-  place = -1
+  index = -1
   readonly #table: ProcessTable
   readonly #caller: Caller
   readonly #to: Pid | RegisteredName
@@ -116,7 +116,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   }
 
   /** Monitors the server, then sends the request. */
-  ask(label: Atom, request: Term): void {
+  send(label: Atom, request: Term): void {
     try {
       const to = this.#to
       const node = nodeOf(to)
@@ -158,7 +158,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     this.#target = peer
     peer.watch(this)
 
-    const target = targetOf(to)
+    const target = toSignalTarget(to)
     const token = this.#outgoing?.token
     if (token === undefined && router.call(pid, node, target, this.ref, message)) {
       this.#hasRemoteMonitor = true
@@ -189,7 +189,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
   down(reason: Term): void {
     this.#target = undefined
-    this.fail(callErrorOf(this.#to, reason))
+    this.fail(callErrorFromExit(this.#to, reason))
   }
 
   fail(error: unknown): void {
@@ -218,7 +218,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     this.#caller.forgetCall(this)
     this.#target?.unwatch(this)
     if (this.#target === undefined || !this.#hasRemoteMonitor) return
-    router.demonitor(this.#caller.pid, nodeOf(this.#to), targetOf(this.#to), this.ref)
+    router.demonitor(this.#caller.pid, nodeOf(this.#to), toSignalTarget(this.#to), this.ref)
   }
 }
 

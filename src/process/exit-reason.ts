@@ -64,7 +64,7 @@ export class ErlangError extends TsunagiError {
  *   always 0, because JavaScript's stack trace doesn't contain it.
  * - Any other value becomes `{{nocatch, Value}, []}`, as in Erlang.
  */
-export function exitReasonOf(thrown: unknown): Term {
+export function toExitReason(thrown: unknown): Term {
   if (thrown instanceof ExitError) return thrown.reason
   if (thrown instanceof TsunagiError && 'exitReason' in thrown) return thrown.exitReason as Term
   if (thrown instanceof Error)
@@ -153,7 +153,7 @@ export function exitEffect(source: ExitSource, reason: Term, trapping: boolean, 
 }
 
 /** Whether a reason indicates a clean exit, which is not logged: `normal`, `shutdown` or `{shutdown, _}`. */
-export function isOrderly(reason: Term): boolean {
+export function isCleanExit(reason: Term): boolean {
   return reason === NORMAL || reason === SHUTDOWN || (isTuple(reason) && reason[0] === SHUTDOWN && reason.length === 2)
 }
 

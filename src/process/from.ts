@@ -2,11 +2,11 @@ import { TsunagiError } from '../base/errors.ts'
 import { encodeTerm } from '../term/encode.ts'
 import { EncodeError } from '../term/errors.ts'
 import type { Pid } from '../term/identifiers.ts'
-import { sent } from '../term/json-values.ts'
+import { toOutgoingTerm } from '../term/json-values.ts'
 import { type Sendable, type Term, type Tuple, tuple } from '../term/term.ts'
-import { aliasOf } from './gen.ts'
+import { findReplyAlias } from './gen.ts'
 import type { LocalProcess } from './local-process.ts'
-import { endCall } from './monitors.ts'
+import { failRemoteCall } from './monitors.ts'
 import { sendMessage } from './send.ts'
 
 /** The caller of a GenServer, passed to `handleCall`. Keep it to reply later. Each call gets one reply. */
@@ -41,8 +41,8 @@ export class From {
 
     try {
       // The alias is the reply address, and is removed with the call. Callers before OTP 24 have none.
-      const reply = tuple(this.tag, sent(value, this.#server.valueOptions))
-      return sendMessage(this.#server, aliasOf(this.tag) ?? this.pid, reply, this.pid)
+      const reply = tuple(this.tag, toOutgoingTerm(value, this.#server.valueOptions))
+      return sendMessage(this.#server, findReplyAlias(this.tag) ?? this.pid, reply, this.pid)
     } catch (error) {
       if (!(error instanceof TsunagiError) || !this.#isCallerFault(error)) throw EncodeError.of(error, 1)
       // Log at debug level, because a peer could otherwise flood the log.
@@ -67,7 +67,7 @@ export class From {
     } catch {
       return false
     }
-    endCall(this.#server.table, tuple(this.pid, this.tag), error, this.#server)
+    failRemoteCall(this.#server.table, tuple(this.pid, this.tag), error, this.#server)
     return true
   }
 

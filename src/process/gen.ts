@@ -21,7 +21,7 @@ export function castMessage(message: Term): Tuple {
 }
 
 /** Unwraps a cast. Any other message is returned unchanged. */
-export function contentOf(message: Term): Term {
+export function unwrapCast(message: Term): Term {
   return isTuple(message) && message.length === 2 && message[0] === GEN_CAST ? message[1] : message
 }
 
@@ -34,7 +34,7 @@ export function isFromTuple(term: Term): term is Tuple {
  * Returns the alias that a call's reply is sent to: the reference in `[alias | Ref]`, or in a list that starts with
  * that pair. Returns undefined for callers older than OTP 24, whose replies are sent to their pid.
  */
-export function aliasOf(tag: Term): Reference | undefined {
+export function findReplyAlias(tag: Term): Reference | undefined {
   if (tag instanceof ImproperList) {
     if (tag.elements.length === 1 && tag.elements[0] === ALIAS) {
       return tag.tail instanceof Reference ? tag.tail : undefined
@@ -45,7 +45,7 @@ export function aliasOf(tag: Term): Reference | undefined {
 }
 
 function nestedAlias(head: Term): Reference | undefined {
-  return head instanceof ImproperList ? aliasOf(head) : undefined
+  return head instanceof ImproperList ? findReplyAlias(head) : undefined
 }
 
 /** Whether a message has the form of a reply, `{Tag, Reply}`. */
@@ -57,5 +57,5 @@ export function isReply(message: Term): message is Tuple {
 export function replyReference(message: Term): Reference | undefined {
   if (!isReply(message)) return undefined
   const tag = message[0]
-  return tag instanceof Reference ? tag : aliasOf(tag)
+  return tag instanceof Reference ? tag : findReplyAlias(tag)
 }

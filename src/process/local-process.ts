@@ -1,9 +1,9 @@
 import { channel } from 'node:diagnostics_channel'
 import type { Clock } from '../base/clock.ts'
-import { warnOfUnknown } from '../base/options.ts'
+import { warnAboutUnknownOptions } from '../base/options.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import type { Pid, Reference } from '../term/identifiers.ts'
-import { received, receivedFrom, sent } from '../term/json-values.ts'
+import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import {
   type DecodeOptions,
   type OwnTermOptions,
@@ -23,7 +23,7 @@ import {
   type UntypedDestination,
 } from './address.ts'
 import { type Caller, call, PendingCall } from './call.ts'
-import { EXIT, ExitError, type ExitSource, exitEffect, exitReasonOf, KILLED, NORMAL } from './exit-reason.ts'
+import { EXIT, ExitError, type ExitSource, exitEffect, KILLED, NORMAL, toExitReason } from './exit-reason.ts'
 import { replyReference } from './gen.ts'
 import { breakLinks, link, unlink } from './links.ts'
 import { Mailbox, type MailboxLimits, type Match, type ReceiveOptions, type Receiver, receive } from './mailbox.ts'
@@ -132,7 +132,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
 
   /** Converts a message to the form that user code receives. */
   protected unpacked(message: Term): Term {
-    return received(message, this.valueOptions)
+    return fromIncomingTerm(message, this.valueOptions)
   }
 
   /** Conversion options for the values that user code sends and receives. */
@@ -169,7 +169,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   /** Terminates the process because its code threw. */
   crash(thrown: unknown): void {
     if (this.ended) return
-    const reason = exitReasonOf(thrown)
+    const reason = toExitReason(thrown)
     if (crashChannel.hasSubscribers) {
       crashChannel.publish({
         self: this.table.router.nodeAtom.name,
@@ -257,15 +257,15 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   addCall(pending: PendingCall): void {
     const relations = this.#ensureRelations()
     relations.calls ??= []
-    pending.place = relations.calls.push(pending) - 1
+    pending.index = relations.calls.push(pending) - 1
   }
 
   forgetCall(pending: PendingCall): void {
     const calls = this.#relations?.calls
     const last = calls?.at(-1)
-    if (calls === undefined || last === undefined || calls[pending.place] !== pending) return
-    calls[pending.place] = last
-    last.place = pending.place
+    if (calls === undefined || last === undefined || calls[pending.index] !== pending) return
+    calls[pending.index] = last
+    last.index = pending.index
     calls.pop()
   }
 
@@ -343,7 +343,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   send(to: Destination, message: Sendable): boolean {
-    return this.ended || sendMessage(this, to, sent(message, this.valueOptions))
+    return this.ended || sendMessage(this, to, toOutgoingTerm(message, this.valueOptions))
   }
 
   call<Reply extends Sendable = Term>(to: UntypedDestination, request: Sendable, options?: CallOptions): Promise<Reply>
@@ -351,12 +351,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   call<To extends Destination>(to: To, request: RequestOf<To>, options?: CallOptions): Promise<ReplyOf<To>> {
     if (this.ended) return handledRejection(this.endError())
     const { valueOptions } = this
-    const sendCall = () => call(this, to, sent(request, valueOptions), options)
-    return receivedFrom(sendCall, options?.terms ?? valueOptions) as Promise<ReplyOf<To>>
+    const sendCall = () => call(this, to, toOutgoingTerm(request, valueOptions), options)
+    return fromCallResult(sendCall, options?.terms ?? valueOptions) as Promise<ReplyOf<To>>
   }
 
   cast<To extends Destination>(to: To, message: CastOf<To>): boolean {
-    return this.ended || sendCast(this, to, sent(message, this.valueOptions))
+    return this.ended || sendCast(this, to, toOutgoingTerm(message, this.valueOptions))
   }
 
   link(pid: Pid): void {
@@ -374,13 +374,13 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   demonitor(ref: Reference, options: { readonly flush?: boolean } = {}): void {
-    warnOfUnknown(options, ['flush'], 'demonitor')
+    warnAboutUnknownOptions(options, ['flush'], 'demonitor')
     if (!this.ended) demonitor(this.table, this, ref, options.flush === true)
   }
 
   alias(options: { readonly once?: boolean } = {}): Reference {
     this.#assertAlive()
-    warnOfUnknown(options, ['once'], 'alias')
+    warnAboutUnknownOptions(options, ['once'], 'alias')
     const alias = new Alias(this.table.references, this, options.once === true)
     const relations = this.#ensureRelations()
     relations.aliases ??= new Set()
@@ -470,7 +470,7 @@ class Alias implements ReferenceUse, MessageReceiver {
  * protocol requires every sender to have a pid. It accepts the replies of servers that reply to a pid, and ignores all
  * other messages and exit signals.
  */
-export class Outside extends LocalProcess {
+export class ExternalCaller extends LocalProcess {
   override deliver(message: Term): void {
     this.takeReply(message)
   }

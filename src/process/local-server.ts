@@ -6,12 +6,19 @@ import { nextTurn, soon, takeTurn } from '../base/turn.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { encode } from '../term/encode.ts'
 import { Pid } from '../term/identifiers.ts'
-import { received, receivedFrom, sent } from '../term/json-values.ts'
+import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import { isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 import type { CallOptions } from './address.ts'
 import { call } from './call.ts'
-import { attachCarrier, carrierOf, readTraceToken, serveCall, type TraceCarrier, tracesIncoming } from './call-trace.ts'
-import { EXIT, ExitError, exitReasonOf, isOrderly, NORMAL, SHUTDOWN } from './exit-reason.ts'
+import {
+  attachCarrier,
+  getCarrier,
+  readTraceToken,
+  serveCall,
+  type TraceCarrier,
+  tracesIncoming,
+} from './call-trace.ts'
+import { EXIT, ExitError, isCleanExit, NORMAL, SHUTDOWN, toExitReason } from './exit-reason.ts'
 import { From } from './from.ts'
 import { GEN_CALL, GEN_CAST, isFromTuple, SYSTEM } from './gen.ts'
 import {
@@ -27,7 +34,7 @@ import type { ProcessKind } from './process-info.ts'
 import { reasonText, termText } from './reason-text.ts'
 import { sendCast } from './send.ts'
 import { answerSystem, type SystemTarget } from './system-message.ts'
-import { whenEnded } from './watchers.ts'
+import { whenExited } from './watchers.ts'
 
 const TIMEOUT = atom('timeout')
 
@@ -77,7 +84,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
           this.#run()
         },
         (thrown: unknown) => {
-          const reason = exitReasonOf(thrown)
+          const reason = toExitReason(thrown)
           // Not logged, because the caller of `begin` gets the error with its cause.
           reject(thrown instanceof ExitError ? thrown : new ExitError(reason, thrown))
           this.end(reason)
@@ -154,7 +161,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   state(): Term {
-    return stateOf(this.#handlers)
+    return getServerState(this.#handlers)
   }
 
   override deliver(message: Term, bytes: number, _peer?: Atom, _as?: unknown, token?: Term): void {
@@ -172,7 +179,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   override crash(thrown: unknown): void {
-    this.#finish(exitReasonOf(thrown), thrown)
+    this.#finish(toExitReason(thrown), thrown)
   }
 
   override end(reason: Term): void {
@@ -280,17 +287,17 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
   #handleInfo(message: Term): PromiseLike<void> | undefined {
     if (this.#handlers.handleInfo !== undefined)
-      return ifPromise(this.#handlers.handleInfo(received(message, this.valueOptions), this))
+      return ifPromise(this.#handlers.handleInfo(fromIncomingTerm(message, this.valueOptions), this))
     this.log('warn', `dropped a message because it has no handleInfo: ${termText(message)}`)
     return undefined
   }
 
   #handleCall(from: From, message: Tuple): PromiseLike<void> | undefined {
-    const request = received(message[2], this.valueOptions)
+    const request = fromIncomingTerm(message[2], this.valueOptions)
     if (this.#handlers.handleCall === undefined) throw new ExitError(tuple(atom('bad_call'), request))
 
     const reply = tracesIncoming(this.table.tracer)
-      ? this.#handleTraced(from, request, carrierOf(message))
+      ? this.#handleTraced(from, request, getCarrier(message))
       : this.#handlers.handleCall(request, from, this)
     if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
     sendReply(from, reply)
@@ -305,7 +312,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   #handleCast(content: Term): PromiseLike<void> | undefined {
-    const message = received(content, this.valueOptions)
+    const message = fromIncomingTerm(content, this.valueOptions)
     if (this.#handlers.handleCast === undefined) throw new ExitError(tuple(atom('bad_cast'), message))
     return ifPromise(this.#handlers.handleCast(message, this))
   }
@@ -316,7 +323,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.#busy = true
     this.#terminate(reason).then(
       () => this.#logAndExit(reason, thrown),
-      (error: unknown) => this.#logAndExit(exitReasonOf(error), error),
+      (error: unknown) => this.#logAndExit(toExitReason(error), error),
     )
   }
 
@@ -325,7 +332,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   #logAndExit(reason: Term, thrown: unknown): void {
-    if (!this.ended && !isOrderly(reason)) {
+    if (!this.ended && !isCleanExit(reason)) {
       const error = thrown instanceof Error && !(thrown instanceof ExitError) ? thrown : undefined
       if (error === undefined) this.log('error', `exited with reason ${reasonText(reason)}`)
       else {
@@ -393,7 +400,7 @@ export class IdleTimeout {
  *
  * @throws whatever `formatStatus` throws.
  */
-export function stateOf(handlers: ServerHandlers): Term {
+export function getServerState(handlers: ServerHandlers): Term {
   if (handlers.formatStatus !== undefined) return handlers.formatStatus()
   const fields: [string, Term][] = []
   for (const [name, field] of Object.entries(Object.getOwnPropertyDescriptors(handlers))) {
@@ -428,17 +435,17 @@ export class LocalServerRef implements ServerRef {
 
   call(request: Term, options?: CallOptions): Promise<Term> {
     const { valueOptions } = this.#outside
-    const sendCall = () => call(this.#outside, this.pid, sent(request, valueOptions), options)
-    return receivedFrom(sendCall, options?.terms ?? valueOptions)
+    const sendCall = () => call(this.#outside, this.pid, toOutgoingTerm(request, valueOptions), options)
+    return fromCallResult(sendCall, options?.terms ?? valueOptions)
   }
 
   cast(message: Term): boolean {
-    return sendCast(this.#outside, this.pid, sent(message, this.#outside.valueOptions))
+    return sendCast(this.#outside, this.pid, toOutgoingTerm(message, this.#outside.valueOptions))
   }
 
   close(reason: Term = SHUTDOWN): Promise<void> {
     this.#server.stop(reason)
-    return whenEnded(this.#server)
+    return whenExited(this.#server)
   }
 
   [Symbol.asyncDispose](): Promise<void> {

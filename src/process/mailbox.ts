@@ -1,6 +1,6 @@
 import type { Clock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
-import { duration, warnOfUnknown } from '../base/options.ts'
+import { duration, warnAboutUnknownOptions } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
 import { deferred } from '../base/wait.ts'
@@ -360,7 +360,7 @@ export interface Receiver {
 export function receive(from: Receiver, match: Match | undefined, options: ReceiveOptions): Promise<Term> {
   const { timeout = Number.POSITIVE_INFINITY, signal } = options
   try {
-    warnOfUnknown(options, RECEIVE_OPTIONS, 'receive')
+    warnAboutUnknownOptions(options, RECEIVE_OPTIONS, 'receive')
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
   } catch (error) {
@@ -373,7 +373,7 @@ export function receive(from: Receiver, match: Match | undefined, options: Recei
   from.mailbox.wait(waiter)
   if (!waiter.isSettled) {
     waiter.expireAfter(timeout, from.clock, () => waiter.expire(timeout))
-    waiter.follow(signal)
+    waiter.abortOn(signal)
   }
   return waiter.message
 }

@@ -2,9 +2,9 @@ import { OptionError } from '../base/errors.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
 import { isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
-import { addressOf, type MonitorTarget, nodeOf, type RegisteredName, targetOf } from './address.ts'
+import { type MonitorTarget, nodeOf, type RegisteredName, toAddress, toSignalTarget } from './address.ts'
 import { DOWN, NOPROC, unencodableReason } from './exit-reason.ts'
-import { aliasOf } from './gen.ts'
+import { findReplyAlias } from './gen.ts'
 import { type MonitorHooks, PeerMonitor, type ProcessEntry } from './peer.ts'
 import type { ProcessTable } from './process-table.ts'
 import type { References, ReferenceUse } from './references.ts'
@@ -63,7 +63,7 @@ function isDownMessageFor(message: Term, ref: Reference): boolean {
 
 export function monitor(table: ProcessTable, owner: MonitorOwner, target: MonitorTarget): Reference {
   const { references, router } = table
-  const of = addressOf(target, router.nodeAtom)
+  const of = toAddress(target, router.nodeAtom)
   if (of instanceof Reference) throw new OptionError('target', target, 'a pid, a name, or { name, node }')
 
   const node = nodeOf(of)
@@ -82,7 +82,7 @@ export function monitor(table: ProcessTable, owner: MonitorOwner, target: Monito
   if (!remote) return ref
 
   try {
-    router.monitor(owner.pid, node, targetOf(of), ref)
+    router.monitor(owner.pid, node, toSignalTarget(of), ref)
   } catch (error) {
     owner.forgetMonitor(created)
     watched.unwatch(created)
@@ -103,7 +103,7 @@ export function cancelMonitor(table: ProcessTable, monitor: Monitor): void {
   owner.forgetMonitor(monitor)
   monitor.target.unwatch(monitor)
   const node = nodeOf(of)
-  if (node !== router.nodeAtom) router.demonitor(owner.pid, node, targetOf(of), ref)
+  if (node !== router.nodeAtom) router.demonitor(owner.pid, node, toSignalTarget(of), ref)
 }
 
 /** Handles MONITOR_P. Every monitor is answered: immediately if there is no such process, otherwise when it exits. */
@@ -150,8 +150,8 @@ export function handleMonitorExit(table: ProcessTable, node: Atom, ref: Referenc
  *
  * @param server if set, the call is failed only if it was made to this process
  */
-export function endCall(table: ProcessTable, [caller, tag]: Tuple, error: unknown, server?: Watchable): void {
-  const ref = aliasOf(tag) ?? tag
+export function failRemoteCall(table: ProcessTable, [caller, tag]: Tuple, error: unknown, server?: Watchable): void {
+  const ref = findReplyAlias(tag) ?? tag
   const node = (caller as Pid).nodeAtom
   const monitor = ref instanceof Reference ? table.peers.get(node)?.monitors.get(ref) : undefined
   if (monitor === undefined || (server !== undefined && monitor.target !== server)) return
@@ -160,7 +160,7 @@ export function endCall(table: ProcessTable, [caller, tag]: Tuple, error: unknow
 }
 
 /** Removes the monitor that was piggybacked on a request, once the reply has been sent to its reference. */
-export function endRequestMonitor(table: ProcessTable, ref: Reference): void {
+export function removeRequestMonitor(table: ProcessTable, ref: Reference): void {
   const monitors = table.peers.get(ref.nodeAtom)?.monitors
   const found = monitors?.get(ref)
   if (found?.untilReply !== true) return

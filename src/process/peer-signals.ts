@@ -5,7 +5,7 @@ import type { DecodeOptions, Term } from '../term/term.ts'
 import { NOPROC } from './exit-reason.ts'
 import { GEN_CALL, isFromTuple } from './gen.ts'
 import { handleExit, handleLink, handleUnlink, handleUnlinkAck } from './links.ts'
-import { endCall, handleDemonitor, handleMonitor, handleMonitorExit } from './monitors.ts'
+import { failRemoteCall, handleDemonitor, handleMonitor, handleMonitorExit } from './monitors.ts'
 import type { MonitorHooks } from './peer.ts'
 import type { ProcessTable } from './process-table.ts'
 import { RemoteSpawn, SPAWN_MONITORED } from './remote-spawn.ts'
@@ -94,7 +94,8 @@ export class PeerSignals<Request> {
   refused([label, from]: readonly Term[], error: Error): void {
     const peer = this.#peer
     this.#table.logger.warn({ node: peer.name, err: error }, `refused from ${peer.name}: ${error.message}`)
-    if (label === GEN_CALL && isFromTuple(from) && (from[0] as Pid).nodeAtom === peer) endCall(this.#table, from, error)
+    if (label === GEN_CALL && isFromTuple(from) && (from[0] as Pid).nodeAtom === peer)
+      failRemoteCall(this.#table, from, error)
   }
 
   /** Returns the decoding options for a MONITOR_P_EXIT reason, or undefined to use the node's defaults. */

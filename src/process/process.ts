@@ -1,4 +1,4 @@
-import { boolean, knownOnly, oneOf, warnOfUnknown } from '../base/options.ts'
+import { boolean, oneOf, rejectUnknownOptions, warnAboutUnknownOptions } from '../base/options.ts'
 import type { Pid, Reference } from '../term/identifiers.ts'
 import { type OwnTermOptions, type Sendable, TERM_OPTIONS, type Term } from '../term/term.ts'
 import {
@@ -127,13 +127,13 @@ export interface SpawnOptions {
 }
 
 /** The names of {@link SpawnOptions}, for `rejectUnknownOptions`. */
-export const spawnOptions = ['name', 'trapExit', 'overflow', 'terms'] as const
+export const SPAWN_OPTIONS = ['name', 'trapExit', 'overflow', 'terms'] as const
 
 /** @throws OptionError */
 export function checkSpawnOptions(options: SpawnOptions): void {
-  knownOnly(options, spawnOptions)
+  rejectUnknownOptions(options, SPAWN_OPTIONS)
   const { name, overflow, terms, trapExit } = options
-  warnOfUnknown(terms, TERM_OPTIONS, 'terms')
+  warnAboutUnknownOptions(terms, TERM_OPTIONS, 'terms')
   if (name !== undefined) checkName(name)
   if (trapExit !== undefined) boolean(trapExit, 'trapExit')
   if (overflow !== undefined) oneOf('exit', 'drop')(overflow, 'overflow')

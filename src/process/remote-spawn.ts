@@ -11,7 +11,7 @@ export const SPAWN_LINKED = 1
 export const SPAWN_MONITORED = 2
 
 /** The link and monitor that a peer requested when spawning a process. Both are set up before the process runs. */
-export interface SpawnTies extends MonitorHooks {
+export interface SpawnRelations extends MonitorHooks {
   readonly link: boolean
   /** The request's id, if it asked for a monitor. */
   readonly monitor: Reference | undefined

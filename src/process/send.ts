@@ -3,9 +3,9 @@ import { isAtom } from '../term/atom.ts'
 import { EncodeError } from '../term/errors.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
 import type { Term } from '../term/term.ts'
-import { addressOf, type Destination } from './address.ts'
+import { type Destination, toAddress } from './address.ts'
 import { castMessage, isReply } from './gen.ts'
-import { endRequestMonitor } from './monitors.ts'
+import { removeRequestMonitor } from './monitors.ts'
 import type { ProcessTable } from './process-table.ts'
 
 /** The process that a message or signal comes from. */
@@ -25,7 +25,7 @@ export interface Sender {
 export function sendMessage(from: Sender, to: Destination, message: Term, owner?: Pid): boolean {
   const { table } = from
   const { router } = table
-  const address = addressOf(to, router.nodeAtom)
+  const address = toAddress(to, router.nodeAtom)
 
   if (address instanceof Pid) {
     if (address.nodeAtom !== router.nodeAtom) return router.sendToPid(from.pid, address, message)
@@ -36,7 +36,7 @@ export function sendMessage(from: Sender, to: Destination, message: Term, owner?
   if (address instanceof Reference) {
     if (address.nodeAtom !== router.nodeAtom) {
       const hasRoom = router.sendToAlias(from.pid, address, message, owner)
-      if (isReply(message)) endRequestMonitor(table, address)
+      if (isReply(message)) removeRequestMonitor(table, address)
       return hasRoom
     }
     table.references.find(address)?.receiver?.deliver(message, 0)
@@ -54,7 +54,7 @@ export function sendMessage(from: Sender, to: Destination, message: Term, owner?
 
 /** Sends a cast. A name that is not registered is not an error, as in OTP's `gen_server:cast`. */
 export function sendCast(from: Sender, to: Destination, message: Term): boolean {
-  const address = addressOf(to, from.table.router.nodeAtom)
+  const address = toAddress(to, from.table.router.nodeAtom)
   try {
     return sendMessage(from, address, castMessage(message))
   } catch (error) {

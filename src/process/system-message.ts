@@ -1,4 +1,4 @@
-import { messageOf } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { atom } from '../term/atom.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { charlist, isTuple, type Term, tuple } from '../term/term.ts'
@@ -44,7 +44,7 @@ export function answerSystem(server: SystemTarget, from: From, request: Term): v
     from.reply(computeReply(server, request))
   } catch (error) {
     // `formatStatus` threw, or the state cannot be encoded.
-    const text = messageOf(error).toWellFormed()
+    const text = errorMessage(error).toWellFormed()
     const callback = tuple(GEN_SERVER, atom('system_get_state'))
     from.reply(tuple(ERROR, tuple(atom('callback_failed'), callback, tuple(ERROR, text))))
   }

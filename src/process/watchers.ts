@@ -25,7 +25,7 @@ export interface Watchable {
  * Calls a function when a process exits. Use this instead of adding watcher classes: the watcher lists are on the hot
  * path of every call, and V8's inline caches become megamorphic with more than four classes.
  */
-export class EndListener extends Watcher {
+export class ExitListener extends Watcher {
   readonly target: Watchable | undefined
   readonly down: () => void
 
@@ -37,9 +37,9 @@ export class EndListener extends Watcher {
 }
 
 /** Resolves when a process has exited. */
-export function whenEnded(process: Watchable & { readonly ended: boolean }): Promise<void> {
+export function whenExited(process: Watchable & { readonly ended: boolean }): Promise<void> {
   if (process.ended) return Promise.resolve()
-  return new Promise((resolve) => process.watch(new EndListener(process, resolve)))
+  return new Promise((resolve) => process.watch(new ExitListener(process, resolve)))
 }
 
 /**

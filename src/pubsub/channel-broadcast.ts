@@ -1,7 +1,7 @@
 import { EncodeError } from '../term/errors.ts'
 import { type Atom, atom, Float, isAtom, type Term } from '../term/index.ts'
-import { isPlainObject } from '../term/recognize.ts'
 import { isList, isMapLike } from '../term/term.ts'
+import { isPlainObject } from '../term/type-guards.ts'
 
 const STRUCT = '__struct__'
 /** The maximum nesting depth of a payload. */

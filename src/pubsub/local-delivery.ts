@@ -1,9 +1,9 @@
 import type { Limits } from '../base/limits.ts'
-import { defined } from '../base/options.ts'
+import { withoutUndefined } from '../base/options.ts'
 import { onRejection } from '../base/promise-like.ts'
 import { setImmediate } from '../base/timers.ts'
 import { type Atom, DecodeError, type DecodeOptions } from '../term/index.ts'
-import { received } from '../term/json-values.ts'
+import { fromIncomingTerm } from '../term/json-values.ts'
 import {
   type DecodeAs,
   type Delivery,
@@ -18,7 +18,7 @@ import type { PubSubReports } from './pubsub-reports.ts'
 import type { Subscription } from './subscription.ts'
 
 /** Excludes subscriptions from a broadcast. */
-export type Except = (subscription: Subscription) => boolean
+export type ExcludeFilter = (subscription: Subscription) => boolean
 
 /** A message for the subscribers on this node. This is a class because one is allocated per message. */
 export class Dispatch {
@@ -27,11 +27,11 @@ export class Dispatch {
   readonly bytes: number
   /** Undefined for a local message, which all subscribers get unchanged. */
   readonly as: DecodeAs | undefined
-  readonly except: Except | undefined
+  readonly except: ExcludeFilter | undefined
   /** Undefined for the default dispatcher. */
   readonly dispatcher: Dispatcher | undefined
 
-  constructor(delivery: Delivery, bytes = 0, as?: DecodeAs, except?: Except, dispatcher?: Dispatcher) {
+  constructor(delivery: Delivery, bytes = 0, as?: DecodeAs, except?: ExcludeFilter, dispatcher?: Dispatcher) {
     this.delivery = delivery
     this.bytes = bytes
     this.as = as
@@ -79,7 +79,7 @@ export class LocalDelivery {
   deliver(
     delivery: Delivery,
     module: Atom | undefined,
-    except: Except | undefined,
+    except: ExcludeFilter | undefined,
     bytes?: number,
     as?: DecodeAs,
   ): void {
@@ -90,7 +90,7 @@ export class LocalDelivery {
     }
     const { topic, node } = delivery
     const error = new Error(`this node has no dispatcher ${module?.name}: add it to the dispatchers option`)
-    this.#reports.lost('unknown-dispatcher', 1, defined({ topic, error, node }))
+    this.#reports.lost('unknown-dispatcher', 1, withoutUndefined({ topic, error, node }))
   }
 
   dispatch(dispatch: Dispatch): void {
@@ -320,7 +320,7 @@ function deliver(
   bytes: number,
 ): void {
   if (!(own instanceof DecodeError)) return subscription.take(own, bytes)
-  subscription.drop('undecodable', defined({ topic, error: own, node }))
+  subscription.drop('undecodable', withoutUndefined({ topic, error: own, node }))
 }
 
 /** One message, decoded once for each set of decode options. Subscriptions with the same options share the object. */
@@ -341,7 +341,7 @@ class Decodings {
     let other = this.#byOptions.get(key)
     if (other === undefined) {
       const message = tryDecode(terms, this.#as)
-      other = message instanceof DecodeError ? message : { ...this.#default, message: received(message, terms) }
+      other = message instanceof DecodeError ? message : { ...this.#default, message: fromIncomingTerm(message, terms) }
       this.#byOptions.set(key, other)
     }
     return other
@@ -391,7 +391,7 @@ class SubscriberGroup {
   }
 
   /** Delivers a message, skipping subscriptions added or closed during delivery. Returns the number of recipients. */
-  dispatch(delivery: Delivery, bytes: number, except: Except | undefined): number {
+  dispatch(delivery: Delivery, bytes: number, except: ExcludeFilter | undefined): number {
     const slots = this.#slots
     const end = slots.length
     let reached = 0

@@ -24,7 +24,7 @@ export function matcher(pattern: string): (topic: string) => boolean {
 }
 
 /** Returns the literal prefix that every matching topic starts with. */
-export function literalStart(pattern: string): string {
+export function literalPrefix(pattern: string): string {
   return split(pattern)[0] as string
 }
 

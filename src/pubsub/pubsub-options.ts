@@ -86,7 +86,7 @@ function checkDispatchers(given: unknown, option: string): ReadonlyMap<string, D
 }
 
 /** Broadcast options that mark a message from an internal protocol, which is sent without conversion. */
-export const OWN_PROTOCOL: BroadcastOptions = Object.freeze({})
+export const INTERNAL_PROTOCOL: BroadcastOptions = Object.freeze({})
 
 /** The closest options that can represent every term: `maps: 'object'` cannot represent all keys. */
 export function tolerantTerms(terms: DecodeOptions): DecodeOptions {

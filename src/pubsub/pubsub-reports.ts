@@ -2,7 +2,7 @@ import { channel } from 'node:diagnostics_channel'
 import type { EventEmitter } from 'node:events'
 import type { Clock } from '../base/clock.ts'
 import { EventHub } from '../base/events.ts'
-import { type Logger, loggerOf } from '../base/logger.ts'
+import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { setImmediate } from '../base/timers.ts'
@@ -45,7 +45,7 @@ export class PubSubReports {
     this.#name = of.name
     this.#self = of.self
     this.#hub = new EventHub(emitter)
-    this.#logger = loggerOf(logger, `pub/sub ${of.name}`, { pubsub: of.name })
+    this.#logger = childLogger(logger, `pub/sub ${of.name}`, { pubsub: of.name })
     this.#clock = clock
   }
 

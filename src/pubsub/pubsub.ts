@@ -1,12 +1,12 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, instance, integer, knownOnly, plainObject, string } from '../base/options.ts'
+import { boolean, instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import { checkSchema, type StandardSchemaV1 } from '../kernel/rpc/schema.ts'
 import { type Atom, atom, isAtom, Pid, type Sendable, type Term } from '../term/index.ts'
-import { received, sent } from '../term/json-values.ts'
+import { fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import { checkBroadcast, makeBroadcast } from './channel-broadcast.ts'
 import { PHOENIX_CHANNEL } from './delivery.ts'
 import type {
@@ -18,7 +18,7 @@ import type {
   ReadyOptions,
   ResolvedPubSubOptions,
 } from './engine.ts'
-import { type Except, LocalDelivery, Subscribers, type TopicCount } from './local-delivery.ts'
+import { type ExcludeFilter, LocalDelivery, Subscribers, type TopicCount } from './local-delivery.ts'
 import { type Presence, Presences } from './presence/presence.ts'
 import type { PresenceOptions } from './presence/presence-options.ts'
 import {
@@ -26,7 +26,7 @@ import {
   type CallbackOptions,
   checkTopic,
   differingOption,
-  OWN_PROTOCOL,
+  INTERNAL_PROTOCOL,
   type ProcessOptions,
   type StreamOptions,
   tolerantTerms,
@@ -166,7 +166,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
    */
   async ready(options: ReadyOptions = {}): Promise<void> {
-    knownOnly(options, ['nodes', ...WAIT_OPTIONS])
+    rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
     if (options.nodes !== undefined) integer(0, Number.MAX_SAFE_INTEGER)(options.nodes, 'nodes')
     options.signal?.throwIfAborted()
     this.#assertOpen()
@@ -196,7 +196,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   unsubscribe(topic: string, options: { readonly to?: Pid } = {}): number {
     checkTopic(topic)
     plainObject(options, 'options', 'an object of options')
-    knownOnly(options, ['to'])
+    rejectUnknownOptions(options, ['to'])
     const { to } = options
     if (to !== undefined) instance(to, 'to', 'a pid', (it) => it instanceof Pid)
     const matching = [...this.#subscribers.of(topic)].filter((subscription) =>
@@ -289,7 +289,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default: none), `ERR_CLOSED`; the signal's reason
    */
   async drained(options: WaitOptions = {}): Promise<void> {
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     options.signal?.throwIfAborted()
     this.#assertOpen()
     await this.#engine.drained({ timeout: Number.POSITIVE_INFINITY, ...options })
@@ -303,7 +303,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    */
   async count(topic: string, options: WaitOptions = {}): Promise<Map<string, number>> {
     checkTopic(topic)
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     options.signal?.throwIfAborted()
     this.#assertOpen()
     if (this.#engine.count === undefined) throw unsupported('counts of subscribers', this.#options.engine.name)
@@ -325,7 +325,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
 
   /** Returns all events from now on as an async iterator, which buffers up to 1,000 events for a slow reader. */
   events(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
-    knownOnly(options, ['signal'])
+    rejectUnknownOptions(options, ['signal'])
     this.#assertOpen()
     return this.#reports.events(options.signal)
   }
@@ -422,13 +422,13 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     checkTopic(topic)
     const stringKeys = this.#options.terms.keys === 'strings'
     if (options === undefined) return { topic, message, dispatcher: undefined, stringKeys, retained: undefined }
-    knownOnly(options, toAll ? ['dispatcher', 'retain'] : ['dispatcher'])
+    rejectUnknownOptions(options, toAll ? ['dispatcher', 'retain'] : ['dispatcher'])
     const dispatcher = this.#resolveDispatcher(options, message)
     return { topic, message, dispatcher, stringKeys, retained: this.#stamp(options) }
   }
 
   #toTerm(message: unknown, options: BroadcastOptions | undefined): Term {
-    return options === OWN_PROTOCOL ? (message as Term) : sent(message, this.#options.terms)
+    return options === INTERNAL_PROTOCOL ? (message as Term) : toOutgoingTerm(message, this.#options.terms)
   }
 
   #resolveDispatcher({ dispatcher: given }: BroadcastOptions, message: Term): Atom | undefined {
@@ -447,7 +447,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#retained.stamp(this.#host.name)
   }
 
-  #broadcast(outgoing: Outgoing, except: Except | undefined): boolean {
+  #broadcast(outgoing: Outgoing, except: ExcludeFilter | undefined): boolean {
     const belowHighWater = this.#engine.broadcast(outgoing)
     this.#published++
     const { topic, message, stringKeys, retained } = outgoing
@@ -460,8 +460,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return belowHighWater
   }
 
-  #deliverLocally({ topic, message: sent, dispatcher }: Outgoing, except: Except | undefined): void {
-    const message = received(sent, this.#options.terms)
+  #deliverLocally({ topic, message: sent, dispatcher }: Outgoing, except: ExcludeFilter | undefined): void {
+    const message = fromIncomingTerm(sent, this.#options.terms)
     this.#local.deliver({ topic, message, node: this.#host.name, replayed: false }, dispatcher, except)
   }
 
@@ -470,7 +470,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     this.#received++
     const { topic, node, dispatcher, retained, bytes, as } = incoming
     const except = retained === undefined ? undefined : this.#replay?.learn(topic, retained, as)
-    const message = received(incoming.message, this.#options.terms)
+    const message = fromIncomingTerm(incoming.message, this.#options.terms)
     this.#local.deliver({ topic, message, node, replayed: false }, dispatcher, except, bytes, as)
   }
 
@@ -490,7 +490,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
 const MAX_COUNTED_TOPICS = 1000
 
 /** Excludes a subscription, or the subscriptions of a process. @throws OptionError */
-function exceptFor(from: Subscription | Pid): Except {
+function exceptFor(from: Subscription | Pid): ExcludeFilter {
   if (from instanceof Subscription) return (subscription) => subscription === from
   if (from instanceof Pid) return ({ to }) => to?.equals(from) === true
   throw new OptionError('from', from, 'a subscription, or a pid')

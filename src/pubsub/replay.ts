@@ -1,8 +1,8 @@
 import { DecodeError, type DecodeOptions, type Term } from '../term/index.ts'
 import { type DecodeAs, type Delivery, LOSSLESS, tryDecode } from './delivery.ts'
-import { Dispatch, type Except } from './local-delivery.ts'
+import { Dispatch, type ExcludeFilter } from './local-delivery.ts'
 import { matcher } from './pattern.ts'
-import { isLater, messageOf, type Retained, type RetainedStamp, type RetainedValues } from './retained.ts'
+import { decodeRetained, isLater, type Retained, type RetainedStamp, type RetainedValues } from './retained.ts'
 import type { Subscription } from './subscription.ts'
 
 /** Delivers retained values to subscriptions with `replay`. */
@@ -20,7 +20,7 @@ export class Replay {
   begin(subscription: Subscription): void {
     for (const kept of this.#retainedFor(subscription)) {
       if (subscription.closed) return
-      const message = tryDecode(subscription.terms ?? this.#terms, (terms) => messageOf(kept, terms))
+      const message = tryDecode(subscription.terms ?? this.#terms, (terms) => decodeRetained(kept, terms))
       // `undefined` marks a removed value.
       if (message === undefined) continue
       const { topic, stamp, encoded } = kept
@@ -33,7 +33,7 @@ export class Replay {
    * Stores the retained value from a live broadcast. If the sender has just joined, the same value may already have
    * been restored from it. In that case, returns a filter for the subscriptions that have already received the value.
    */
-  learn(topic: string, stamp: RetainedStamp, as: DecodeAs): Except | undefined {
+  learn(topic: string, stamp: RetainedStamp, as: DecodeAs): ExcludeFilter | undefined {
     const known = this.#values.get(topic)?.stamp
     if (known?.time === stamp.time && known.node === stamp.node) return ({ replay }) => replay
     if (this.#values.isNews(topic, stamp)) this.#values.put(topic, stamp, as(LOSSLESS))
@@ -50,7 +50,7 @@ export class Replay {
     if (!this.#values.put(topic, stamp, message)) return undefined
     const kept = this.#values.get(topic)
     if (kept === undefined) return undefined
-    const as: DecodeAs = (terms) => messageOf(kept, terms)
+    const as: DecodeAs = (terms) => decodeRetained(kept, terms)
     const delivery: Delivery = { topic, message: as(this.#terms), node: stamp.node, replayed: true }
     return new Dispatch(delivery, kept.encoded.bytes.length, as, ({ replay }) => !replay)
   }

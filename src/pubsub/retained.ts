@@ -133,7 +133,7 @@ export class RetainedValues {
   }
 }
 
-export function messageOf({ encoded }: Pick<Retained, 'encoded'>, terms: DecodeOptions): Term {
+export function decodeRetained({ encoded }: Pick<Retained, 'encoded'>, terms: DecodeOptions): Term {
   return decode(Buffer.concat([VERSION, encoded.bytes]), terms)
 }
 

@@ -1,10 +1,10 @@
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, fn, instance, knownOnly, plainObject } from '../base/options.ts'
-import { ignoreAbort, listenToAbort } from '../base/wait.ts'
+import { boolean, fn, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import type { ServiceHost } from '../kernel/service-host.ts'
 import type { ProcessEntry } from '../process/peer.ts'
-import { EndListener } from '../process/watchers.ts'
+import { ExitListener } from '../process/watchers.ts'
 import { type DecodeOptions, Pid } from '../term/index.ts'
 import { DECODE_OPTIONS, resolveTermOptions } from '../term/term.ts'
 import type { Delivery } from './delivery.ts'
@@ -87,8 +87,8 @@ export class SubscriptionFactory {
     this.#subscribers.add(subscription)
     if (signal !== undefined) {
       const close = (): void => subscription.close()
-      listenToAbort(signal, close)
-      this.#abortCleanups.set(subscription, () => ignoreAbort(signal, close))
+      addAbortCallback(signal, close)
+      this.#abortCleanups.set(subscription, () => removeAbortCallback(signal, close))
     }
 
     return subscription
@@ -96,12 +96,12 @@ export class SubscriptionFactory {
 
   #create(settings: SubscriptionSettings, options: StreamOptions | CallbackOptions | ProcessOptions): Subscription {
     if ('onMessage' in options && options.onMessage !== undefined) {
-      knownOnly(options, [...COMMON_OPTIONS, 'onMessage'])
+      rejectUnknownOptions(options, [...COMMON_OPTIONS, 'onMessage'])
       return new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
     }
 
     if ('to' in options && options.to !== undefined) {
-      knownOnly(options, [...COMMON_OPTIONS, 'to'])
+      rejectUnknownOptions(options, [...COMMON_OPTIONS, 'to'])
       const { to } = options
       if (to instanceof Pid && to.node === this.#host.name) {
         return new ProcessSubscription(settings, to, this.#host.serviceHost)
@@ -109,7 +109,7 @@ export class SubscriptionFactory {
       throw new OptionError('to', to, `a pid of this node, ${this.#host.name}`)
     }
 
-    knownOnly(options, [...COMMON_OPTIONS, 'capacity', 'overflow', 'onMessage', 'to'])
+    rejectUnknownOptions(options, [...COMMON_OPTIONS, 'capacity', 'overflow', 'onMessage', 'to'])
     const { capacity, overflow } = options as StreamOptions
     return new MessageStream(
       settings,
@@ -137,12 +137,12 @@ export class SubscriptionFactory {
 /** A subscription that sends messages to a process of this node. Closes when the process terminates. */
 class ProcessSubscription extends Subscription {
   readonly #host: ServiceHost
-  readonly #onEnd: EndListener
+  readonly #onEnd: ExitListener
 
   constructor(settings: SubscriptionSettings, to: Pid, host: ServiceHost) {
     super(settings, to)
     this.#host = host
-    this.#onEnd = new EndListener(undefined, () => this.close())
+    this.#onEnd = new ExitListener(undefined, () => this.close())
   }
 
   get #process(): ProcessEntry | undefined {

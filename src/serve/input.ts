@@ -2,7 +2,7 @@
 const PREFETCH_COUNT = 32
 
 /** An Elixir stream passed as an argument. The caller enumerates it on demand, as the function reads it. */
-export class Input implements AsyncIterable<unknown, undefined> {
+export class StreamArgument implements AsyncIterable<unknown, undefined> {
   readonly #ask: (count: number) => void
   readonly #items: unknown[] = []
   #asked = 0

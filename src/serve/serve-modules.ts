@@ -5,11 +5,11 @@ import { encode } from '../term/encode.ts'
 import { jsonTerm } from '../term/json-values.ts'
 import { isTuple, type Term, tuple } from '../term/term.ts'
 import { Handlers, type Reply } from './handlers.ts'
-import { Input } from './input.ts'
+import { StreamArgument } from './input.ts'
 import { ModuleFolder, type ModuleNamespace } from './module-folder.ts'
 import { readFrames, writeFrame } from './pipes.ts'
 import { isStream, ServedStream } from './stream.ts'
-import { errorTerm, type IsOurs } from './thrown-error.ts'
+import { errorTerm, type IsInternalFrame } from './thrown-error.ts'
 
 /** Modules by the names that callers use, such as `{ invoices }` after `import * as invoices from './invoices.js'`. */
 export type ServedModules = Readonly<Record<string, object>>
@@ -94,14 +94,15 @@ export async function serveModules(modules: string | ServedModules): Promise<voi
   const input = readFrames((frame) => {
     const id = frame.readUInt32BE()
     if (frame.length > 4) {
-      if (id === 0) calls.hear(decode(frame.subarray(4), { maps: 'object', atoms: 'strings' }) as unknown as Message)
+      if (id === 0)
+        calls.handleControl(decode(frame.subarray(4), { maps: 'object', atoms: 'strings' }) as unknown as Message)
       else if (waiting.push(frame) === 1) setImmediate(next)
       return
     }
 
     if (id !== 0) {
       const index = waiting.findIndex((call) => call.readUInt32BE() === id)
-      if (index === -1) return calls.giveUp(id)
+      if (index === -1) return calls.cancel(id)
       waiting.splice(index, 1)
     }
     writeFrame(id, EMPTY)
@@ -120,12 +121,12 @@ function nameOfThisFile(): string {
   return /([^ (]+):\d+:\d+\)?$/m.exec(new Error('here').stack ?? '')?.[1] ?? 'unknown'
 }
 
-const isOurs: IsOurs = (frame) => {
+const isOurs: IsInternalFrame = (frame) => {
   ownFile ??= nameOfThisFile()
   return frame.includes(ownFile)
 }
 /** In a bundle, the user's modules can share this file, so the function name must match too. */
-const isOursInBundle: IsOurs = (frame) =>
+const isOursInBundle: IsInternalFrame = (frame) =>
   isOurs(frame) && /\b(?:callFunction|Calls|Handlers|ServedStream)\b/.test(frame)
 
 /** The calls in progress. */
@@ -135,12 +136,12 @@ class Calls {
   readonly #streams = new Map<number, ServedStream>()
   readonly #handlers = new Handlers(writeFrame)
   /** Stream arguments, by call ID and argument index. */
-  readonly #inputs = new Map<number, Map<number, Input>>()
+  readonly #inputs = new Map<number, Map<number, StreamArgument>>()
 
-  readonly #isOurs: IsOurs
+  readonly #isOurs: IsInternalFrame
   #hasDetails = false
 
-  constructor(load: Load, isOurs: IsOurs) {
+  constructor(load: Load, isOurs: IsInternalFrame) {
     this.#load = load
     this.#isOurs = isOurs
   }
@@ -175,12 +176,12 @@ class Calls {
   }
 
   /** Cancels a call's streams, because the caller is no longer waiting for the result. */
-  giveUp(id: number): void {
+  cancel(id: number): void {
     this.#streams.get(id)?.close()
     this.#endInputs(id)
   }
 
-  hear(message: Message): void {
+  handleControl(message: Message): void {
     switch (message[0]) {
       case 'handlers':
         this.#hasDetails = true
@@ -198,8 +199,8 @@ class Calls {
     }
   }
 
-  #input(id: number, index: number): Input {
-    const input = new Input((count) => {
+  #input(id: number, index: number): StreamArgument {
+    const input = new StreamArgument((count) => {
       // Once the call has been answered, its ID may be reused.
       if (this.#inputs.get(id)?.get(index) !== input) return
       const body = Buffer.alloc(9, 3)
@@ -207,7 +208,7 @@ class Calls {
       body.writeUInt32BE(count, 5)
       writeFrame(id, body)
     })
-    const inputs = this.#inputs.get(id) ?? new Map<number, Input>()
+    const inputs = this.#inputs.get(id) ?? new Map<number, StreamArgument>()
     this.#inputs.set(id, inputs.set(index, input))
     return input
   }

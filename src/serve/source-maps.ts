@@ -12,7 +12,7 @@ interface SourceFile {
 const files = new Map<string, SourceFile | undefined>()
 
 /** Maps a stack frame to its original source location. Returns the frame unchanged if no source map covers it. */
-export function sourcePlace(frame: string): string {
+export function mapStackFrame(frame: string): string {
   const [, before = '', file = '', line, column, after = ''] =
     /^(.*?)((?:file:\/\/)?\/[^()]*):(\d+):(\d+)(\)?)$/.exec(frame) ?? []
   if (file === '') return frame

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { fenceOf } from './replication/ephemeral.ts'
+import { toFencingToken } from './replication/ephemeral.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from './replication/role-rules.ts'
 import type { Version } from './version.ts'
 
@@ -10,7 +10,7 @@ export type RoleKind = 'lock' | 'leader' | 'singleton'
 const MAX_NAME_LENGTH = 3000
 
 /** Why a node no longer holds a role. */
-export type Loss =
+export type LossReason =
   /** The loader lost its connection to this node and granted the role to another node. */
   | 'taken'
   /** This node was unresponsive for so long that another node may now hold the role. */
@@ -30,7 +30,7 @@ export type CandidateAction =
   /** The candidate holds the role. */
   | { readonly kind: 'granted'; readonly key: string; readonly fence: number }
   /** The candidate has lost the role. It must stop its work and then leave the queue. */
-  | { readonly kind: 'lost'; readonly key: string; readonly loss: Loss }
+  | { readonly kind: 'lost'; readonly key: string; readonly loss: LossReason }
   /** The role that this queue belongs to has a new holder. */
   | { readonly kind: 'changed'; readonly queue: string }
 
@@ -134,7 +134,7 @@ export class Candidates {
 
   /** Queues a local candidate. The caller must write the returned key as an ephemeral value and then call `written`. */
   join(kind: RoleKind, name: string): string {
-    const queue = queueOf(kind, name)
+    const queue = queueId(kind, name)
     const key = `${ROLE_PREFIX}${queue}\0${++this.#lastId}\0${this.#options.client}`
     const confirmedAt = this.#options.now()
     this.#localCandidates.set(key, { queue, state: 'joining', version: undefined, confirmedAt, isStarting: false })
@@ -246,12 +246,12 @@ export class Candidates {
 
   /** Returns a role's holder, or undefined if there is none or this node has lost the role but is still queued. */
   holder(kind: RoleKind, name: string): Holder | undefined {
-    return this.#findHolder(queueOf(kind, name))
+    return this.#findHolder(queueId(kind, name))
   }
 
   /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
-    const [, ...waiting] = this.#queues.get(queueOf(kind, name)) ?? []
+    const [, ...waiting] = this.#queues.get(queueId(kind, name)) ?? []
     return waiting.some(({ key }) => candidateNode(key) === node)
   }
 
@@ -270,7 +270,7 @@ export class Candidates {
     if (first === undefined) return undefined
     const isOwn = first.key.endsWith(`\0${this.#options.client}`)
     if (isOwn && this.#localCandidates.get(first.key)?.state !== 'holding') return undefined
-    return { node: candidateNode(first.key), fence: fenceOf(first.version) }
+    return { node: candidateNode(first.key), fence: toFencingToken(first.version) }
   }
 
   #localCandidateChanged(key: string, version: Version | undefined): void {
@@ -321,7 +321,7 @@ export class Candidates {
 
     own.state = 'holding'
     this.#held.add(first.key)
-    this.#emit({ kind: 'granted', key: first.key, fence: fenceOf(first.version) })
+    this.#emit({ kind: 'granted', key: first.key, fence: toFencingToken(first.version) })
     this.#emit({ kind: 'changed', queue })
     return true
   }
@@ -336,7 +336,7 @@ export class Candidates {
     this.#emit({ kind: 'renew' })
   }
 
-  #lose(key: string, own: LocalCandidate, loss: Loss): void {
+  #lose(key: string, own: LocalCandidate, loss: LossReason): void {
     if (own.state !== 'holding') return
     own.state = 'lost'
     this.#held.delete(key)
@@ -350,7 +350,7 @@ export class Candidates {
 }
 
 /** Returns the ID of a role's queue. */
-export function queueOf(kind: RoleKind, name: string): string {
+export function queueId(kind: RoleKind, name: string): string {
   return `${kind}\0${name.length > MAX_NAME_LENGTH ? createHash('sha256').update(name).digest('hex') : name}`
 }
 

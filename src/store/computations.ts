@@ -1,5 +1,5 @@
-import { namedMessageOf, TsunagiError } from '../base/errors.ts'
-import { abortable, ignoreAbort, listenToAbort, withTimeout } from '../base/wait.ts'
+import { errorMessageWithName, TsunagiError } from '../base/errors.ts'
+import { abortable, addAbortCallback, removeAbortCallback, withTimeout } from '../base/wait.ts'
 import type { Sendable, Term } from '../term/index.ts'
 import type { Entry, Lease, Lifetime, SubmitOptions } from './engine.ts'
 import type { StoreCore } from './store-core.ts'
@@ -177,7 +177,7 @@ export class Computations {
       if (lease.signal.aborted) computation.isDecided = true
       ended.abort(callers.aborted ? callers.reason : lease.signal.reason)
     }
-    for (const signal of [lease.signal, callers]) listenToAbort(signal, end)
+    for (const signal of [lease.signal, callers]) addAbortCallback(signal, end)
     if (lease.signal.aborted || callers.aborted) end()
 
     counts.computed++
@@ -191,11 +191,11 @@ export class Computations {
       if (callers.aborted) lease.release()
       else {
         counts.failed++
-        if (!lease.signal.aborted) lease.fail(namedMessageOf(error))
+        if (!lease.signal.aborted) lease.fail(errorMessageWithName(error))
       }
       throw error
     } finally {
-      for (const signal of [lease.signal, callers]) ignoreAbort(signal, end)
+      for (const signal of [lease.signal, callers]) removeAbortCallback(signal, end)
     }
   }
 }

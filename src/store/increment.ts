@@ -4,7 +4,7 @@ import type { Increment, Write } from './replication/log.ts'
 import { encodeValue } from './stored-entry.ts'
 
 /** Returns the incremented value, or undefined if the value, the increment or the sum is not a safe integer. */
-export function sumOf(value: Term | undefined, by: number): number | undefined {
+export function safeSum(value: Term | undefined, by: number): number | undefined {
   const sum = Number.isSafeInteger(value) ? (value as number) + by : Number.NaN
   return Number.isSafeInteger(by) && Number.isSafeInteger(sum) ? sum : undefined
 }
@@ -25,8 +25,12 @@ export function lifetimeAfter(entry: Pick<Entry, 'staleAt' | 'expiresAt'> | unde
  * @param current the key's entry, or undefined if it is missing or expired
  * @param at when the write is ordered, as a Unix timestamp in milliseconds
  */
-export function writeOf({ key, by, ttl, stale }: Increment, current: Entry | undefined, at: number): Write | undefined {
-  const sum = sumOf(current === undefined ? 0 : decode(current.bytes), by)
+export function incrementToWrite(
+  { key, by, ttl, stale }: Increment,
+  current: Entry | undefined,
+  at: number,
+): Write | undefined {
+  const sum = safeSum(current === undefined ? 0 : decode(current.bytes), by)
   if (sum === undefined) return undefined
   const lifetime = lifetimeAfter(current, { ttl, stale }, at)
   const expected = current?.version ?? 'absent'

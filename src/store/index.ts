@@ -19,7 +19,7 @@ export type { Key, KeyFilter, KeyInfo, KeyPage, KeyPageOptions } from './keys.ts
 export { Leader, type LeaderEvents, type LeaderOptions } from './leader.ts'
 export { mesh } from './mesh/mesh-engine.ts'
 export type { HoldOptions, LockHandle, Tenure } from './roles.ts'
-export { noted, unchanged, withReplayToken } from './service/answer-marks.ts'
+export { noted, unchanged, withReplayToken } from './service/reply-wrappers.ts'
 export { Service, type ServiceContext, type ServiceInstance, type StartService } from './service/service.ts'
 export { ServiceClient } from './service/service-client.ts'
 export { ServiceState } from './service/service-state.ts'

@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { describe, OptionError } from '../base/errors.ts'
-import { knownOnly, plainObject } from '../base/options.ts'
+import { plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { type Atom, isAtom, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
@@ -88,7 +88,7 @@ function resolveKeyFilter(filter: KeyFilter): string {
     const message = `patterns such as ${describe(filter)} are not supported: pass a prefix, as in { prefix: 'cache:' }`
     throw new OptionError('prefix', filter, '', message)
   }
-  knownOnly(plainObject(filter, 'options', '{ prefix }'), ['prefix'])
+  rejectUnknownOptions(plainObject(filter, 'options', '{ prefix }'), ['prefix'])
 
   const { prefix = '' } = filter
   if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')

@@ -71,7 +71,7 @@ export class Update extends Pending<StoreEntry> {
     this.options = options
     this.#onSettled = onSettled
     this.#remainingMs = this.#timeout
-    this.follow(options.signal)
+    this.abortOn(options.signal)
     this.startTimeout()
   }
 

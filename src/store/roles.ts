@@ -4,13 +4,21 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
 import { queueMicrotask } from '../base/timers.ts'
-import { deferred, ignoreAbort, listenToAbort, pause, until, type WaitOptions, withTimeout } from '../base/wait.ts'
+import {
+  addAbortCallback,
+  deferred,
+  pause,
+  removeAbortCallback,
+  until,
+  type WaitOptions,
+  withTimeout,
+} from '../base/wait.ts'
 import {
   type CandidateAction,
   Candidates,
   type Holder,
-  type Loss,
-  queueOf,
+  type LossReason,
+  queueId,
   type Role,
   type RoleKind,
 } from './candidates.ts'
@@ -44,7 +52,7 @@ export interface HoldOptions extends WaitOptions {
 
 type HoldLimits = HoldOptions & { readonly timeout: number }
 
-const LOSS_REASONS: Readonly<Record<Loss, string>> = {
+const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   taken: 'the loader lost its connection to this node',
   frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
@@ -52,7 +60,7 @@ const LOSS_REASONS: Readonly<Record<Loss, string>> = {
 }
 
 /** A local request for a role. It lasts from joining the role's queue until leaving it. */
-export class Applicant implements LockHandle {
+export class RoleRequest implements LockHandle {
   readonly kind: RoleKind
   readonly name: string
   readonly #granted = deferred()
@@ -73,7 +81,7 @@ export class Applicant implements LockHandle {
   }
 
   /** Describes the role in error messages. */
-  get what(): string {
+  get description(): string {
     return `the ${this.kind} ${JSON.stringify(this.name)}`
   }
 
@@ -103,7 +111,7 @@ export class Applicant implements LockHandle {
 export class Roles {
   readonly #core: StoreCore
   readonly #candidates: Candidates
-  readonly #requests = new Map<string, Applicant>()
+  readonly #requests = new Map<string, RoleRequest>()
   readonly #listeners = new Callbacks<[queue: string]>()
   /** The number of candidate keys whose deletion is in flight. */
   #pendingDeletes = 0
@@ -177,7 +185,7 @@ export class Roles {
 
   /** Calls `listener` when the holder of a role may have changed. Returns a function that removes it. */
   onChange(kind: RoleKind, name: string, listener: () => void): () => void {
-    const own = queueOf(kind, name)
+    const own = queueId(kind, name)
     return this.#listeners.add((queue) => {
       if (queue === own) listener()
     })
@@ -196,7 +204,7 @@ export class Roles {
   async hold<T>(
     kind: RoleKind,
     name: string,
-    use: (request: Applicant) => Promise<T> | T,
+    use: (request: RoleRequest) => Promise<T> | T,
     options: HoldLimits,
   ): Promise<T> {
     const { signal } = options
@@ -204,18 +212,18 @@ export class Roles {
     if (this.#isClosing) throw this.#core.closedError()
     if (this.#timer === undefined) this.#tick()
 
-    const request = new Applicant(kind, name)
+    const request = new RoleRequest(kind, name)
     const key = this.#candidates.join(kind, name)
     this.#requests.set(key, request)
     const onAbort = (): void => request.abort(signal?.reason)
-    listenToAbort(signal, onAbort)
+    addAbortCallback(signal, onAbort)
 
     try {
       await this.#wait(key, request, options)
-      ignoreAbort(signal, onAbort)
+      removeAbortCallback(signal, onAbort)
       if (!request.isAborted) return await use(request)
     } finally {
-      ignoreAbort(signal, onAbort)
+      removeAbortCallback(signal, onAbort)
       this.#requests.delete(key)
       this.#candidates.leave(key)
       this.#runActions()
@@ -271,7 +279,7 @@ export class Roles {
   }
 
   /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
-  async #wait(key: string, request: Applicant, { timeout, durability }: HoldLimits): Promise<void> {
+  async #wait(key: string, request: RoleRequest, { timeout, durability }: HoldLimits): Promise<void> {
     const { clock } = this.#core
     const since = clock.now()
     const written = this.#put(key, timeout === 0 ? { durability } : { durability, timeout })
@@ -281,7 +289,10 @@ export class Roles {
 
     const timeoutError = (): Error => {
       const { node = 'no node' } = this.holder(request.kind, request.name) ?? {}
-      return new TsunagiError('ERR_TIMEOUT', `${request.what} was not acquired within ${timeout} ms: ${node} holds it`)
+      return new TsunagiError(
+        'ERR_TIMEOUT',
+        `${request.description} was not acquired within ${timeout} ms: ${node} holds it`,
+      )
     }
     if (timeout === 0) throw timeoutError()
     await withTimeout({ clock, timeout: Math.max(0, timeout - (clock.now() - since)) }, timeoutError, request.granted)
@@ -349,7 +360,9 @@ export class Roles {
         return this.#requests.get(action.key)?.grant(action.fence)
       case 'lost': {
         const request = this.#requests.get(action.key)
-        return request?.abort(new StoreError('ERR_LOCK_LOST', `${request.what} was lost: ${LOSS_REASONS[action.loss]}`))
+        return request?.abort(
+          new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${LOSS_REASONS[action.loss]}`),
+        )
       }
       case 'changed':
         return this.#listeners.call(action.queue)
@@ -377,7 +390,7 @@ const BACKOFF_RESET_MS = 30_000
 export class Candidacy {
   readonly #closing = new AbortController()
   readonly #finished: Promise<void>
-  #request: Applicant | undefined
+  #request: RoleRequest | undefined
 
   /**
    * @param use called whenever this node acquires the role. The role is released once its result has settled
@@ -396,7 +409,7 @@ export class Candidacy {
   /** Withdraws the candidacy. Resolves once the result of `use` has settled. */
   close(): Promise<void> {
     this.#closing.abort()
-    this.#request?.abort(new TsunagiError('ERR_CLOSED', `${this.#request.what} was closed`))
+    this.#request?.abort(new TsunagiError('ERR_CLOSED', `${this.#request.description} was closed`))
     return this.#finished
   }
 
@@ -409,7 +422,7 @@ export class Candidacy {
   ): Promise<void> {
     const { signal } = this.#closing
     const backoff = new Backoff({ max: 30_000 })
-    const hold = (request: Applicant): Promise<void> => {
+    const hold = (request: RoleRequest): Promise<void> => {
       this.#request = request
       return use(request)
     }
@@ -434,6 +447,6 @@ export class Candidacy {
 export function aborted(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) resolve()
-    else listenToAbort(signal, resolve)
+    else addAbortCallback(signal, resolve)
   })
 }

@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events'
-import { type ErrorCode, namedMessageOf, TsunagiError } from '../base/errors.ts'
+import { type ErrorCode, errorMessageWithName, TsunagiError } from '../base/errors.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import type { From } from '../process/from.ts'
 import { noReply } from '../process/gen-server.ts'
@@ -259,7 +259,7 @@ export class StoreServer {
 /** Builds the reply to a failed request. Any error other than a TsunagiError comes from a distributed function. */
 function errorReply(error: unknown): Term {
   const code: ErrorCode = error instanceof TsunagiError ? error.code : 'ERR_RPC_EXCEPTION'
-  const message = error instanceof TsunagiError ? error.message : namedMessageOf(error)
+  const message = error instanceof TsunagiError ? error.message : errorMessageWithName(error)
   return tuple(ERROR, tuple(atom(code), message.toWellFormed()))
 }
 

@@ -1,5 +1,5 @@
 import { TsunagiError } from '../base/errors.ts'
-import { type Deferred, ignoreAbort, listenToAbort } from '../base/wait.ts'
+import { addAbortCallback, type Deferred, removeAbortCallback } from '../base/wait.ts'
 import type { Sendable, Term } from '../term/index.ts'
 import type { Change, Entry } from './engine.ts'
 import { keyWithin } from './keys.ts'
@@ -78,11 +78,11 @@ export class StoreWatch<T extends Sendable = Term>
     const removeListener = core.onChange((change) => this.#changed(change))
     const removeCloser = core.onClose(() => this.close())
     const onAbort = (): void => void this.return()
-    listenToAbort(scope.signal, onAbort)
+    addAbortCallback(scope.signal, onAbort)
     this.#stopListening = () => {
       removeListener()
       removeCloser()
-      ignoreAbort(scope.signal, onAbort)
+      removeAbortCallback(scope.signal, onAbort)
     }
 
     if (scope.signal?.aborted === true) onAbort()

@@ -1,16 +1,16 @@
 import { createHash } from 'node:crypto'
 import type { Clock, Timer } from '../base/clock.ts'
 import { heapLimitBytes, heapUsedBytes } from '../base/heap.ts'
-import { bufferOf } from '../base/layout.ts'
+import { asBuffer } from '../base/layout.ts'
 import { isAtom } from '../term/atom.ts'
-import { located } from '../term/encode.ts'
+import { withErrorPath } from '../term/encode.ts'
 import { Encoder } from '../term/encoder.ts'
 import { Pid, Port, Reference } from '../term/identifiers.ts'
 import { decode, type Term, type TermOptions } from '../term/index.ts'
-import { sent } from '../term/json-values.ts'
-import { isPlainObject } from '../term/recognize.ts'
+import { toOutgoingTerm } from '../term/json-values.ts'
 import { VERSION } from '../term/tags.ts'
 import { Float, ImproperList } from '../term/term.ts'
+import { isPlainObject } from '../term/type-guards.ts'
 import { Writer } from '../term/writer.ts'
 import type { Entry } from './engine.ts'
 import type { Version } from './version.ts'
@@ -29,7 +29,7 @@ let spareWriter: Writer | undefined
  * @throws EncodeError with the path to the field that cannot be encoded
  */
 export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Buffer<ArrayBuffer> {
-  const value = sent(given, terms)
+  const value = toOutgoingTerm(given, terms)
   const writer = spareWriter ?? new Writer(INITIAL_BUFFER_BYTES)
   spareWriter = undefined
   const encoder = new Encoder(writer)
@@ -40,7 +40,7 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
   try {
     encoder.write(value)
   } catch (error) {
-    throw located(value, error, encoder)
+    throw withErrorPath(value, error, encoder)
   }
 
   const bytes = isOwned ? Buffer.allocUnsafeSlow(writer.position) : Buffer.allocUnsafe(writer.position)
@@ -191,7 +191,7 @@ function freeze(value: Term): boolean {
 }
 
 /** The `ttl` that stands in for "no expiry" on an ephemeral value. Longer than any cluster will run. */
-export const NEVER = 2 ** 43
+export const NO_EXPIRY_MS = 2 ** 43
 
 const MIN_OWNER_ID = 2 ** 50
 
@@ -201,7 +201,7 @@ const MIN_OWNER_ID = 2 ** 50
  *
  * @param client the incarnation's ID, as it appears in the log entries of its requests
  */
-export function ownerOf(client: string): number {
+export function ownerId(client: string): number {
   return MIN_OWNER_ID + createHash('sha256').update(client).digest().readUIntBE(0, 6)
 }
 
@@ -211,7 +211,7 @@ export function isOwner(stale: number): boolean {
 }
 
 /** Extracts the owner ID from a stored lifetime. Returns undefined if the value is not ephemeral. */
-export function ownerIn(staleAt: number | undefined, expiresAt: number | undefined): number | undefined {
+export function extractOwnerId(staleAt: number | undefined, expiresAt: number | undefined): number | undefined {
   if (staleAt === undefined || expiresAt === undefined) return undefined
   return isOwner(expiresAt - staleAt) ? expiresAt - staleAt : undefined
 }
@@ -302,10 +302,10 @@ export class StoredEntry implements Entry {
     this.key = key
     this.version = version
     if (typeof bytes === 'number') this.#bytes = bytes
-    else this.#bytes = storesAsString(bytes.length) ? bufferOf(bytes).toString('latin1') : detachBytes(bytes)
+    else this.#bytes = storesAsString(bytes.length) ? asBuffer(bytes).toString('latin1') : detachBytes(bytes)
 
-    const owner = ownerIn(staleAt, expiresAt)
-    if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NEVER ? staleAt : undefined
+    const owner = extractOwnerId(staleAt, expiresAt)
+    if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NO_EXPIRY_MS ? staleAt : undefined
     this.staleAt = owner === undefined ? staleAt : expiresAt
     this.expiresAt = expiresAt
 
@@ -323,7 +323,7 @@ export class StoredEntry implements Entry {
     return this.#rare?.origin ?? this.version
   }
 
-  /** See {@link ownerOf}. Undefined if the value is not ephemeral. */
+  /** See {@link ownerId}. Undefined if the value is not ephemeral. */
   get owner(): number | undefined {
     return this.#rare?.owner
   }
@@ -356,7 +356,7 @@ export class StoredEntry implements Entry {
   get lifetime(): Pick<StoredEntry, 'staleAt' | 'expiresAt'> {
     const { owner, staleAt, expiresAt } = this
     if (owner === undefined) return { staleAt, expiresAt }
-    const end = staleAt ?? NEVER
+    const end = staleAt ?? NO_EXPIRY_MS
     return { staleAt: end, expiresAt: end + owner }
   }
 

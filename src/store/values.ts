@@ -1,11 +1,11 @@
 import { describe, OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, duration, fn, instance, integer, knownOnly } from '../base/options.ts'
+import { boolean, duration, fn, instance, integer, rejectUnknownOptions } from '../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../term/index.ts'
 import { clear, countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { submitKeepingExpiry } from './conditional-writes.ts'
 import type { Delete, Entry, Put, SubmitOptions } from './engine.ts'
-import { sumOf } from './increment.ts'
+import { safeSum } from './increment.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys } from './keys.ts'
 import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
@@ -136,7 +136,7 @@ export class Values {
   ): Promise<T | undefined> {
     try {
       if (isReadOptions(compute)) {
-        knownOnly(compute, ['consistent'])
+        rejectUnknownOptions(compute, ['consistent'])
         return this.get(key, undefined as never, compute)
       }
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
@@ -184,7 +184,7 @@ export class Values {
    *   `ERR_CLOSED`
    */
   async put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
-    knownOnly(options, PUT_OPTIONS)
+    rejectUnknownOptions(options, PUT_OPTIONS)
     const { expected, ephemeral } = options
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
@@ -217,13 +217,13 @@ export class Values {
    * await store.write({ put: [['done.17', result]], delete: ['waiting.17'] })
    */
   async write(changes: Changes, options: UpdateOptions = {}): Promise<Version | undefined> {
-    knownOnly(changes, ['put', 'delete'])
-    knownOnly(options, UPDATE_OPTIONS)
+    rejectUnknownOptions(changes, ['put', 'delete'])
+    rejectUnknownOptions(options, UPDATE_OPTIONS)
     resolveLifetime(this.#core, options)
 
     const puts = Array.from(changes.put ?? [], ([key, value, own]): Put => {
       if (own === undefined) return this.#put(key, value, options)
-      knownOnly(
+      rejectUnknownOptions(
         instance(own, 'entries', '{ ttl, stale } after a value', () => true),
         ['ttl', 'stale'],
       )
@@ -250,7 +250,7 @@ export class Values {
    */
   async expire(key: Key, ttl: number, options: ExpireOptions = {}): Promise<boolean> {
     if (typeof ttl !== 'number' || Number.isNaN(ttl)) throw new OptionError('ttl', ttl, 'milliseconds')
-    knownOnly(options, ['stale', ...WRITE_OPTIONS])
+    rejectUnknownOptions(options, ['stale', ...WRITE_OPTIONS])
 
     let exists = false
     const change: UpdateRequest['change'] = (_value, entry) => {
@@ -270,7 +270,7 @@ export class Values {
    * const user = await store.take(`reset-token:${token}`)
    */
   async take<T extends Sendable = Term>(key: Key, options: SubmitOptions = {}): Promise<T | undefined> {
-    knownOnly(options, WRITE_OPTIONS)
+    rejectUnknownOptions(options, WRITE_OPTIONS)
 
     let taken: Term
     const change: UpdateRequest['change'] = (value) => {
@@ -283,7 +283,7 @@ export class Values {
 
   /** Deletes a value and returns whether it existed. Throws the same errors as {@link Values.put}. */
   async delete(key: Key, options: DeleteOptions = {}): Promise<boolean> {
-    knownOnly(options, ['expected', ...WRITE_OPTIONS])
+    rejectUnknownOptions(options, ['expected', ...WRITE_OPTIONS])
     const { expected } = options
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
@@ -295,7 +295,7 @@ export class Values {
    * existed. Throws the same errors as {@link Values.put}.
    */
   async deleteMany(keys: Iterable<Key>, options: SubmitOptions = {}): Promise<number> {
-    knownOnly(options, WRITE_OPTIONS)
+    rejectUnknownOptions(options, WRITE_OPTIONS)
     const writes = this.#deletions(keys)
     if (writes.length === 0) return 0
     return countChanged(
@@ -311,7 +311,7 @@ export class Values {
    * @returns how many values were deleted
    */
   async clear(options: SubmitOptions = {}): Promise<number> {
-    knownOnly(options, WRITE_OPTIONS)
+    rejectUnknownOptions(options, WRITE_OPTIONS)
     const { opening } = this.#core
     if (opening !== undefined) return this.clear(await opening(options))
     return clear(this.#core, this.#prefix, resolveSubmitOptions(this.#core, options))
@@ -339,7 +339,7 @@ export class Values {
     options: UpdateOptions = {},
   ): Promise<StoreEntry<T>> {
     fn(change, 'change')
-    knownOnly(options, UPDATE_OPTIONS)
+    rejectUnknownOptions(options, UPDATE_OPTIONS)
     return (await this.#modify(key, change as unknown as ChangeValue, options)) as StoreEntry<T>
   }
 
@@ -358,12 +358,12 @@ export class Values {
    */
   async increment(key: Key, by = 1, options: IncrementOptions = {}): Promise<number> {
     if (!Number.isSafeInteger(by)) throw new OptionError('by', by, 'an integer')
-    knownOnly(options, ['ttl', 'stale', ...SUBMIT_OPTIONS])
+    rejectUnknownOptions(options, ['ttl', 'stale', ...SUBMIT_OPTIONS])
     if (options.ttl !== undefined) duration(options.ttl, 'ttl')
 
     const name = keyText('', key)
     const add = (value: Term = 0): number => {
-      const sum = sumOf(value, by)
+      const sum = safeSum(value, by)
       if (sum !== undefined) return sum
       throw new TsunagiError('ERR_NOT_INTEGER', `${name} is ${describe(value)}, and cannot be incremented by ${by}`)
     }
@@ -380,7 +380,7 @@ export class Values {
   watch<T extends Sendable = Term>(key: Key, options?: Omit<WatchOptions, 'prefix'>): StoreWatch<T>
   watch<T extends Sendable = Term>(first: Key | WatchOptions = {}, second: WatchOptions = {}): StoreWatch<T> {
     const [key, options] = isKey(first) ? [first, second] : [undefined, first]
-    knownOnly(
+    rejectUnknownOptions(
       options,
       key === undefined ? ['prefix', 'snapshot', 'signal', 'capacity'] : ['snapshot', 'signal', 'capacity'],
     )

@@ -1,5 +1,5 @@
 import { OptionError } from '../base/errors.ts'
-import { defined, duration, integer, knownOnly } from '../base/options.ts'
+import { duration, integer, rejectUnknownOptions, withoutUndefined } from '../base/options.ts'
 import { WAIT_OPTIONS } from '../base/wait.ts'
 import type { Term } from '../term/index.ts'
 import type { ComputeOptions } from './computations.ts'
@@ -92,11 +92,11 @@ export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): S
     core.checkEphemeral('fence')
     integer(1, Number.MAX_SAFE_INTEGER, 'the fence of a lock:')(fence, 'fence')
   }
-  return defined({ durability, fence, timeout, signal })
+  return withoutUndefined({ durability, fence, timeout, signal })
 }
 
 export function checkComputeOptions(options: ComputeOptions): void {
-  knownOnly(options, COMPUTE_OPTIONS)
+  rejectUnknownOptions(options, COMPUTE_OPTIONS)
   for (const name of ['ttl', 'stale', 'computeTimeout'] as const) {
     if (options[name] !== undefined) duration(options[name], name)
   }

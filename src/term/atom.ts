@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { inspect } from 'node:util'
 import { TsunagiError } from '../base/errors.ts'
-import { acceptCopies } from './recognize.ts'
+import { brandClass } from './type-guards.ts'
 
 /** Longest atom in characters (OTP: `MAX_ATOM_CHARACTERS`). */
 export const MAX_ATOM_CHARACTERS = 255
@@ -28,7 +28,7 @@ export type AtomValue = Atom | boolean | null | undefined
 
 class AtomImpl implements Atom {
   static {
-    acceptCopies(AtomImpl, 'Atom')
+    brandClass(AtomImpl, 'Atom')
   }
 
   readonly name: string

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import { bufferOf } from '../base/layout.ts'
+import { asBuffer } from '../base/layout.ts'
 import { Bitstring, type DecodeOptions, type Term } from './term.ts'
 import type { TokenReader } from './token-reader.ts'
 import type { Token } from './tokenizer.ts'
@@ -57,7 +57,7 @@ export class BinaryParser {
     if (binaries === 'bytes' || (binaries !== 'string' && !isUtf8(bytes))) {
       return binaries === 'buffer' ? Buffer.from(bytes) : new Uint8Array(bytes)
     }
-    return bufferOf(bytes).toString('utf8')
+    return asBuffer(bytes).toString('utf8')
   }
 
   #segment(out: BitWriter): void {

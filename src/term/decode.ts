@@ -1,9 +1,9 @@
-import { bufferOf } from '../base/layout.ts'
+import { asBuffer } from '../base/layout.ts'
 import { defaultLimits, type Limits } from '../base/limits.ts'
-import { warnOfUnknown } from '../base/options.ts'
+import { warnAboutUnknownOptions } from '../base/options.ts'
 import { Decoder } from './decoder.ts'
 import { DecodeError } from './errors.ts'
-import { received } from './json-values.ts'
+import { fromIncomingTerm } from './json-values.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
 import { type DecodeOptions, TERM_OPTIONS, type Term } from './term.ts'
 
@@ -29,8 +29,8 @@ const EMPTY_BUFFER = Buffer.alloc(0)
  * decode(Buffer.from('83680277026f6b612a', 'hex')) // {ok,42}
  */
 export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): Term {
-  warnOfUnknown(options, KNOWN_OPTIONS, 'decode')
-  const input = bufferOf(bytes)
+  warnAboutUnknownOptions(options, KNOWN_OPTIONS, 'decode')
+  const input = asBuffer(bytes)
   if (input[0] !== VERSION)
     throw new DecodeError(`expected the version byte ${VERSION}, got ${input[0] ?? 'nothing'}`, 0)
 
@@ -47,7 +47,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   try {
     const term = decoder.read()
     if (decoder.position !== decoder.end) throw decoder.fail('bytes are left over after the term')
-    return received(term, options)
+    return fromIncomingTerm(term, options)
   } finally {
     // Releases the input.
     decoder.reset(EMPTY_BUFFER, 0, 0)

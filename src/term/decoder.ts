@@ -39,7 +39,7 @@ export class Decoder {
    * Whether a binary that makes up most of the input may share its memory instead of being copied. Only set this if
    * nothing else uses the input.
    */
-  lend = false
+  zeroCopy = false
 
   #binaries: DecodeOptions['binaries'] = 'auto'
   #maps: 'auto' | 'object' | 'map' = 'auto'
@@ -313,7 +313,7 @@ export class Decoder {
   /** Copies bytes to a plain `Uint8Array`. A view would keep the whole buffer read from the socket in memory. */
   #copy(at: number, length: number): Uint8Array {
     const { bytes } = this
-    if (this.lend && length * 2 > bytes.length) return new Uint8Array(bytes.buffer, bytes.byteOffset + at, length)
+    if (this.zeroCopy && length * 2 > bytes.length) return new Uint8Array(bytes.buffer, bytes.byteOffset + at, length)
     const source = new Uint8Array(bytes.buffer, bytes.byteOffset + at, length)
     if (length < LARGE_BINARY_BYTES) return Uint8Array.prototype.slice.call(source)
     const copy = new Uint8Array(Buffer.allocUnsafeSlow(length).buffer)

@@ -1,9 +1,9 @@
 import { TsunagiError } from '../base/errors.ts'
-import { warnOfUnknown } from '../base/options.ts'
+import { warnAboutUnknownOptions } from '../base/options.ts'
 import type { Atom } from './atom.ts'
 import { type AtomRefs, EncodedTerm, Encoder } from './encoder.ts'
 import { EncodeError } from './errors.ts'
-import { sent } from './json-values.ts'
+import { toOutgoingTerm } from './json-values.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
 import { type EncodeOptions, ImproperList, type Sendable, TERM_OPTIONS, type Term } from './term.ts'
 import { Writer } from './writer.ts'
@@ -44,7 +44,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   try {
     encoder.write(term)
   } catch (error) {
-    throw located(term, error, encoder)
+    throw withErrorPath(term, error, encoder)
   }
 
   const bytes = Buffer.allocUnsafe(writer.position)
@@ -63,8 +63,8 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
  * encode(tuple(atom('ok'), 42)) // <Buffer 83 68 02 77 02 6f 6b 61 2a>
  */
 export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer {
-  warnOfUnknown(options, KNOWN_OPTIONS, 'encode')
-  const term = options === undefined ? (value as Term) : sent(value, options)
+  warnAboutUnknownOptions(options, KNOWN_OPTIONS, 'encode')
+  const term = options === undefined ? (value as Term) : toOutgoingTerm(value, options)
   const compressed = options?.compressed ?? false
   const context = acquireContext()
   context.encoder.stringKeys = options?.keys === 'strings'
@@ -91,7 +91,7 @@ export interface EncodedTermOptions extends EncodeOptions {
  *   hold.
  */
 export function encodeTerm(value: Term, options: EncodedTermOptions = {}): EncodedTerm {
-  const term = sent(value, options)
+  const term = toOutgoingTerm(value, options)
   const context = acquireContext()
   const { encoder } = context
   const forTsunagi = options.forTsunagi === true
@@ -140,7 +140,7 @@ function compress(bytes: Buffer, level: number): Buffer {
  * Adds the path of the invalid value to an error thrown by an encoder. Searches the value again, which is slow but only
  * happens after a failure.
  */
-export function located(term: unknown, error: unknown, by: Encoder): unknown {
+export function withErrorPath(term: unknown, error: unknown, by: Encoder): unknown {
   if (error instanceof RangeError)
     return new EncodeError('a value is nested too deeply for the stack, or contains itself')
   if (!(error instanceof TsunagiError) || error.code !== 'ERR_ENCODE') return error

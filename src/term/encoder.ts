@@ -2,9 +2,9 @@ import { type Atom, AtomClass, atom, isAtom } from './atom.ts'
 import { beamKey } from './equal.ts'
 import { EncodeError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { isBytes, isMap, isPlainObject } from './recognize.ts'
 import * as tag from './tags.ts'
 import { Bitstring, ExternalFun, Float, Fun, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
+import { isBytes, isMap, isPlainObject } from './type-guards.ts'
 import type { Writer } from './writer.ts'
 
 /** The atom references of a message, which let a term contain an index instead of the atom's text. */

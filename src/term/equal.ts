@@ -1,10 +1,9 @@
 import { isUtf8 } from 'node:buffer'
 import { TsunagiError } from '../base/errors.ts'
-import { bufferOf } from '../base/layout.ts'
+import { asBuffer } from '../base/layout.ts'
 import { defaultLimits } from '../base/limits.ts'
 import { atomName, isAtom } from './atom.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { isBytes, isMap } from './recognize.ts'
 import {
   Bitstring,
   ExternalFun,
@@ -18,6 +17,7 @@ import {
   type Term,
   Tuple,
 } from './term.ts'
+import { isBytes, isMap } from './type-guards.ts'
 
 /**
  * Whether two values represent the same Erlang term. Compares like `=:=` since OTP 27, where 0.0 and −0.0 differ.
@@ -125,8 +125,8 @@ function addAll(a: readonly Term[], b: readonly Term[], depth: number, pairs: Pa
 }
 
 function sameBytes(a: Uint8Array, b: Term): boolean {
-  if (isBytes(b)) return a.length === b.length && bufferOf(a).equals(b)
-  return typeof b === 'string' && a.length >= b.length && bufferOf(a).equals(Buffer.from(b))
+  if (isBytes(b)) return a.length === b.length && asBuffer(a).equals(b)
+  return typeof b === 'string' && a.length >= b.length && asBuffer(a).equals(Buffer.from(b))
 }
 
 /** Whether two different strings encode to the same bytes because they contain lone surrogates. */
@@ -171,7 +171,7 @@ function addProperties(a: Readonly<Record<string, Term>>, b: MapLike, depth: num
  * The value of a number that is encoded as a float: a `Float`, or a number with a fraction, −0, or beyond the safe
  * integers.
  */
-export function floatOf(value: unknown): number | undefined {
+export function floatValue(value: unknown): number | undefined {
   if (value instanceof Float) return value.value
   if (typeof value !== 'number') return undefined
   return Number.isSafeInteger(value) && !Object.is(value, -0) ? undefined : value
@@ -196,7 +196,7 @@ export function beamKey(term: Term): unknown {
 }
 
 function computeKey(term: Term, loose: boolean): unknown {
-  if (typeof term === 'number' && floatOf(term) === undefined) return term
+  if (typeof term === 'number' && floatValue(term) === undefined) return term
   if (typeof term === 'bigint') return Number.isSafeInteger(Number(term)) ? Number(term) : term
   const name = atomName(term)
   if (name !== undefined) return isAtom(term) ? term.value : term
@@ -224,7 +224,7 @@ function keyText(term: Term, depth: number, loose: boolean): string {
 
   const name = atomName(term)
   if (name !== undefined) return stringKey('a', name)
-  const float = floatOf(term)
+  const float = floatValue(term)
   if (float !== undefined) return `f${Object.is(float, -0) && !loose ? '-0' : float};`
   if (typeof term === 'number' || typeof term === 'bigint') return `i${term};`
   if (typeof term === 'string') return stringKey('s', term.toWellFormed())
@@ -263,11 +263,11 @@ function stringKey(kind: string, value: string): string {
 
 /** Bytes that are valid UTF-8 are the same binary as the corresponding text. */
 function bytesKey(value: Uint8Array): string {
-  return isUtf8(value) ? stringKey('s', bufferOf(value).toString('utf8')) : stringKey('b', latin1(value))
+  return isUtf8(value) ? stringKey('s', asBuffer(value).toString('utf8')) : stringKey('b', latin1(value))
 }
 
 function latin1(value: Uint8Array): string {
-  return bufferOf(value).toString('latin1')
+  return asBuffer(value).toString('latin1')
 }
 
 /** The parts that identify a local function in Erlang. The pid of its creator is not one of them. */

@@ -14,18 +14,18 @@ export interface Form<T> {
 }
 
 /** The type of value that a form encodes. */
-export type Formed<F> = F extends Form<infer T> ? T : never
+export type FormValue<F> = F extends Form<infer T> ? T : never
 
 /** Accepts any term unchanged. */
 export const any: Form<Term> = { write: (value) => value, read: (term) => term }
 
 /** Accepts only terms that satisfy a type guard. */
-export function only<T extends Term>(test: (term: Term) => term is T): Form<T> {
+export function guarded<T extends Term>(test: (term: Term) => term is T): Form<T> {
   return { write: (value) => value, read: (term) => (test(term) ? term : INVALID) }
 }
 
-export const pid: Form<Pid> = only((term): term is Pid => term instanceof Pid)
-export const flag: Form<boolean> = only((term): term is boolean => typeof term === 'boolean')
+export const pid: Form<Pid> = guarded((term): term is Pid => term instanceof Pid)
+export const flag: Form<boolean> = guarded((term): term is boolean => typeof term === 'boolean')
 
 /** A list of `element`. One invalid element makes the whole list invalid. */
 export function listOf<T>(element: Form<T>): Form<readonly T[]> {
@@ -61,7 +61,7 @@ export const rest: Form<readonly Term[]> = { write: (terms) => terms, read: (ter
 // biome-ignore lint/suspicious/noExplicitAny: each element has a different value type.
 type Elements = Readonly<Record<string, Form<any>>>
 type Values<E extends Elements> = {
-  readonly [K in keyof E as K extends `_${string}` ? never : K]: Formed<E[K]>
+  readonly [K in keyof E as K extends `_${string}` ? never : K]: FormValue<E[K]>
 }
 
 /** A tuple with named elements: `{A, B, …}`. */

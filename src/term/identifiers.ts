@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { type Atom, atom, quoteAtom } from './atom.ts'
 import { type Printable, printed } from './printer.ts'
-import { acceptCopies } from './recognize.ts'
+import { brandClass } from './type-guards.ts'
 
 /** The common part of pids, ports and references: the node that created them. */
 abstract class Identifier implements Printable {
@@ -52,7 +52,7 @@ abstract class Identifier implements Printable {
 /** A process identifier. Compare pids with {@link Pid.equals}: every decoded message contains new objects. */
 export class Pid extends Identifier {
   static {
-    acceptCopies(Pid, 'Pid')
+    brandClass(Pid, 'Pid')
   }
 
   /** The process number (u32). */
@@ -89,7 +89,7 @@ export class Pid extends Identifier {
 /** A port identifier. Ports exist only on BEAM nodes. Tsunagi can only store them and send them back. */
 export class Port extends Identifier {
   static {
-    acceptCopies(Port, 'Port')
+    brandClass(Port, 'Port')
   }
 
   /** The port number (u64). */
@@ -116,7 +116,7 @@ export class Port extends Identifier {
 /** A reference, unique in the whole cluster. If it is an alias, messages can be sent to it. */
 export class Reference extends Identifier {
   static {
-    acceptCopies(Reference, 'Reference')
+    brandClass(Reference, 'Reference')
   }
 
   /** One to five u32 words, lowest first. */

@@ -1,11 +1,11 @@
 // Converts JavaScript-specific values to and from terms: Erlang has no `Date`, no class instances, and no `Buffer`.
 import { types } from 'node:util'
-import { bufferOf } from '../base/layout.ts'
+import { asBuffer } from '../base/layout.ts'
 import { isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
 import { EncodeError } from './errors.ts'
-import { isBytes, isMap, isPlainObject, isTermObject } from './recognize.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
+import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
 
 /** An object that is being converted, with a link to its parent for cycle detection and error paths. */
 interface PathNode {
@@ -33,7 +33,7 @@ export function jsonTerm(value: unknown): Term {
 }
 
 /** Converts an outgoing value to a term according to the `values` option. */
-export function sent(value: unknown, options: Pick<EncodeOptions, 'values'>): Term {
+export function toOutgoingTerm(value: unknown, options: Pick<EncodeOptions, 'values'>): Term {
   return options.values === 'json' ? jsonTerm(value) : (value as Term)
 }
 
@@ -93,20 +93,20 @@ function formatPath(node: PathNode): string {
  * modified: arrays, tuples and maps that contain bytes are copied, and everything else is shared.
  */
 export function withBuffers<T>(value: T): T {
-  return replaceDeep(value, (part) => (isBytes(part) ? bufferOf(part) : part)) as T
+  return replaceDeep(value, (part) => (isBytes(part) ? asBuffer(part) : part)) as T
 }
 
 /** Converts an incoming term for the application according to the `atoms` option. */
-export function received(term: Term, options: Pick<DecodeOptions, 'atoms'> | undefined): Term {
+export function fromIncomingTerm(term: Term, options: Pick<DecodeOptions, 'atoms'> | undefined): Term {
   if (options?.atoms !== 'strings') return term
   return replaceDeep(term, (part) => (isAtom(part) ? part.name : part)) as Term
 }
 
-/** Like {@link received}, for the result of a call. Rejects if `call` throws. */
-export function receivedFrom(call: () => Promise<Term>, options: Pick<DecodeOptions, 'atoms'>): Promise<Term> {
+/** Like {@link fromIncomingTerm}, for the result of a call. Rejects if `call` throws. */
+export function fromCallResult(call: () => Promise<Term>, options: Pick<DecodeOptions, 'atoms'>): Promise<Term> {
   try {
     const result = call()
-    return options.atoms === 'strings' ? result.then((term) => received(term, options)) : result
+    return options.atoms === 'strings' ? result.then((term) => fromIncomingTerm(term, options)) : result
   } catch (error) {
     return Promise.reject(error)
   }

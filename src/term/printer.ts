@@ -2,7 +2,7 @@ import { inspect } from 'node:util'
 import { describe } from '../base/errors.ts'
 import { defaultLimits } from '../base/limits.ts'
 import { atomName, escapeText, quoteAtom } from './atom.ts'
-import { isBytes, isMap, isPlainObject } from './recognize.ts'
+import { isBytes, isMap, isPlainObject } from './type-guards.ts'
 
 /** Options of `print`. */
 export interface PrintOptions {
@@ -20,7 +20,7 @@ export interface PrintOptions {
 export function printValue(value: unknown, options: PrintOptions = {}): string {
   const pieces = new Printer(options).run(value)
   if (options.indent === undefined || options.indent <= 0) return oneLine(pieces)
-  return manyLines(pieces, options.width ?? 80, options.indent)
+  return wrapLines(pieces, options.width ?? 80, options.indent)
 }
 
 const ELLIPSIS = '...'
@@ -238,7 +238,7 @@ interface Level {
  * spaces. A single pass, following Oppen ("Prettyprinting", 1980): brackets that do not fit on the rest of the line are
  * broken, outer ones first.
  */
-export function manyLines(pieces: readonly Piece[], width: number, step: number): string {
+export function wrapLines(pieces: readonly Piece[], width: number, step: number): string {
   const levels: Level[] = []
   let level: Level = { indent: 0, broken: false, packed: false }
   let out = ''

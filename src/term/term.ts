@@ -1,5 +1,5 @@
 import { inspect } from 'node:util'
-import { oneOf, warnOfUnknown } from '../base/options.ts'
+import { oneOf, warnAboutUnknownOptions } from '../base/options.ts'
 import { type Atom, atom, quoteAtom } from './atom.ts'
 import type { Pid, Port, Reference } from './identifiers.ts'
 import {
@@ -15,7 +15,7 @@ import {
   TermObject,
   Verbatim,
 } from './printer.ts'
-import { acceptCopies, isMap, isPlainObject } from './recognize.ts'
+import { brandClass, isMap, isPlainObject } from './type-guards.ts'
 
 /** Any Erlang term, as JavaScript represents it. See `docs/data-types.md` for the mapping. */
 export type Term =
@@ -125,7 +125,7 @@ export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {
  * print(tuple(atom('ok'), { a: [1, 2.5] })) // {ok,#{a => [1,2.5]}}
  */
 export function print(term: Term, options: PrintOptions = {}): string {
-  warnOfUnknown(options, ['depth', 'length', 'indent', 'width'], 'print')
+  warnAboutUnknownOptions(options, ['depth', 'length', 'indent', 'width'], 'print')
   return printValue(term, options)
 }
 
@@ -143,7 +143,7 @@ export type Sendable = Term | object
 // A subclass of `Array` because V8 stores only arrays as compactly as array literals.
 export class Tuple extends Array<Term> implements Printable {
   static {
-    acceptCopies(Tuple, 'Tuple')
+    brandClass(Tuple, 'Tuple')
   }
 
   toJSON(): Term[] {
@@ -195,7 +195,7 @@ export function* entries(map: MapLike): Iterable<[Term, Term]> {
 /** An improper list: one or more elements and a tail that is not a list, such as `[1, 2 | tail]`. */
 export class ImproperList extends TermObject {
   static {
-    acceptCopies(ImproperList, 'ImproperList')
+    brandClass(ImproperList, 'ImproperList')
   }
 
   readonly elements: readonly Term[]
@@ -242,7 +242,7 @@ export function charlist(value: string | readonly Term[]): number[] | string {
  */
 export class Float extends TermObject {
   static {
-    acceptCopies(Float, 'Float')
+    brandClass(Float, 'Float')
   }
 
   readonly value: number
@@ -265,7 +265,7 @@ export class Float extends TermObject {
 /** A bit string whose length is not a multiple of eight. The unused low bits of the last byte are zero. */
 export class Bitstring extends TermObject {
   static {
-    acceptCopies(Bitstring, 'Bitstring')
+    brandClass(Bitstring, 'Bitstring')
   }
 
   readonly bytes: Uint8Array
@@ -298,7 +298,7 @@ export class Bitstring extends TermObject {
 /** An OTP 29 native record (RECORD_EXT, tag 67). */
 export class NativeRecord extends TermObject {
   static {
-    acceptCopies(NativeRecord, 'NativeRecord')
+    brandClass(NativeRecord, 'NativeRecord')
   }
 
   readonly module: Atom
@@ -329,7 +329,7 @@ export class NativeRecord extends TermObject {
 /** A function identified by module, name and arity: `fun lists:sum/1`. */
 export class ExternalFun extends TermObject {
   static {
-    acceptCopies(ExternalFun, 'ExternalFun')
+    brandClass(ExternalFun, 'ExternalFun')
   }
 
   readonly module: Atom
@@ -365,7 +365,7 @@ export interface FunFields {
 /** A local function (closure) of a BEAM module. It can be stored and sent back unchanged, but not called here. */
 export class Fun extends TermObject {
   static {
-    acceptCopies(Fun, 'Fun')
+    brandClass(Fun, 'Fun')
   }
 
   readonly fields: FunFields

@@ -35,11 +35,11 @@ export class Writer {
     const needed = unfinished + count
     // Doubles up to `POOLED_BUFFER_BYTES`, so that idle writers stay small. Beyond that, grows only as much as one
     // frame needs.
-    const size = Math.max(Math.min(old.length * 2, Math.max(old.length, ENOUGH)), needed + (needed >> 1))
+    const size = Math.max(Math.min(old.length * 2, Math.max(old.length, POOLED_BUFFER_BYTES)), needed + (needed >> 1))
 
-    const fresh = bufferPool.take(size)
+    const fresh = bufferPool.acquire(size)
     old.copy(fresh, 0, this.start, this.position)
-    if (this.onSeal === undefined) bufferPool.give(old)
+    if (this.onSeal === undefined) bufferPool.release(old)
     else this.onSeal(old, this.start)
 
     this.bytes = fresh
@@ -50,7 +50,7 @@ export class Writer {
   /** Discards all bytes and releases large buffers. */
   reset(): void {
     if (this.bytes.length > MAX_IDLE_BYTES) {
-      bufferPool.give(this.bytes)
+      bufferPool.release(this.bytes)
       this.bytes = Buffer.allocUnsafeSlow(IDLE_BYTES)
     }
     this.start = 0
@@ -119,7 +119,7 @@ export class Writer {
  * Size of a standard pooled buffer, and the limit for growth by doubling. Larger buffers are allocated only for larger
  * terms. It fits two messages that each carry a 64 KiB binary.
  */
-export const ENOUGH = 144 * 1024
+export const POOLED_BUFFER_BYTES = 144 * 1024
 
 /**
  * Maximum number of standard buffers in the pool, 2.25 MiB in total: enough for one link to queue up to its high-water
@@ -145,19 +145,19 @@ export class BufferPool {
   #timer: Timer | undefined
 
   /** Returns a buffer of at least `size` bytes with arbitrary contents. */
-  take(size: number): Buffer {
-    if (size * 2 <= ENOUGH) return Buffer.allocUnsafeSlow(size)
+  acquire(size: number): Buffer {
+    if (size * 2 <= POOLED_BUFFER_BYTES) return Buffer.allocUnsafeSlow(size)
     this.#recentlyUsed = true
-    if (size > ENOUGH) return this.#takeLarge(size) ?? Buffer.allocUnsafeSlow(size)
-    return this.#standard.pop() ?? Buffer.allocUnsafeSlow(ENOUGH)
+    if (size > POOLED_BUFFER_BYTES) return this.#takeLarge(size) ?? Buffer.allocUnsafeSlow(size)
+    return this.#standard.pop() ?? Buffer.allocUnsafeSlow(POOLED_BUFFER_BYTES)
   }
 
   /** Takes back a buffer that is no longer used. */
-  give(buffer: Buffer): void {
+  release(buffer: Buffer): void {
     const { length } = buffer
-    if (length === ENOUGH && this.#standard.length < MAX_POOLED_BUFFERS) {
+    if (length === POOLED_BUFFER_BYTES && this.#standard.length < MAX_POOLED_BUFFERS) {
       this.#standard.push(buffer)
-    } else if (length > ENOUGH && this.#largeBytes + length <= MAX_LARGE_BYTES) {
+    } else if (length > POOLED_BUFFER_BYTES && this.#largeBytes + length <= MAX_LARGE_BYTES) {
       this.#large.push(buffer)
       this.#largeBytes += length
     } else return
@@ -166,7 +166,7 @@ export class BufferPool {
 
   /** Total size of the pooled buffers, in bytes. */
   get bytes(): number {
-    return this.#standard.length * ENOUGH + this.#largeBytes
+    return this.#standard.length * POOLED_BUFFER_BYTES + this.#largeBytes
   }
 
   /** Returns the smallest pooled buffer that is large enough, unless it is more than four times as large as needed. */

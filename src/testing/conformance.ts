@@ -68,11 +68,11 @@ export abstract class EngineTrial<Engine extends { readonly capabilities: unknow
 }
 
 /** Real-time limit for operations that should complete promptly. Only a failing check waits this long. */
-export const PATIENCE = 30_000
+export const CHECK_TIMEOUT_MS = 30_000
 
-/** Awaits a promise, but rejects after {@link PATIENCE}. */
-export function soon<T>(promise: Promise<T>, failureMessage: string): Promise<T> {
-  return withTimeout({ clock: systemClock, timeout: PATIENCE }, failureMessage, promise)
+/** Awaits a promise, but rejects after {@link CHECK_TIMEOUT_MS}. */
+export function withCheckTimeout<T>(promise: Promise<T>, failureMessage: string): Promise<T> {
+  return withTimeout({ clock: systemClock, timeout: CHECK_TIMEOUT_MS }, failureMessage, promise)
 }
 
 /** A value that cannot be encoded as a term, because of the function at `.list[1]`. */
@@ -102,7 +102,7 @@ export const TERMS: readonly Term[] = [
 ]
 
 /** Asserts that a term arrived unchanged. */
-export function sameTerm(actual: Term, expected: Term): void {
+export function assertSameTerm(actual: Term, expected: Term): void {
   // An empty binary decodes as an empty string.
   const isEmpty = expected instanceof Uint8Array && expected.length === 0
   deepStrictEqual(plain(actual), isEmpty ? '' : plain(expected))

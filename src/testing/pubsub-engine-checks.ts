@@ -5,16 +5,16 @@ import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import type { Subscription } from '../pubsub/subscription.ts'
 import { atom, Float, type Pid, type Term } from '../term/index.ts'
 import {
+  assertSameTerm,
+  CHECK_TIMEOUT_MS,
   type ConformanceCheck,
   conformanceChecks,
   EngineTrial,
   type EngineUnderTest,
   type Expectation,
   NOT_A_TERM,
-  PATIENCE,
-  sameTerm,
-  soon,
   TERMS,
+  withCheckTimeout,
 } from './conformance.ts'
 
 /** A pub/sub engine and the nodes to test it on. */
@@ -67,7 +67,7 @@ class TestSubscriber {
     const fence = `${from} ${++fences}`
     const arrivals = others.map((other) => {
       const arrival = new Promise<void>((resolve) => other.#fences.set(fence, resolve))
-      return soon(arrival, `${other.pubsub.nodeName()} stopped receiving messages from ${from}`)
+      return withCheckTimeout(arrival, `${other.pubsub.nodeName()} stopped receiving messages from ${from}`)
     })
     this.pubsub.broadcast(FENCE, fence)
     await Promise.all(arrivals)
@@ -109,7 +109,7 @@ class PubSubTrial extends EngineTrial<EngineFactory> {
   /** Resolves when all existing subscriptions have propagated to the other nodes. */
   async settled(subscribers = this.#subscribers): Promise<void> {
     await Promise.all(
-      subscribers.map(({ pubsub }) => pubsub.ready({ nodes: subscribers.length - 1, timeout: PATIENCE })),
+      subscribers.map(({ pubsub }) => pubsub.ready({ nodes: subscribers.length - 1, timeout: CHECK_TIMEOUT_MS })),
     )
   }
 }
@@ -157,7 +157,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       const [pid, ...others] = b.messages
       ok(self.equals(pid as Pid), 'a pid changed in transit')
       strictEqual(others.length, terms.length - 1)
-      for (const [i, term] of others.entries()) sameTerm(term, terms[i + 1])
+      for (const [i, term] of others.entries()) assertSameTerm(term, terms[i + 1])
     },
   },
   {
@@ -375,7 +375,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       b.listen('sens*', { pattern: true })
       await trial.settled()
 
-      const counting = a.pubsub.count('sensors', { timeout: PATIENCE })
+      const counting = a.pubsub.count('sensors', { timeout: CHECK_TIMEOUT_MS })
       if (!trial.capabilities.counts) {
         await rejects(counting, { code: 'ERR_UNSUPPORTED' })
         return
@@ -431,7 +431,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       const [a, b] = await trial.subscribers()
       const message = 'x'.repeat(100_000)
       for (let i = 0; i < 100; i++) if (!a.pubsub.broadcast('sensors', message)) break
-      await soon(a.pubsub.drained(), 'drained() did not resolve')
+      await withCheckTimeout(a.pubsub.drained(), 'drained() did not resolve')
       strictEqual(a.pubsub.broadcast('sensors', 'short'), true)
       await a.flushTo(b)
     },
@@ -444,7 +444,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
 
       const gone = new Promise((resolve) => a.pubsub.once('nodedown', resolve))
       await c.pubsub.close()
-      strictEqual(await soon(gone, 'nodedown was not emitted'), trial.name(2))
+      strictEqual(await withCheckTimeout(gone, 'nodedown was not emitted'), trial.name(2))
       deepStrictEqual(a.pubsub.nodes(), [trial.name(1)])
       a.pubsub.broadcast('sensors', 1)
       await a.flushTo(b)
@@ -459,10 +459,10 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
 
       const publisher = trial.pubsub(2, { publishOnly: true })
       throws(() => publisher.subscribe('sensors'), { code: 'ERR_UNSUPPORTED' })
-      await publisher.ready({ nodes: 2, timeout: PATIENCE })
+      await publisher.ready({ nodes: 2, timeout: CHECK_TIMEOUT_MS })
       const arrival = new Promise<Term>((resolve) => b.pubsub.subscribe('sensors', { onMessage: resolve }))
       publisher.broadcast('sensors', 'mine')
-      strictEqual(await soon(arrival, 'the broadcast did not arrive'), 'mine')
+      strictEqual(await withCheckTimeout(arrival, 'the broadcast did not arrive'), 'mine')
       deepStrictEqual(a.pubsub.nodes(), [trial.name(1)])
     },
   },
@@ -479,10 +479,10 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     name: 'can be closed twice, even while starting, and then rejects every call',
     async check(trial) {
       const pubsub = trial.pubsub(0)
-      const waiting = pubsub.ready({ nodes: 99, timeout: PATIENCE })
+      const waiting = pubsub.ready({ nodes: 99, timeout: CHECK_TIMEOUT_MS })
       const refused = rejects(waiting, { code: 'ERR_CLOSED' })
-      await soon(Promise.all([pubsub.close(), pubsub.close()]), 'close() did not resolve')
-      await soon(refused, 'a pending ready() was not rejected')
+      await withCheckTimeout(Promise.all([pubsub.close(), pubsub.close()]), 'close() did not resolve')
+      await withCheckTimeout(refused, 'a pending ready() was not rejected')
       throws(() => pubsub.broadcast('sensors', 1), { code: 'ERR_CLOSED' })
       throws(() => pubsub.subscribe('sensors'), { code: 'ERR_CLOSED' })
 

@@ -1,5 +1,5 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
-import { follow } from '../base/events.ts'
+import { addListeners } from '../base/events.ts'
 import { wallClock, yieldToEventLoop } from '../base/timers.ts'
 import { deferred, until as waitUntil } from '../base/wait.ts'
 import type { Change, Durability, EngineFactory } from '../store/engine.ts'
@@ -8,16 +8,16 @@ import type { StoreEvents } from '../store/store-core.ts'
 import type { StoreOptions } from '../store/store-options.ts'
 import { type Term, tuple } from '../term/index.ts'
 import {
+  assertSameTerm,
+  CHECK_TIMEOUT_MS,
   type ConformanceCheck,
   conformanceChecks,
   EngineTrial,
   type EngineUnderTest,
   type Expectation,
   NOT_A_TERM,
-  PATIENCE,
-  sameTerm,
-  soon,
   TERMS,
+  withCheckTimeout,
 } from './conformance.ts'
 
 /** A store engine, and nodes to test it on. */
@@ -36,7 +36,7 @@ export function storeEngineChecks(
   return conformanceChecks(make, (fixture) => new StoreTrial(fixture), CHECKS)
 }
 
-const wait = { timeout: PATIENCE }
+const wait = { timeout: CHECK_TIMEOUT_MS }
 
 /** Stores with the engine under test. */
 class StoreTrial extends EngineTrial<EngineFactory> {
@@ -65,8 +65,11 @@ class StoreTrial extends EngineTrial<EngineFactory> {
 
 /** Resolves when `test` returns true. It is called now, and after each change of the store. */
 function until(store: Store, what: string, test: () => boolean): Promise<void> {
-  const changes = (changed: () => void): (() => void) => follow<StoreEvents>(store, { change: changed })
-  return soon(waitUntil(test, changes, new AbortController().signal), `expected that ${what}, but this did not happen`)
+  const changes = (changed: () => void): (() => void) => addListeners<StoreEvents>(store, { change: changed })
+  return withCheckTimeout(
+    waitUntil(test, changes, new AbortController().signal),
+    `expected that ${what}, but this did not happen`,
+  )
 }
 
 /** A computation that stays pending until the check settles it. */
@@ -98,8 +101,8 @@ const CHECKS: readonly Expectation<StoreTrial>[] = [
       for (const store of [a, b, c]) {
         await until(store, 'all values have arrived', () => TERMS.every((_, i) => store.has(`k${i}`)))
         for (const [i, value] of TERMS.entries()) {
-          sameTerm(store.peek(`k${i}`), value)
-          sameTerm(await store.get(`k${i}`, never), value)
+          assertSameTerm(store.peek(`k${i}`), value)
+          assertSameTerm(await store.get(`k${i}`, never), value)
         }
         strictEqual([...store.keys()].length, TERMS.length)
       }

@@ -4,7 +4,7 @@ import type { Logger } from '../base/logger.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { DiscoveredNodes, type SelectedNodes } from '../cluster/answer.ts'
 import type { Strategy, StrategyContext } from '../cluster/strategy.ts'
-import { type ConformanceCheck, conformanceChecks, type Expectation, soon } from './conformance.ts'
+import { type ConformanceCheck, conformanceChecks, type Expectation, withCheckTimeout } from './conformance.ts'
 import { FakeClock } from './fake-clock.ts'
 import { type StrategyContextOptions, strategyContext } from './strategy-context.ts'
 
@@ -89,7 +89,7 @@ class StrategyTrial {
   }
 
   /** Reads results until one contains exactly these names. */
-  async sees(expected: readonly string[]): Promise<void> {
+  async waitForNodes(expected: readonly string[]): Promise<void> {
     const wanted = [...expected].sort()
     let last: string[] = []
     const until = async (answers: Answers): Promise<void> => {
@@ -119,7 +119,7 @@ class StrategyTrial {
 
     const ticker = every(5, systemClock, () => this.#clock.advance(tick), { keepAlive: true })
     try {
-      return await soon(read(this.#answers(given)), failureMessage)
+      return await withCheckTimeout(read(this.#answers(given)), failureMessage)
     } finally {
       ticker.cancel()
       end.abort()
@@ -154,16 +154,16 @@ const CHECKS: readonly Check[] = [
     async check(trial) {
       const { rejected } = await trial.once()
       deepStrictEqual(rejected, [])
-      await trial.sees(trial.subject.nodes)
+      await trial.waitForNodes(trial.subject.nodes)
     },
   },
   {
     name: 'returns the same nodes for repeated and concurrent lookups',
     async check(trial) {
       const { nodes } = trial.subject
-      await trial.sees(nodes)
-      await Promise.all([trial.sees(nodes), trial.sees(nodes)])
-      await trial.sees(nodes)
+      await trial.waitForNodes(nodes)
+      await Promise.all([trial.waitForNodes(nodes), trial.waitForNodes(nodes)])
+      await trial.waitForNodes(nodes)
     },
   },
   {
@@ -192,15 +192,15 @@ const CHECKS: readonly Check[] = [
     name: 'detects changes',
     needs: ['change'],
     async check(trial) {
-      await trial.sees(trial.subject.nodes)
-      await trial.sees((await trial.subject.change?.()) ?? [])
+      await trial.waitForNodes(trial.subject.nodes)
+      await trial.waitForNodes((await trial.subject.change?.()) ?? [])
     },
   },
   {
     name: 'rejects when a lookup fails, instead of returning no nodes',
     needs: ['fail'],
     async check(trial) {
-      await trial.sees(trial.subject.nodes)
+      await trial.waitForNodes(trial.subject.nodes)
       await trial.subject.fail?.()
       const outcome = await trial.outcome()
       ok(outcome.status === 'rejected', 'the strategy answered although its source had failed')
@@ -214,7 +214,7 @@ const CHECKS: readonly Check[] = [
       await trial.subject.fail?.()
       await trial.outcome()
       await trial.subject.recover?.()
-      await trial.sees(trial.subject.nodes)
+      await trial.waitForNodes(trial.subject.nodes)
     },
   },
   {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { messageOf, namedMessageOf } from '../../src/base/errors.ts'
+import { errorMessage, errorMessageWithName } from '../../src/base/errors.ts'
 
 it.each([
   [new TypeError('no'), 'no', 'TypeError: no'],
@@ -14,5 +14,5 @@ it.each([
   ],
   [Object.assign(new Error('x'), { message: '', code: 'ENOENT' }), 'ENOENT', 'Error: ENOENT'],
 ])('anything that is thrown has a message: %o', (thrown, message, named) => {
-  expect([messageOf(thrown), namedMessageOf(thrown)]).toEqual([message, named])
+  expect([errorMessage(thrown), errorMessageWithName(thrown)]).toEqual([message, named])
 })

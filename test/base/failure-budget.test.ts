@@ -1,55 +1,55 @@
 import { describe, expect, it } from 'vitest'
-import { blockOf, FailureBudget } from '../../src/base/failure-budget.ts'
+import { addressBlock, FailureBudget } from '../../src/base/failure-budget.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 describe('a failure budget', () => {
   it('is used up by failures, and refills gradually', () => {
     const clock = new FakeClock()
-    const budget = new FailureBudget({ clock, most: 3, per: 60_000 })
+    const budget = new FailureBudget({ clock, maxFailures: 3, refillMs: 60_000 })
     expect([budget.charge('a'), budget.charge('a')]).toEqual([2, 1])
-    expect(budget.wait('a')).toBe(0)
+    expect(budget.retryAfterMs('a')).toBe(0)
     expect(budget.charge('a')).toBe(0)
-    expect(budget.wait('a')).toBe(20_000)
-    expect(budget.wait('b')).toBe(0)
+    expect(budget.retryAfterMs('a')).toBe(20_000)
+    expect(budget.retryAfterMs('b')).toBe(0)
     clock.advance(20_000)
-    expect(budget.wait('a')).toBe(0)
+    expect(budget.retryAfterMs('a')).toBe(0)
     expect(budget.charge('a')).toBe(0)
     clock.advance(600_000)
-    expect([budget.charge('a'), budget.wait('a')]).toEqual([2, 0])
+    expect([budget.charge('a'), budget.retryAfterMs('a')]).toEqual([2, 0])
   })
 
   it('never becomes negative, however many fail at once', () => {
     const clock = new FakeClock()
-    const budget = new FailureBudget({ clock, most: 2, per: 1000 })
+    const budget = new FailureBudget({ clock, maxFailures: 2, refillMs: 1000 })
     for (let i = 0; i < 1000; i++) budget.charge('a')
-    expect(budget.wait('a')).toBe(500)
+    expect(budget.retryAfterMs('a')).toBe(500)
   })
 
   it('forgets the address whose last failure is the oldest', () => {
-    const budget = new FailureBudget({ clock: new FakeClock(), most: 1, per: 1000, addresses: 2 })
+    const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: 1, refillMs: 1000, addresses: 2 })
     for (const address of ['a', 'b', 'a', 'c']) budget.charge(address)
-    expect(['a', 'b', 'c'].map((address) => budget.wait(address) > 0)).toEqual([true, false, true])
+    expect(['a', 'b', 'c'].map((address) => budget.retryAfterMs(address) > 0)).toEqual([true, false, true])
   })
 
   it("does not lock out a known-good address because of its neighbors' failures", () => {
-    const budget = new FailureBudget({ clock: new FakeClock(), most: 3, per: 60_000, addresses: 5 })
-    budget.prove('fd00::1')
+    const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: 3, refillMs: 60_000, addresses: 5 })
+    budget.recordSuccess('fd00::1')
     for (let i = 0; i < 10; i++) budget.charge('fd00::bad')
-    expect(['fd00::1', 'fd00::2', 'fd00::bad'].map((it) => budget.wait(it) > 0)).toEqual([false, true, true])
+    expect(['fd00::1', 'fd00::2', 'fd00::bad'].map((it) => budget.retryAfterMs(it) > 0)).toEqual([false, true, true])
     expect([1, 2, 3].map(() => budget.charge('fd00::1'))).toEqual([2, 1, 0])
-    expect(budget.wait('fd00::1')).toBe(20_000)
+    expect(budget.retryAfterMs('fd00::1')).toBe(20_000)
     // This makes no difference for a single address.
-    budget.prove('10.0.0.1')
+    budget.recordSuccess('10.0.0.1')
     for (let i = 0; i < 3; i++) budget.charge('10.0.0.1')
-    expect(budget.wait('10.0.0.1')).toBe(20_000)
-    for (let i = 0; i < 6; i++) budget.prove(`fd00:0:0:${i}::1`)
+    expect(budget.retryAfterMs('10.0.0.1')).toBe(20_000)
+    for (let i = 0; i < 6; i++) budget.recordSuccess(`fd00:0:0:${i}::1`)
     for (let i = 0; i < 3; i++) budget.charge('fd00::bad')
-    expect(budget.wait('fd00::1')).toBeGreaterThan(0)
+    expect(budget.retryAfterMs('fd00::1')).toBeGreaterThan(0)
   })
 
   it('can be unlimited', () => {
-    const budget = new FailureBudget({ clock: new FakeClock(), most: Number.POSITIVE_INFINITY, per: 1000 })
-    expect([budget.charge('a'), budget.wait('a')]).toEqual([Number.POSITIVE_INFINITY, 0])
+    const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: Number.POSITIVE_INFINITY, refillMs: 1000 })
+    expect([budget.charge('a'), budget.retryAfterMs('a')]).toEqual([Number.POSITIVE_INFINITY, 0])
   })
 
   it.each([
@@ -60,6 +60,6 @@ describe('a failure budget', () => {
     ['::1', '0:0:0:0::/64'],
     ['FE80::1%eth0', 'fe80::1'],
   ])('counts %s as %s', (address, block) => {
-    expect(blockOf(address)).toBe(block)
+    expect(addressBlock(address)).toBe(block)
   })
 })

@@ -32,7 +32,7 @@ describe('option validators', () => {
   it('warnOfUnknown names unknown options in one warning, once', () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     const known = ['timeout', 'signal']
-    for (let i = 0; i < 2; i++) check.warnOfUnknown({ timout: 'a secret', timeout: 1, x: 1 }, known, 'call')
+    for (let i = 0; i < 2; i++) check.warnAboutUnknownOptions({ timout: 'a secret', timeout: 1, x: 1 }, known, 'call')
     expect(warn.mock.calls).toEqual([
       [
         'call: there is no such option, and it is ignored: timout (did you mean timeout?), x (known options are timeout, signal)',
@@ -44,16 +44,16 @@ describe('option validators', () => {
 
   it('knownOnly rejects unknown options, suggests the most similar one, and never shows the value', () => {
     const known = ['host', 'port', 'netTickTime']
-    expect(() => check.knownOnly({ host: 1, port: undefined }, known)).not.toThrow()
-    expect(() => check.knownOnly({ prot: 'a secret' }, known, 'listen.')).toThrow(
+    expect(() => check.rejectUnknownOptions({ host: 1, port: undefined }, known)).not.toThrow()
+    expect(() => check.rejectUnknownOptions({ prot: 'a secret' }, known, 'listen.')).toThrow(
       expect.objectContaining({
         option: 'listen.prot',
         value: undefined,
         message: expect.stringContaining('listen.port?'),
       }),
     )
-    expect(() => check.knownOnly({ NETTICKTIME: 1 }, known)).toThrow('did you mean netTickTime?')
-    expect(() => check.knownOnly({ wonderland: 'a secret' }, known)).toThrow(
+    expect(() => check.rejectUnknownOptions({ NETTICKTIME: 1 }, known)).toThrow('did you mean netTickTime?')
+    expect(() => check.rejectUnknownOptions({ wonderland: 'a secret' }, known)).toThrow(
       /known options are host, port, netTickTime\)$/,
     )
   })

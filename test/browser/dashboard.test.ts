@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TimelineView } from '../../src/observe/view.ts'
 import { hostRelease } from '../support/releases.ts'
 import { describeSkipped, describeTools } from '../support/tools.ts'
-import { Stage } from './stage.ts'
+import { DashboardCluster } from './dashboard-cluster.ts'
 import { launchBrowser, PANELS, PHONE, THEMES, Viewer, WIDE } from './viewer.ts'
 
 const HOSTILE = '<img src=x onerror=alert(1)>'
@@ -13,12 +13,12 @@ const HOSTILE = '<img src=x onerror=alert(1)>'
 const POLL_OPTIONS = { timeout: 45_000 }
 
 describeTools('the dashboard in a browser', ['chromium'], () => {
-  let stage: Stage
+  let stage: DashboardCluster
   let browser: Browser
   let viewer: Viewer
 
   beforeAll(async () => {
-    stage = await Stage.open({
+    stage = await DashboardCluster.open({
       members: ['aki', 'haru', 'natsu'],
       dashboards: { aki: { actions: true }, natsu: {} },
       texts: [HOSTILE],

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { hostRelease } from '../support/releases.ts'
 import { hasTool } from '../support/tools.ts'
-import { Stage } from './stage.ts'
+import { DashboardCluster } from './dashboard-cluster.ts'
 import { launchBrowser, PANELS, PHONE, WIDE } from './viewer.ts'
 
 const [, , folder] = process.argv
@@ -43,7 +43,7 @@ async function take(file: string, screen: keyof typeof SCREENS, hash = ''): Prom
 
 const release = hostRelease()
 if (release?.elixir === undefined) throw new Error('there is no Elixir on this machine: run scripts/otp-setup.sh')
-await using stage = await Stage.open({
+await using stage = await DashboardCluster.open({
   members: ['aki', 'haru', 'natsu', 'fuyu'],
   dashboards: { aki: {} },
   texts: [],

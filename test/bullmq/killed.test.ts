@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { Trouble } from './trouble.ts'
+import { FaultCluster } from './fault-cluster.ts'
 
 /** The number of processes to kill or freeze. 500 takes about an hour. */
 const TIMES = Number(process.env.TSUNAGI_KILLS ?? 6)
@@ -14,7 +14,7 @@ it.each([
   'no job is lost with %s while processes are killed and frozen',
   { timeout: 60_000 + TIMES * 30_000 },
   async (_, disks) => {
-    await using trouble = await Trouble.start(disks)
+    await using trouble = await FaultCluster.start(disks)
     for (let i = 0; i < TIMES; i++) {
       await trouble.progress()
       const names = trouble.names
@@ -36,7 +36,7 @@ else describeSkipped(title, missing, severalMachines)
 function severalMachines(): void {
   it('lose no job while the network between them is cut', { timeout: 300_000 }, async () => {
     using networks = Networks.open(1)
-    await using trouble = await Trouble.start(true, networks)
+    await using trouble = await FaultCluster.start(true, networks)
     for (let i = 0; i < 2; i++) {
       await trouble.progress()
       trouble.cutOff()

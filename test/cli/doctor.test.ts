@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { findings } from '../../src/cluster/diagnosis/connect.ts'
+import { adviceByCode } from '../../src/cluster/diagnosis/connect.ts'
 import { STEPS } from '../../src/cluster/diagnosis/find.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
@@ -99,7 +99,7 @@ describe('the diagnosis', () => {
     expect(new Set(tested.flatMap((finding) => finding.split(' ')[1] ?? []))).toEqual(
       new Set(sources.match(/ERR_CONNECT_\w+/g)),
     )
-    for (const [code, { step }] of Object.entries(findings)) expect(tested).toContain(`${step} ${code}`)
+    for (const [code, { step }] of Object.entries(adviceByCode)) expect(tested).toContain(`${step} ${code}`)
   })
 
   it('is covered by tests that still exist', () => {

@@ -5,7 +5,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import { REPORTER } from '../../src/observe/report/report-service.ts'
 import { atom, type Term, tuple } from '../../src/term/index.ts'
 import { startNode, type TsunagiNode } from '../../src/tsunagi.ts'
-import { makeReport } from '../observe/made-report.ts'
+import { makeReport } from '../observe/fake-report.ts'
 import { runHere } from './support.ts'
 
 /** Clears the screen, sets the window title, reverses text, and starts a new line. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { harmless } from '../../src/base/terminal-text.ts'
+import { printableWithColors } from '../../src/base/terminal-text.ts'
 import { formatLine } from '../../src/cli/log.ts'
-import { columns, jsonLine, paintFor, wantsColours } from '../../src/cli/output.ts'
+import { columns, jsonLine, paintFor, shouldUseColors } from '../../src/cli/output.ts'
 
 const plain = paintFor({ isTTY: false })
 
@@ -17,7 +17,7 @@ describe('colors', () => {
     ['FORCE_COLOR=0', true, { FORCE_COLOR: '0' }, false],
     ['FORCE_COLOR together with NO_COLOR', false, { FORCE_COLOR: '1', NO_COLOR: '1' }, true],
   ])('%s', (_title, isTTY, env, expected) => {
-    expect(wantsColours({ isTTY }, env)).toBe(expected)
+    expect(shouldUseColors({ isTTY }, env)).toBe(expected)
   })
 
   it('leave text unchanged when disabled', () => {
@@ -28,7 +28,7 @@ describe('colors', () => {
 describe('text from other nodes', () => {
   it('cannot control the terminal from a result, which may contain colors and line breaks', () => {
     const { bold } = paintFor({ isTTY: true })
-    expect(harmless(`${bold('app')}\n\u001b[2Jx\u001b]0;owned\u0007\u001b[8m`)).toBe(
+    expect(printableWithColors(`${bold('app')}\n\u001b[2Jx\u001b]0;owned\u0007\u001b[8m`)).toBe(
       `${bold('app')}\n·[2Jx·]0;owned··[8m`,
     )
   })

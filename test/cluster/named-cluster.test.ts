@@ -6,7 +6,7 @@ import { afterAll, afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { type Clock, systemClock } from '../../src/base/clock.ts'
 import type { ClusterOptions } from '../../src/cluster/named-cluster.ts'
 import { startNode } from '../../src/index.ts'
-import { absencesOf } from '../../src/observe/report/absences.ts'
+import { getAbsenceTracker } from '../../src/observe/report/absences.ts'
 import { atom } from '../../src/term/index.ts'
 import type { StartOptions, TsunagiNode } from '../../src/tsunagi.ts'
 import { LogBook } from '../process/network.ts'
@@ -103,9 +103,9 @@ it('a killed node is logged once, and is not reported missing after another proc
   const down = once(node, 'nodedown')
   worker.kill('SIGKILL')
   await down
-  expect(absencesOf(node).hasLeft(name)).toBe(false)
+  expect(getAbsenceTracker(node).hasLeft(name)).toBe(false)
   await using _replacement = (await launch()).child
-  expect(absencesOf(node).hasLeft(name)).toBe(true)
+  expect(getAbsenceTracker(node).hasLeft(name)).toBe(true)
   expect(logger.messages('warn')).toEqual([`${name} is gone: it was killed or crashed`])
 })
 

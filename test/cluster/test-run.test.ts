@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { resolveCluster } from '../../src/cluster/named-cluster.ts'
-import { belongTogether } from '../../src/cluster/test-run.ts'
+import { tagsMatch } from '../../src/cluster/test-run.ts'
 import { Folder } from '../config/folder.ts'
 import { startNodeProcess } from '../support/child.ts'
 import { freePort } from '../support/otp.ts'
@@ -116,7 +116,7 @@ describe('a process', () => {
     expect(cluster.apart).toBe(apart)
     // The previous release discovers nodes by this string.
     if (!apart) expect(mark).toBe('shop')
-    else expect(belongTogether(mark, 'shop')).toBe(false)
+    else expect(tagsMatch(mark, 'shop')).toBe(false)
     expect(resolveCluster({ name: 'shop', apart: !apart }).apart).toBe(!apart)
   })
 
@@ -138,6 +138,6 @@ describe('nodes find each other', () => {
     ['in a checkout and outside of it', 'shop/test/a/1', 'shop/test//1', true],
     ['never in test runs of different clusters', 'shop/test/a/1', 'bank/test/a/1', false],
   ])('%s', (_, a, b, together) => {
-    expect([belongTogether(a, b), belongTogether(b, a)]).toEqual([together, together])
+    expect([tagsMatch(a, b), tagsMatch(b, a)]).toEqual([together, together])
   })
 })

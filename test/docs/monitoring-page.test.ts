@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { KINDS } from '../../src/observe/problem-kinds.ts'
+import { PROBLEM_DEFINITIONS } from '../../src/observe/problem-kinds.ts'
 import { read } from './pages.ts'
 
 it('docs/monitoring.md describes every kind of problem, and no other', () => {
@@ -8,5 +8,5 @@ it('docs/monitoring.md describes every kind of problem, and no other', () => {
     .find((it) => it.startsWith('Problems\n'))
   const cells = section?.match(/^\| `[^|]+/gm) ?? []
   const listed = cells.flatMap((cell) => Array.from(cell.matchAll(/`([^`]+)`/g), ([, kind]) => kind))
-  expect(listed.sort()).toEqual(Object.keys(KINDS).sort())
+  expect(listed.sort()).toEqual(Object.keys(PROBLEM_DEFINITIONS).sort())
 })

@@ -5,7 +5,7 @@ import { afterEach, describe, expect, test } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { listNames, lookup } from '../../src/epmd/client.ts'
-import { askName } from '../../src/epmd/reach.ts'
+import { probeNodeName } from '../../src/epmd/discovery-scope.ts'
 import { Registration, type RegistrationOptions } from '../../src/epmd/registration.ts'
 import { EpmdServer, startEpmd } from '../../src/epmd/server.ts'
 import { decodeMark } from '../../src/epmd/wire.ts'
@@ -165,7 +165,7 @@ describeOtp("erl and Tsunagi's EPMD", (release) => {
     await using node = await startErl({ release, name: 'asked@127.0.0.1', epmdPort: server.port })
     const found = await lookup('asked', { port: server.port })
     const { signal } = new AbortController()
-    expect(await askName('127.0.0.1', found?.port ?? 0, systemClock, signal)).toBe('asked@127.0.0.1')
+    expect(await probeNodeName('127.0.0.1', found?.port ?? 0, systemClock, signal)).toBe('asked@127.0.0.1')
     expect(await node.eval('nodes([visible, hidden])')).toBe('[]')
     expect(node.output).toEqual([])
   })

@@ -4,7 +4,7 @@ import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { type Place, reasonsOf, ToldNodes } from './told-nodes.ts'
+import { disconnectReasons, type Place, StaticNodes } from './static-nodes.ts'
 
 const SIZE = 5
 
@@ -18,7 +18,7 @@ const partition = (): void => {
       }))
     // Each side has one EPMD, served by one of its nodes.
     const options = { epmd: { port: await freePort() }, netTickTime: 2000 }
-    await using nodes = await ToldNodes.start([...placesOn('left'), ...placesOn('right')], options)
+    await using nodes = await StaticNodes.start([...placesOn('left'), ...placesOn('right')], options)
     await nodes.see(2 * SIZE - 1)
     for (let time = 0; time < 2; time++) {
       networks.cut()
@@ -26,8 +26,8 @@ const partition = (): void => {
       networks.heal()
       await nodes.see(2 * SIZE - 1)
     }
-    for (const node of nodes.processes) expect(reasonsOf(node).length).toBeGreaterThanOrEqual(2 * SIZE)
-    expect(nodes.processes.flatMap(reasonsOf)).toContain('net_tick_timeout')
+    for (const node of nodes.processes) expect(disconnectReasons(node).length).toBeGreaterThanOrEqual(2 * SIZE)
+    expect(nodes.processes.flatMap(disconnectReasons)).toContain('net_tick_timeout')
   }, 400_000)
 }
 
@@ -40,7 +40,7 @@ describe('a node that is stopped for longer than the net tick', () => {
   it('is disconnected by its peers, still holds its stale links when it resumes, and reconnects to all of them', async () => {
     const places = [0, 1, 2].map((i) => ({ name: `n${i}@127.0.0.1` }))
     const options = { epmd: { port: await freePort() }, netTickTime: 1000, setupTimeout: 2000 }
-    await using nodes = await ToldNodes.start(places, options)
+    await using nodes = await StaticNodes.start(places, options)
     await nodes.see(2)
     for (const [i, stopped] of nodes.processes.entries()) {
       const others = nodes.processes.filter((node) => node !== stopped)

@@ -5,7 +5,7 @@ import type { StoreOptions } from '../../src/store/store-options.ts'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
-import type { Place } from './told-nodes.ts'
+import type { Place } from './static-nodes.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/store-node.mjs', import.meta.url))
 

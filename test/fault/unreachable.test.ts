@@ -6,7 +6,7 @@ import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import { freePort, startErl } from '../support/otp.ts'
 import { describeOtp, type Release } from '../support/releases.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { ToldNodes } from './told-nodes.ts'
+import { StaticNodes } from './static-nodes.ts'
 
 /** A BEAM node in one network, registered with a Tsunagi node's EPMD, and `tsunagi doctor` in the other network. */
 class UnreachableNodeFixture implements AsyncDisposable {
@@ -30,7 +30,7 @@ class UnreachableNodeFixture implements AsyncDisposable {
     const [within, host] = [this.networks.inside('right'), this.networks.address('right')]
     const epmdPort = await freePort()
     this.epmdPort = epmdPort
-    this.#owned.push(await ToldNodes.start([{ name: `epmd@${host}`, within }], { epmd: { port: epmdPort } }))
+    this.#owned.push(await StaticNodes.start([{ name: `epmd@${host}`, within }], { epmd: { port: epmdPort } }))
     const erl = await startErl({ release, name: `erl@${host}`, epmdPort, within })
     this.#owned.push(erl)
     this.name = erl.name

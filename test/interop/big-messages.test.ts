@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { crc32 } from 'node:zlib'
 import { beforeAll, expect, it } from 'vitest'
-import { FRAGMENT_ABOVE } from '../../src/link/fragments.ts'
+import { FRAGMENT_THRESHOLD_BYTES } from '../../src/link/fragments.ts'
 import type { Process } from '../../src/process/process.ts'
 import { atom, type Pid, type Term, tuple } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
@@ -40,7 +40,7 @@ describeOtp('big messages', (release) => {
   }
 
   it('are echoed unchanged at every size around the fragment boundaries', async () => {
-    const edges = [0, 64 * 1024, FRAGMENT_ABOVE, 2 * 64 * 1024, MiB]
+    const edges = [0, 64 * 1024, FRAGMENT_THRESHOLD_BYTES, 2 * 64 * 1024, MiB]
     // Envelope and header take less than 160 bytes.
     const sizes = edges
       .flatMap((edge) => [...new Array(40).keys()].map((i) => edge - 160 + 4 * i))

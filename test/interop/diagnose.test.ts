@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, it } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
-import { findings } from '../../src/cluster/diagnosis/connect.ts'
+import { adviceByCode } from '../../src/cluster/diagnosis/connect.ts'
 import { type Check, type Diagnosis, diagnose, type Step } from '../../src/cluster/index.ts'
 import { DFLAG, ourFlags } from '../../src/link/flags.ts'
 import { Setup } from '../../src/link/setup.ts'
@@ -134,7 +134,7 @@ describeOtp('diagnose', (release) => {
       code: 'ERR_CONNECT_NOT_ALLOWED',
     })
     await erl.waitForOutput(/since it cannot handle/)
-    expect(findings.ERR_CONNECT_NOT_ALLOWED?.advice).toContain('since it cannot handle')
+    expect(adviceByCode.ERR_CONNECT_NOT_ALLOWED?.advice).toContain('since it cannot handle')
   })
 
   it.each([

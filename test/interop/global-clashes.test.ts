@@ -9,8 +9,8 @@ import { openProcess, Scene } from '../support/scene.ts'
 import {
   connectOnce,
   isOtp,
+  LONG_TIMEOUT,
   meshed,
-  PATIENCE,
   peersOf,
   pidText,
   startCluster,
@@ -88,7 +88,7 @@ describeOtp('a name that two parts of a cluster have', (release) => {
     ['the BEAM node', { otp: 'aa', ours: 'zz' }],
     ['our node', { otp: 'zz', ours: 'aa' }],
   ] as const) {
-    test(`the standard resolve functions decide as in OTP when ${who} asks`, PATIENCE, async () => {
+    test(`the standard resolve functions decide as in OTP when ${who} asks`, LONG_TIMEOUT, async () => {
       const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names })
       const [a, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
       const lesser = a.name < f.name ? a : f
@@ -113,56 +113,64 @@ describeOtp('a name that two parts of a cluster have', (release) => {
     })
   }
 
-  test('a BEAM node delegates the conflict to the Tsunagi node that hosts the named process', PATIENCE, async () => {
-    // a and f form one partition with a process on f, and c is the other. a sorts first, so it calls
-    // global:resolve_it/4 on f.
-    const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'aa', ours: 'mm' } })
-    const [a, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
-    const c = await scene.erl({ name: scene.name('zz') })
-    const asked: string[] = []
-    f.expose('Elixir.Resolver', {
-      theirs: (name: Term, pid1: Pid, pid2: Pid) => {
-        asked.push(String(name))
-        return pid1.node === c.name ? pid1 : pid2
-      },
-    })
-    for (const [resolve, at] of [
-      ['global:random_exit_name', 'f'],
-      ['Elixir.Resolver:theirs', 'c'],
-    ] as const) {
-      const [mine, theirs] = [await register(f, resolve), await register(c, resolve)]
-      await connectOnce(c, a)
-      await meshed(a, f, c)
-      const holder = at === 'f' ? mine : theirs
-      await until(async () => {
-        for (const node of [a, f, c]) expect(await whereis(node, X), `${resolve} at ${node.name}`).toBe(holder.pid)
+  test(
+    'a BEAM node delegates the conflict to the Tsunagi node that hosts the named process',
+    LONG_TIMEOUT,
+    async () => {
+      // a and f form one partition with a process on f, and c is the other. a sorts first, so it calls
+      // global:resolve_it/4 on f.
+      const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'aa', ours: 'mm' } })
+      const [a, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
+      const c = await scene.erl({ name: scene.name('zz') })
+      const asked: string[] = []
+      f.expose('Elixir.Resolver', {
+        theirs: (name: Term, pid1: Pid, pid2: Pid) => {
+          asked.push(String(name))
+          return pid1.node === c.name ? pid1 : pid2
+        },
       })
-      expect(await mine.isAlive()).toBe(true)
-      await until(async () => expect(await theirs.isAlive()).toBe(at === 'c'))
-      await a.eval('global:unregister_name(x)')
-      await c.eval('global:disconnect()')
-      await meshed(a, f)
-    }
-    expect(asked).toEqual(['x'])
-  })
+      for (const [resolve, at] of [
+        ['global:random_exit_name', 'f'],
+        ['Elixir.Resolver:theirs', 'c'],
+      ] as const) {
+        const [mine, theirs] = [await register(f, resolve), await register(c, resolve)]
+        await connectOnce(c, a)
+        await meshed(a, f, c)
+        const holder = at === 'f' ? mine : theirs
+        await until(async () => {
+          for (const node of [a, f, c]) expect(await whereis(node, X), `${resolve} at ${node.name}`).toBe(holder.pid)
+        })
+        expect(await mine.isAlive()).toBe(true)
+        await until(async () => expect(await theirs.isAlive()).toBe(at === 'c'))
+        await a.eval('global:unregister_name(x)')
+        await c.eval('global:disconnect()')
+        await meshed(a, f)
+      }
+      expect(asked).toEqual(['x'])
+    },
+  )
 
-  test('a Tsunagi node delegates the conflict to the BEAM node that hosts the named process', PATIENCE, async () => {
-    const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'mm', ours: 'aa' } })
-    const [b, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
-    const c = await scene.erl({ name: scene.name('zz') })
-    const [mine, theirs] = [
-      await register(b, 'global:random_notify_name'),
-      await register(c, 'global:random_notify_name'),
-    ]
-    await connectOnce(c, f)
-    await meshed(b, f, c)
-    for (const node of [b, f, c]) expect(await whereis(node, X)).toBe(mine.pid)
-    await until(async () => expect(await theirs.told()).toEqual([CONFLICT]))
-  })
+  test(
+    'a Tsunagi node delegates the conflict to the BEAM node that hosts the named process',
+    LONG_TIMEOUT,
+    async () => {
+      const { otp, ours } = await startCluster(scene, { otp: 1, ours: 1, names: { otp: 'mm', ours: 'aa' } })
+      const [b, f] = [otp[0] as OtpNode, ours[0] as LocalNode]
+      const c = await scene.erl({ name: scene.name('zz') })
+      const [mine, theirs] = [
+        await register(b, 'global:random_notify_name'),
+        await register(c, 'global:random_notify_name'),
+      ]
+      await connectOnce(c, f)
+      await meshed(b, f, c)
+      for (const node of [b, f, c]) expect(await whereis(node, X)).toBe(mine.pid)
+      await until(async () => expect(await theirs.told()).toEqual([CONFLICT]))
+    },
+  )
 
   test(
     'a missing resolve function has the same outcome as between BEAM nodes, with either kind of peer',
-    PATIENCE,
+    LONG_TIMEOUT,
     async () => {
       const outcomes: string[] = []
       for (const second of ['BEAM', 'ours'] as const) {
@@ -182,7 +190,7 @@ describeOtp('a name that two parts of a cluster have', (release) => {
     },
   )
 
-  test('the outcome is the same when the Tsunagi node resolves the conflict', PATIENCE, async () => {
+  test('the outcome is the same when the Tsunagi node resolves the conflict', LONG_TIMEOUT, async () => {
     const f = await scene.node({ name: scene.name('aa'), visible: true })
     const z = await scene.erl({ name: scene.name('zz') })
     const [, theirs] = [await register(f, 'nobody:has_it'), await register(z, 'nobody:has_it')]

@@ -3,32 +3,36 @@ import { expect, test } from 'vitest'
 import { atom, Pid } from '../../src/term/index.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
-import { connectOnce, PATIENCE } from './support/global-cluster.ts'
+import { connectOnce, LONG_TIMEOUT } from './support/global-cluster.ts'
 
 // Runs both halves of the example in docs/groups-and-names.md.
 describeOtp(
   'global names from Elixir',
   (release) => {
-    test('{:global, name} calls a Tsunagi server, and :global.trans excludes node.global.trans', PATIENCE, async () => {
-      await using scene = await Scene.open(release)
-      const elixir = await scene.elixir()
-      const node = await scene.node({ visible: true })
-      await connectOnce(node, elixir)
-      await node.global.sync({ timeout: 20_000 })
-      const server = await node.start({ handleCall: (request) => ['invoice', request] })
-      expect(await node.global.registerName('billing', server)).toBe('yes')
+    test(
+      '{:global, name} calls a Tsunagi server, and :global.trans excludes node.global.trans',
+      LONG_TIMEOUT,
+      async () => {
+        await using scene = await Scene.open(release)
+        const elixir = await scene.elixir()
+        const node = await scene.node({ visible: true })
+        await connectOnce(node, elixir)
+        await node.global.sync({ timeout: 20_000 })
+        const server = await node.start({ handleCall: (request) => ['invoice', request] })
+        expect(await node.global.registerName('billing', server)).toBe('yes')
 
-      expect(await elixir.eval('GenServer.call({:global, "billing"}, :next)')).toBe('["invoice", :next]')
-      expect(await elixir.eval('node(:global.whereis_name("billing"))')).toBe(`:"${node.name}"`)
-      expect(await elixir.eval('Node.list()')).toBe(`[:"${node.name}"]`)
-      const inside = await node.global.trans('ledger', () =>
-        elixir.eval('{:global.set_lock({"ledger", self()}, [node() | Node.list()], 0)}'),
-      )
-      expect(inside).toBe('{false}')
-      expect(await elixir.eval('{:global.trans({"ledger", self()}, fn -> :alone end)}')).toBe('{:alone}')
-    })
+        expect(await elixir.eval('GenServer.call({:global, "billing"}, :next)')).toBe('["invoice", :next]')
+        expect(await elixir.eval('node(:global.whereis_name("billing"))')).toBe(`:"${node.name}"`)
+        expect(await elixir.eval('Node.list()')).toBe(`[:"${node.name}"]`)
+        const inside = await node.global.trans('ledger', () =>
+          elixir.eval('{:global.set_lock({"ledger", self()}, [node() | Node.list()], 0)}'),
+        )
+        expect(inside).toBe('{false}')
+        expect(await elixir.eval('{:global.trans({"ledger", self()}, fn -> :alone end)}')).toBe('{:alone}')
+      },
+    )
 
-    test('a hidden node asks a BEAM node for a name', PATIENCE, async () => {
+    test('a hidden node asks a BEAM node for a name', LONG_TIMEOUT, async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir()
       const node = await scene.node()
@@ -38,7 +42,7 @@ describeOtp(
       expect(pid instanceof Pid && pid.node).toBe(elixir.name)
     })
 
-    test('an Elixir function that Tsunagi also exposes resolves a name conflict', PATIENCE, async () => {
+    test('an Elixir function that Tsunagi also exposes resolves a name conflict', LONG_TIMEOUT, async () => {
       await using scene = await Scene.open(release)
       const elixir = await scene.elixir({ name: scene.name('aa') })
       const node = await scene.node({ name: scene.name('zz'), visible: true })

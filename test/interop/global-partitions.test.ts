@@ -4,7 +4,7 @@ import type { LocalNode } from '../../src/kernel/local-node.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
-import { connectOnce, isOtp, meshed, PATIENCE, peersOf, until } from './support/global-cluster.ts'
+import { connectOnce, isOtp, LONG_TIMEOUT, meshed, peersOf, until } from './support/global-cluster.ts'
 import { nodeProcess } from './support/node-process.ts'
 
 type AnyNode = OtpNode | LocalNode
@@ -51,22 +51,26 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
   // The reference is a cluster of only BEAM nodes. In both cases, which of the two disconnected nodes stays with the
   // rest, if either does, depends on which node learns of the disconnect first.
   for (const kinds of KINDS) {
-    test(`a lost connection between two of four nodes leaves fully connected parts (${kinds})`, PATIENCE, async () => {
-      const nodes = await start(kinds)
-      const [first, second, third, fourth] = nodes as [AnyNode, AnyNode, AnyNode, AnyNode]
-      await cut(first, second)
-      await until(async () => {
-        expect(['.--- -.-- --.x --x.', '.-xx -.-- x-.x x-x.', '.--- -.xx -x.x -xx.']).toContain(await picture(nodes))
-      })
-      // The nodes can form one cluster again, but a node that was told to disconnect must be reconnected explicitly.
-      await connectOnce(first, second)
-      await connectOnce(second, third)
-      await connectOnce(first, fourth)
-      await meshed(...nodes)
-    })
+    test(
+      `a lost connection between two of four nodes leaves fully connected parts (${kinds})`,
+      LONG_TIMEOUT,
+      async () => {
+        const nodes = await start(kinds)
+        const [first, second, third, fourth] = nodes as [AnyNode, AnyNode, AnyNode, AnyNode]
+        await cut(first, second)
+        await until(async () => {
+          expect(['.--- -.-- --.x --x.', '.-xx -.-- x-.x x-x.', '.--- -.xx -x.x -xx.']).toContain(await picture(nodes))
+        })
+        // The nodes can form one cluster again, but a node that was told to disconnect must be reconnected explicitly.
+        await connectOnce(first, second)
+        await connectOnce(second, third)
+        await connectOnce(first, fourth)
+        await meshed(...nodes)
+      },
+    )
   }
 
-  test('the log explains a disconnection in the same words as OTP', PATIENCE, async () => {
+  test('the log explains a disconnection in the same words as OTP', LONG_TIMEOUT, async () => {
     const [a, f, c] = (await start('bob')) as [
       OtpNode,
       LocalNode & { log: { messages(level: string): string[] } },
@@ -78,7 +82,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     expect(logged().every((line) => line.startsWith(`'global' at node ${f.name} `))).toBe(true)
   })
 
-  test.each(['BEAM', 'ours'])('killing a node (%s) does not partition the others', PATIENCE, async (kind) => {
+  test.each(['BEAM', 'ours'])('killing a node (%s) does not partition the others', LONG_TIMEOUT, async (kind) => {
     const nodes = await start('bob')
     const [a] = nodes as [OtpNode, LocalNode, OtpNode]
     const name = scene.name('killed')
@@ -93,7 +97,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
 
   test(
     'a hung Tsunagi node is disconnected, then blocks no other node, and rejoins when it resumes',
-    PATIENCE,
+    LONG_TIMEOUT,
     async () => {
       const nodes = await start('bb')
       const [a, c] = nodes as [OtpNode, OtpNode]
@@ -115,7 +119,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     },
   )
 
-  test('reconnecting after a lost connection restores one cluster with all names', PATIENCE, async () => {
+  test('reconnecting after a lost connection restores one cluster with all names', LONG_TIMEOUT, async () => {
     const [a, f] = (await start('bo')) as [OtpNode, LocalNode]
     await a.eval('global:register_name(x, self())')
     await f.disconnect(a.name)
@@ -126,7 +130,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     expect(f.global.registeredNames().map(String)).toEqual(['x'])
   })
 
-  test('when our node closes the others stay connected and lose nothing but its names', PATIENCE, async () => {
+  test('when our node closes the others stay connected and lose nothing but its names', LONG_TIMEOUT, async () => {
     const [a, f, c] = (await start('bob')) as [OtpNode, LocalNode, OtpNode]
     await f.global.registerName('x', await f.start({}))
     await a.eval('global:register_name(y, self())')
@@ -135,7 +139,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
     await until(async () => expect(await c.eval('global:registered_names()')).toBe('[y]'))
   })
 
-  test('global:disconnect on our node leaves the others connected', PATIENCE, async () => {
+  test('global:disconnect on our node leaves the others connected', LONG_TIMEOUT, async () => {
     const nodes = await start('bobo')
     const [a, f, c, g] = nodes as [OtpNode, LocalNode, OtpNode, LocalNode]
     expect(f.global.disconnect().sort()).toEqual([a.name, c.name, g.name].sort())
@@ -145,7 +149,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
   })
 
   describe('a Tsunagi node does not disrupt the cluster the way other visible foreign nodes can', () => {
-    test('global on all nodes knows it and connects new nodes to it', PATIENCE, async () => {
+    test('global on all nodes knows it and connects new nodes to it', LONG_TIMEOUT, async () => {
       const [a, f, c] = (await start('bob')) as [OtpNode, LocalNode, OtpNode]
       for (const node of [a, c]) {
         expect(await node.eval(`lists:member('${f.name}', gen_server:call(global_name_server, get_known))`)).toBe(
@@ -157,13 +161,13 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       await meshed(a, f, c, late)
     })
 
-    test('cluster-wide locks and transactions from BEAM nodes complete', PATIENCE, async () => {
+    test('cluster-wide locks and transactions from BEAM nodes complete', LONG_TIMEOUT, async () => {
       const [a] = (await start('bob')) as [OtpNode]
       expect(await a.eval('global:trans({r, self()}, fun() -> done end)')).toBe('done')
       expect(await a.eval('global:set_lock({r, 1}), global:del_lock({r, 1})')).toBe('true')
     })
 
-    test('global:sync returns, even while the node joins', PATIENCE, async () => {
+    test('global:sync returns, even while the node joins', LONG_TIMEOUT, async () => {
       const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
       for (let i = 0; i < 3; i++) {
         const f = await scene.node({ visible: true })
@@ -174,22 +178,26 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       }
     })
 
-    test('names can be registered while it joins, and after it dies in the middle of joining', PATIENCE, async () => {
-      const [a] = (await start('bb')) as [OtpNode]
-      for (let i = 0; i < 4; i++) {
-        const name = scene.name('killed')
-        const child = await nodeProcess(scene, name, { visible: true })
-        await a.eval(`net_kernel:connect_node('${name}')`)
-        const registered = a.eval(`global:register_name({x, ${i}}, spawn(timer, sleep, [infinity]))`, { apart: true })
-        child.kill('SIGKILL')
-        expect(await registered).toBe('yes')
-      }
-      expect(await a.eval('length(global:registered_names())')).toBe('4')
-    })
+    test(
+      'names can be registered while it joins, and after it dies in the middle of joining',
+      LONG_TIMEOUT,
+      async () => {
+        const [a] = (await start('bb')) as [OtpNode]
+        for (let i = 0; i < 4; i++) {
+          const name = scene.name('killed')
+          const child = await nodeProcess(scene, name, { visible: true })
+          await a.eval(`net_kernel:connect_node('${name}')`)
+          const registered = a.eval(`global:register_name({x, ${i}}, spawn(timer, sleep, [infinity]))`, { apart: true })
+          child.kill('SIGKILL')
+          expect(await registered).toBe('yes')
+        }
+        expect(await a.eval('length(global:registered_names())')).toBe('4')
+      },
+    )
 
     test(
       'it leaves the cluster if it may not connect to one member, and the others stay together',
-      PATIENCE,
+      LONG_TIMEOUT,
       async () => {
         const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
         const f = await scene.node({ visible: true, allow: [a.name] })
@@ -201,14 +209,14 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       },
     )
 
-    test('it uses the same protocol version as BEAM nodes', PATIENCE, async () => {
+    test('it uses the same protocol version as BEAM nodes', LONG_TIMEOUT, async () => {
       const [a, f] = (await start('bo')) as [OtpNode, LocalNode]
       const ask = (node: string): Promise<string> =>
         a.eval(`gen_server:call({global_name_server, '${node}'}, get_protocol_version)`)
       expect(await ask(f.name)).toBe(await ask(a.name))
     })
 
-    test('it connects to a node that has connect_all off, and neither waits for the other', PATIENCE, async () => {
+    test('it connects to a node that has connect_all off, and neither waits for the other', LONG_TIMEOUT, async () => {
       const a = await scene.erl({ args: ['-connect_all', 'false'] })
       const f = await scene.node({ visible: true })
       await connectOnce(f, a)
@@ -219,7 +227,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       expect(await f.rpc(a.name, 'erlang', 'node')).toBeDefined()
     })
 
-    test('with connectAll off it stays out of global, like a BEAM node with that setting', PATIENCE, async () => {
+    test('with connectAll off it stays out of global, like a BEAM node with that setting', LONG_TIMEOUT, async () => {
       const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
       const f = await scene.node({ visible: true, connectAll: false })
       await connectOnce(f, a)
@@ -230,7 +238,7 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       await meshed(a, c)
     })
 
-    test('global ignores a hidden Tsunagi node', PATIENCE, async () => {
+    test('global ignores a hidden Tsunagi node', LONG_TIMEOUT, async () => {
       const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
       const f = await scene.node()
       await connectOnce(f, a)

@@ -6,8 +6,8 @@ import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'
 import {
   connectOnce,
+  LONG_TIMEOUT,
   meshed,
-  PATIENCE,
   pidText,
   startCluster,
   synced,
@@ -34,15 +34,19 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     all = [a, b, f, g]
   }, 60_000)
 
-  test('a node that connects to one member connects to all, and global knows it on every node', PATIENCE, async () => {
-    await meshed(...all)
-    for (const node of [a, b]) {
-      const known = await node.eval('lists:sort(gen_server:call(global_name_server, get_known))')
-      for (const ours of [f, g]) expect(known).toContain(`'${ours.name}'`)
-    }
-  })
+  test(
+    'a node that connects to one member connects to all, and global knows it on every node',
+    LONG_TIMEOUT,
+    async () => {
+      await meshed(...all)
+      for (const node of [a, b]) {
+        const known = await node.eval('lists:sort(gen_server:call(global_name_server, get_known))')
+        for (const ours of [f, g]) expect(known).toContain(`'${ours.name}'`)
+      }
+    },
+  )
 
-  test('a name registered on any node is known on all nodes when the call returns', PATIENCE, async () => {
+  test('a name registered on any node is known on all nodes when the call returns', LONG_TIMEOUT, async () => {
     await a.eval(`global:register_name(beam, begin ${spawnEcho('beam')} end)`)
     const process = await openProcess(f)
     expect(await g.global.registerName(atom('ours'), process.pid)).toBe('yes')
@@ -56,7 +60,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(f.global.registeredNames().map(String).sort()).toEqual(['beam', 'ours'])
   })
 
-  test('messages to a name arrive on either kind of node', PATIENCE, async () => {
+  test('messages to a name arrive on either kind of node', LONG_TIMEOUT, async () => {
     const receiver = await openProcess(g)
     f.global.send(atom('beam'), tuple(atom('ping'), receiver.pid))
     expect(String(await receiver.receive())).toBe(`{pong,'${a.name}'}`)
@@ -65,7 +69,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(String(await receiver.receive())).toBe('{hello,1.5}')
   })
 
-  test('GenServers are called through their global names in both directions', PATIENCE, async () => {
+  test('GenServers are called through their global names in both directions', LONG_TIMEOUT, async () => {
     const server = await f.start({ handleCall: (request) => tuple(atom('got'), request) })
     expect(await f.global.registerName(atom('server'), server)).toBe('yes')
     expect(await b.eval('gen_server:call({global, server}, {x, 1})')).toBe('{got,{x,1}}')
@@ -75,7 +79,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(await g.call(pid, call)).toBe(atom(a.name))
   })
 
-  test('a name can be any term', PATIENCE, async () => {
+  test('a name can be any term', LONG_TIMEOUT, async () => {
     const names: [Term, string][] = [
       [tuple('phone', 1.5, 2, [atom('x')]), '{<<"phone">>, 1.5, 2, [x]}'],
       [new Map<Term, Term>([[1, 'one']]), '#{1 => <<"one">>}'],
@@ -89,7 +93,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     }
   })
 
-  test('a taken name is refused on either kind of node, and can be taken over', PATIENCE, async () => {
+  test('a taken name is refused on either kind of node, and can be taken over', LONG_TIMEOUT, async () => {
     const [one, two] = [await openProcess(f), await openProcess(g)]
     await f.global.registerName(atom('taken'), one.pid)
     expect(await a.eval('global:register_name(taken, self())')).toBe('no')
@@ -103,7 +107,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     for (const node of all) expect(await whereis(node, atom('taken'))).toBe('undefined')
   })
 
-  test('a name is removed on every node when its process exits', PATIENCE, async () => {
+  test('a name is removed on every node when its process exits', LONG_TIMEOUT, async () => {
     const process = await openProcess(f)
     await f.global.registerName(atom('mortal'), process.pid)
     f.exit(process.pid, atom('kill'))
@@ -120,7 +124,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
 
   test(
     'a lock works between BEAM and Tsunagi nodes, is shared by equal requesters, and is released',
-    PATIENCE,
+    LONG_TIMEOUT,
     async () => {
       expect(await a.eval('global:set_lock({resource, one})')).toBe('true')
       expect(await f.global.setLock(atom('resource'), atom('two'), { retries: 0 })).toBe(false)
@@ -133,7 +137,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     },
   )
 
-  test('a lock is released when its holder exits, on either kind of node', PATIENCE, async () => {
+  test('a lock is released when its holder exits, on either kind of node', LONG_TIMEOUT, async () => {
     await a.eval(
       'spawn(fun() -> register(holder, self()), global:set_lock({held, self()}), receive stop -> ok end end)',
     )
@@ -170,7 +174,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(await a.eval('ets:lookup_element(counter, n, 2)')).toBe('8')
   })
 
-  test('a node that joins receives all names, and sync returns on every node', PATIENCE, async () => {
+  test('a node that joins receives all names, and sync returns on every node', LONG_TIMEOUT, async () => {
     const early = await openProcess(f)
     await f.global.registerName(atom('early'), early.pid)
     const late = await scene.node({ visible: true })
@@ -186,7 +190,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     for (const node of all) await synced(node)
   })
 
-  test('global:info/0 and similar functions get a reply from the Tsunagi name server', PATIENCE, async () => {
+  test('global:info/0 and similar functions get a reply from the Tsunagi name server', LONG_TIMEOUT, async () => {
     const ask = (request: string): Promise<string> =>
       a.eval(`gen_server:call({global_name_server, '${f.name}'}, ${request})`, { apart: true })
     expect(await ask('get_protocol_version')).toBe(
@@ -198,7 +202,7 @@ describeOtp('global names and locks in a cluster of BEAM nodes and ours', (relea
     expect(await ask('nonsense')).toBe('{error,not_supported}')
   })
 
-  test('no problems were logged', PATIENCE, () => {
+  test('no problems were logged', LONG_TIMEOUT, () => {
     // A peer may report a departing node before our own connection to that node closes.
     const expected = /in order to prevent overlapping partitions|registered under several names/
     const logged = [f, g].flatMap(({ log }) => [...log.messages('warn'), ...log.messages('error')])

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { definitionTerm, hashOf } from '../../src/store/functions/definition.ts'
+import { definitionTerm, hashSource } from '../../src/store/functions/definition.ts'
 import { FUNCTION_PREFIX } from '../../src/store/functions/functions.ts'
 import { packMessage, unpackMessage } from '../../src/store/mesh/pack-message.ts'
 import type { Append, Hello, Message, Refused } from '../../src/store/replication/messages.ts'
@@ -55,7 +55,7 @@ class StorePeer {
   }
 
   async define(to: string, name: string, source: string, submitter: string): Promise<void> {
-    const term = definitionTerm({ name, source, hash: hashOf(source), version: undefined, submitter })
+    const term = definitionTerm({ name, source, hash: hashSource(source), version: undefined, submitter })
     const write = { key: FUNCTION_PREFIX + name, bytes: encodeValue(term, {}), ttl: undefined, stale: 0 }
     const request = ++this.#request
     const operation = { kind: 'write', writes: [{ ...write, expected: undefined }] } as const

@@ -151,7 +151,7 @@ describe('a node', () => {
     }
     expect(await signalsOf(() => a.call({ name: 'echo', node: b.name }, 'hello'))).toEqual([1, 1])
     expect(await signalsOf(() => a.call(server.pid, 'hello'))).toEqual([1, 1])
-    link.greeted([])
+    link.setPeerFeatures([])
     expect(await signalsOf(() => a.call(server.pid, 'hello'))).toEqual([3, 1])
   })
 

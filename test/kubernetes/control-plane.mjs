@@ -8,8 +8,8 @@ import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { promisify } from 'node:util'
-import { until } from '../days/clock.mjs'
-import { launch } from '../days/servers.mjs'
+import { until } from '../scenarios/clock.mjs'
+import { launch } from '../scenarios/servers.mjs'
 
 /** Where setup.sh installs the programs. */
 export const programs = join(process.env.TSUNAGI_KUBERNETES_DIR ?? '/var/cache/tsunagi-kubernetes', 'bin')

@@ -7,9 +7,9 @@ import { mkdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '../days/clock.mjs'
-import { request } from '../days/ledger.mjs'
-import { launch } from '../days/servers.mjs'
+import { until } from '../scenarios/clock.mjs'
+import { request } from '../scenarios/ledger.mjs'
+import { launch } from '../scenarios/servers.mjs'
 import { GATEWAY, ip } from './control-plane.mjs'
 
 const SYNC_INTERVAL_MS = 200

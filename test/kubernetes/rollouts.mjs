@@ -1,9 +1,9 @@
-// The Kubernetes scenarios of test/days/days.mjs. Each applies a manifest of examples/deploy, unchanged, and restarts it under load.
+// The Kubernetes scenarios of test/scenarios/run.mjs. Each applies a manifest of examples/deploy, unchanged, and restarts it under load.
 const deployment = { manifest: 'kubernetes.yaml', resource: 'deployment/tsunagi' }
 const statefulSet = { manifest: 'statefulset.yaml', resource: 'statefulset/tsunagi' }
 
 /**
- * Pods run test/days/app.mjs with its sessions, jobs and service, or the example's own program if `isExample`. The example has
+ * Pods run test/scenarios/app.mjs with its sessions, jobs and service, or the example's own program if `isExample`. The example has
  * almost no data, so its rollout is fast enough to replace every pod while CoreDNS still has the old addresses.
  */
 export const rollouts = {

@@ -1,11 +1,11 @@
-// Runs one Kubernetes scenario for test/days/days.mjs, which gives it a network namespace with no route to the outside.
+// Runs one Kubernetes scenario for test/scenarios/run.mjs, which gives it a network namespace with no route to the outside.
 import { randomBytes } from 'node:crypto'
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { until } from '../days/clock.mjs'
-import { Ledger } from '../days/ledger.mjs'
-import { openScenario } from '../days/scenario.mjs'
+import { until } from '../scenarios/clock.mjs'
+import { Ledger } from '../scenarios/ledger.mjs'
+import { openScenario } from '../scenarios/scenario.mjs'
 import { ControlPlane } from './control-plane.mjs'
 import { Kubelet } from './kubelet.mjs'
 import { rollouts } from './rollouts.mjs'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the Kubernetes control plane, etcd and CoreDNS from conda-forge, for the kubernetes/* scenarios of test/days. An existing
+# Installs the Kubernetes control plane, etcd and CoreDNS from conda-forge, for the kubernetes/* scenarios of test/scenarios. An existing
 # installation of the same versions is kept. scripts/services-setup.sh installs the Debian packages that the scenarios also need.
 #
 #   TSUNAGI_KUBERNETES_DIR   where to install (default /var/cache/tsunagi-kubernetes)

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '../days/clock.mjs'
-import { isConnectionError, request, summarize } from '../days/ledger.mjs'
+import { until } from '../scenarios/clock.mjs'
+import { isConnectionError, request, summarize } from '../scenarios/ledger.mjs'
 
 /** The `Ledger` for examples/deploy/node.mjs, whose only state is a visit counter: the count must keep increasing. */
 export class Visitor {

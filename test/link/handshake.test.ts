@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { ConnectError } from '../../src/link/errors.ts'
 import { DFLAG, MANDATORY_25, ourFlags } from '../../src/link/flags.ts'
-import { advanceHandshake, refuseToDial, startHandshake } from '../../src/link/handshake.ts'
+import { advanceHandshake, startHandshake, validateDialTarget } from '../../src/link/handshake.ts'
 import * as wire from '../../src/link/handshake-messages.ts'
 import { digest, type Status } from '../../src/link/handshake-messages.ts'
 import type {
@@ -211,7 +211,7 @@ describe('the statuses', () => {
   })
 
   it('alive aborts the handshake if the dialing node does not want a new link', () => {
-    const { dialler, acceptor } = pair({ stillWanted: () => false }, { decide: () => 'alive' })
+    const { dialler, acceptor } = pair({ shouldReplace: () => false }, { decide: () => 'alive' })
     expect(dialler.error.code).toBe('ERR_CONNECT_ALREADY_CONNECTED')
     expect(acceptor.error.code).toBe('ERR_CONNECT_ALREADY_CONNECTED')
   })
@@ -311,12 +311,12 @@ describe('a failed handshake says why:', () => {
   })
 
   it('this node itself, long and short names, or an invalid name, before anything is sent', () => {
-    expect(refuseToDial(A, A.name)?.code).toBe('ERR_CONNECT_SELF')
-    expect(refuseToDial(A, 'b@shorthost')).toMatchObject({ code: 'ERR_CONNECT_SPLIT_NAMES', permanent: true })
-    expect(refuseToDial({ name: 'a@short', creation: 4 }, B.name)?.code).toBe('ERR_CONNECT_SPLIT_NAMES')
-    expect(refuseToDial({ host: 'short' }, B.name)?.code).toBe('ERR_CONNECT_SPLIT_NAMES')
-    expect(refuseToDial({ name: 'a@::1', creation: 4 }, 'b@::1')).toBeUndefined()
-    expect(refuseToDial(A, 'no-host')?.code).toBe('ERR_CONNECT_NAME')
+    expect(validateDialTarget(A, A.name)?.code).toBe('ERR_CONNECT_SELF')
+    expect(validateDialTarget(A, 'b@shorthost')).toMatchObject({ code: 'ERR_CONNECT_SPLIT_NAMES', permanent: true })
+    expect(validateDialTarget({ name: 'a@short', creation: 4 }, B.name)?.code).toBe('ERR_CONNECT_SPLIT_NAMES')
+    expect(validateDialTarget({ host: 'short' }, B.name)?.code).toBe('ERR_CONNECT_SPLIT_NAMES')
+    expect(validateDialTarget({ name: 'a@::1', creation: 4 }, 'b@::1')).toBeUndefined()
+    expect(validateDialTarget(A, 'no-host')?.code).toBe('ERR_CONNECT_NAME')
     const dialler = new Side(dialB({ peerName: 'b@shorthost' }))
     expect(dialler.actions.map((action) => action.do)).toEqual(['fail'])
   })

@@ -8,7 +8,7 @@ import { OptionError } from '../../src/base/errors.ts'
 import type { Certificate, TlsOptions, TlsSource } from '../../src/index.ts'
 import { ourFlags } from '../../src/link/flags.ts'
 import { Setup } from '../../src/link/setup.ts'
-import { dialTls, isAmong, matches, ownsName } from '../../src/link/tls.ts'
+import { dialTls, matches, matchesAllowedName, ownsName } from '../../src/link/tls.ts'
 import { alternativeNames } from '../../src/link/tls-certificate.ts'
 import { TlsCredentials } from '../../src/link/tls-credentials.ts'
 import { resolveTls } from '../../src/link/tls-options.ts'
@@ -95,9 +95,9 @@ describe('names in certificates', () => {
 
   it('match patterns, for all types of names', () => {
     const it = certificate(['DNS:w1.example.com', 'URI:spiffe://example.com/prod/db'], 'CN=db, O=Example')
-    expect(isAmong(it, ['DNS:*.example.com'])).toBe(true)
-    expect(isAmong(it, ['URI:spiffe://example.com/test/*', 'CN:db'])).toBe(true)
-    expect(isAmong(it, ['CN:d', 'DNS:example.com', 'IP:*'])).toBe(false)
+    expect(matchesAllowedName(it, ['DNS:*.example.com'])).toBe(true)
+    expect(matchesAllowedName(it, ['URI:spiffe://example.com/test/*', 'CN:db'])).toBe(true)
+    expect(matchesAllowedName(it, ['CN:d', 'DNS:example.com', 'IP:*'])).toBe(false)
   })
 
   it('are compared quickly with any pattern', () => {

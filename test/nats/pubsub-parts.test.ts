@@ -6,14 +6,14 @@ import {
   covers,
   eachEntry,
   header,
-  MESSAGES,
+  MESSAGES_KIND,
   readPacket,
   Subjects,
   stamp,
 } from '../../src/nats/pubsub/packet.ts'
 import { NatsPublisher } from '../../src/nats/pubsub/publisher.ts'
 import { Sequences } from '../../src/nats/pubsub/receiver.ts'
-import { literalStart, matcher } from '../../src/pubsub/pattern.ts'
+import { literalPrefix, matcher } from '../../src/pubsub/pattern.ts'
 import { decode, type Term } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'
 
@@ -50,7 +50,7 @@ describe('subjects of topics', () => {
       fc.property(topics, topics, (pattern, topic) => {
         fc.pre(matcher(pattern)(topic))
         const { subject } = subjects.ofTopic(topic)
-        const wildcards = subjects.beginningWith(literalStart(pattern))
+        const wildcards = subjects.wildcardsForPrefix(literalPrefix(pattern))
         expect(wildcards.filter((wildcard) => covers(wildcard, subject))).toHaveLength(1)
       }),
     )
@@ -68,10 +68,10 @@ describe('packets', () => {
   it('round-trip', () => {
     fc.assert(
       fc.property(text, fc.nat(2 ** 32), fc.boolean(), fc.option(text, { nil: undefined }), (node, n, first, topic) => {
-        const packet = header(MESSAGES, n, node, topic)
+        const packet = header(MESSAGES_KIND, n, node, topic)
         stamp(packet, n * 1000, first)
         const body = packet.length
-        const expected = { kind: MESSAGES, sender: n, sequence: n * 1000, first, node, topic, body }
+        const expected = { kind: MESSAGES_KIND, sender: n, sequence: n * 1000, first, node, topic, body }
         expect(readPacket(packet)).toEqual(expected)
         expect(readPacket(Buffer.concat([packet, Buffer.from('more')]))).toEqual(expected)
         for (let end = 0; end < packet.length; end++) expect(readPacket(packet.subarray(0, end))).toBeUndefined()
@@ -185,7 +185,7 @@ describe('a publisher', () => {
     const ofA = sent.filter(({ subject }) => subject === 'p.n.t.a')
     expect(ofA.map(({ first }) => first)).toEqual([true, false, true])
     const stream = sequences.of('p.n.t.a')
-    expect(ofA.map(({ sequence, first }) => sequences.take(stream, 1, sequence, 1, first))).toEqual([0, 0, 0])
+    expect(ofA.map(({ sequence, first }) => sequences.record(stream, 1, sequence, 1, first))).toEqual([0, 0, 0])
   })
 
   it('encodes object keys according to the options', () => {
@@ -201,7 +201,7 @@ describe('sequences', () => {
   it('detect gaps, duplicates and restarts for each sender and subject', () => {
     const sequences = new Sequences((subject) => subject.toUpperCase())
     const take = (subject: string, sender: number, sequence: number, count: number, first = false): number =>
-      sequences.take(sequences.of(subject), sender, sequence, count, first)
+      sequences.record(sequences.of(subject), sender, sequence, count, first)
     expect(sequences.of('a').topic).toBe('A')
     expect([take('a', 1, 5, 2), take('a', 1, 7, 1), take('a', 1, 7, 1), take('a', 1, 10, 1)]).toEqual([0, 0, -1, 2])
     expect([take('a', 2, 1, 1), take('b', 1, 3, 1), take('a', 1, 50, 1, true)]).toEqual([0, 0, 0])
@@ -215,12 +215,12 @@ describe('sequences', () => {
     const sequences = new Sequences(() => undefined, 100)
     for (let i = 0; i < 10_000; i++) {
       const hot = sequences.of('hot')
-      expect(sequences.take(hot, 1, i, 1, false)).toBe(0)
-      sequences.take(sequences.of(`subject ${i}`), i, 0, 1, false)
+      expect(sequences.record(hot, 1, i, 1, false)).toBe(0)
+      sequences.record(sequences.of(`subject ${i}`), i, 0, 1, false)
     }
     const crowded = sequences.of('crowded')
     for (let i = 0; i < 10_000; i++) {
-      sequences.take(sequences.of('crowded'), i, 0, 1, false)
+      sequences.record(sequences.of('crowded'), i, 0, 1, false)
       expect(crowded.next.size).toBeLessThanOrEqual(51)
     }
   })

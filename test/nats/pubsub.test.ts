@@ -5,7 +5,7 @@ import { type AddressInfo, createConnection, createServer, type Server, type Soc
 import { connect, type NatsConnection } from '@nats-io/transport-node'
 import { expect, it } from 'vitest'
 import { type NatsOptions, nats } from '../../src/nats/pubsub/index.ts'
-import { header, MESSAGES, stamp } from '../../src/nats/pubsub/packet.ts'
+import { header, MESSAGES_KIND, stamp } from '../../src/nats/pubsub/packet.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { PubSubOptions } from '../../src/pubsub/pubsub-options.ts'
 import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
@@ -13,7 +13,7 @@ import { encode, type Term } from '../../src/term/index.ts'
 import type { StartOptions } from '../../src/tsunagi.ts'
 import { blocksOf } from '../docs/pages.ts'
 import { Cluster } from '../node/cluster.ts'
-import { event, Inbox } from '../pubsub/stage.ts'
+import { event, Inbox } from '../pubsub/inbox.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
 
@@ -132,7 +132,7 @@ function packetOf(sequence: number, messages: readonly Term[], topic?: string): 
     length.writeUInt32BE(term.length)
     return [length, term]
   })
-  const packet = Buffer.concat([header(MESSAGES, 77, 'other@127.0.0.1', topic), ...entries])
+  const packet = Buffer.concat([header(MESSAGES_KIND, 77, 'other@127.0.0.1', topic), ...entries])
   stamp(packet, sequence, false)
   return packet
 }

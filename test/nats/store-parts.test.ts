@@ -7,9 +7,9 @@ import { connect } from '@nats-io/transport-node'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import type { Bucket } from '../../src/nats/store/bucket.ts'
-import { Markers, watchBucket } from '../../src/nats/store/bucket-watch.ts'
+import { MarkerPurger, watchBucket } from '../../src/nats/store/bucket-watch.ts'
 import { nats } from '../../src/nats/store/index.ts'
-import { Sweep } from '../../src/nats/store/nats-store-engine.ts'
+import { BucketSweeper } from '../../src/nats/store/nats-store-engine.ts'
 import type { OpenBucket } from '../../src/nats/store/open-bucket.ts'
 import type { EngineContext } from '../../src/store/engine.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../src/store/stored-entry.ts'
@@ -149,7 +149,7 @@ describe('markers of deleted keys', () => {
   it('are purged after half an hour, unless the key is deleted again before then', async () => {
     const clock = new FakeClock()
     const purged: string[] = []
-    const markers = new Markers(clock, async (key, revision) => void purged.push(`${key} ${revision}`))
+    const markers = new MarkerPurger(clock, async (key, revision) => void purged.push(`${key} ${revision}`))
     const pass = async (minutes: number): Promise<void> => {
       for (let i = 0; i < minutes; i++) {
         clock.advance(MINUTE_MS)
@@ -178,7 +178,7 @@ describe('markers of deleted keys', () => {
   it('are skipped if they cannot be purged, and the others are still purged', async () => {
     const clock = new FakeClock()
     const tried: string[] = []
-    const markers = new Markers(clock, (key) => {
+    const markers = new MarkerPurger(clock, (key) => {
       tried.push(key)
       return key === 'a' ? Promise.reject(new Error('not now')) : Promise.resolve()
     })
@@ -213,7 +213,7 @@ describe('an expired value in a bucket', () => {
       },
     }
     const context = { clock, wallClock: () => clock.now() + wall.offset } as unknown as EngineContext
-    const sweep = new Sweep(context, bucket as unknown as Bucket, (key) => entries.get(key))
+    const sweep = new BucketSweeper(context, bucket as unknown as Bucket, (key) => entries.get(key))
     const add = (key: string, expiresAt: number): void => {
       const bytes = encodeValue(1, {})
       const entry = new StoredEntry(new FrozenValues({}), key, new Version(0, '', 1), bytes, expiresAt, expiresAt)

@@ -13,7 +13,7 @@ import { atom } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
-import { Detour } from './detour.ts'
+import { InterruptibleProxy } from './interruptible-proxy.ts'
 
 const wait = { timeout: 30_000 }
 const SETTINGS = 'jetstream: { store_dir: "js" }'
@@ -451,7 +451,7 @@ describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
     await using server = await NatsServer.start(SETTINGS)
     await using cluster = await Cluster.create()
     const [a, b] = await Promise.all([cluster.start('a'), cluster.start('b')])
-    await using proxy = await Detour.to(server.port)
+    await using proxy = await InterruptibleProxy.to(server.port)
     const away = a.store({ engine: nats({ servers: proxy.address }) })
     const there = b.store({ engine: nats({ servers: server.address }) })
     await Promise.all([away.ready(wait), there.ready(wait)])

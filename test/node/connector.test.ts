@@ -3,8 +3,14 @@ import { ConnectError } from '../../src/link/errors.ts'
 import type { Link, LinkDownReason } from '../../src/link/link.ts'
 import { memoryCarriers } from '../../src/link/memory.ts'
 import { Connector, type ConnectorOptions } from '../../src/node/connector.ts'
-import type { Dialled } from '../../src/node/dial.ts'
-import { type Dial, DialGate, FIRST_WINDOW, MAX_IN_FLIGHT, MAX_LEARNED } from '../../src/node/dial.ts'
+import type { DialResult } from '../../src/node/dial.ts'
+import {
+  DialGate,
+  type DialProgress,
+  INITIAL_WINDOW,
+  MAX_IN_FLIGHT,
+  MAX_LEARNED_IN_FLIGHT,
+} from '../../src/node/dial.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { makeEnd, settle } from '../link/joined-links.ts'
 
@@ -35,7 +41,7 @@ class ConnectorHarness {
       clock: this.clock,
       gate: this.gate,
       dialQueue,
-      patience: 14_000,
+      yieldTimeoutMs: 14_000,
       refusal: () => this.refusal,
       dialler: {
         dial: (_name, _port, signal, reached) => {
@@ -60,7 +66,7 @@ class ConnectorHarness {
 
   /** Occupies slots at the gate. The returned function frees one slot. */
   crowd(count: number, learned = false): () => void {
-    const dials: Dial[] = []
+    const dials: DialProgress[] = []
     for (let i = 0; i < count; i++) this.gate.enter({ begin: (dial) => void dials.push(dial) }, learned)
     return () => dials.pop()?.done()
   }
@@ -69,21 +75,21 @@ class ConnectorHarness {
     return this.attempts.at(-1) as Attempt
   }
 
-  #dial(signal: AbortSignal): Promise<Dialled> {
+  #dial(signal: AbortSignal): Promise<DialResult> {
     return new Promise((resolve, reject) => {
       signal.addEventListener('abort', () => reject(signal.reason), { once: true })
       this.attempts.push({ signal, succeed: (ours = false) => resolve(this.dialled(ours)), fail: reject })
     })
   }
 
-  dialled(ours = false): Dialled {
+  dialled(ours = false): DialResult {
     const { a, b } = memoryCarriers()
     b.open({ data() {}, drain() {}, closed() {} })
-    const established = { carrier: a, peer: { name: PEER } } as Dialled['established']
+    const established = { carrier: a, peer: { name: PEER } } as DialResult['established']
     return { established, ours }
   }
 
-  #link({ established: { carrier } }: Dialled, connector: Connector): Link {
+  #link({ established: { carrier } }: DialResult, connector: Connector): Link {
     const onDown = (reason: LinkDownReason, error: Error | undefined) => connector.linkDown(link, reason, error)
     const { link } = makeEnd(carrier, SELF, PEER, this.clock, { more: { onDown } })
     return link
@@ -124,7 +130,7 @@ describe('a connector', () => {
   })
 
   it('does not report dialing while its dial is still queued', async () => {
-    const leave = bench.crowd(FIRST_WINDOW)
+    const leave = bench.crowd(INITIAL_WINDOW)
     const asked = expect(connector.connect()).rejects.toMatchObject({ code: 'ERR_CONNECT_REFUSED' })
     expect([connector.dialling, connector.pending, bench.attempts.length]).toEqual([false, true, 0])
     leave()
@@ -135,13 +141,13 @@ describe('a connector', () => {
     const again = connector.connect()
     expect(connector.dialling).toBe(false)
     // The peer dialed first: callers get its link, and our own dial never starts.
-    const link = connector.take(bench.dialled())
+    const link = connector.adopt(bench.dialled())
     expect(await again).toBe(link)
     expect(bench.attempts).toHaveLength(1)
   })
 
   it('has low priority while the name is only learned', () => {
-    bench.crowd(MAX_LEARNED, true)
+    bench.crowd(MAX_LEARNED_IN_FLIGHT, true)
     connector.want('mesh', 'learned')
     expect([connector.pending, bench.attempts.length]).toEqual([true, 0])
     connector.want('connectTo')
@@ -150,7 +156,7 @@ describe('a connector', () => {
       connector.close()
       bench = new ConnectorHarness()
       connector = bench.connector
-      bench.crowd(MAX_LEARNED, true)
+      bench.crowd(MAX_LEARNED_IN_FLIGHT, true)
       connector.want('mesh', 'learned')
       ask()
       expect(bench.attempts).toHaveLength(1)
@@ -160,7 +166,7 @@ describe('a connector', () => {
   it('has low priority when the peer is unresponsive, unless a caller is waiting', async () => {
     connector.want('connectTo')
     await bench.fail('ERR_CONNECT_TIMEOUT')
-    bench.crowd(MAX_LEARNED, true)
+    bench.crowd(MAX_LEARNED_IN_FLIGHT, true)
     bench.clock.advance(500)
     expect([connector.pending, bench.attempts.length]).toEqual([true, 1])
     void connector.connect().catch(() => {})
@@ -331,7 +337,7 @@ describe('disconnect', () => {
   it('is undone when the peer dials', () => {
     connector.want('connectTo')
     connector.disconnect()
-    connector.take(bench.dialled())
+    connector.adopt(bench.dialled())
     expect(connector.barred).toBe(false)
   })
 
@@ -422,7 +428,7 @@ describe('two nodes that dial each other', () => {
     const joined = connector.connect()
     connector.hold(bench.signal('held'))
     expect(bench.attempts).toHaveLength(1)
-    const link = connector.take(bench.dialled())
+    const link = connector.adopt(bench.dialled())
     expect(await connected).toBe(link)
     expect(await joined).toBe(link)
     expect(bench.sent).toEqual(['held'])
@@ -432,7 +438,7 @@ describe('two nodes that dial each other', () => {
   it('do the same when the peer reports the collision', async () => {
     const connected = connector.connect()
     await bench.fail('ERR_CONNECT_SIMULTANEOUS')
-    const link = connector.take(bench.dialled())
+    const link = connector.adopt(bench.dialled())
     expect(await connected).toBe(link)
     expect(bench.events).toEqual(['up'])
   })
@@ -444,7 +450,7 @@ describe('two nodes that dial each other', () => {
     connector.yieldDial()
     expect(connector.pending).toBe(true)
     bench.isAccepting = false
-    connector.peerGaveUp()
+    connector.onPeerDialFailed()
     expect(bench.attempts).toHaveLength(2)
     bench.isAccepting = true
     connector.yieldDial()
@@ -469,7 +475,7 @@ describe('two nodes that dial each other', () => {
     bench.isAccepting = true
     const connected = connector.connect()
     expect([connector.pending, bench.attempts.length]).toEqual([true, 0])
-    const link = connector.take(bench.dialled())
+    const link = connector.adopt(bench.dialled())
     expect(await connected).toBe(link)
     link.close('connection_closed' as LinkDownReason)
     connector.want('connectTo')
@@ -480,7 +486,7 @@ describe('two nodes that dial each other', () => {
 
   it('do not open a second link when the other dial completes', async () => {
     const connected = connector.connect()
-    const link = connector.take(bench.dialled())
+    const link = connector.adopt(bench.dialled())
     expect(bench.last.signal.aborted).toBe(true)
     expect(await connected).toBe(link)
     expect(bench.events).toEqual(['up'])
@@ -490,8 +496,8 @@ describe('two nodes that dial each other', () => {
 describe('a peer that reconnects', () => {
   it('replaces its link atomically', () => {
     connector.want('connectTo')
-    const first = connector.take(bench.dialled(true))
-    const second = connector.take(bench.dialled(false))
+    const first = connector.adopt(bench.dialled(true))
+    const second = connector.adopt(bench.dialled(false))
     expect([first.down, second.down]).toEqual([true, false])
     expect(connector.link).toBe(second)
     expect(connector.ours).toBe(false)
@@ -513,7 +519,7 @@ describe('close', () => {
     await expect(connected).rejects.toMatchObject({ code: 'ERR_CONNECT_CLOSED' })
     expect(other.events).toEqual([])
     const up = new ConnectorHarness()
-    up.connector.take(up.dialled())
+    up.connector.adopt(up.dialled())
     up.connector.close()
     expect(up.events.slice(0, 2)).toEqual(['up', 'down disconnect'])
     expect(up.clock.pending).toBe(0)

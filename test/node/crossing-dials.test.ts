@@ -84,7 +84,7 @@ class TsunagiModel implements Party {
           return { established: await setup.result, ours: false }
         },
         isAccepting: (peerName) => listener.isAccepting(peerName),
-        dismiss: (peerName) => listener.dismiss(peerName),
+        dismiss: (peerName) => listener.abortHandshakesFrom(peerName),
         link: (settings) => new Link(settings),
       },
       {
@@ -103,7 +103,7 @@ class TsunagiModel implements Party {
       logger: silentLogger,
       onEstablished: (established) => this.#peers.accepted(established),
       onReplace: (peerName) => this.#peers.replaced(peerName),
-      onGivenUp: (peerName) => this.#peers.givenUp(peerName),
+      onAbandoned: (peerName) => this.#peers.onHandshakeAbandoned(peerName),
     })
     network.nodes.set(name, listener)
   }

@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
 import {
-  type Dial,
   DialGate,
-  FIRST_WINDOW,
-  LEAST_WINDOW,
+  type DialProgress,
+  INITIAL_WINDOW,
   MAX_IN_FLIGHT,
-  MAX_LEARNED,
+  MAX_LEARNED_IN_FLIGHT,
   MAX_PER_SECOND,
+  MIN_WINDOW,
 } from '../../src/node/dial.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { settle } from '../link/joined-links.ts'
@@ -14,7 +14,7 @@ import { settle } from '../link/joined-links.ts'
 /** Resolves when the gate admits the dial. Aborting the signal withdraws it. */
 async function through<T>(it: DialGate, signal: AbortSignal, work: () => Promise<T>, learned = false): Promise<T> {
   signal.throwIfAborted()
-  const dial = await new Promise<Dial>((begin, reject) => {
+  const dial = await new Promise<DialProgress>((begin, reject) => {
     const turn = { begin }
     signal.addEventListener('abort', () => {
       it.leave(turn)
@@ -59,11 +59,11 @@ describe('the dial gate', () => {
     const { begun, finish, run } = gate()
     const all = ids(0, 40).map((id) => run(id))
     await settle(1)
-    expect(begun).toEqual(ids(0, FIRST_WINDOW))
+    expect(begun).toEqual(ids(0, INITIAL_WINDOW))
     finish.shift()?.()
     await settle(1)
     // The dial frees its own slot, and widens the window by one because it was fast.
-    expect(begun).toEqual(ids(0, FIRST_WINDOW + 2))
+    expect(begun).toEqual(ids(0, INITIAL_WINDOW + 2))
     while (finish.length > 0) {
       for (const done of finish.splice(0)) done()
       await settle(1)
@@ -75,8 +75,8 @@ describe('the dial gate', () => {
     const { begun, finish, run, clock } = gate()
     for (const id of ids(0, 100)) void run(id)
     await settle(1)
-    expect(begun).toHaveLength(FIRST_WINDOW)
-    for (let window = FIRST_WINDOW; window > LEAST_WINDOW; window /= 2) {
+    expect(begun).toHaveLength(INITIAL_WINDOW)
+    for (let window = INITIAL_WINDOW; window > MIN_WINDOW; window /= 2) {
       clock.advance(2000)
       await settle(1)
       const before = begun.length
@@ -91,24 +91,24 @@ describe('the dial gate', () => {
     const it = new DialGate(clock)
     let begun = 0
     for (const _ of ids(0, 100)) it.enter({ begin: () => void begun++ })
-    expect(begun).toBe(FIRST_WINDOW)
+    expect(begun).toBe(INITIAL_WINDOW)
     clock.advance(1000)
-    expect(begun).toBe(2 * FIRST_WINDOW)
+    expect(begun).toBe(2 * INITIAL_WINDOW)
   })
 
   it('counts a dial from when a host accepts it until the next host is tried', () => {
     const clock = new FakeClock()
     const it = new DialGate(clock)
-    const dials: Dial[] = []
+    const dials: DialProgress[] = []
     for (const _ of ids(0, 100)) it.enter({ begin: (dial) => void dials.push(dial) })
     for (const dial of [...dials]) dial.reached(true)
     clock.advance(5000)
-    expect(dials).toHaveLength(FIRST_WINDOW)
+    expect(dials).toHaveLength(INITIAL_WINDOW)
     dials[0]?.reached(false)
     clock.advance(999)
-    expect(dials).toHaveLength(FIRST_WINDOW)
+    expect(dials).toHaveLength(INITIAL_WINDOW)
     clock.advance(1)
-    expect(dials).toHaveLength(FIRST_WINDOW + 1)
+    expect(dials).toHaveLength(INITIAL_WINDOW + 1)
   })
 
   it('limits how many dials start per second', async () => {
@@ -161,14 +161,14 @@ describe('the dial gate', () => {
     const learned = (id: number) => void run(id, undefined, true)
     for (const id of ids(0, 40)) learned(id)
     await settle(1)
-    expect(begun).toEqual(ids(0, MAX_LEARNED))
-    const others = ids(100, 102 + MAX_IN_FLIGHT - MAX_LEARNED)
+    expect(begun).toEqual(ids(0, MAX_LEARNED_IN_FLIGHT))
+    const others = ids(100, 102 + MAX_IN_FLIGHT - MAX_LEARNED_IN_FLIGHT)
     for (const id of others) void run(id)
     await settle(1)
-    expect(begun.slice(MAX_LEARNED)).toEqual(others.slice(0, -2))
+    expect(begun.slice(MAX_LEARNED_IN_FLIGHT)).toEqual(others.slice(0, -2))
     for (const done of finish.splice(0, 3)) done()
     await settle(1)
-    expect(begun.slice(MAX_IN_FLIGHT)).toEqual([...others.slice(-2), MAX_LEARNED])
+    expect(begun.slice(MAX_IN_FLIGHT)).toEqual([...others.slice(-2), MAX_LEARNED_IN_FLIGHT])
   })
 
   it('still enforces the concurrency limit after a second has passed', async () => {

@@ -1,14 +1,14 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { EpmdError } from '../../src/epmd/client.ts'
-import { acrossTakeovers, type EpmdDirectory } from '../../src/node/epmd-directory.ts'
+import { type EpmdDirectory, withFailoverRetry } from '../../src/node/epmd-directory.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const NAMES = [{ name: 'a', port: 4711 }]
 
 /** A directory whose EPMDs start responding at time `from`. */
 function directory(clock: FakeClock, from: number): EpmdDirectory {
-  return acrossTakeovers(
+  return withFailoverRetry(
     {
       port: 4369,
       async names(host = '127.0.0.1', port = 4369) {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { type Exposure, isWeak, randomCookie, warnOfExposure } from '../../src/node/access.ts'
+import { type Exposure, isWeakCookie, randomCookie, warnIfExposed } from '../../src/node/access.ts'
 import { LogBook } from '../process/network.ts'
 import { Cluster } from './cluster.ts'
 
@@ -8,7 +8,7 @@ const strong = 'XKQVTDWMOLJIBYTUUGPH'
 function warnings(exposure: Partial<Exposure>): string[] {
   const log = new LogBook()
   const listening = { host: '10.0.0.1', port: 4711 }
-  warnOfExposure(log, { listening, tls: false, cookies: [strong], ...exposure })
+  warnIfExposed(log, { listening, tls: false, cookies: [strong], ...exposure })
   return log.lines.filter(({ level }) => level === 'warn').map(({ message }) => message)
 }
 
@@ -44,11 +44,11 @@ describe('a node that other machines can reach', () => {
   it.each(['hello', 'secret', 'my-secret-cookie-1', 'supersecretpassword', 'aaaaaaaaaaaaaaaaaaaa', '0123456789abcde'])(
     'considers the cookie %s weak',
     (cookie) => {
-      expect(isWeak(cookie)).toBe(true)
+      expect(isWeakCookie(cookie)).toBe(true)
     },
   )
 
   it('considers random cookies strong', () => {
-    expect([strong, randomCookie(), 'q7Jx-9fTz_22Lm-0a'].map(isWeak)).toEqual([false, false, false])
+    expect([strong, randomCookie(), 'q7Jx-9fTz_22Lm-0a'].map(isWeakCookie)).toEqual([false, false, false])
   })
 })

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { atom, isAtom, type Term, tuple } from '../../src/term/index.ts'
 import type { StartOptions, TsunagiNode } from '../../src/tsunagi.ts'
-import { Inbox } from '../pubsub/stage.ts'
+import { Inbox } from '../pubsub/inbox.ts'
 import { Cluster } from './cluster.ts'
 
 let cluster: Cluster

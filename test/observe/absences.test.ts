@@ -2,8 +2,8 @@ import { EventEmitter } from 'node:events'
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { LocalNode } from '../../src/kernel/local-node.ts'
 import type { LinkObserver } from '../../src/kernel/service-host.ts'
-import type { Nameless } from '../../src/node/nameless.ts'
-import { type Absences, absencesOf } from '../../src/observe/report/absences.ts'
+import type { AutoNamedProcess } from '../../src/node/auto-named-process.ts'
+import { type AbsenceTracker, getAbsenceTracker } from '../../src/observe/report/absences.ts'
 import { type Atom, atom } from '../../src/term/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
@@ -12,15 +12,15 @@ const MINUTE_MS = 60_000
 describe('a node that disconnected without a graceful shutdown', () => {
   let clock: FakeClock
   let observer: LinkObserver
-  let absences: Absences
-  const nameless = new Map<Atom, Nameless>()
+  let absences: AbsenceTracker
+  const nameless = new Map<Atom, AutoNamedProcess>()
   beforeEach(() => {
     clock = new FakeClock()
     const follow = (it: LinkObserver): void => {
       observer = it
     }
     const serviceHost = { self: atom('self@h'), clock, follow, namelessOf: (node: Atom) => nameless.get(node) }
-    absences = absencesOf(Object.assign(new EventEmitter(), { serviceHost }) as unknown as LocalNode)
+    absences = getAbsenceTracker(Object.assign(new EventEmitter(), { serviceHost }) as unknown as LocalNode)
   })
 
   const start = (name: string, program?: string): void => {

@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest'
-import { CHART_STEP, Charts } from '../../src/observe/charts.ts'
+import { CHART_STEP_MS, Charts } from '../../src/observe/charts.ts'
 
 const NOW = 1_000_000
 
 it('charts always cover ten minutes, and the history of each node fills them', () => {
   const charts = new Charts(NOW)
   expect(charts.view.times).toHaveLength(120)
-  expect([charts.view.times.at(-1), charts.view.step]).toEqual([NOW, CHART_STEP])
+  expect([charts.view.times.at(-1), charts.view.step]).toEqual([NOW, CHART_STEP_MS])
   charts.fill('a@h', [
-    { at: NOW - 2 * CHART_STEP + 100, values: { cpu: 1, nonsense: 3 } },
+    { at: NOW - 2 * CHART_STEP_MS + 100, values: { cpu: 1, nonsense: 3 } },
     { at: NOW - 10 * 60_000_000, values: { cpu: 9 } },
     { at: NOW + 60_000, values: { cpu: 9 } },
   ])
@@ -20,14 +20,14 @@ it('charts always cover ten minutes, and the history of each node fills them', (
 
 it('a new column shifts the existing columns, and a node without data for ten minutes is removed', () => {
   const charts = new Charts(NOW)
-  const column = charts.add(NOW + CHART_STEP, new Map([['a@h', { cpu: 0.5, memory: 7 }]]))
-  expect(column).toEqual({ at: NOW + CHART_STEP, nodes: { 'a@h': { cpu: 0.5, memory: 7 } } })
+  const column = charts.add(NOW + CHART_STEP_MS, new Map([['a@h', { cpu: 0.5, memory: 7 }]]))
+  expect(column).toEqual({ at: NOW + CHART_STEP_MS, nodes: { 'a@h': { cpu: 0.5, memory: 7 } } })
   expect(charts.view.nodes[0]?.series.cpu?.at(-1)).toBe(0.5)
   const { view } = charts
   expect(charts.view).toBe(view)
-  for (let i = 2; i <= 120; i++) charts.add(NOW + i * CHART_STEP, new Map())
+  for (let i = 2; i <= 120; i++) charts.add(NOW + i * CHART_STEP_MS, new Map())
   expect(charts.view.nodes[0]?.series.cpu?.[0]).toBe(0.5)
-  charts.add(NOW + 121 * CHART_STEP, new Map())
+  charts.add(NOW + 121 * CHART_STEP_MS, new Map())
   expect(charts.view.nodes).toEqual([])
 })
 

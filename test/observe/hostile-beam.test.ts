@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { LocalNode } from '../../src/kernel/local-node.ts'
-import { askBeam, beamNames, identifyBeam } from '../../src/observe/beam-node.ts'
+import { beamNames, identifyBeam, readBeamState } from '../../src/observe/beam-node.ts'
 import { atom, type Term, tuple } from '../../src/term/index.ts'
 
 const options = { timeout: 1000, signal: new AbortController().signal }
@@ -15,7 +15,7 @@ function fakeNode(...answers: readonly Term[]): LocalNode {
 it('values from a BEAM node are limited in size', async () => {
   const names = Array.from({ length: 30_000 }, (_, i) => atom(`name_${i}`))
   const memory = Array.from({ length: 1000 }, (_, i) => tuple(atom(i === 0 ? '__proto__' : `kind_${i}`), 2 ** 70))
-  const state = await askBeam(fakeNode([names, names, names, -1, 'x', memory]), 'b@h', options)
+  const state = await readBeamState(fakeNode([names, names, names, -1, 'x', memory]), 'b@h', options)
   expect(state.visible).toHaveLength(1000)
   expect(state.names).toHaveLength(50)
   expect(state.nameCount).toBe(30_000)

@@ -5,7 +5,7 @@ import { REPORTER } from '../../src/observe/report/report-service.ts'
 import { atom, type Term, tuple } from '../../src/term/index.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster } from '../node/cluster.ts'
-import { type LinkOf, makeReport } from './made-report.ts'
+import { type LinkOverrides, makeReport } from './fake-report.ts'
 import { shows } from './watching.ts'
 
 /** Starts a node whose report service returns whatever the test specifies. */
@@ -17,7 +17,10 @@ async function startLyingNode(cluster: Cluster, answer: () => Term, connectTo: s
 }
 
 const ok = (value: unknown): Term => tuple(atom('ok'), typeof value === 'string' ? value : JSON.stringify(value))
-const validReport = (links: readonly LinkOf[] = []) => ({ ...makeReport('liar@127.0.0.1', links), at: Date.now() })
+const validReport = (links: readonly LinkOverrides[] = []) => ({
+  ...makeReport('liar@127.0.0.1', links),
+  at: Date.now(),
+})
 
 describe('a node that sends false reports', () => {
   it.each<[string, Term, RegExp]>([
@@ -50,7 +53,7 @@ describe('a node that sends false reports', () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const long = 'x'.repeat(310)
-    const links = Array.from({ length: 3000 }, (_, i): LinkOf => ({ to: `n${i}@h`, address: long, ups: 9 }))
+    const links = Array.from({ length: 3000 }, (_, i): LinkOverrides => ({ to: `n${i}@h`, address: long, ups: 9 }))
     const event = { at: Date.now(), lastAt: Date.now(), count: 1, kind: 'store', severity: 'info', peer: null }
     const events = Array.from({ length: 500 }, (_, i) => ({
       ...event,

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { DepartureReport, StoreReport, VitalsReport } from '../../src/observe/report/report.ts'
-import { MadeCluster } from './made-cluster.ts'
-import type { LinkOf } from './made-report.ts'
+import { FakeCluster } from './fake-cluster.ts'
+import type { LinkOverrides } from './fake-report.ts'
 
 /** Creates healthy vitals with the given overrides. */
 const vitals = (more: Partial<VitalsReport>): VitalsReport => {
@@ -10,10 +10,10 @@ const vitals = (more: Partial<VitalsReport>): VitalsReport => {
 
 describe('the list of problems', () => {
   describe('when nodes stop responding', () => {
-    const silent = (to: string, since: number): LinkOf => ({ to, silentSince: since })
+    const silent = (to: string, since: number): LinkOverrides => ({ to, silentSince: since })
 
     it('treats several nodes on other hosts as a partition that started at the last contact', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h', 'c@two', 'd@three')
       const { problems } = cluster.lasting(() => {
         cluster.report('a@h', ['b@h', silent('c@two', 990_000), silent('d@three', 991_000)])
@@ -24,7 +24,7 @@ describe('the list of problems', () => {
     })
 
     it('keeps the same problem while their connections time out one by one', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'c@two', 'd@three')
       const first = cluster.lasting(() => {
         cluster.report('a@h', [silent('c@two', 990_000), silent('d@three', 991_000)])
@@ -45,7 +45,7 @@ describe('the list of problems', () => {
     })
 
     it('keeps reporting a hung node after its connections time out, until its process exits', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h', 'c@h')
       const connected = cluster.lasting(() => cluster.report('a@h', ['b@h', silent('c@h', 990_000)])).problems
       const gone = { node: 'c@h', left: false, reason: 'net_tick_timeout', ours: true, hidden: true, heardAt: 990_000 }
@@ -62,7 +62,7 @@ describe('the list of problems', () => {
     })
 
     it('treats them as hung processes if other nodes on the same host still respond', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h', 'c@two', 'd@two', 'e@two')
       const { problems } = cluster.lasting(() => {
         cluster.report('a@h', ['b@h', 'e@two', silent('c@two', 1), silent('d@two', 1)])
@@ -85,7 +85,7 @@ describe('the list of problems', () => {
       }) as StoreReport
 
     it('ignores a report that was made before the store had time to recover', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h')
       // During a deploy, the loader has left and the next store report arrives half a minute later.
       cluster.report('a@h', ['b@h'], { stores: [store({ loader: null, role: 'joining' })] })
@@ -103,13 +103,13 @@ describe('the list of problems', () => {
     })
 
     it('ignores a store that its node is closing', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       const closing = [store({ role: 'closed', loader: null })]
       expect(cluster.lasting(() => cluster.report('a@h', [], { stores: closing })).level).toBe('good')
     })
 
     it('names the option that differs when a store is divided', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h')
       const { problems } = cluster.lasting(() => {
         cluster.report('a@h', ['b@h'], {
@@ -123,7 +123,7 @@ describe('the list of problems', () => {
     })
 
     it('reports a full disk once, through the store that needs it', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       const missing = 'a@h cannot write to its disk: /data/rates: ENOSPC: no space left on device, write'
       const disk = { kind: 'disk', path: '/data', used: 100, limit: 100, full: true, since: 5, fullAt: null }
       const { problems } = cluster.lasting(() => {
@@ -143,7 +143,7 @@ describe('the list of problems', () => {
     const AHEAD = 600_000
 
     it('names the clock that differs from the majority', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h', 'c@h')
       const { problems } = cluster.lasting(() => {
         const at = cluster.now + AHEAD
@@ -154,7 +154,7 @@ describe('the list of problems', () => {
     })
 
     it('names both clocks if there are only two nodes', () => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h')
       const look = () => cluster.report('b@h', ['a@h'], { at: cluster.now + AHEAD })
       expect(cluster.lasting(look).text).toBe('the clocks of a and b differ: by 10 min')
@@ -162,7 +162,7 @@ describe('the list of problems', () => {
   })
 
   it('reports the problems in the vitals of a node, and when they clear', () => {
-    const cluster = new MadeCluster()
+    const cluster = new FakeCluster()
     cluster.full('a@h', 'b@h')
     const at = { firstAt: 990_000, lastAt: 999_000 }
     const noted = vitals({
@@ -189,7 +189,7 @@ describe('the list of problems', () => {
   })
 
   it('does not report a node in a crash loop as lost', () => {
-    const cluster = new MadeCluster()
+    const cluster = new FakeCluster()
     cluster.full('a@h', 'b@h')
     const lost: DepartureReport = {
       node: 'b@h',
@@ -210,7 +210,7 @@ describe('the list of problems', () => {
   it('distinguishes a slow network from a slow node', () => {
     const rtt = { last: 800, p50: 800, p99: 900 }
     const look = (loopDelay: number) => {
-      const cluster = new MadeCluster()
+      const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h')
       const { problems } = cluster.lasting(() => {
         cluster.report('a@h', [{ to: 'b@h', rtt }])
@@ -223,7 +223,7 @@ describe('the list of problems', () => {
   })
 
   it('reports a certificate that peers reject, although its node cannot report it', () => {
-    const cluster = new MadeCluster()
+    const cluster = new FakeCluster()
     const expires = cluster.now - 5000
     const tls = { protocol: 'TLSv1.3', cipher: null, subject: 'CN=b', names: [], expires }
     const error = { code: 'ERR_CONNECT_TLS_EXPIRED', reason: 'b has an expired certificate', at: null }

@@ -2,10 +2,10 @@ import { expect, it } from 'vitest'
 import { Charts } from '../../src/observe/charts.ts'
 import { Sections } from '../../src/observe/sections.ts'
 import { Timeline } from '../../src/observe/timeline.ts'
-import { MadeCluster } from './made-cluster.ts'
+import { FakeCluster } from './fake-cluster.ts'
 
 it('the overview of an idle node has the current time, which the dashboard uses to synchronize its clock', () => {
-  const cluster = new MadeCluster()
+  const cluster = new FakeCluster()
   const { model, now, pairs } = cluster
   cluster.full('a@h')
   const overview = () => {

@@ -1,5 +1,17 @@
 import { describe, expect, it } from 'vitest'
-import { byName, choice, count, cut, fields, flag, list, maybe, number, text, time } from '../../src/observe/shape.ts'
+import {
+  byName,
+  choice,
+  count,
+  fields,
+  flag,
+  list,
+  maybe,
+  number,
+  text,
+  time,
+  truncate,
+} from '../../src/observe/shape.ts'
 
 const person = fields({ name: text(5), age: maybe(count), kind: choice('a', 'b'), tags: list(2, text(3)) })
 
@@ -49,6 +61,6 @@ describe('a shape', () => {
   })
 
   it('truncates between characters', () => {
-    expect([cut('ab😀cd', 4), cut('ab😀cd', 5), cut('abc', 3)]).toEqual(['ab…', 'ab😀…', 'abc'])
+    expect([truncate('ab😀cd', 4), truncate('ab😀cd', 5), truncate('abc', 3)]).toEqual(['ab…', 'ab😀…', 'abc'])
   })
 })

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest'
 import type { DepartureReport, StoreReport } from '../../src/observe/report/report.ts'
-import { lasting } from '../../src/observe/verdict.ts'
-import { MadeCluster } from './made-cluster.ts'
-import type { LinkOf } from './made-report.ts'
+import { formatElapsed } from '../../src/observe/verdict.ts'
+import { FakeCluster } from './fake-cluster.ts'
+import type { LinkOverrides } from './fake-report.ts'
 
 const HOUR_MS = 3_600_000
 
 describe('the verdict', () => {
   it('reports a healthy cluster, and how long it has been stable', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     stage.full('a@h', 'b@h', 'c@h')
     expect(stage.verdict()).toMatchObject({ level: 'good', text: '3 nodes, fully connected', problems: [] })
     stage.now += 3 * HOUR_MS
@@ -24,13 +24,13 @@ describe('the verdict', () => {
   })
 
   it('reports a node without peers', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     stage.report('a@h', [])
     expect(stage.verdict().text).toBe('1 node, no peers')
   })
 
   it('names pairs of nodes that are not connected, after a delay', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     stage.full('a@h', 'b@h', 'c@h')
     stage.verdict()
     stage.now += HOUR_MS
@@ -68,7 +68,7 @@ describe('the verdict', () => {
   })
 
   it('distinguishes a link that only one end reports from a missing link', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const half = (): void => {
       stage.report('a@h', ['b@h', 'c@h'])
       stage.report('b@h', ['a@h', 'c@h'])
@@ -84,7 +84,7 @@ describe('the verdict', () => {
   })
 
   it('ignores manual disconnections, and clusters without a full mesh', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     for (let i = 0; i < 3; i++) {
       stage.report('a@h', ['b@h', 'c@h'])
       stage.report('b@h', ['a@h', { to: 'c@h', state: 'barred' }])
@@ -96,9 +96,9 @@ describe('the verdict', () => {
   })
 
   it('reports expected nodes that are down with the reason, and other problems, most severe first', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const error = { code: 'ERR_CONNECT_REFUSED', reason: 'nobody listens', at: null }
-    const down: LinkOf = { to: 'b@h', state: 'waiting', wantedBy: ['connectTo'], error }
+    const down: LinkOverrides = { to: 'b@h', state: 'waiting', wantedBy: ['connectTo'], error }
     const verdict = stage.lasting(() => {
       stage.report('a@h', [down, { to: 'c@h', full: true }])
       stage.report('c@h', ['a@h'], { loopDelay: 400, expires: HOUR_MS + 1_000_000 })
@@ -116,7 +116,7 @@ describe('the verdict', () => {
   })
 
   it('does not flap because of a single slow sample', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const look = (loopDelay: number) => {
       stage.now += 1000
       stage.full('a@h', 'b@h')
@@ -134,7 +134,7 @@ describe('the verdict', () => {
   })
 
   it('attributes an unresponsive node to the congested connection to it', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const { problems } = stage.lasting(() => {
       stage.report('a@h', ['b@h', { to: 'c@h', silentSince: 1 }])
       stage.report('b@h', ['a@h', { to: 'd@h', full: true, silentSince: 1 }])
@@ -144,7 +144,7 @@ describe('the verdict', () => {
   })
 
   it('collapses many similar problems into one entry', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const names = Array.from({ length: 20 }, (_, i) => `n${i}@h`)
     const { problems } = stage.lasting(() => {
       stage.report('a@h', names)
@@ -155,7 +155,7 @@ describe('the verdict', () => {
   })
 
   it('reports failed services with their reason and start time', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const bank = { supervisor: 'payments', child: 'bank', reason: 'Error: no database', crashes: 4 }
     const failures = [
       { ...bank, firstAt: stage.now - 2000, lastAt: stage.now, gaveUp: true },
@@ -174,7 +174,7 @@ describe('the verdict', () => {
   })
 
   it('reports a store that rejects writes once, with the reason', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const store = { name: 'rates', engine: 'mesh', members: [], loader: null, missing: '1 of 3 members are connected' }
     const stores = [store as unknown as StoreReport]
     const { problems } = stage.lasting(() => {
@@ -185,7 +185,7 @@ describe('the verdict', () => {
   })
 
   it('includes nodes that only other nodes expect', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const error = { code: 'ERR_CONNECT_COOKIE', reason: 'another cookie', at: null }
     const look = () =>
       stage.report('b@h', ['a@h', { to: 'z@h', state: 'connecting', wantedBy: ['topology:app'], error }])
@@ -201,7 +201,7 @@ describe('the verdict', () => {
     }
 
     it('reports a loss until the node reconnects, but not a graceful shutdown', () => {
-      const stage = new MadeCluster()
+      const stage = new FakeCluster()
       stage.full('a@h', 'b@h', 'c@h')
       stage.verdict()
       stage.now += HOUR_MS
@@ -223,7 +223,7 @@ describe('the verdict', () => {
     })
 
     it('uses the latest report: a graceful shutdown seen by one node, or a dismissal, clears the loss everywhere', () => {
-      const stage = new MadeCluster()
+      const stage = new FakeCluster()
       stage.full('a@h', 'b@h', 'c@h')
       stage.report('a@h', ['b@h'], { departures: [departure('c@h', stage.now)] })
       stage.report('b@h', ['a@h'], { departures: [departure('c@h', stage.now + 1, { left: true })] })
@@ -232,9 +232,9 @@ describe('the verdict', () => {
     })
 
     it('reports why a lost node cannot reconnect', () => {
-      const stage = new MadeCluster()
+      const stage = new FakeCluster()
       const error = { code: 'ERR_CONNECT_COOKIE', reason: 'the cookies differ', at: null }
-      const back: LinkOf = { to: 'c@h', state: 'waiting', wantedBy: ['connectTo'], error }
+      const back: LinkOverrides = { to: 'c@h', state: 'waiting', wantedBy: ['connectTo'], error }
       stage.report('a@h', [back], { departures: [departure('c@h', stage.now)] })
       stage.now += 5000
       expect(stage.verdict()).toMatchObject({ level: 'alarm', text: 'c is lost: the cookies differ' })
@@ -245,13 +245,13 @@ describe('the verdict', () => {
     })
 
     it('suggests no command if a node name is not shell-safe', () => {
-      const stage = new MadeCluster()
+      const stage = new FakeCluster()
       const [problem] = stage.lasting(() => stage.report('a@h', [], { departures: [departure('$(id)@h', 1)] })).problems
       expect(problem).toMatchObject({ kind: 'lost', command: null })
     })
 
     it('names both sides of a partition', () => {
-      const stage = new MadeCluster()
+      const stage = new FakeCluster()
       const lost = [
         departure('c@there', stage.now, { reason: 'net_tick_timeout' }),
         departure('d@there', stage.now + 9000, { reason: 'net_tick_timeout' }),
@@ -268,7 +268,7 @@ describe('the verdict', () => {
     })
 
     it('reports BEAM nodes that closed their connections for ten minutes, and hidden ones not at all', () => {
-      const stage = new MadeCluster()
+      const stage = new FakeCluster()
       const beam = { ours: false, hidden: false }
       const departures = [
         departure('phx@h', stage.now, beam),
@@ -282,7 +282,7 @@ describe('the verdict', () => {
   })
 
   it('ignores CLI nodes', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     const visit = 'tsunagi-0123456789ab@h'
     stage.full('a@h', 'b@h')
     stage.verdict()
@@ -294,7 +294,7 @@ describe('the verdict', () => {
   })
 
   it('forgets nodes that have been gone for ten minutes', () => {
-    const stage = new MadeCluster()
+    const stage = new FakeCluster()
     stage.full('a@h', 'b@h')
     stage.report('a@h', [])
     expect(stage.model.find('b@h')).toMatchObject({ state: 'down', sees: undefined })
@@ -311,6 +311,6 @@ describe('the verdict', () => {
     [47 * HOUR_MS, '47 h'],
     [49 * HOUR_MS, '2 days'],
   ])('formats %i ms as %s', (ms, text) => {
-    expect(lasting(ms)).toBe(text)
+    expect(formatElapsed(ms)).toBe(text)
   })
 })

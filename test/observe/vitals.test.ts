@@ -2,16 +2,16 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { Filling } from '../../src/observe/report/filling.ts'
-import { Onsets } from '../../src/observe/report/onsets.ts'
-import { Relapses } from '../../src/observe/report/relapses.ts'
-import { findControlGroup, readDisks, readMemory } from '../../src/observe/report/supplies.ts'
+import { ConditionStartTimes } from '../../src/observe/report/condition-start-times.ts'
+import { ExhaustionForecast } from '../../src/observe/report/exhaustion-forecast.ts'
+import { FlapDetector } from '../../src/observe/report/flap-detector.ts'
+import { findControlGroup, readDisks, readMemory } from '../../src/observe/report/resource-usage.ts'
 
 describe('a node that keeps disconnecting', () => {
   const node = 'shop@h'
 
   it('is in a crash loop if a new process has its name each time', () => {
-    const relapses = new Relapses()
+    const relapses = new FlapDetector()
     for (const start of [0, 1, 2, 3]) {
       relapses.up(node, start, start * 4000)
       relapses.down(node, false, undefined, start * 4000 + 3000)
@@ -23,7 +23,7 @@ describe('a node that keeps disconnecting', () => {
   })
 
   it('has a flapping connection if it is the same process', () => {
-    const relapses = new Relapses()
+    const relapses = new FlapDetector()
     for (const time of [0, 1, 2, 3]) {
       relapses.up(node, 1, time * 4000)
       relapses.down(node, false, undefined, time * 4000 + 3000)
@@ -32,7 +32,7 @@ describe('a node that keeps disconnecting', () => {
   })
 
   it('is identified by its application if each process has a new name', () => {
-    const relapses = new Relapses()
+    const relapses = new FlapDetector()
     for (const start of [0, 1, 2]) {
       relapses.up(`shop-${start}@h`, start, start * 4000)
       const process = { program: 'shop', startedAt: start * 4000 }
@@ -42,7 +42,7 @@ describe('a node that keeps disconnecting', () => {
   })
 
   it('is not a problem if it shuts down gracefully, as in a deploy', () => {
-    const relapses = new Relapses()
+    const relapses = new FlapDetector()
     for (const start of [0, 1, 2, 3]) {
       relapses.up(node, start, start * 4000)
       relapses.down(node, true, undefined, start * 4000 + 3000)
@@ -51,7 +51,7 @@ describe('a node that keeps disconnecting', () => {
   })
 
   it('is not reported when eight processes are killed at the same time', () => {
-    const relapses = new Relapses()
+    const relapses = new FlapDetector()
     const names = Array.from({ length: 8 }, (_, i) => `shop-${i}@h`)
     for (const [i, name] of names.entries()) relapses.up(name, i, i)
     for (const [i, name] of names.entries()) {
@@ -63,8 +63,8 @@ describe('a node that keeps disconnecting', () => {
 
 describe('memory that fills up', () => {
   /** Samples the usage every five seconds. */
-  const fill = (used: (second: number) => number, seconds: number): Filling => {
-    const filling = new Filling()
+  const fill = (used: (second: number) => number, seconds: number): ExhaustionForecast => {
+    const filling = new ExhaustionForecast()
     for (let second = 0; second <= seconds; second += 5)
       filling.add(second * 1000, used(second), 100, used(second) > 90)
     return filling
@@ -144,7 +144,7 @@ describe('the resources of a process', () => {
 })
 
 it('a condition keeps its start time while it is observed at least every twelve seconds', () => {
-  const onsets = new Onsets()
+  const onsets = new ConditionStartTimes()
   onsets.note(['slow'], 1000)
   onsets.note(['slow', 'full b@h'], 11_000)
   onsets.note([], 13_000)

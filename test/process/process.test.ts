@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { describe, expect, it } from 'vitest'
-import { ExitError, exitEffect, exitReasonOf } from '../../src/process/exit-reason.ts'
+import { ExitError, exitEffect, toExitReason } from '../../src/process/exit-reason.ts'
 import type { SpawnOptions } from '../../src/process/process.ts'
 import { atom } from '../../src/term/atom.ts'
 import { Pid } from '../../src/term/identifiers.ts'
@@ -326,11 +326,11 @@ describe("a process's exit reason", () => {
       [{ a: 1 }, 'an instance of Object'],
       ['\ud800', '\ufffd'],
     ] as const) {
-      expect(exitReasonOf(thrown)).toEqual(tuple(tuple(atom('nocatch'), expected), []))
+      expect(toExitReason(thrown)).toEqual(tuple(tuple(atom('nocatch'), expected), []))
     }
     const nameless = new Error('x\ud800')
     nameless.name = ''
-    expect(exitReasonOf(nameless)).toMatchObject([[atom('Error'), 'x\ufffd'], expect.any(Array)])
+    expect(toExitReason(nameless)).toMatchObject([[atom('Error'), 'x\ufffd'], expect.any(Array)])
   })
 })
 

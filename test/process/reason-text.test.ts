@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { exitReasonOf } from '../../src/process/exit-reason.ts'
+import { toExitReason } from '../../src/process/exit-reason.ts'
 import { reasonText } from '../../src/process/reason-text.ts'
 import { atom, type DecodeOptions, decode, encode, parse, type Term, tuple } from '../../src/term/index.ts'
 
@@ -61,7 +61,7 @@ describe('an exit reason is formatted as', () => {
   })
 
   it('the error of a JavaScript process', () => {
-    expect(reasonText(exitReasonOf(new TypeError('no such sensor')))).toBe('TypeError: no such sensor')
+    expect(reasonText(toExitReason(new TypeError('no such sensor')))).toBe('TypeError: no such sensor')
   })
 
   it('a plain term if its kind is unknown, with any nested crashes explained', () => {
@@ -81,7 +81,7 @@ describe('an exit reason is formatted as', () => {
     const exception = { __struct__: atom('Elixir.E'), __exception__: true, message: `\u001b[2J${'x'.repeat(10_000)}` }
     expect(reasonText(exception)).toMatch(/^E: ·\[2Jx+…$/)
     expect(reasonText(exception)).toHaveLength(500)
-    let deep: Term = exitReasonOf(new TypeError('x'))
+    let deep: Term = toExitReason(new TypeError('x'))
     for (let level = 0; level < 100_000; level++) deep = tuple(deep)
     expect(reasonText(deep).length).toBeLessThanOrEqual(500)
     expect(reasonText(tuple(...new Array<Term>(100_000).fill(deep))).length).toBeLessThanOrEqual(500)

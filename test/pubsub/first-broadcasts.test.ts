@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster, event } from '../node/cluster.ts'
-import { Inbox } from './stage.ts'
+import { Inbox } from './inbox.ts'
 
 const NAME = 'First.PubSub'
 

@@ -7,7 +7,7 @@ import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
 import { atom, Float, type Term, tuple } from '../../src/term/index.ts'
 import type { StartOptions, TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster } from '../node/cluster.ts'
-import { event, Inbox } from './stage.ts'
+import { event, Inbox } from './inbox.ts'
 
 const NAME = 'Mesh.PubSub'
 const ADAPTER = 'Elixir.Mesh.PubSub.Adapter'

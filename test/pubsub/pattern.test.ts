@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { literalStart, matcher } from '../../src/pubsub/pattern.ts'
+import { literalPrefix, matcher } from '../../src/pubsub/pattern.ts'
 import '../support/seed.ts'
 
 /** A simple reference implementation that compares character by character. */
@@ -41,7 +41,7 @@ describe('a pattern', () => {
     fc.assert(
       fc.property(text('ab*\\'), text('ab*\\'), (pattern, topic) => {
         expect(matcher(pattern)(topic)).toBe(matches(pattern, topic))
-        if (matches(pattern, topic)) expect(topic.startsWith(literalStart(pattern))).toBe(true)
+        if (matches(pattern, topic)) expect(topic.startsWith(literalPrefix(pattern))).toBe(true)
       }),
       { numRuns: 5_000 },
     )

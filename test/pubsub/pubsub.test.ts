@@ -8,7 +8,7 @@ import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
 import { atom, type Term, tuple } from '../../src/term/index.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster } from '../node/cluster.ts'
-import { event } from './stage.ts'
+import { event } from './inbox.ts'
 
 let cluster: Cluster
 let node: TsunagiNode

@@ -1,14 +1,14 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
-import { payloadOf, readForward } from '../../src/pubsub/mesh/messages.ts'
+import { extractPayload, readForward } from '../../src/pubsub/mesh/messages.ts'
 import { readMessage, type TrackerMessage } from '../../src/pubsub/presence/messages.ts'
 import type { Presence } from '../../src/pubsub/presence/presence.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import { atom, decode, print, type Term, tuple } from '../../src/term/index.ts'
 import { startNode, type TsunagiNode } from '../../src/tsunagi.ts'
+import { Inbox } from './inbox.ts'
 import { RecordedPhoenix } from './recorded-phoenix.ts'
 import { bytesOf, recordings } from './recordings.ts'
-import { Inbox } from './stage.ts'
 
 const TOPIC = 'room:1'
 /** Long enough for a busy machine. */
@@ -49,7 +49,7 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
 
   it('gets the same bytes from us as it sends', async () => {
     const bytes = bytesOf(recording, broadcasts[0] as string)
-    pubsub.broadcast(TOPIC, payloadOf(decode(bytes, LOSSLESS)))
+    pubsub.broadcast(TOPIC, extractPayload(decode(bytes, LOSSLESS)))
     const sent = await phoenix.hears(({ payload }) => readForward(payload, () => payload)?.topic === TOPIC)
     expect(sent.bytes).toEqual(bytes)
   })

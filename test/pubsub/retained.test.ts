@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Delivery } from '../../src/pubsub/delivery.ts'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
-import { isLater, messageOf, RetainedValues } from '../../src/pubsub/retained.ts'
+import { decodeRetained, isLater, RetainedValues } from '../../src/pubsub/retained.ts'
 import { atom, Float, type Term, tuple } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'
-import { Inbox } from './stage.ts'
+import { Inbox } from './inbox.ts'
 import '../support/seed.ts'
 
 const NAME = 'Retained.PubSub'
@@ -17,9 +17,9 @@ describe('retained values', () => {
     const message = { list: [1], bytes: new Uint8Array([1]) }
     expect(values.put('t', values.stamp('a'), message)).toBe(true)
     message.list.push(2)
-    expect(messageOf(values.get('t')!, {})).toEqual({ list: [1], bytes: new Uint8Array([1]) })
+    expect(decodeRetained(values.get('t')!, {})).toEqual({ list: [1], bytes: new Uint8Array([1]) })
     expect(values.put('t', values.stamp('a'), [new Float(2)])).toBe(true)
-    expect(messageOf(values.get('t')!, LOSSLESS)).toEqual([new Float(2)])
+    expect(decodeRetained(values.get('t')!, LOSSLESS)).toEqual([new Float(2)])
     expect(values.topics).toBe(1)
   })
 
@@ -31,7 +31,7 @@ describe('retained values', () => {
         const [one, other] = [new RetainedValues(limits), new RetainedValues(limits)]
         for (const it of stamps) one.put('t', it, [it.time, it.node])
         for (const { it } of shuffled) other.put('t', it, [it.time, it.node])
-        expect(messageOf(one.get('t')!, LOSSLESS)).toEqual(messageOf(other.get('t')!, LOSSLESS))
+        expect(decodeRetained(one.get('t')!, LOSSLESS)).toEqual(decodeRetained(other.get('t')!, LOSSLESS))
         expect(stamps.some((it) => isLater(it, one.get('t')!.stamp))).toBe(false)
       }),
     )

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { fakeView } from '../../web/dev/fake-cluster.ts'
 import { NAMES, SCENES } from '../../web/dev/scenes.ts'
-import { membersOf, signsOf, stateText } from '../../web/src/topology/condition.ts'
-import { beyondOf, edgesOf, neighboursOf } from '../../web/src/topology/graph.ts'
+import { clusterMembers, labelProblems, stateText } from '../../web/src/topology/condition.ts'
+import { buildEdges, findNeighbors, partitionedNodes } from '../../web/src/topology/graph.ts'
 
 const [aki, haru, natsu, fuyu, sakura, otp] = NAMES as [string, string, string, string, string, string]
 
@@ -10,8 +10,8 @@ const [aki, haru, natsu, fuyu, sakura, otp] = NAMES as [string, string, string, 
 function buildMap(scene: keyof typeof SCENES) {
   const { links, nodes, overview } = fakeView(SCENES[scene])
   const { problems } = overview.verdict
-  const signs = signsOf(problems, 'links')
-  const edges = edgesOf(membersOf(nodes.nodes, signs), links.links, problems)
+  const signs = labelProblems(problems, 'links')
+  const edges = buildEdges(clusterMembers(nodes.nodes, signs), links.links, problems)
   const edgeOf = (a: string, b: string) => edges.find(({ id }) => id === [a, b].sort().join('\n'))
   return { nodes: nodes.nodes, problems, signs, edges, edgeOf }
 }
@@ -33,7 +33,7 @@ describe('the map', () => {
       'unread messages',
       undefined,
     ])
-    expect(neighboursOf(fuyu, edges)).toEqual([])
+    expect(findNeighbors(fuyu, edges)).toEqual([])
   })
 
   it('marks a broken connection, but not the two nodes it joins', () => {
@@ -42,19 +42,19 @@ describe('the map', () => {
     expect(edgeOf(natsu, sakura)).toMatchObject({ state: 'cut', trouble: 'cut' })
     expect(edgeOf(aki, haru)).toMatchObject({ state: 'weak', trouble: 'full' })
     // Without edges, the nodes must show the problem.
-    expect(signsOf(problems).get(sakura)).toEqual({ level: 'alarm', text: 'a link is cut' })
+    expect(labelProblems(problems).get(sakura)).toEqual({ level: 'alarm', text: 'a link is cut' })
   })
 
   it('marks every connection across a partition as broken', () => {
     const { edges, problems } = buildMap('split')
-    expect([...beyondOf(problems)].sort()).toEqual([fuyu, otp, sakura].sort())
+    expect([...partitionedNodes(problems)].sort()).toEqual([fuyu, otp, sakura].sort())
     expect(edges.filter(({ state }) => state === 'cut')).toHaveLength(9)
   })
 
   it('omits nodes that shut down gracefully, unless they have a problem', () => {
     const { nodes, signs } = buildMap('lost')
     const left = nodes.map((node) => (node.name === fuyu ? { ...node, left: true } : node))
-    const names = (of: ReadonlyMap<string, never> | typeof signs) => membersOf(left, of).map(({ name }) => name)
+    const names = (of: ReadonlyMap<string, never> | typeof signs) => clusterMembers(left, of).map(({ name }) => name)
     expect(names(new Map())).toEqual([aki, haru, natsu, sakura, otp])
     expect(names(signs)).toContain(fuyu)
     expect(stateText(left.find(({ name }) => name === fuyu) as (typeof left)[0])).toBe('left')

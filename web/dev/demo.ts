@@ -1,6 +1,6 @@
 // Runs before the dashboard in the website demo (`vite build web --mode demo`). It replaces the server with the same
 // fake cluster that `npm run web` uses.
-import { fakeAnswer, fakeEvents, UPDATE_INTERVAL } from './fake-answers.ts'
+import { fakeEvents, fakeResponse, UPDATE_INTERVAL_MS } from './fake-responses.ts'
 
 class FakeEventSource extends EventTarget {
   onopen: (() => void) | null = null
@@ -20,7 +20,7 @@ class FakeEventSource extends EventTarget {
       }
     }
 
-    this.#timer = setInterval(() => send(false), UPDATE_INTERVAL)
+    this.#timer = setInterval(() => send(false), UPDATE_INTERVAL_MS)
     setTimeout(() => {
       this.onopen?.()
       send(true)
@@ -34,7 +34,7 @@ class FakeEventSource extends EventTarget {
 
 const fakeFetch = async (url: string): Promise<Response> => {
   const [path = '', query] = url.split('?')
-  return Response.json(fakeAnswer(path, new URLSearchParams(query)) ?? {})
+  return Response.json(fakeResponse(path, new URLSearchParams(query)) ?? {})
 }
 
 Object.assign(globalThis, { EventSource: FakeEventSource, fetch: fakeFetch })

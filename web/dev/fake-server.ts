@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Plugin } from 'vite'
-import { fakeAnswer, fakeEvents, UPDATE_INTERVAL } from './fake-answers.ts'
-import { type Scene, sceneOf } from './scenes.ts'
+import { fakeEvents, fakeResponse, UPDATE_INTERVAL_MS } from './fake-responses.ts'
+import { findScene, type Scene } from './scenes.ts'
 
 /**
  * Serves fake data for `npm run web`, so that no cluster is needed. Paths such as `/in/split/` select a failure
@@ -17,12 +17,12 @@ export function fakeServer(): Plugin {
         request.url = request.url?.replace(`/in/${scene}/`, '/')
         const { pathname, searchParams } = new URL(request.url ?? '/', 'http://localhost')
         const path = pathname.slice(1)
-        const answer = fakeAnswer(path, searchParams)
+        const answer = fakeResponse(path, searchParams)
         if (answer !== undefined) {
           response.setHeader('content-type', 'application/json')
           response.end(JSON.stringify(answer))
         } else if (path === 'api/events' || path === 'api/tail')
-          stream(request, response, path, searchParams, sceneOf(scene))
+          stream(request, response, path, searchParams, findScene(scene))
         else next()
       })
     },
@@ -42,7 +42,7 @@ function stream(
       response.write(`event: ${name}\ndata: ${JSON.stringify(data)}\n\n`)
     }
   }
-  const timer = setInterval(() => send(false), UPDATE_INTERVAL)
+  const timer = setInterval(() => send(false), UPDATE_INTERVAL_MS)
   request.once('close', () => clearInterval(timer))
   send(true)
 }

@@ -101,6 +101,6 @@ export const SCENES = {
   },
 } as const satisfies Readonly<Record<string, Scene>>
 
-export function sceneOf(name: string): Scene {
+export function findScene(name: string): Scene {
   return Object.hasOwn(SCENES, name) ? SCENES[name as keyof typeof SCENES] : SCENES.lost
 }

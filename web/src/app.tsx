@@ -3,7 +3,7 @@ import { useSection } from './feed/use-feed.ts'
 import { useRoute } from './route/route.ts'
 import { Banner } from './shell/banner.tsx'
 import { Notices } from './shell/notices.tsx'
-import { panelOf } from './shell/panels.ts'
+import { findPanel } from './shell/panels.ts'
 import { Rail } from './shell/rail.tsx'
 import { Shortcuts } from './shell/shortcuts.tsx'
 import { Tools } from './shell/tools.tsx'
@@ -13,7 +13,7 @@ import { shortName } from './ui/format.ts'
 /** The whole page: navigation, the state of the cluster, and the current panel. */
 export function App() {
   const route = useRoute()
-  const panel = panelOf(route.panel)
+  const panel = findPanel(route.panel)
   const overview = useSection('overview')
   const self = overview?.self
   const problems = overview?.verdict.problems.length ?? 0

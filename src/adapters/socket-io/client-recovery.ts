@@ -2,7 +2,7 @@ import { monotonicNow } from '../../base/timers.ts'
 import { type BroadcastMessage, isEvent, type Message, MessageType, type SavedSession, SESSION } from './messages.ts'
 
 /** The state restored for a reconnecting client. */
-export interface Restored {
+export interface RestoredSession {
   readonly session: SavedSession
   /** The events that the client missed, without offsets. */
   readonly missed: readonly (readonly unknown[])[]
@@ -63,7 +63,7 @@ export class ClientRecovery {
    * Records a message that this server sends or receives, and assigns sequence numbers to its own events. Returns the
    * offset if the message is a recoverable event.
    */
-  note(message: Message): string | undefined {
+  record(message: Message): string | undefined {
     const now = monotonicNow()
     this.#sweep(now)
 
@@ -98,7 +98,7 @@ export class ClientRecovery {
    *
    * @param session the session, if it was retrieved from another server
    */
-  restore(pid: string, offset: string, session = this.#findSession(pid)): Restored | undefined {
+  restore(pid: string, offset: string, session = this.#findSession(pid)): RestoredSession | undefined {
     if (session === undefined) return undefined
 
     const oldest = monotonicNow() - this.#retentionMs

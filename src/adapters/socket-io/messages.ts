@@ -4,7 +4,7 @@ import { types } from 'node:util'
 import type { ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
 import { requireOptional } from '../../base/optional-package.ts'
 import { jsonTerm, type Term, withBuffers } from '../../term/index.ts'
-import { isPlainObject } from '../../term/recognize.ts'
+import { isPlainObject } from '../../term/type-guards.ts'
 
 const require = createRequire(import.meta.url)
 export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<typeof import('socket.io-adapter')>(
@@ -62,7 +62,7 @@ export function toTerm(message: Message | ClusterResponse): Term {
  *
  * @param onLoss called for each object that is omitted because it has a circular reference
  */
-export function sendable(
+export function stripUnserializable(
   value: unknown,
   onLoss: (error: unknown) => void,
   ancestors: readonly unknown[] = [],
@@ -71,7 +71,7 @@ export function sendable(
   // Skip cycles, and handles such as timers and sockets, which reference all other handles of their kind.
   if (ancestors.includes(value) || 'unref' in value) return undefined
 
-  const next = (part: unknown): unknown => sendable(part, onLoss, [...ancestors, value])
+  const next = (part: unknown): unknown => stripUnserializable(part, onLoss, [...ancestors, value])
   if (Array.isArray(value)) return value.map(next)
   if (isPlainObject(value)) return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, next(part)]))
 
@@ -85,7 +85,7 @@ export function sendable(
 
 /** Decodes a message into a new object. Servers on one node share the term, and Socket.IO mutates received messages. */
 export function fromTerm<T>(term: Term): T {
-  return typeof term === 'string' ? whole<T>(JSON.parse(term)) : (withBuffers(jsonTerm(term)) as T)
+  return typeof term === 'string' ? expandMessage<T>(JSON.parse(term)) : (withBuffers(jsonTerm(term)) as T)
 }
 
 export type BroadcastMessage = Extract<Message, { readonly type: (typeof MessageType)['BROADCAST'] }>
@@ -114,7 +114,7 @@ function compactEvent({ uid, nsp, data: { packet, opts }, number }: BroadcastMes
   return event
 }
 
-export function whole<T>(received: CompactEvent | T): T {
+export function expandMessage<T>(received: CompactEvent | T): T {
   if (!Array.isArray(received)) return received as T
   const [uid, nsp, data, rooms, except, flags, number] = received as CompactEvent
   const message = {

@@ -46,17 +46,17 @@ export function clearLogs(op: Operation, id: string, keep = 0): void {
 
 export function changeDelay(op: Operation, id: string, delay: number): void {
   const job = op.job(id, 'changeDelay', 'delayed')
-  op.take(job)
+  op.removeFromList(job)
   job.delay = delay || undefined
-  op.postpone(job, op.now + Math.max(0, delay))
+  op.delayUntil(job, op.now + Math.max(0, delay))
 }
 
 export function changePriority(op: Operation, id: string, priority = 0, isFirst = false): void {
   const job = op.job(id, 'changePriority')
   job.priority = priority || undefined
   if (job.place !== 'wait' && job.place !== 'prioritized') return op.save(job)
-  op.take(job)
-  op.place(job, priority ? 'prioritized' : 'wait', priority, isFirst)
+  op.removeFromList(job)
+  op.addToList(job, priority ? 'prioritized' : 'wait', priority, isFirst)
   op.wake()
 }
 
@@ -69,9 +69,9 @@ export function promote(op: Operation, id: string): void {
 
 /** Promotes up to `count` delayed jobs. Returns 1 if more remain. */
 export function promoteJobs(op: Operation, count = 1000): number {
-  const { delayed } = op.queue.lines
+  const { delayed } = op.queue.lists
   for (const job of delayed.slice(0, count - 1)) {
-    op.take(job)
+    op.removeFromList(job)
     op.enqueueUnprioritized(job, false, 'delayed')
   }
   return delayed.size > 0 ? 1 : 0

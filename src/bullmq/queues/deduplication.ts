@@ -70,9 +70,9 @@ export function deduplicate(op: Operation, options: DeduplicationOptions, candid
   report(known.jobId, candidate.id)
 
   if (reschedule && !replace && owner?.place === 'delayed') {
-    op.take(owner)
+    op.removeFromList(owner)
     owner.delay = candidate.delay || undefined
-    op.postpone(owner, candidate.timestamp + Math.max(0, candidate.delay))
+    op.delayUntil(owner, candidate.timestamp + Math.max(0, candidate.delay))
   }
   return known.jobId
 }

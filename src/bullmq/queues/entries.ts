@@ -1,5 +1,5 @@
 /** The kinds of stored entries. An entry's key consists of its kind, its queue's key and the names listed below. */
-export type Kind =
+export type EntryKind =
   /** A {@link Job}. Name: its id. */
   | 'job'
   /**
@@ -37,13 +37,13 @@ export function isName(text: string): boolean {
 /**
  * Builds a key such as `job 10:bull:mails2:17` for job 17. Names are arbitrary, so each is prefixed with its length.
  */
-export function entryKey(kind: Kind, ...names: readonly string[]): string {
+export function entryKey(kind: EntryKind, ...names: readonly string[]): string {
   return `${kind} ${names.map((name) => `${name.length}:${name}`).join('')}`
 }
 
-export function parseEntryKey(key: string): [kind: Kind, ...names: string[]] {
+export function parseEntryKey(key: string): [kind: EntryKind, ...names: string[]] {
   let offset = key.indexOf(' ')
-  const parts: [Kind, ...string[]] = [key.slice(0, offset++) as Kind]
+  const parts: [EntryKind, ...string[]] = [key.slice(0, offset++) as EntryKind]
   while (offset < key.length) {
     const start = key.indexOf(':', offset) + 1
     const end = start + Number(key.slice(offset, start - 1))

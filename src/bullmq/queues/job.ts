@@ -1,8 +1,16 @@
 import type { JobJson, JobsOptions, ParentKeys } from 'bullmq'
 
 /** The job states. A queue has one sorted list for each state. */
-export const PLACES = ['wait', 'active', 'delayed', 'prioritized', 'waiting-children', 'completed', 'failed'] as const
-export type Place = (typeof PLACES)[number]
+export const LIST_NAMES = [
+  'wait',
+  'active',
+  'delayed',
+  'prioritized',
+  'waiting-children',
+  'completed',
+  'failed',
+] as const
+export type ListName = (typeof LIST_NAMES)[number]
 
 /** A job as held in memory and in the store. Optional fields are omitted while they are zero or empty. */
 export interface Job {
@@ -10,7 +18,7 @@ export interface Job {
   readonly name: string
   data: string
   readonly opts: JobsOptions
-  place: Place
+  place: ListName
   /** The sort key within the job's list: ascending `rank`, with `order` breaking ties. */
   rank: number
   order: number
@@ -84,7 +92,7 @@ function pick(job: Job, fields: readonly (keyof Job)[]): Partial<Job> {
 }
 
 /** Returns the fields to store when a worker takes a job, which are much smaller than the whole job. */
-export function takenFields(job: Job): Partial<Job> {
+export function activationFields(job: Job): Partial<Job> {
   return pick(job, ACTIVATION_FIELDS)
 }
 
@@ -109,8 +117,8 @@ export function toJson(job: Job): Partial<JobJson> {
 }
 
 /** Maps a BullMQ state to a list name. BullMQ uses both `wait` and `waiting` for the same list. */
-export function placeOf(type: string): Place {
-  return type === 'waiting' ? 'wait' : (type as Place)
+export function toListName(type: string): ListName {
+  return type === 'waiting' ? 'wait' : (type as ListName)
 }
 
 /** Whether a job goes to the front of the queue. A priority overrides `lifo`. */

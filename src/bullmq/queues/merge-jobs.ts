@@ -6,31 +6,31 @@ import { replacementId } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
 import type { Operation } from './operation.ts'
 import { childCompleted, childFailed, jobKey, release } from './parents.ts'
-import { LOCK } from './queues.ts'
+import { DEFAULT_LOCK_MS } from './queues.ts'
 
 /** Adds a job in the state that it had on the other side, replacing `previous` if given. */
 export function putJob(op: Operation, job: Job, previous?: Job): void {
-  const { jobs, lines, locks } = op.queue
+  const { jobs, lists, locks } = op.queue
   const { id, place, rank } = job
 
   if (previous === undefined) op.emit('added', { jobId: id, name: job.name })
-  else op.take(previous)
+  else op.removeFromList(previous)
   jobs.set(id, job)
   op.saveData(job, previous?.data)
 
   if (place === 'active') {
     // The worker on the other side can still finish the job, if it reconnects in time.
-    locks.set(id, op.queues.now() + (job.lock ?? LOCK))
-    op.place(job, place, rank)
+    locks.set(id, op.queues.now() + (job.lock ?? DEFAULT_LOCK_MS))
+    op.addToList(job, place, rank)
   } else if (place === previous?.place && rank === previous.rank) {
     job.order = previous.order
-    lines[place].add(job)
+    lists[place].add(job)
   } else if (place === 'wait' || place === 'prioritized') {
     op.enqueue(job)
   } else if (place === 'delayed') {
-    op.postpone(job, rank)
+    op.delayUntil(job, rank)
   } else {
-    op.place(job, place, rank)
+    op.addToList(job, place, rank)
     op.emit(place, { jobId: id, returnvalue: job.returnvalue, failedReason: job.failedReason })
     if (place !== 'waiting-children') endDeduplication(op, job)
   }
@@ -56,7 +56,7 @@ export function retireId(op: Operation, old: Job): void {
 
   op.remove(old)
   queue.jobs.set(job.id, job)
-  queue.lines[job.place].add(job)
+  queue.lists[job.place].add(job)
   op.saveData(job)
   appendLogs(op, job.id, rows)
 
@@ -65,14 +65,14 @@ export function retireId(op: Operation, old: Job): void {
     const child = op.find(key)
     if (child?.job.parentKey !== jobKey(op, old.id)) continue
     setParent(child.job, queue.key, job.id)
-    child.at.save(child.job)
+    child.op.save(child.job)
   }
 
   const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
-  const state = parent?.at.queue.children.get(parent.job.id)?.get(jobKey(op, old.id))
+  const state = parent?.op.queue.children.get(parent.job.id)?.get(jobKey(op, old.id))
   if (parent !== undefined && state !== undefined) {
-    parent.at.setChild(parent.job.id, jobKey(op, old.id), undefined)
-    parent.at.setChild(parent.job.id, jobKey(op, job.id), state)
+    parent.op.setChild(parent.job.id, jobKey(op, old.id), undefined)
+    parent.op.setChild(parent.job.id, jobKey(op, job.id), state)
   }
 
   const { deduplicationId = '' } = job
@@ -98,11 +98,11 @@ export function settleDependency(op: Operation, parentKey: string, childKey: str
   if (parent === undefined) return
 
   const { id } = parent.job
-  if (parent.at.queue.children.get(id)?.stateOf(childKey) === 'unprocessed') {
+  if (parent.op.queue.children.get(id)?.stateOf(childKey) === 'unprocessed') {
     const child = op.find(childKey)
-    if (child?.job.parentKey !== parentKey) parent.at.setChild(id, childKey, undefined)
-    else if (child.job.place === 'completed') childCompleted(child.at, child.job)
-    else if (child.job.place === 'failed') childFailed(child.at, child.job)
+    if (child?.job.parentKey !== parentKey) parent.op.setChild(id, childKey, undefined)
+    else if (child.job.place === 'completed') childCompleted(child.op, child.job)
+    else if (child.job.place === 'failed') childFailed(child.op, child.job)
   }
-  if (parent.at.queue.countChildren(id, 'unprocessed') === 0) release(parent.at, id)
+  if (parent.op.queue.countChildren(id, 'unprocessed') === 0) release(parent.op, id)
 }

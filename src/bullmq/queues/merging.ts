@@ -7,7 +7,6 @@ import { addFollowUp, endDeduplication } from './adding.ts'
 import type { Job } from './job.ts'
 import { hasAutomaticId, hasIssued, replacementId, skipPast } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
-import { Line } from './line.ts'
 import { appendLogs, putJob, retireId, setParent, settleDependency, withReplacementId } from './merge-jobs.ts'
 import { isFinished, isFurtherAlong, isNewerScheduler, isSameJob } from './merge-rules.ts'
 import { Operation } from './operation.ts'
@@ -15,6 +14,7 @@ import type { OriginVector } from './origins.ts'
 import { jobKey } from './parents.ts'
 import { type Child, type Deduplication, isExpired, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
+import { SortedJobList } from './sorted-job-list.ts'
 import type { Steps } from './steps.ts'
 import { parseEntries, type StoredQueue } from './stored-queues.ts'
 
@@ -93,7 +93,7 @@ class QueueMerge {
   readonly #key: string
   readonly #other: StoredQueue
   /** The other side's jobs to merge, in order and with their final ids. */
-  readonly #incoming = new Line()
+  readonly #incoming = new SortedJobList()
   /** For each of the other side's job ids: the job's final id, or undefined if the job is left out. */
   readonly #finalIds = new Map<string, string | undefined>()
   /** The next jobs of the schedulers that the other side changed. They are merged only with their scheduler. */
@@ -341,9 +341,9 @@ class QueueMerge {
    */
   #isResultNeeded(op: Operation, job: Job): boolean {
     const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
-    if (parent?.at.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id)) !== 'unprocessed') return false
+    if (parent?.op.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id)) !== 'unprocessed') return false
 
-    const other = this.#context.others.get(parent.at.queue.key)
+    const other = this.#context.others.get(parent.op.queue.key)
     return !other?.jobs.has(parent.job.id) && !other?.deleted.get('job')?.has(parent.job.id)
   }
 

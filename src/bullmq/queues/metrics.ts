@@ -1,5 +1,5 @@
-import { range } from './line.ts'
 import type { Operation } from './operation.ts'
+import { range } from './sorted-job-list.ts'
 
 const MINUTE_MS = 60_000
 

@@ -1,11 +1,11 @@
-import { entryKey, isName, type Kind } from './entries.ts'
+import { type EntryKind, entryKey, isName } from './entries.ts'
 import type { QueueEvent } from './event-log.ts'
-import { type Job, type Place, takenFields } from './job.ts'
+import { activationFields, type Job, type ListName } from './job.ts'
 import { type Child, type Deduplication, JobChildren, type Marker, type Queue, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
 
 /** The worker options that are sent with each of a worker's requests. Durations are in milliseconds. */
-export interface WorkerFacts {
+export interface WorkerSettings {
   readonly name?: string | undefined
   readonly lock?: number | undefined
   readonly maxStalled?: number | undefined
@@ -16,17 +16,17 @@ export interface WorkerFacts {
 }
 
 /** Identifies the caller of an operation. */
-export interface Asker {
+export interface RequestContext {
   /** The caller's wall-clock time. Job timestamps use this clock, whereas locks and rate limits use the server's. */
   readonly now: number
   /** The client id of the caller's process. */
   readonly client: string
-  readonly worker?: WorkerFacts | undefined
+  readonly worker?: WorkerSettings | undefined
 }
 
 /** A job in any queue, paired with an operation bound to that queue. */
-export interface Located {
-  readonly at: Operation
+export interface LocatedJob {
+  readonly op: Operation
   readonly job: Job
 }
 
@@ -60,14 +60,14 @@ const MAX_INLINE_DATA_CHARS = 1_000
 const MAX_PROMOTIONS = 1_000
 
 /** The context of one operation on a queue, and the primitives from which all operations are built. */
-export class Operation implements Asker {
+export class Operation implements RequestContext {
   readonly queues: Queues
   readonly queue: Queue
   readonly now: number
   readonly client: string
-  readonly worker: WorkerFacts | undefined
+  readonly worker: WorkerSettings | undefined
 
-  constructor(queues: Queues, queue: Queue, { now, client, worker }: Asker) {
+  constructor(queues: Queues, queue: Queue, { now, client, worker }: RequestContext) {
     this.queues = queues
     this.queue = queue
     this.now = now
@@ -76,14 +76,14 @@ export class Operation implements Asker {
   }
 
   /** Returns this operation bound to another queue. */
-  in(queue: Queue): Operation {
+  forQueue(queue: Queue): Operation {
     return queue === this.queue ? this : new Operation(this.queues, queue, this)
   }
 
   /** Finds a job by its full key, which is its queue's key followed by its id. */
-  find(key: string): Located | undefined {
+  find(key: string): LocatedJob | undefined {
     const found = this.queues.find(key)
-    return found && { at: this.in(found.queue), job: found.job }
+    return found && { op: this.forQueue(found.queue), job: found.job }
   }
 
   // --- Persistence ---
@@ -95,8 +95,8 @@ export class Operation implements Asker {
   }
 
   /** Saves only the fields that change when a worker takes a job. */
-  saveTaken(job: Job): void {
-    this.queues.changes.set(entryKey('active', this.queue.key, job.id), () => takenFields(job))
+  saveActivation(job: Job): void {
+    this.queues.changes.set(entryKey('active', this.queue.key, job.id), () => activationFields(job))
   }
 
   /** Saves a job whose data is new or has changed. */
@@ -127,7 +127,7 @@ export class Operation implements Asker {
     this.#set(this.queue.schedulers, 'scheduler', id, to)
   }
 
-  #set<T>(all: Map<string, T>, kind: Kind, id: string, to: T | undefined): void {
+  #set<T>(all: Map<string, T>, kind: EntryKind, id: string, to: T | undefined): void {
     if (to === undefined) all.delete(id)
     else all.set(id, to)
     this.queues.changes.set(entryKey(kind, this.queue.key, id), to && (() => to))
@@ -163,8 +163,8 @@ export class Operation implements Asker {
   publish(fields: string[]): string {
     const { events, meta, readers } = this.queue
     const event: QueueEvent = events.add(this.queues.now(), fields)
-    events.trimSometimes(Number(meta['opts.maxLenEvents'] ?? DEFAULT_MAX_EVENTS))
-    this.queues.added(this.queue, event)
+    events.trimAmortized(Number(meta['opts.maxLenEvents'] ?? DEFAULT_MAX_EVENTS))
+    this.queues.recordEvent(this.queue, event)
     for (const { end } of readers.splice(0)) end(event[0])
     return event[0]
   }
@@ -178,7 +178,7 @@ export class Operation implements Asker {
    * @param state the state that the job must be in
    * @throws QueueError
    */
-  job(id: string, operation: string, state?: Place): Job {
+  job(id: string, operation: string, state?: ListName): Job {
     const job = this.queue.jobs.get(id)
     if (job === undefined) throw new QueueError(-1, `Missing key for job ${id}. ${operation}`)
     if (state === undefined || job.place === state) return job
@@ -186,42 +186,42 @@ export class Operation implements Asker {
   }
 
   /** @param isFirst whether to insert the job ahead of other jobs with the same rank */
-  place(job: Job, place: Place, rank: number, isFirst = false): void {
+  addToList(job: Job, place: ListName, rank: number, isFirst = false): void {
     const order = this.queues.nextOrder()
     job.place = place
     job.rank = rank
     job.order = isFirst ? -order : order
-    this.queue.lines[place].add(job)
-    if (place === 'active') this.saveTaken(job)
+    this.queue.lists[place].add(job)
+    if (place === 'active') this.saveActivation(job)
     else this.save(job)
   }
 
   /** Moves a job to the waiting or prioritized list, and wakes a worker. */
   enqueue(job: Job, isFirst = false, prev?: string): void {
-    this.place(job, job.priority ? 'prioritized' : 'wait', job.priority ?? 0, isFirst)
+    this.addToList(job, job.priority ? 'prioritized' : 'wait', job.priority ?? 0, isFirst)
     this.emit('waiting', { jobId: job.id, prev })
     this.wake()
   }
 
   /** Like `enqueue`, but ignores the job's priority, as Redis does for bulk moves and stalled jobs. */
   enqueueUnprioritized(job: Job, isFirst: boolean, prev: string): void {
-    this.place(job, 'wait', 0, isFirst)
+    this.addToList(job, 'wait', 0, isFirst)
     this.emit('waiting', { jobId: job.id, prev })
     this.wake()
   }
 
-  postpone(job: Job, due: number): void {
-    const { lines } = this.queue
-    this.place(job, 'delayed', Math.floor(due))
+  delayUntil(job: Job, due: number): void {
+    const { lists } = this.queue
+    this.addToList(job, 'delayed', Math.floor(due))
     this.emit('delayed', { jobId: job.id, delay: due })
-    if (lines.delayed.first !== job) return
+    if (lists.delayed.first !== job) return
     if (this.queue.workers.length > 0) this.#wakeOne({ member: '1', score: job.rank })
     else this.queue.nextDue = job.rank
   }
 
   /** Removes a job from its list and releases its lock, before the job moves to another list. */
-  take(job: Job): void {
-    this.queue.lines[job.place].delete(job)
+  removeFromList(job: Job): void {
+    this.queue.lists[job.place].delete(job)
     this.queue.locks.delete(job.id)
     if (job.place === 'active') this.queues.changes.set(entryKey('active', this.queue.key, job.id), undefined)
     job.token = job.client = job.lock = job.maxStalled = undefined
@@ -229,7 +229,7 @@ export class Operation implements Asker {
 
   /** Promotes the delayed jobs that are due. */
   promoteDue(): void {
-    const { delayed } = this.queue.lines
+    const { delayed } = this.queue.lists
     for (let left = MAX_PROMOTIONS; left > 0 && delayed.first !== undefined && delayed.first.rank <= this.now; left--) {
       this.promote(delayed.first)
     }
@@ -237,7 +237,7 @@ export class Operation implements Asker {
 
   /** Enqueues a delayed job. */
   promote(job: Job): void {
-    this.take(job)
+    this.removeFromList(job)
     job.delay = undefined
     this.enqueue(job, false, 'delayed')
   }
@@ -245,7 +245,7 @@ export class Operation implements Asker {
   /** Removes a job, along with its data, logs and dependency records. */
   remove(job: Job): void {
     const { children, jobs, key, logs } = this.queue
-    this.take(job)
+    this.removeFromList(job)
     jobs.delete(job.id)
     this.queues.changes.set(entryKey('job', key, job.id), undefined)
     if (job.data.length > MAX_INLINE_DATA_CHARS) this.queues.changes.set(entryKey('data', key, job.id), undefined)

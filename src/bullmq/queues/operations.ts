@@ -1,7 +1,7 @@
 import * as adding from './adding.ts'
 import * as changing from './changing.ts'
 import { getMetrics } from './metrics.ts'
-import { type Asker, checkName, Operation, QueueError } from './operation.ts'
+import { checkName, Operation, QueueError, type RequestContext } from './operation.ts'
 import type { Queues } from './queues.ts'
 import * as rateLimit from './rate-limit.ts'
 import * as reading from './reading.ts'
@@ -45,7 +45,7 @@ export type Arguments<Name extends OperationName> = Operations[Name] extends (
 export type Result<Name extends OperationName> = ReturnType<Operations[Name]>
 
 /** Whether an operation is read-only, and therefore safe to repeat. */
-export function isQuestion(name: OperationName): boolean {
+export function isReadOnly(name: OperationName): boolean {
   return Object.hasOwn(reading, name)
 }
 
@@ -55,7 +55,7 @@ export function run(
   queueKey: string,
   name: OperationName,
   args: readonly unknown[],
-  context: Asker,
+  context: RequestContext,
 ): unknown {
   if (!Object.hasOwn(operations, name)) {
     throw new QueueError(-1, `the process that serves the queues does not support ${name}: upgrade Tsunagi on it`)

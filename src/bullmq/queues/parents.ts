@@ -1,7 +1,7 @@
 // A parent job waits until its children have finished. Each child notifies its parent when it finishes.
 import { dropDeduplication } from './deduplication.ts'
 import type { Job } from './job.ts'
-import type { Located, Operation } from './operation.ts'
+import type { LocatedJob, Operation } from './operation.ts'
 
 /** Returns a job's full key, which its parent uses to refer to it. */
 export function jobKey(op: Operation, id: string): string {
@@ -18,24 +18,24 @@ export function release(op: Operation, parentId: string, force = false): void {
 
 /** A parent goes to the front of the queue, so that a flow that has started finishes before new work begins. */
 function resume(op: Operation, parent: Job): void {
-  op.take(parent)
+  op.removeFromList(parent)
   const { delay = 0, priority } = parent
-  if (delay > 0) op.postpone(parent, op.now + delay)
+  if (delay > 0) op.delayUntil(parent, op.now + delay)
   else op.enqueue(parent, !priority, 'waiting-children')
 }
 
 /** Returns a job's parent if the parent still waits for this child. */
-function waitingParent(op: Operation, job: Job, parentKey = job.parentKey): Located | undefined {
+function waitingParent(op: Operation, job: Job, parentKey = job.parentKey): LocatedJob | undefined {
   const parent = parentKey === undefined ? undefined : op.find(parentKey)
-  const state = parent?.at.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id))
+  const state = parent?.op.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id))
   return state === 'unprocessed' ? parent : undefined
 }
 
 export function childCompleted(op: Operation, job: Job): void {
   const parent = waitingParent(op, job)
   if (parent === undefined) return
-  parent.at.setChild(parent.job.id, jobKey(op, job.id), ['processed', job.returnvalue ?? 'null'])
-  release(parent.at, parent.job.id)
+  parent.op.setChild(parent.job.id, jobKey(op, job.id), ['processed', job.returnvalue ?? 'null'])
+  release(parent.op, parent.job.id)
 }
 
 /** The child's options decide what its failure means for the parent. By default, the parent keeps waiting. */
@@ -47,14 +47,14 @@ export function childFailed(op: Operation, job: Job): void {
   const { id } = parent.job
   const key = jobKey(op, job.id)
   if (rule?.fpof) {
-    parent.at.setChild(id, key, ['failed', failedReason])
-    failParent(parent.at, parent.job, `child ${key} failed`)
+    parent.op.setChild(id, key, ['failed', failedReason])
+    failParent(parent.op, parent.job, `child ${key} failed`)
   } else if (rule?.cpof || rule?.idof) {
-    parent.at.setChild(id, key, ['ignored', failedReason])
-    release(parent.at, id, rule.cpof)
+    parent.op.setChild(id, key, ['ignored', failedReason])
+    release(parent.op, id, rule.cpof)
   } else if (rule?.rdof) {
-    parent.at.setChild(id, key, undefined)
-    release(parent.at, id)
+    parent.op.setChild(id, key, undefined)
+    release(parent.op, id)
   }
 }
 
@@ -72,8 +72,8 @@ function failParent(op: Operation, parent: Job, reason: string): void {
 export function childRetried(op: Operation, job: Job): void {
   const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
   const key = jobKey(op, job.id)
-  const state = parent?.at.queue.children.get(parent.job.id)?.stateOf(key)
-  if (state !== undefined) parent?.at.setChild(parent.job.id, key, ['unprocessed', ''])
+  const state = parent?.op.queue.children.get(parent.job.id)?.stateOf(key)
+  if (state !== undefined) parent?.op.setChild(parent.job.id, key, ['unprocessed', ''])
 }
 
 /**
@@ -86,7 +86,7 @@ export function detach(op: Operation, job: Job, isPurge: boolean, parentKey?: st
   const found = waitingParent(op, job, parentKey)
   if (found === undefined) return false
 
-  const { at: parentOp, job: parent } = found
+  const { op: parentOp, job: parent } = found
   parentOp.setChild(parent.id, jobKey(op, job.id), undefined)
   if (parent.place !== 'waiting-children' || parentOp.queue.countChildren(parent.id, 'unprocessed') > 0) return true
 
@@ -94,8 +94,8 @@ export function detach(op: Operation, job: Job, isPurge: boolean, parentKey?: st
     drop(parentOp, parent, true)
     return true
   }
-  parentOp.take(parent)
-  parentOp.place(parent, 'wait', 0, true)
+  parentOp.removeFromList(parent)
+  parentOp.addToList(parent, 'wait', 0, true)
   if (!isPurge) parentOp.emit('waiting', { jobId: parent.id, prev: 'waiting-children' })
   parentOp.wake()
   return true

@@ -1,9 +1,9 @@
 // Read-only operations on a queue and its jobs.
 import type { DependenciesOpts, DependencyOpts, JobJson, JobState } from 'bullmq'
-import { placeOf, toJson } from './job.ts'
-import { range } from './line.ts'
+import { toJson, toListName } from './job.ts'
 import type { Operation } from './operation.ts'
 import type { ChildState } from './queue.ts'
+import { range } from './sorted-job-list.ts'
 
 export function getState({ queue }: Operation, id: string): JobState | 'unknown' {
   const place = queue.jobs.get(id)?.place
@@ -32,7 +32,7 @@ export function isMaxed({ queue }: Operation): boolean {
 }
 
 export function isJobInState({ queue }: Operation, state: string, id: string): boolean {
-  return queue.jobs.get(id)?.place === placeOf(state)
+  return queue.jobs.get(id)?.place === toListName(state)
 }
 
 export function getJobData({ queue }: Operation, id: string): Partial<JobJson> | undefined {
@@ -56,13 +56,13 @@ export function getJobLogs(
 export function getCounts({ queue }: Operation, types: readonly string[], before?: number): number[] {
   return types.map((type) => {
     if (type === 'repeat') return queue.schedulers.size
-    if (type === 'delayed' && before !== undefined) return queue.lines.delayed.countBelow(before)
-    return queue.lines[placeOf(type)]?.size ?? 0
+    if (type === 'delayed' && before !== undefined) return queue.lists.delayed.countBelow(before)
+    return queue.lists[toListName(type)]?.size ?? 0
   })
 }
 
 export function getCountsPerPriority({ queue }: Operation, priorities: readonly number[]): number[] {
-  const { prioritized, wait } = queue.lines
+  const { prioritized, wait } = queue.lists
   return priorities.map((priority) =>
     priority === 0 ? wait.size : prioritized.countBelow(priority + 1) - prioritized.countBelow(priority),
   )
@@ -77,8 +77,8 @@ export function getRanges(
   isAscending = false,
 ): [string][] {
   return types.map((type) => {
-    const place = placeOf(type)
-    const ids = queue.lines[place]?.slice(start, end, isAscending).map(({ id }) => id) ?? []
+    const place = toListName(type)
+    const ids = queue.lists[place]?.slice(start, end, isAscending).map(({ id }) => id) ?? []
     return (isAscending && (place === 'wait' || place === 'active') ? ids.reverse() : ids) as [string]
   })
 }
@@ -99,7 +99,7 @@ export function getDependencies({ queue }: Operation, id: string, opts: Dependen
   const add = (state: ChildState, cursorName: string, convert: (page: [string, string][]) => unknown): void => {
     const wanted: DependencyOpts | undefined = opts[state]
     if (!isUnpaged && !wanted) return
-    const all = queue.children.get(id)?.in(state) ?? []
+    const all = queue.children.get(id)?.inState(state) ?? []
     const { cursor = 0, count = 20 } = wanted || {}
     found[state] = convert(isUnpaged ? all : all.slice(cursor, cursor + count))
     if (!isUnpaged) found[cursorName] = cursor + count < all.length ? cursor + count : 0
@@ -117,7 +117,7 @@ export function getDependencies({ queue }: Operation, id: string, opts: Dependen
 
 /** The results of the children in a state, by their keys. */
 export function getChildren({ queue }: Operation, id: string, state: ChildState): Record<string, string> {
-  return Object.fromEntries(queue.children.get(id)?.in(state) ?? [])
+  return Object.fromEntries(queue.children.get(id)?.inState(state) ?? [])
 }
 
 /** Maps the names of BullMQ's Redis sets to child states. */
@@ -145,7 +145,7 @@ export function paginate(
   const name = key.slice(op.queue.key.length + 1)
   const separator = name.lastIndexOf(':')
   const state = STATES_BY_SET_NAME[name.slice(separator + 1)] ?? 'unprocessed'
-  const all = op.queue.children.get(name.slice(0, separator))?.in(state) ?? []
+  const all = op.queue.children.get(name.slice(0, separator))?.inState(state) ?? []
   const page = range(all, start, end)
 
   const item = ([id, result]: [string, string]): { id: string; v?: unknown } => {

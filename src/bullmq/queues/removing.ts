@@ -1,20 +1,20 @@
 import { dropDeduplication } from './deduplication.ts'
-import { type Job, type Place, placeOf } from './job.ts'
-import { type Located, type Operation, QueueError } from './operation.ts'
+import { type Job, type ListName, toListName } from './job.ts'
+import { type LocatedJob, type Operation, QueueError } from './operation.ts'
 import { detach, drop, jobKey } from './parents.ts'
 import type { ChildState } from './queue.ts'
 import { isScheduled } from './schedulers.ts'
 
 /** Redis keeps these states in lists, which its scripts visit from the newest job to the oldest. */
-function isRedisList(place: Place): boolean {
+function isRedisList(place: ListName): boolean {
   return place === 'wait' || place === 'active'
 }
 
 /** Removes all waiting jobs and, optionally, the delayed jobs. */
 export function drain(op: Operation, alsoDelayed: boolean): void {
-  const states: Place[] = alsoDelayed ? ['wait', 'delayed', 'prioritized'] : ['wait', 'prioritized']
+  const states: ListName[] = alsoDelayed ? ['wait', 'delayed', 'prioritized'] : ['wait', 'prioritized']
   for (const place of states) {
-    for (const job of op.queue.lines[place].slice(0, -1, !isRedisList(place)))
+    for (const job of op.queue.lists[place].slice(0, -1, !isRedisList(place)))
       if (!isScheduled(op, job)) drop(op, job, true)
   }
 }
@@ -32,10 +32,10 @@ function lastActivity(job: Job): number {
 
 /** Removes the jobs that have been idle since `timestamp`, among the first `limit` of a state. Returns their ids. */
 export function cleanJobsByState(op: Operation, type: string, timestamp: number, limit = 0): string[] {
-  const place = placeOf(type)
+  const place = toListName(type)
   const hasFinished = place === 'completed' || place === 'failed'
   // There is no list for the `paused` state: the jobs of a paused queue stay in the waiting list.
-  const candidates = op.queue.lines[place]?.slice(0, Math.max(limit, 0) - 1) ?? []
+  const candidates = op.queue.lists[place]?.slice(0, Math.max(limit, 0) - 1) ?? []
   if (isRedisList(place)) candidates.reverse()
 
   const removed = candidates.filter(
@@ -47,7 +47,7 @@ export function cleanJobsByState(op: Operation, type: string, timestamp: number,
 }
 
 /** Parents come last, because removing their children usually removes them too. */
-const OBLITERATION_ORDER: readonly Place[] = [
+const OBLITERATION_ORDER: readonly ListName[] = [
   'active',
   'delayed',
   'completed',
@@ -64,11 +64,11 @@ export function obliterate(
 ): number {
   const { queue, queues } = op
   if (!queue.isPaused) throw new QueueError(-1, 'Cannot obliterate non-paused queue')
-  if (queue.lines.active.size > 0 && !force) throw new QueueError(-2, 'Cannot obliterate queue with active jobs')
+  if (queue.lists.active.size > 0 && !force) throw new QueueError(-2, 'Cannot obliterate queue with active jobs')
 
   let left = Math.max(count, 1)
   for (const place of OBLITERATION_ORDER) {
-    const jobs = left > 0 ? queue.lines[place].slice(0, left - 1, !isRedisList(place)) : []
+    const jobs = left > 0 ? queue.lists[place].slice(0, left - 1, !isRedisList(place)) : []
     for (const job of jobs) drop(op, job, true)
     left -= jobs.length
   }
@@ -88,14 +88,14 @@ export function removeOrphanedJobs(): number {
 // --- Individual jobs ---
 
 /** The children of a job that still exist, in any queue. */
-function childJobs(op: Operation, id: string, states: readonly ChildState[]): Located[] {
+function childJobs(op: Operation, id: string, states: readonly ChildState[]): LocatedJob[] {
   const children = op.queue.children.get(id)
-  return states.flatMap((state) => (children?.in(state) ?? []).flatMap(([key]) => op.find(key) ?? []))
+  return states.flatMap((state) => (children?.inState(state) ?? []).flatMap(([key]) => op.find(key) ?? []))
 }
 
 /** Whether a worker holds the lock on the job or on one of its pending descendants. */
 function isBusy(op: Operation, job: Job): boolean {
-  return isLocked(op, job) || childJobs(op, job.id, ['unprocessed']).some((child) => isBusy(child.at, child.job))
+  return isLocked(op, job) || childJobs(op, job.id, ['unprocessed']).some((child) => isBusy(child.op, child.job))
 }
 
 /** Which descendants are removed with a job. `pending` skips descendants that are running or have finished. */
@@ -104,7 +104,7 @@ type Descendants = 'none' | 'pending' | 'all'
 function removeChildren(op: Operation, id: string, descendants: Exclude<Descendants, 'none'>): void {
   const states: ChildState[] =
     descendants === 'all' ? ['processed', 'ignored', 'failed', 'unprocessed'] : ['unprocessed']
-  for (const { at: childOp, job } of childJobs(op, id, states)) {
+  for (const { op: childOp, job } of childJobs(op, id, states)) {
     const isSpared = descendants === 'pending' && (job.place === 'failed' || isLocked(childOp, job))
     const exists = childOp.queue.jobs.has(job.id)
     if (exists && !isSpared) removeTree(childOp, job, descendants, jobKey(op, id))

@@ -2,10 +2,10 @@
 import type { JobsOptions, RepeatableOptions } from 'bullmq'
 import { addFollowUp } from './adding.ts'
 import type { Job } from './job.ts'
-import { range } from './line.ts'
 import { checkName, type Operation, QueueError } from './operation.ts'
 import { drop } from './parents.ts'
 import type { Scheduler } from './queue.ts'
+import { range } from './sorted-job-list.ts'
 
 function scheduledJobId(id: string, due: number): string {
   return `repeat:${id}:${due}`

@@ -1,6 +1,6 @@
 // Parses stored entries, for a failover or a merge.
 import { getOrAdd } from '../../base/maps.ts'
-import { type Kind, parseEntryKey } from './entries.ts'
+import { type EntryKind, parseEntryKey } from './entries.ts'
 import type { QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
 import type { StoredRows } from './job-log.ts'
@@ -30,10 +30,10 @@ export class StoredQueue {
   record: QueueRecord | undefined
   limiter: Queue['limiter'] | undefined
   /** Only for a merge: the deleted entries, by kind and then by first name. The values are their second names. */
-  readonly deleted = new Map<Kind, Map<string, string[]>>()
+  readonly deleted = new Map<EntryKind, Map<string, string[]>>()
 
   /** Ignores unknown kinds, which a later version may have written. */
-  add(kind: Kind, name: string, part: string, value: unknown): void {
+  add(kind: EntryKind, name: string, part: string, value: unknown): void {
     if (kind === 'job') this.jobs.set((value as Job).id, value as Job)
     else if (kind === 'data') this.data.set(name, value as string)
     else if (kind === 'active') this.active.set(name, value as Partial<Job>)
@@ -46,7 +46,7 @@ export class StoredQueue {
     else if (kind === 'queue') this.record = value as QueueRecord
   }
 
-  addDeletion(kind: Kind, name: string, part: string): void {
+  addDeletion(kind: EntryKind, name: string, part: string): void {
     const names = getOrAdd(this.deleted, kind, () => new Map<string, string[]>())
     getOrAdd(names, name, () => []).push(part)
   }

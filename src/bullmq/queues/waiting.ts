@@ -30,7 +30,7 @@ export function waitForJob(op: Operation, end: (marker: Marker | undefined) => v
 /** Calls `end` as soon as there are events after `id`. Returns a function that cancels the wait. */
 export function readEvents(op: Operation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
   const { events, key } = op.queue
-  op.queues.reads(op.queue)
+  op.queues.markRead(op.queue)
   const from = id === '$' ? events.last : id
   events.skipTo(from)
 
@@ -52,6 +52,6 @@ export function readEvents(op: Operation, id: string, end: (events: ReadEvents |
 
 /** Returns the id from which a reader starts in order to receive all future events. */
 export function lastEvent({ queue, queues }: Operation): string {
-  queues.reads(queue)
+  queues.markRead(queue)
   return queue.events.last
 }

@@ -1,6 +1,6 @@
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
-import { defined } from '../../base/options.ts'
+import { withoutUndefined } from '../../base/options.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../term/index.ts'
 import { startNode, type TsunagiNode } from '../../tsunagi.ts'
 import { describeFailure } from '../failure.ts'
@@ -109,7 +109,7 @@ async function handleRequest(node: TsunagiNode, request: MemberRequest, create: 
       return atom('ok')
     case 'open-store': {
       const { loader, nodes } = request
-      const store = node.store({ ...defined({ loader }), functions: { from: nodes } })
+      const store = node.store({ ...withoutUndefined({ loader }), functions: { from: nodes } })
       await store.ready({ nodes: node.nodes().length, ...wait })
       return atom('ok')
     }

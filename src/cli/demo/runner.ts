@@ -1,4 +1,4 @@
-import { cutTo, paintFor } from '../output.ts'
+import { paintFor, truncateToWidth } from '../output.ts'
 import { pause } from '../wait.ts'
 import type { DemoProcess } from './demo-process.ts'
 import { MemberProcess } from './member-process.ts'
@@ -99,7 +99,7 @@ export function textOutput(): DemoOutput {
     note: (text) => print(`\n${text}`),
     status(text) {
       if (process.stdout.isTTY !== true) return
-      process.stdout.write(`\r\u001b[K   ${cutTo(text, (process.stdout.columns ?? 80) - 4)}`)
+      process.stdout.write(`\r\u001b[K   ${truncateToWidth(text, (process.stdout.columns ?? 80) - 4)}`)
       hasStatus = true
     },
   }

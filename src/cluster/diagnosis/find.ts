@@ -55,7 +55,7 @@ export class Checks {
    * Returns the timeout for one step, in ms: `maxMs` or half the remaining time, whichever is less. This leaves time to
    * report an unresponsive peer before the overall timeout expires.
    */
-  patience(maxMs: number): number {
+  stepTimeout(maxMs: number): number {
     return Math.min(maxMs, Math.max(0, this.#deadline - this.#clock.now()) / 2)
   }
 
@@ -88,7 +88,7 @@ export class Checks {
 }
 
 /** A host and port to connect to. */
-export interface Place {
+export interface ProbeTarget {
   readonly host: string
   readonly port: number
 }
@@ -119,7 +119,7 @@ export async function checkHost(
   if (isIP(host) !== 0) return checks.ok('host', `${host} is an IP address`)
 
   try {
-    const limits = { timeout: checks.patience(STEP_TIMEOUT_MS), clock, signal }
+    const limits = { timeout: checks.stepTimeout(STEP_TIMEOUT_MS), clock, signal }
     const late = (): Error => Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' })
     const addresses = (await withTimeout(limits, late, lookup(host, { all: true }))).map(({ address }) => address)
     const message = `${host} resolves to ${addresses.join(', ')}`
@@ -151,7 +151,7 @@ export async function findPort(
     return void checks.fail('epmd', { message, advice, code: 'ERR_CONNECT_EPMD' })
   }
 
-  const directory = epmdDirectory(epmd, clock, signal, checks.patience(STEP_TIMEOUT_MS))
+  const directory = epmdDirectory(epmd, clock, signal, checks.stepTimeout(STEP_TIMEOUT_MS))
   let names: { readonly name: string }[]
   try {
     names = await directory.names(host)
@@ -180,9 +180,14 @@ export async function findPort(
 }
 
 /** Checks that something is listening on the port. */
-export async function checkPort(endpoint: Place, checks: Checks, clock: Clock, signal: AbortSignal): Promise<boolean> {
+export async function checkPort(
+  endpoint: ProbeTarget,
+  checks: Checks,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<boolean> {
   const { host, port } = endpoint
-  const reached = await reach(host, port, { clock, signal, timeout: checks.patience(STEP_TIMEOUT_MS) })
+  const reached = await probeTcp(host, port, { clock, signal, timeout: checks.stepTimeout(STEP_TIMEOUT_MS) })
   if ('address' in reached) return checks.ok('port', `${reached.address} accepts connections on port ${port}`)
   const where = `${host}, port ${port}`
   const { code: cause = '' } = reached.failure
@@ -220,7 +225,7 @@ function nameKind(host: string): 'long' | 'short' {
 const STEP_TIMEOUT_MS = 5_000
 
 /** The result of opening a connection. */
-export type Reached = { readonly address: string } | { readonly failure: NodeJS.ErrnoException }
+export type TcpProbeResult = { readonly address: string } | { readonly failure: NodeJS.ErrnoException }
 
 /** Options for a probe. */
 export interface ProbeOptions {
@@ -233,11 +238,11 @@ export interface ProbeOptions {
 /**
  * Opens a TCP connection and closes it again. Fails with `ETIMEDOUT` after `timeout`. Rejects with the signal's reason.
  */
-export async function reach(host: string, port: number, options: ProbeOptions): Promise<Reached> {
+export async function probeTcp(host: string, port: number, options: ProbeOptions): Promise<TcpProbeResult> {
   const socket = connectTcp({ host, port, autoSelectFamily: true })
   try {
-    const late: Reached = { failure: Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' }) }
-    return await probe<Reached>(
+    const late: TcpProbeResult = { failure: Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' }) }
+    return await probe<TcpProbeResult>(
       socket,
       options,
       () => late,
@@ -258,7 +263,10 @@ export type OtherProtocol = 'HTTP' | 'HTTPS' | 'TLS'
  * Detects a web server or a TLS port. Returns undefined if the port is neither or does not respond. Rejects with the
  * signal's reason.
  */
-export async function otherProtocol({ host, port }: Place, options: ProbeOptions): Promise<OtherProtocol | undefined> {
+export async function detectProtocol(
+  { host, port }: ProbeTarget,
+  options: ProbeOptions,
+): Promise<OtherProtocol | undefined> {
   // `node:tls` is slow to load, so it is imported lazily. The probe does not need to verify the certificate.
   const { connect: connectTls } = await import('node:tls')
   const [isHttp, tls] = await Promise.all([

@@ -1,5 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
-import { fn, knownOnly, plainObject, string } from '../../base/options.ts'
+import { fn, plainObject, rejectUnknownOptions, string } from '../../base/options.ts'
 import type { Answer, Strategy, StrategyContext } from '../strategy.ts'
 
 /** Options for {@link custom}. Exactly one of `discover` and `watch` is required. */
@@ -27,7 +27,7 @@ export interface CustomOptions {
 export function custom(options: CustomOptions | NonNullable<CustomOptions['discover']>): Strategy {
   if (typeof options === 'function') return { name: 'custom', discover: options }
   plainObject(options, 'options', 'a function, or an object with discover or watch')
-  knownOnly(options, ['name', 'discover', 'watch'])
+  rejectUnknownOptions(options, ['name', 'discover', 'watch'])
   const { discover, watch } = options
   const name = string(options.name ?? 'custom', 'name')
   if (discover !== undefined && watch !== undefined)

@@ -3,10 +3,10 @@ import { setMaxListeners } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { isIPv4 } from 'node:net'
 import { hostname } from 'node:os'
-import { messageOf, TsunagiError } from '../../base/errors.ts'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { abortable, withTimeout } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
-import { combinedError, staggeredRace } from './ask-many.ts'
+import { combinedError, staggeredRace } from './staggered-race.ts'
 
 /** Settings for querying DNS servers. */
 export interface DnsSettings {
@@ -32,13 +32,13 @@ export interface Records<T> {
 }
 
 /** A type of DNS record. */
-export interface Question<T> {
+export interface RecordType<T> {
   readonly type: string
   ask(resolver: Resolver, name: string): Promise<readonly T[]>
 }
 
-export const A: Question<string> = { type: 'A', ask: (resolver, name) => resolver.resolve4(name) }
-export const AAAA: Question<string> = { type: 'AAAA', ask: (resolver, name) => resolver.resolve6(name) }
+export const A: RecordType<string> = { type: 'A', ask: (resolver, name) => resolver.resolve4(name) }
+export const AAAA: RecordType<string> = { type: 'AAAA', ask: (resolver, name) => resolver.resolve6(name) }
 
 /** The combined results of all queries for one name. */
 interface NameResult<T> extends Records<T> {
@@ -115,7 +115,7 @@ export class DnsLookup {
    *
    * @throws TsunagiError `ERR_DISCOVERY` if no such name exists or a server fails
    */
-  async find<T>(name: string, questions: readonly Question<T>[]): Promise<Records<T>> {
+  async find<T>(name: string, questions: readonly RecordType<T>[]): Promise<Records<T>> {
     const wanted =
       this.#rules.aaaa || questions.length < 2 ? questions : questions.filter(({ type }) => type !== 'AAAA')
     const tried: string[] = []
@@ -143,7 +143,7 @@ export class DnsLookup {
   }
 
   /** Returns the host names for an address (reverse lookup). @throws TsunagiError `ERR_DISCOVERY` */
-  async namesOf(address: string): Promise<readonly string[]> {
+  async reverseLookup(address: string): Promise<readonly string[]> {
     try {
       // `reverse` reports every failure as a missing name, and also reads /etc/hosts.
       return await this.#query((server) => server.resolvePtr(reverseName(address)), this.#deadline)
@@ -154,7 +154,7 @@ export class DnsLookup {
 
   async #queryName<T>(
     name: string,
-    questions: readonly Question<T>[],
+    questions: readonly RecordType<T>[],
     hasMoreCandidates: boolean,
   ): Promise<NameResult<T>> {
     const answered = this.#answered
@@ -225,7 +225,7 @@ export class DnsLookup {
 
   #queryError(name: string, type: string, cause: unknown): TsunagiError {
     const code = (cause as NodeJS.ErrnoException).code ?? ''
-    const known = Object.hasOwn(ERROR_DESCRIPTIONS, code) ? ERROR_DESCRIPTIONS[code] : messageOf(cause)
+    const known = Object.hasOwn(ERROR_DESCRIPTIONS, code) ? ERROR_DESCRIPTIONS[code] : errorMessage(cause)
     return new TsunagiError('ERR_DISCOVERY', `${type} of ${name}: ${known}`, { cause })
   }
 }

@@ -3,9 +3,9 @@ import { isIP } from 'node:net'
 import { OptionError } from '../../base/errors.ts'
 import { boolean, integer, oneOf, type Resolved, required, resolveOptions, string } from '../../base/options.ts'
 import type { FoundNode, PartialAnswer, PullStrategy, StrategyContext } from '../strategy.ts'
-import { combinedError } from './ask-many.ts'
-import { A, AAAA, DnsLookup, type DnsSettings, type Question, type Records } from './dns-lookup.ts'
-import { hostInNames } from './epmd.ts'
+import { A, AAAA, DnsLookup, type DnsSettings, type Records, type RecordType } from './dns-lookup.ts'
+import { nodeNameHost } from './epmd.ts'
+import { combinedError } from './staggered-race.ts'
 
 /** Options for {@link dns}. */
 export interface DnsOptions extends CommonDnsOptions {
@@ -44,7 +44,7 @@ export function dns(options: DnsOptions): PullStrategy {
     name: 'dns',
     discover: async (context) =>
       await DnsLookup.run(settings, context, async (lookup) => {
-        return await askAll(queries, async ({ query, basename = context.self.alive }) => {
+        return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
           const found = await lookup.find(query, addresses)
           const { alive, host } = context.self
           if (queries.length === 1 && basename === alive && isIP(host) !== 0) {
@@ -53,7 +53,7 @@ export function dns(options: DnsOptions): PullStrategy {
 
           const nodes = found.records.map((address) => ({ name: `${basename}@${address}` }))
           if (names === 'ip') return { records: nodes, errors: found.errors }
-          const named = await askAll(found.records, (address) => reverse(lookup, address, basename, context))
+          const named = await queryAll(found.records, (address) => reverse(lookup, address, basename, context))
           return { records: named.records, errors: [...found.errors, ...named.errors] }
         })
       }),
@@ -66,8 +66,8 @@ async function reverse(
   basename: string,
   { self }: StrategyContext,
 ): Promise<Records<FoundNode>> {
-  const [host] = [...(await lookup.namesOf(address))].sort()
-  return { records: host === undefined ? [] : [{ name: `${basename}@${hostInNames(host, self.host)}` }], errors: [] }
+  const [host] = [...(await lookup.reverseLookup(address))].sort()
+  return { records: host === undefined ? [] : [{ name: `${basename}@${nodeNameHost(host, self.host)}` }], errors: [] }
 }
 
 /** Options for {@link dnsSrv}. */
@@ -81,7 +81,7 @@ export interface DnsSrvOptions extends CommonDnsOptions {
   readonly ports?: boolean
 }
 
-const SRV: Question<SrvRecord> = { type: 'SRV', ask: (resolver, name) => resolver.resolveSrv(name) }
+const SRV: RecordType<SrvRecord> = { type: 'SRV', ask: (resolver, name) => resolver.resolveSrv(name) }
 
 /**
  * Discovers one node per target in a name's SRV records. For a headless Kubernetes service, for example, the targets
@@ -102,7 +102,7 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
     name: 'dnsSrv',
     discover: async (context) =>
       await DnsLookup.run(settings, context, async (lookup) => {
-        return await askAll(queries, async ({ query, basename = context.self.alive }) => {
+        return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
           const { records, errors } = await lookup.find(query, [SRV])
           const node = (host: string, port: number): FoundNode => {
             const name = `${basename}@${host}`
@@ -115,11 +115,11 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
             .filter(({ host }) => host !== '')
 
           if (names === 'hostname') {
-            const nodes = targets.map(({ host, port }) => node(hostInNames(host, context.self.host), port))
+            const nodes = targets.map(({ host, port }) => node(nodeNameHost(host, context.self.host), port))
             return { records: nodes, errors }
           }
 
-          const located = await askAll(targets, async ({ host, port }) => {
+          const located = await queryAll(targets, async ({ host, port }) => {
             const found = await lookup.find(`${host}.`, addresses)
             return { records: found.records.map((address) => node(address, port)), errors: found.errors }
           })
@@ -136,7 +136,7 @@ const MAX_CONCURRENT_QUERIES = 16
 const MAX_ERRORS = 10
 
 /** Runs `ask` for each item and merges the results. Rejects only if every item fails. */
-export async function askAll<I>(
+export async function queryAll<I>(
   items: readonly I[],
   ask: (item: I) => Promise<Records<FoundNode>>,
 ): Promise<PartialAnswer & Records<FoundNode>> {
@@ -193,7 +193,7 @@ export interface CommonDnsOptions {
 /** Validated options for `dns` and `dnsSrv`. */
 export interface ResolvedDnsOptions {
   readonly queries: readonly { readonly query: string; readonly basename: string | undefined }[]
-  readonly addresses: readonly Question<string>[]
+  readonly addresses: readonly RecordType<string>[]
   readonly settings: DnsSettings
 }
 
@@ -231,7 +231,7 @@ function checkQuery(value: unknown, option: string): Resolved<typeof QUERY> {
   return resolveOptions(value, 'a query', QUERY, `${option}.`)
 }
 
-function checkTypes(types: unknown): readonly Question<string>[] {
+function checkTypes(types: unknown): readonly RecordType<string>[] {
   const wanted = list(types, 'types').map((type, i) => oneOf('A', 'AAAA')(type, `types[${i}]`))
   return [A, AAAA].filter(({ type }) => wanted.some((it) => it === type))
 }

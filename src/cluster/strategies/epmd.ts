@@ -3,13 +3,13 @@ import { join } from 'node:path'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
 import { isLongHost, isLoopbackHost, splitNodeName } from '../../base/node-name.ts'
-import { knownOnly, plainObject, string } from '../../base/options.ts'
+import { plainObject, rejectUnknownOptions, string } from '../../base/options.ts'
 import { decodeErlangFile } from '../../base/text-file.ts'
 import { withTimeout } from '../../base/wait.ts'
 import type { EpmdDirectory, EpmdEntry } from '../../node/epmd-directory.ts'
 import { isAtom, parseAll, print, type Term } from '../../term/index.ts'
 import type { FoundNode, PartialAnswer, PullStrategy, StrategyContext } from '../strategy.ts'
-import { combinedError } from './ask-many.ts'
+import { combinedError } from './staggered-race.ts'
 
 /**
  * Discovers all nodes registered with EPMD on the given hosts. Write `'altair:4370'` if a host's EPMD port differs from
@@ -85,7 +85,7 @@ const MAX_HOSTS_FILE_BYTES = 1024 * 1024
  */
 export function erlangHosts(options: ErlangHostsOptions = {}): PullStrategy {
   plainObject(options, 'options', 'an object such as { file: "/etc/hosts.erlang" }')
-  knownOnly(options, ['file'])
+  rejectUnknownOptions(options, ['file'])
   const file = options.file === undefined ? undefined : string(options.file, 'file')
   const all = new EpmdHosts()
   return {
@@ -197,12 +197,12 @@ async function queryHost(context: StrategyContext, { host, port }: EpmdHost, nam
   const { clock, signal, self } = context
   const limits = { clock, timeout: HOST_TIMEOUT_MS, signal }
   const own = host === 'localhost'
-  const source = { at: own ? undefined : host, port, host: own ? self.host : hostInNames(host, self.host) }
+  const source = { at: own ? undefined : host, port, host: own ? self.host : nodeNameHost(host, self.host) }
   return await withTimeout(limits, `the EPMD at ${host} did not reply`, names.find(context, source))
 }
 
 /** The address of an EPMD, and the host to assume for nodes that don't register their own. */
-export interface EpmdPlace {
+export interface EpmdSource {
   /** Undefined for the node's own EPMD. */
   readonly at: string | undefined
   /** Default: the port of the node's own EPMD. */
@@ -226,7 +226,7 @@ export class EpmdNames {
   }
 
   /** @throws TsunagiError `ERR_EPMD_…` */
-  async find(context: StrategyContext, source: EpmdPlace): Promise<FoundNode[]> {
+  async find(context: StrategyContext, source: EpmdSource): Promise<FoundNode[]> {
     const { epmd } = context
     if (epmd === undefined) throw new TsunagiError('ERR_EPMD_UNREACHABLE', 'this node uses no EPMD (epmd: false)')
     const listed = await epmd.names(source.at, source.port)
@@ -262,7 +262,7 @@ function toFoundNode(
   alive: string,
   entry: EpmdEntry,
   epmd: EpmdDirectory,
-  { at, port, host }: EpmdPlace,
+  { at, port, host }: EpmdSource,
 ): FoundNode | undefined {
   if (at !== undefined && !isLoopbackHost(at) && entry.host !== undefined && isLoopbackHost(entry.host))
     return undefined
@@ -276,7 +276,7 @@ function toFoundNode(
 }
 
 /** The host as it appears in node names: for short names, only the part before the first dot. */
-export function hostInNames(host: string, self: string): string {
+export function nodeNameHost(host: string, self: string): string {
   if (isLongHost(self) || /^[\d.]+$/.test(host)) return host
   return host.split('.')[0] as string
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { addAbortSignal } from 'node:stream'
 import { Backoff } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
-import { messageOf, TsunagiError } from '../../base/errors.ts'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { wallClock } from '../../base/timers.ts'
 import { abortable, pause, withTimeout } from '../../base/wait.ts'
@@ -30,7 +30,7 @@ export class ApiError extends TsunagiError {
  * Backoff state for an overloaded server: the clock time at which to retry, and the last rejection. It persists across
  * watches.
  */
-export interface Overload {
+export interface OverloadState {
   until: number
   refusal: ApiError | undefined
 }
@@ -53,9 +53,9 @@ const MAX_REASON_BYTES = 64 * 1024
 export class KubernetesApi {
   readonly #source: AccessSource
   readonly #clock: Clock
-  readonly #overload: Overload
+  readonly #overload: OverloadState
 
-  constructor(source: AccessSource, clock: Clock, overload: Overload) {
+  constructor(source: AccessSource, clock: Clock, overload: OverloadState) {
     this.#source = source
     this.#clock = clock
     this.#overload = overload
@@ -160,7 +160,7 @@ async function send(
     })
   } catch (cause) {
     limit.throwIfAborted()
-    throw new TsunagiError('ERR_DISCOVERY', `${options.host}:${options.port}: ${messageOf(cause)}`, { cause })
+    throw new TsunagiError('ERR_DISCOVERY', `${options.host}:${options.port}: ${errorMessage(cause)}`, { cause })
   }
 }
 

@@ -4,7 +4,7 @@ import type { PartialAnswer, StrategyContext } from '../strategy.ts'
 import { topologyLogger } from '../topology-reports.ts'
 
 /** Heartbeat timing, and the limit on tracked nodes. */
-export interface Pace {
+export interface HeartbeatTiming {
   /** Maximum time between two heartbeats, in ms. */
   readonly interval: number
   /** A node expires after this time without a heartbeat, in ms. */
@@ -19,7 +19,7 @@ export interface Pace {
  */
 export class LiveNames {
   readonly #context: StrategyContext
-  readonly #timing: Pace
+  readonly #timing: HeartbeatTiming
   /** The time of each name's last heartbeat. */
   readonly #names = new Map<string, number>()
   #listeningSince: number
@@ -30,7 +30,7 @@ export class LiveNames {
   #failure: Error | undefined
   readonly #changes = new Callbacks<[]>()
 
-  constructor(context: StrategyContext, timing: Pace) {
+  constructor(context: StrategyContext, timing: HeartbeatTiming) {
     this.#context = context
     this.#timing = timing
     this.#listeningSince = context.clock.now()

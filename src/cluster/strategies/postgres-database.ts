@@ -6,10 +6,10 @@ import type { ConnectionOptions } from 'node:tls'
 import { TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
 import { loadOptional } from '../../base/optional-package.ts'
-import { defined } from '../../base/options.ts'
-import { abortable, listenToAbort } from '../../base/wait.ts'
+import { withoutUndefined } from '../../base/options.ts'
+import { abortable, addAbortCallback } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
-import { staggeredRace } from './ask-many.ts'
+import { staggeredRace } from './staggered-race.ts'
 
 /** A URL, or options for the `postgres` package. */
 export type Connection = string | { readonly [option: string]: unknown } | undefined
@@ -255,7 +255,7 @@ async function resolveTls(settings: Settings): Promise<ConnectionOptions | 'pref
   const read = files.map(async ([name, file]) => (file === undefined ? [] : [[name, await readFile(file)]]))
   return {
     ...Object.fromEntries((await Promise.all(read)).flat()),
-    ...defined({ passphrase, minVersion, maxVersion }),
+    ...withoutUndefined({ passphrase, minVersion, maxVersion }),
     // When a CA is given, `require` verifies the certificate chain but not the host name.
     rejectUnauthorized: mode !== 'no-verify' && (mode !== 'require' || ca !== undefined),
     ...(mode === 'require' || mode === 'verify-ca' ? { checkServerIdentity: () => undefined } : {}),
@@ -282,7 +282,7 @@ function invalidConnection(what: string): TsunagiError {
 }
 
 /** Receives events from a {@link NotifyClient}. */
-export interface LineListener {
+export interface NotifyListener {
   onPayload(payload: string): void
   /** The connection for notifications has closed. */
   onClose(): void
@@ -307,19 +307,19 @@ const HEAD_START_MS = 1000
  *
  * @throws TsunagiError, or the signal's reason
  */
-export async function openLine(
+export async function openNotifyClient(
   { hosts, options }: Database,
   channels: readonly string[],
-  listener: LineListener,
+  listener: NotifyListener,
   { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
-): Promise<NotifyLine> {
+): Promise<NotifyClient> {
   const { default: postgres } = await loadOptional('postgres', 'the postgres strategy', () => import('postgres'))
   const servers =
     options.socket === undefined ? await abortable(Promise.all(hosts.map(resolveAddresses)), signal) : [hosts]
 
   try {
     return await staggeredRace(servers.flat(), { headStart: HEAD_START_MS, clock, signal }, async (server, limit) => {
-      const open = (given: Database['options']) => NotifyLine.open(postgres, server, given, channels, listener, limit)
+      const open = (given: Database['options']) => NotifyClient.open(postgres, server, given, channels, listener, limit)
       try {
         return await open(options)
       } catch (error) {
@@ -351,7 +351,7 @@ async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
  * Two connections to one server, as in libcluster_postgres. One listens, and is reconnected by the package when it
  * drops. The other sends notifications.
  */
-export class NotifyLine {
+export class NotifyClient {
   readonly #server: DatabaseHost
   readonly #sockets = new Set<Socket>()
   #sql: Sql | undefined
@@ -371,12 +371,12 @@ export class NotifyLine {
     server: DatabaseHost,
     options: Database['options'],
     channels: readonly string[],
-    listener: LineListener,
+    listener: NotifyListener,
     signal: AbortSignal,
-  ): Promise<NotifyLine> {
+  ): Promise<NotifyClient> {
     signal.throwIfAborted()
-    const client = new NotifyLine(server)
-    listenToAbort(signal, () => void client.close())
+    const client = new NotifyClient(server)
+    addAbortCallback(signal, () => void client.close())
 
     try {
       const sql = postgres(client.#options(options, listener))
@@ -414,7 +414,7 @@ export class NotifyLine {
     for (const socket of this.#sockets) socket.destroy()
   }
 
-  #options(given: Database['options'], listener: LineListener): object {
+  #options(given: Database['options'], listener: NotifyListener): object {
     const { host, port, path, password } = this.#server
     return {
       ...given,

@@ -1,5 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
-import { fromText } from '../answer.ts'
+import { parseFoundNode } from '../answer.ts'
 import type { PullStrategy } from '../strategy.ts'
 
 /**
@@ -13,6 +13,6 @@ import type { PullStrategy } from '../strategy.ts'
  */
 export function staticNodes(nodes: readonly string[]): PullStrategy {
   if (!Array.isArray(nodes)) throw new OptionError('nodes', nodes, 'a list of node names')
-  const found = nodes.map((node: unknown, i) => fromText(node, `nodes[${i}]`))
+  const found = nodes.map((node: unknown, i) => parseFoundNode(node, `nodes[${i}]`))
   return { name: 'staticNodes', discover: () => found }
 }

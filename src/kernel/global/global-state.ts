@@ -5,8 +5,8 @@ import { queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { castMessage } from '../../process/gen.ts'
+import { MonitorCallbacks, type MonitorHandle } from '../../process/monitor-callbacks.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
-import { type Watch, Watches } from '../../process/watches.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, equal, type Pid, type Term } from '../../term/index.ts'
 import {
@@ -29,10 +29,10 @@ export class GlobalState {
   readonly core: NodeCore
   readonly process: ServiceProcess
   readonly known: KnownNodes
-  readonly watches: Watches
+  readonly watches: MonitorCallbacks
   readonly names: NameTable
   readonly locks: LockTable
-  readonly syncers = new Syncers()
+  readonly syncers = new SyncWaiters()
   /** Whether this node connects to all nodes of the cluster: kernel's `connect_all`. */
   readonly connectAll: boolean
   readonly #closing = new AbortController()
@@ -43,7 +43,7 @@ export class GlobalState {
     this.process = process
     this.connectAll = core.options.connectAll
     this.known = new KnownNodes(core.self)
-    this.watches = new Watches(process)
+    this.watches = new MonitorCallbacks(process)
     this.names = new NameTable(this.watches)
     this.locks = new LockTable(this.watches)
   }
@@ -77,7 +77,7 @@ export class GlobalState {
   }
 
   /** Whether another name or lock fits within the `globalEntries` limit. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     const { globalEntries } = this.core.options.limits
     if (this.watches.size < globalEntries) return true
     const reason = `global: the limit of ${globalEntries} names and locks is reached; new ones are ignored`
@@ -126,7 +126,7 @@ export class GlobalState {
   /** Registers a name (`ins_name`). */
   insert(entry: NameEntry, externalNode: Atom | undefined): void {
     // Monitoring the process requires a connection to its node.
-    if (this.mayDial(entry.pid.nodeAtom) && this.hasRoom) this.names.insert(entry, externalNode)
+    if (this.mayDial(entry.pid.nodeAtom) && this.hasCapacity) this.names.insert(entry, externalNode)
   }
 
   /**
@@ -152,7 +152,7 @@ export class GlobalState {
   }
 
   /** Truncates a node list from a message to `MAX_NODES`. */
-  atMost<T>(nodes: readonly T[]): readonly T[] {
+  limitNodes<T>(nodes: readonly T[]): readonly T[] {
     if (nodes.length > MAX_NODES) {
       this.log('warn', `global: a message names ${nodes.length} nodes; only ${MAX_NODES} of them are used`)
     }
@@ -161,18 +161,18 @@ export class GlobalState {
 }
 
 interface Registration extends NameEntry {
-  readonly watch: Watch
+  readonly watch: MonitorHandle
   /** For a name of a C node: the node that registered it. */
   readonly node: Atom | undefined
 }
 
 /** The global names that this node knows. A name is removed when its process exits. */
 export class NameTable {
-  readonly #watches: Watches
+  readonly #watches: MonitorCallbacks
   readonly #names = new Map<unknown, Registration>()
   readonly #keysByPid = new Map<string, Set<unknown>>()
 
-  constructor(watches: Watches) {
+  constructor(watches: MonitorCallbacks) {
     this.#watches = watches
   }
 
@@ -197,7 +197,7 @@ export class NameTable {
   }
 
   /** The names registered for a process. */
-  namesOf(pid: Pid): Term[] {
+  findByPid(pid: Pid): Term[] {
     return Array.from(this.#keysByPid.get(pid.key) ?? [], (key) => this.#names.get(key)?.name)
   }
 
@@ -236,7 +236,7 @@ export function externalNodes(external: readonly ExternalName[]): (entry: NameEn
 }
 
 /** Maximum number of nodes in a partition. Peers can report any number of nodes, and each one is dialed. */
-export const MAX_KNOWN = 10_000
+export const MAX_KNOWN_NODES = 10_000
 
 /** A node whose partition is about to merge with ours. */
 export interface Partner {
@@ -289,7 +289,7 @@ export class KnownNodes {
     for (const [node, version] of nodes) {
       if (node === this.#self) continue
       const known = this.#known.get(node)
-      if (known === undefined && this.#known.size >= MAX_KNOWN) continue
+      if (known === undefined && this.#known.size >= MAX_KNOWN_NODES) continue
       if (known === undefined) added.push(node)
       if (known === undefined || known === 0) this.#known.set(node, version)
     }
@@ -309,7 +309,7 @@ interface SyncWaiter {
 }
 
 /** Pending `global:sync/0` calls, each waiting until this node has the same names as a set of other nodes. */
-export class Syncers {
+export class SyncWaiters {
   readonly #syncers = new Set<SyncWaiter>()
 
   get size(): number {
@@ -344,18 +344,18 @@ export class Syncers {
 
 interface Lock {
   readonly id: LockId
-  readonly holders: Map<string, Watch>
+  readonly holders: Map<string, MonitorHandle>
 }
 
 const GLOBAL_KEY = termKey(GLOBAL)
 
 /** The locks set on this node. A lock is free when all processes that share it have deleted it or are gone. */
 export class LockTable {
-  readonly #watches: Watches
+  readonly #watches: MonitorCallbacks
   readonly #locks = new Map<unknown, Lock>()
   #globalLockDown = false
 
-  constructor(watches: Watches) {
+  constructor(watches: MonitorCallbacks) {
     this.#watches = watches
   }
 
@@ -409,12 +409,12 @@ export class LockTable {
   }
 
   /** Whether a process holds the lock that guards the names. */
-  guardsFor(holder: Pid): boolean {
+  isGlobalHeldBy(holder: Pid): boolean {
     return this.#locks.get(GLOBAL_KEY)?.holders.has(holder.key) === true
   }
 
   /** Whether the lock that guards the names has this id, `{global, Requester}`, as named in a message. */
-  guardsForLock(id: Term): boolean {
+  isGlobalLockId(id: Term): boolean {
     const lock = this.#locks.get(GLOBAL_KEY)
     return lock !== undefined && equal(lockTerm(lock.id), id)
   }

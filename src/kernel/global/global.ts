@@ -1,5 +1,5 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { fn as checkFunction, knownOnly } from '../../base/options.ts'
+import { fn as checkFunction, rejectUnknownOptions } from '../../base/options.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import { checkNodeNames } from '../../node/access.ts'
 import type { ServerRef } from '../../process/gen-server.ts'
@@ -78,7 +78,7 @@ export class Global {
 
     return await service.registrar.run(async (client, nodes) => {
       assertNotLeaving(service)
-      if (service.whereis(name) !== undefined || !service.mayName(name, pid)) return 'no'
+      if (service.whereis(name) !== undefined || !service.canRegister(name, pid)) return 'no'
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes'
     }, signal)
@@ -99,7 +99,7 @@ export class Global {
   /** Unregisters a name cluster-wide. Does nothing if the name is not registered. */
   async unregisterName(name: Term, options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
     const service = this.#requireServer()
-    knownOnly(options, ['signal'])
+    rejectUnknownOptions(options, ['signal'])
     if (service.whereis(name) === undefined) return
     await service.registrar.run(async (client, nodes) => {
       await client.callAll(nodes, { kind: 'unregister', name })
@@ -142,7 +142,7 @@ export class Global {
    */
   async sync(options: WaitOptions & { readonly nodes?: readonly string[] } = {}): Promise<void> {
     const service = this.#requireServer()
-    knownOnly(options, ['nodes', ...WAIT_OPTIONS])
+    rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
     const { nodes, ...limits } = options
     const names = nodes === undefined ? service.peers() : toNodeAtoms(nodes)
     const { state } = service
@@ -189,7 +189,7 @@ export class Global {
   ): Promise<T | 'aborted'> {
     const service = this.#requireServer()
     checkFunction(run, 'run')
-    knownOnly(options, ['requester', 'nodes', 'retries', 'signal'])
+    rejectUnknownOptions(options, ['requester', 'nodes', 'retries', 'signal'])
     const { requester, ...lock } = options
 
     return await new Promise((resolve, reject) => {
@@ -224,7 +224,7 @@ export class Global {
 
   #lockClient(options: LockOptions): { client: LockClient; nodes: Atom[] } {
     const service = this.#requireServer()
-    knownOnly(options, ['nodes', 'retries', 'signal', 'process'])
+    rejectUnknownOptions(options, ['nodes', 'retries', 'signal', 'process'])
     const { nodes, process, retries } = options
     if (retries !== undefined && !(retries >= 0)) throw new OptionError('retries', retries, 'a number of attempts')
 
@@ -248,7 +248,7 @@ function assertNotLeaving({ core }: NameServer): void {
 }
 
 function toResolveMethod(options: RegisterNameOptions): ExternalFun {
-  knownOnly(options, ['resolve', 'signal'])
+  rejectUnknownOptions(options, ['resolve', 'signal'])
   const { resolve = 'random_exit_name' } = options
 
   if (resolve instanceof ExternalFun && resolve.arity === 3) return resolve

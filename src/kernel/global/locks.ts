@@ -5,12 +5,12 @@ import { ExitError } from '../../process/exit-reason.ts'
 import type { Atom, Pid, Term } from '../../term/index.ts'
 import type { GlobalState, Partner } from './global-state.ts'
 import {
-  bossOf,
   comparePids,
   EXACT,
   GLOBAL,
   type LockId,
   NAME_SERVER,
+  pickBoss,
   type ServerMessage,
   type ServerRequest,
   serverRequests,
@@ -31,7 +31,7 @@ export interface SetLockOptions {
 }
 
 /** The locked nodes. */
-export type Locked = readonly [Atom, ...Atom[]]
+export type LockedNodes = readonly [Atom, ...Atom[]]
 
 const NO_TIMEOUT: CallOptions = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
 
@@ -99,9 +99,9 @@ export class LockClient {
    * competing requesters are serialized there. Returns the locked nodes, or undefined if another requester holds the
    * lock on any of them.
    */
-  async setOnAll(id: LockId, extra: readonly Atom[] = []): Promise<Locked | undefined> {
+  async setOnAll(id: LockId, extra: readonly Atom[] = []): Promise<LockedNodes | undefined> {
     const { known, locks, self } = this.#state
-    const boss = bossOf([self, ...known.nodes])
+    const boss = pickBoss([self, ...known.nodes])
     // Check the local lock without setting it: we could otherwise block a competitor that has already locked the boss.
     if (boss !== self && !locks.isFreeFor(id)) return undefined
 
@@ -123,8 +123,8 @@ export class LockClient {
   }
 
   /** Releases a lock, on the boss last. The next requester starts at the boss, and then finds the other nodes free. */
-  async deleteBossLast(id: LockId, nodes: Locked): Promise<void> {
-    const boss = bossOf(nodes)
+  async deleteBossLast(id: LockId, nodes: LockedNodes): Promise<void> {
+    const boss = pickBoss(nodes)
     await this.delete(
       id,
       nodes.filter((node) => node !== boss),
@@ -302,7 +302,7 @@ export class Locker {
   }
 
   /** Holds the lock while the name servers exchange names, until the partner has joined or disconnected. */
-  async #whileLocked(partner: Partner, id: LockId, locked: Locked): Promise<void> {
+  async #whileLocked(partner: Partner, id: LockId, locked: LockedNodes): Promise<void> {
     this.#lockIsSet(partner, id)
     while (this.#isPending(partner)) await this.#waitForChange()
     await this.#client.deleteBossLast(id, locked)

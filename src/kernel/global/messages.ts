@@ -3,12 +3,12 @@ import {
   any,
   exactly,
   type Form,
-  type Formed,
+  type FormValue,
   flag,
+  guarded,
   INVALID,
   ignored,
   listOf,
-  only,
   pid,
   rest,
   tagged,
@@ -61,21 +61,21 @@ export function isMethod(term: Term): term is ExternalFun | Fun {
   return (term instanceof ExternalFun || term instanceof Fun) && term.arity === RESOLVE_ARITY
 }
 
-const node = only(isNode)
-const integer = only(isInteger)
-const version = only((term): term is number => Number.isInteger(term))
+const node = guarded(isNode)
+const integer = guarded(isInteger)
+const version = guarded((term): term is number => Number.isInteger(term))
 
-const nameEntry = tupleOf({ name: any, pid, method: only(isMethod) })
+const nameEntry = tupleOf({ name: any, pid, method: guarded(isMethod) })
 /** A registered name. `method` decides which process keeps the name if two merging partitions both have it. */
-export type NameEntry = Formed<typeof nameEntry>
+export type NameEntry = FormValue<typeof nameEntry>
 
 const operation = tagged({ insert: { entry: nameEntry }, delete: { name: any } })
 /** A change to the name table. */
-export type Operation = Formed<typeof operation>
+export type Operation = FormValue<typeof operation>
 
 const externalName = tupleOf({ name: any, pid, node })
 /** A name registered for a C node. It is removed when `node` is gone. */
-export type ExternalName = Formed<typeof externalName>
+export type ExternalName = FormValue<typeof externalName>
 
 /** A node with its protocol version; 0 while the version is not known. */
 export type KnownNode = readonly [node: Atom, version: number]
@@ -138,26 +138,26 @@ export const serverMessages = tagged({
   remove_connection: { node },
   cancel_connect: { node, tag: any },
 })
-export type ServerMessage = Formed<typeof serverMessages>
+export type ServerMessage = FormValue<typeof serverMessages>
 
 const lockId = tupleOf({ resource: any, requester: any })
 /** Identifies a lock: the resource, and the requester. Processes with equal requesters share the lock. */
-export type LockId = Formed<typeof lockId>
+export type LockId = FormValue<typeof lockId>
 /** `{ResourceId, LockRequesterId}`. */
 export const lockTerm = (id: LockId): Term => lockId.write(id)
 
-const registration = { name: any, pid, method: only(isMethod) }
+const registration = { name: any, pid, method: guarded(isMethod) }
 
 /** The calls that a name server handles (`handle_call` in lib/kernel/src/global.erl), except bare atoms. */
 export const serverRequests = tagged({
   set_lock: { id: lockId },
   del_lock: { id: lockId },
   register: registration,
-  register_ext: { ...registration, node: only(isAtom) },
+  register_ext: { ...registration, node: guarded(isAtom) },
   unregister: { name: any },
-  sync: { nodes: only(isList) },
+  sync: { nodes: guarded(isList) },
 })
-export type ServerRequest = Formed<typeof serverRequests>
+export type ServerRequest = FormValue<typeof serverRequests>
 
 // All nodes must sort lock participants identically, so we use the emulator's order (erts/emulator/beam/utils.c).
 
@@ -172,6 +172,6 @@ export function comparePids(a: Pid, b: Pid): number {
 }
 
 /** The boss, OTP's term for the node that is locked first and released last. It is the node with the greatest name. */
-export function bossOf(nodes: readonly [Atom, ...Atom[]]): Atom {
+export function pickBoss(nodes: readonly [Atom, ...Atom[]]): Atom {
   return nodes.reduce((boss, node) => (compareAtoms(node, boss) > 0 ? node : boss))
 }

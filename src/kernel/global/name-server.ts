@@ -22,14 +22,14 @@
 import type { Link } from '../../link/link.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import type { From } from '../../process/from.ts'
-import { contentOf } from '../../process/gen.ts'
+import { unwrapCast } from '../../process/gen.ts'
 import { noReply } from '../../process/gen-server.ts'
 import { INVALID } from '../../term/form.ts'
 import { type Atom, atom, isAtom, Pid, type Term, tuple } from '../../term/index.ts'
-import type { Exposed, Exposure } from '../rpc/exposed.ts'
+import type { ExposedRegistry, Exposure } from '../rpc/exposed.ts'
 import type { Rpc } from '../rpc/rpc.ts'
 import { GlobalState } from './global-state.ts'
-import { LockClient, type Locked, type LockHolder } from './locks.ts'
+import { LockClient, type LockedNodes, type LockHolder } from './locks.ts'
 import {
   EXACT,
   isMethod,
@@ -42,7 +42,7 @@ import {
   VERSION,
 } from './messages.ts'
 import { PartitionJoin } from './partition-join.ts'
-import { Partitions } from './partitions.ts'
+import { PartitionGuard } from './partitions.ts'
 import { NameExchange, ResolveMethods } from './resolve.ts'
 
 /**
@@ -66,7 +66,7 @@ export class Registrar {
    *
    * @throws the signal's reason; `ERR_CLOSED` or ExitError when the node closes
    */
-  run<T>(change: (client: LockClient, nodes: Locked) => Promise<T>, signal?: AbortSignal): Promise<T> {
+  run<T>(change: (client: LockClient, nodes: LockedNodes) => Promise<T>, signal?: AbortSignal): Promise<T> {
     const result = this.#last.then(() => this.#locked(change, signal))
     this.#last = result.catch(() => {
       // The caller of that change gets the error.
@@ -75,7 +75,7 @@ export class Registrar {
   }
 
   async #locked<T>(
-    change: (client: LockClient, nodes: Locked) => Promise<T>,
+    change: (client: LockClient, nodes: LockedNodes) => Promise<T>,
     signal: AbortSignal | undefined,
   ): Promise<T> {
     const nodes = await this.#lock(signal)
@@ -92,7 +92,7 @@ export class Registrar {
    * only for new nodes, but a node that left and rejoined may have granted the lock to a partition whose names we do
    * not know.
    */
-  async #lock(signal: AbortSignal | undefined): Promise<Locked> {
+  async #lock(signal: AbortSignal | undefined): Promise<LockedNodes> {
     for (let attempt = 0; ; attempt++) {
       signal?.throwIfAborted()
       const known = this.#state.known.nodes
@@ -128,11 +128,14 @@ export class NameServer implements NodeService {
   readonly core: NodeCore
   readonly state: GlobalState
   readonly join: PartitionJoin
-  readonly partitions: Partitions
+  readonly partitions: PartitionGuard
   readonly registrar: Registrar
   readonly #exposure: Exposure
 
-  constructor(core: NodeCore, { exposed, rpc }: { readonly exposed: Exposed; readonly rpc: Pick<Rpc, 'call'> }) {
+  constructor(
+    core: NodeCore,
+    { exposed, rpc }: { readonly exposed: ExposedRegistry; readonly rpc: Pick<Rpc, 'call'> },
+  ) {
     this.core = core
     const server = core.processes.serve(NAME_SERVER, EXACT, (message, peer) => this.#receive(message, peer))
     server.callHandler = (request, from, peer) => this.#call(request, from, peer)
@@ -143,7 +146,7 @@ export class NameServer implements NodeService {
       if (isRefused) this.partitions.leaveBecauseOf(node)
       else this.partitions.nodeDown(node)
     })
-    this.partitions = new Partitions(this.state, this.join)
+    this.partitions = new PartitionGuard(this.state, this.join)
     this.registrar = new Registrar(
       this.state,
       core.processes.serve(undefined, EXACT, () => {}),
@@ -203,8 +206,8 @@ export class NameServer implements NodeService {
   }
 
   /** Whether a process may register a name: each process can have only one (`check_dupname`). */
-  mayName(name: Term, pid: Pid): boolean {
-    const names = this.state.names.namesOf(pid)
+  canRegister(name: Term, pid: Pid): boolean {
+    const names = this.state.names.findByPid(pid)
     if (names.length === 0) return true
     const all = [name, ...names].map((each) => (isAtom(each) ? each.name : String(each))).join(', ')
     this.state.log('error', `global: ${pid} registered under several names: ${all}`)
@@ -214,7 +217,7 @@ export class NameServer implements NodeService {
   #receive(message: Term, peer: Atom | undefined): void {
     if (this.state.closed) return
     if (peer === undefined) this.state.watches.receive(message)
-    const read = serverMessages.read(contentOf(message))
+    const read = serverMessages.read(unwrapCast(message))
     // Accept messages only from visible nodes, and only if they concern the sender itself.
     if (read !== INVALID && peer !== undefined && this.state.isPeer(peer) && isFrom(read, peer))
       this.#handle(read, peer)
@@ -240,7 +243,7 @@ export class NameServer implements NodeService {
         return this.join.cancelConnect(message)
       case 'lost_connection':
         this.partitions.lostConnection(message)
-        return this.join.outdated(peer)
+        return this.join.restartIfStale(peer)
       case 'remove_connection':
         return this.partitions.removeConnection(message)
     }
@@ -265,7 +268,7 @@ export class NameServer implements NodeService {
     const { locks, names } = this.state
     switch (request.kind) {
       case 'set_lock':
-        return this.state.hasRoom && locks.set(request.id, from.pid)
+        return this.state.hasCapacity && locks.set(request.id, from.pid)
       case 'del_lock':
         locks.delete(request.id, from.pid)
         return true
@@ -311,7 +314,7 @@ export class NameServer implements NodeService {
    */
   #mayChange({ pid }: From): boolean {
     const { known, locks, self } = this.state
-    return locks.guardsFor(pid) && (pid.nodeAtom === self || known.has(pid.nodeAtom))
+    return locks.isGlobalHeldBy(pid) && (pid.nodeAtom === self || known.has(pid.nodeAtom))
   }
 
   #sync(nodes: readonly Atom[], from: From): typeof noReply | Term {
@@ -323,7 +326,7 @@ export class NameServer implements NodeService {
   /** Calls `done` once this node has the names of all the given nodes. Unreachable nodes are skipped. */
   sync(nodes: readonly Atom[], done: () => void): () => void {
     const { known, self } = this.state
-    const wanted = this.state.atMost(nodes).filter((node) => node !== self && !known.synced.has(node))
+    const wanted = this.state.limitNodes(nodes).filter((node) => node !== self && !known.synced.has(node))
     const cancel = this.state.syncers.wait(wanted, done)
     for (const node of wanted) void this.#connectForSync(node)
     return cancel

@@ -16,7 +16,7 @@ import {
   VERIFIED_VERSION,
   VERSION,
 } from './messages.ts'
-import { type Compared, killsLoser, type NameExchange } from './resolve.ts'
+import { killsLoser, type NameDiff, type NameExchange } from './resolve.ts'
 
 /** How long to wait, after a node's `in_sync`, for that node to be announced to our partition. */
 const ANNOUNCE_TIMEOUT_MS = 5000
@@ -82,15 +82,15 @@ export class PartitionJoin {
    * are stale, so a node could be added without its names. Neither partition changes until the join is decided, so both
    * sides restart it. OTP continues with the stale lists.
    */
-  outdated(node: Atom): void {
+  restartIfStale(node: Atom): void {
     const session = this.#sessions.get(node)
     const isExchanging = session?.locked !== undefined || session?.names !== undefined
     if (isExchanging && session.decided === undefined) this.#restart(node)
   }
 
   /** Restarts all undecided exchanges, because our partition has lost a node. */
-  outdatedAll(): void {
-    for (const node of [...this.#sessions.keys()]) this.outdated(node)
+  restartAllStale(): void {
+    for (const node of [...this.#sessions.keys()]) this.restartIfStale(node)
   }
 
   initConnect(message: InitConnect): void {
@@ -176,8 +176,8 @@ export class PartitionJoin {
 
   /** If the lock is not held, the message predates a lost connection. The next join delivers its content again. */
   newNodes({ operations, external, nodes, extra }: ServerMessage & { kind: 'new_nodes' }): void {
-    if (!this.#state.locks.guardsForLock(extra.lock)) return
-    const added = this.#state.known.add(this.#state.atMost(nodes))
+    if (!this.#state.locks.isGlobalLockId(extra.lock)) return
+    const added = this.#state.known.add(this.#state.limitNodes(nodes))
     this.#syncOthers(added)
     this.#apply(operations, external)
   }
@@ -217,7 +217,7 @@ export class PartitionJoin {
   }
 
   /** Sends the result of our conflict resolution to the partner (`exchange_ops`). */
-  #compared(session: Session, { partner, id }: Locked, { ours, theirs }: Compared): void {
+  #compared(session: Session, { partner, id }: Locked, { ours, theirs }: NameDiff): void {
     if (session.ended.signal.aborted) return
     const { known, names, self } = this.#state
     const { node, theirTag, version } = partner
@@ -241,7 +241,7 @@ export class PartitionJoin {
     const { known, self, syncers } = this.#state
     const { external, node } = resolved
     const operations = [...decided.operations, ...resolved.operations]
-    const theirNodes = this.#state.atMost(resolved.known)
+    const theirNodes = this.#state.limitNodes(resolved.known)
     const nodes = [[node, 0] as KnownNode, ...theirNodes].map((it) => this.#withVersion(it))
     const others = theirNodes.map(([other]) => other)
 

@@ -18,7 +18,7 @@ const CREATION_OFFSET = 1n << 59n
  * that loses a connection notifies all other nodes, and they disconnect from the lost node as well. The remaining nodes
  * are fully connected.
  */
-export class Partitions {
+export class PartitionGuard {
   readonly #state: GlobalState
   readonly #join: PartitionJoin
   readonly #lost: LostConnections
@@ -121,7 +121,7 @@ export class Partitions {
 
     const isLoss = known.has(node)
     known.remove(node)
-    if (isLoss) this.#join.outdatedAll()
+    if (isLoss) this.#join.restartAllStale()
   }
 
   #report(node: Atom): void {

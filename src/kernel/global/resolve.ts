@@ -1,5 +1,5 @@
 import type { NodeCore } from '../../node/node-core.ts'
-import { EXIT, exitReasonOf, KILL } from '../../process/exit-reason.ts'
+import { EXIT, KILL, toExitReason } from '../../process/exit-reason.ts'
 import type { ProcessSystem } from '../../process/process-system.ts'
 import { type Atom, atom, ExternalFun, type Fun, isTuple, type Pid, type Term, tuple } from '../../term/index.ts'
 import { RpcError } from '../rpc/outcome.ts'
@@ -60,7 +60,7 @@ export class ResolveMethods {
       return await this.#rpc.call(this.#self.name, 'erlang', 'apply', [method, [name, pid1, pid2]], options)
     } catch (error) {
       // As in Erlang's `catch`: a thrown value is the result, an error or exit becomes {'EXIT', Reason}.
-      return error instanceof RpcError && error.class === 'throw' ? error.reason : tuple(EXIT, exitReasonOf(error))
+      return error instanceof RpcError && error.class === 'throw' ? error.reason : tuple(EXIT, toExitReason(error))
     }
   }
 
@@ -90,7 +90,7 @@ function byNode(pid1: Pid, pid2: Pid): [keeps: Pid, loses: Pid] {
 }
 
 /** The result of comparing two partitions: the changes to our name table and to the partner's. */
-export interface Compared {
+export interface NameDiff {
   readonly ours: readonly Operation[]
   readonly theirs: readonly Operation[]
 }
@@ -114,7 +114,7 @@ export class NameExchange {
    *
    * @throws the signal's reason
    */
-  async compare(names: readonly NameEntry[], partner: Atom, signal: AbortSignal): Promise<Compared> {
+  async compare(names: readonly NameEntry[], partner: Atom, signal: AbortSignal): Promise<NameDiff> {
     const ours: Operation[] = []
     const theirs: Operation[] = []
 
@@ -153,7 +153,7 @@ export class NameExchange {
         ? this.#methods.run(method, name, pid, ownPid)
         : this.#rpc.call(node.name, 'global', 'resolve_it', [method, name, pid, ownPid], options)
     return await answer
-      .catch((error: unknown) => tuple(EXIT, exitReasonOf(error)))
+      .catch((error: unknown) => tuple(EXIT, toExitReason(error)))
       .finally(() => signal.throwIfAborted())
   }
 

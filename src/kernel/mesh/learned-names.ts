@@ -14,7 +14,7 @@ export const MAX_NAMES = 10_000
 export type DialRole = 'active' | 'passive'
 
 /** When two active nodes would dial each other, how long the node with the greater name waits to be dialed. */
-export const COURTESY = 1_000
+export const DIAL_YIELD_MS = 1_000
 
 /** The owner name under which the mesh keeps peers connected. */
 export const MESH_INTEREST = 'mesh'
@@ -127,7 +127,7 @@ export class LearnedNames {
     const linked = this.#peers.find(atom(name))?.link !== undefined
     const isOurTurn = linked || role === 'passive' || !this.#listening || this.#self < name
     if (isOurTurn) return this.#want(name)
-    learned.timer = this.#clock.after(COURTESY, () => {
+    learned.timer = this.#clock.after(DIAL_YIELD_MS, () => {
       learned.timer = undefined
       this.#want(name)
     })
@@ -164,10 +164,10 @@ export class LearnedNames {
  * Delay between a nodeup and querying the peers. It batches nodes that connect together, and gives Tsunagi nodes time
  * to send their own reports.
  */
-export const SETTLE = 100
+export const QUERY_DEBOUNCE_MS = 100
 
 /** How long a peer that might be a Tsunagi node has to identify itself before it is queried as a BEAM node. */
-export const DOUBT = 1_000
+export const HELLO_TIMEOUT_MS = 1_000
 
 const QUERY_TIMEOUT_MS = 5_000
 
@@ -182,7 +182,7 @@ const INFO = new Map<Term, Term>([
 ])
 
 /** Calls a function in the `erlang` module on a connected node. */
-export type AskErlang = (node: Atom, name: string, args: readonly Term[], timeout: number) => Promise<Term>
+export type ErlangCall = (node: Atom, name: string, args: readonly Term[], timeout: number) => Promise<Term>
 
 interface PeerView {
   readonly hidden: boolean
@@ -204,18 +204,18 @@ interface Neighbor {
  * Visible nodes are always added to the mesh. Hidden nodes are added only if their host's EPMD marks them as Tsunagi
  * nodes, because shells and C nodes are hidden for a reason. If a query fails, the previous result stays valid.
  */
-export class BeamNeighbours {
+export class BeamPeerPoller {
   readonly #clock: Clock
   readonly #refreshMs: number
-  readonly #ask: AskErlang
+  readonly #ask: ErlangCall
   readonly #learned: LearnedNames
-  readonly #marks: Marks
+  readonly #marks: EpmdMarkCache
   readonly #neighbors = new Map<Atom, Neighbor>()
   #timer: Timer | undefined
   #dueInMs = Number.POSITIVE_INFINITY
 
   /** @param refresh milliseconds between requests; Infinity: only when a node connects */
-  constructor(clock: Clock, refresh: number, ask: AskErlang, learned: LearnedNames, marks: Marks) {
+  constructor(clock: Clock, refresh: number, ask: ErlangCall, learned: LearnedNames, marks: EpmdMarkCache) {
     this.#clock = clock
     this.#refreshMs = refresh
     this.#ask = ask
@@ -229,11 +229,11 @@ export class BeamNeighbours {
    * `mayBeTsunagi` delays the query, so that a Tsunagi node can identify itself first.
    */
   up(link: Link, mayBeTsunagi: boolean): void {
-    const from = this.#clock.now() + (mayBeTsunagi ? DOUBT : 0)
+    const from = this.#clock.now() + (mayBeTsunagi ? HELLO_TIMEOUT_MS : 0)
     if ((link.flags & DFLAG.SPAWN) !== 0n) {
       this.#neighbors.set(link.peer, { from, asking: false, asked: false, nodes: new Map() })
     }
-    if (this.#neighbors.size > 0) this.#schedule(SETTLE)
+    if (this.#neighbors.size > 0) this.#schedule(QUERY_DEBOUNCE_MS)
   }
 
   /** Whether we are waiting for a peer's first reply, or for an EPMD lookup of a node that it reported. */
@@ -255,7 +255,7 @@ export class BeamNeighbours {
     const neighbor = this.#neighbors.get(peer)
     if (neighbor === undefined) return
     // The reply to the query in flight may be stale.
-    if (neighbor.asking) this.#schedule(SETTLE)
+    if (neighbor.asking) this.#schedule(QUERY_DEBOUNCE_MS)
     else void this.#query(peer, neighbor)
   }
 
@@ -385,10 +385,10 @@ function readInfoField(info: Term, key: Atom): Term {
 const MAX_IN_FLIGHT = 8
 
 /** Maximum backoff between queries for a name that is not marked as a Tsunagi node. */
-export const MAX_PAUSE = 60_000
+export const MAX_BACKOFF_MS = 60_000
 
 /** Asks the EPMD on a node's host whether the node is marked as a Tsunagi node. */
-export type AskMark = (name: string, signal: AbortSignal) => Promise<boolean>
+export type MarkLookup = (name: string, signal: AbortSignal) => Promise<boolean>
 
 interface Mark {
   state: 'ours' | 'asking' | 'unknown'
@@ -401,20 +401,20 @@ interface Mark {
  * Caches which hidden nodes are Tsunagi nodes, according to their host's EPMD. Names that are unmarked or not found are
  * queried again with exponential backoff, because a different node can take over a name.
  */
-export class Marks {
+export class EpmdMarkCache {
   /** Called once for each name that turns out to be a Tsunagi node, unless `isOurs` already returned true for it. */
   onOurs: (name: string) => void = () => {}
   readonly #clock: Clock
-  readonly #ask: AskMark
+  readonly #ask: MarkLookup
   readonly #initialBackoffMs: number
   readonly #marks = new Map<string, Mark>()
   readonly #queue = new Set<string>()
   readonly #closing = new AbortController()
   #inFlight = 0
 
-  constructor(clock: Clock, initialBackoffMs: number, ask: AskMark) {
+  constructor(clock: Clock, initialBackoffMs: number, ask: MarkLookup) {
     this.#clock = clock
-    this.#initialBackoffMs = Math.min(initialBackoffMs, MAX_PAUSE)
+    this.#initialBackoffMs = Math.min(initialBackoffMs, MAX_BACKOFF_MS)
     this.#ask = ask
   }
 
@@ -470,7 +470,7 @@ export class Marks {
     if (mark?.state === 'asking' && !this.#queue.has(name)) {
       mark.state = ours ? 'ours' : 'unknown'
       mark.next = this.#clock.now() + mark.pause
-      mark.pause = Math.min(mark.pause * 2, MAX_PAUSE)
+      mark.pause = Math.min(mark.pause * 2, MAX_BACKOFF_MS)
       if (ours) this.onOurs(name)
     }
     this.#pump()

@@ -16,7 +16,7 @@ export interface Membership {
 }
 
 /** The memberships contributed by one node: either this node or a peer. */
-export class Holder {
+export class NodeMemberships {
   /** Indexed by group key. */
   readonly parts = new Map<unknown, NodeMembers>()
   /** Whether any membership was rejected because of the limit. */
@@ -47,7 +47,7 @@ export class Holder {
 /** One node's members of a group. Exists only while it is non-empty. */
 class NodeMembers {
   readonly group: Group
-  bag = new Bag()
+  bag = new PidMultiset()
 
   constructor(group: Group) {
     this.group = group
@@ -90,7 +90,7 @@ const NONE: readonly Pid[] = Object.freeze([])
 /** All groups, with the memberships from every node. A group is identified by the key of its name (`termKey`). */
 export class Groups {
   /** The memberships of this node's own processes. */
-  readonly local = new Holder()
+  readonly local = new NodeMemberships()
   readonly #groups = new Map<unknown, Group>()
 
   members(key: unknown): readonly Pid[] {
@@ -121,7 +121,7 @@ export class Groups {
   }
 
   /** Adds members for one node. Returns the pids that fit within that node's limit. */
-  add(holder: Holder, key: unknown, { name, pids }: Membership): readonly Pid[] {
+  add(holder: NodeMemberships, key: unknown, { name, pids }: Membership): readonly Pid[] {
     const added = holder.room(key, pids)
     if (added.length === 0) return added
     const part = holder.parts.get(key) ?? this.#addPart(holder, key, name)
@@ -132,7 +132,7 @@ export class Groups {
   }
 
   /** Removes one membership per pid for one node. Returns the pids that were members. */
-  take(holder: Holder, key: unknown, pids: readonly Pid[]): readonly Pid[] {
+  take(holder: NodeMemberships, key: unknown, pids: readonly Pid[]): readonly Pid[] {
     const part = holder.parts.get(key)
     if (part === undefined) return NONE
     const taken = pids.filter((pid) => part.bag.take(pid))
@@ -143,7 +143,7 @@ export class Groups {
   }
 
   /** Replaces all memberships of one node. Returns the changes. */
-  replace(holder: Holder, wanted: ReadonlyMap<unknown, Membership>): PgEvent[] {
+  replace(holder: NodeMemberships, wanted: ReadonlyMap<unknown, Membership>): PgEvent[] {
     const events: PgEvent[] = []
     for (const [key, part] of [...holder.parts]) {
       if (!wanted.has(key)) events.push(this.#empty(holder, part))
@@ -157,15 +157,15 @@ export class Groups {
   }
 
   /** Removes all memberships of one node. Returns the changes. */
-  clear(holder: Holder): PgEvent[] {
+  clear(holder: NodeMemberships): PgEvent[] {
     return Array.from(holder.parts.values(), (part) => this.#empty(holder, part))
   }
 
-  #replaceMembers(holder: Holder, part: NodeMembers, pids: readonly Pid[], events: PgEvent[]): void {
+  #replaceMembers(holder: NodeMemberships, part: NodeMembers, pids: readonly Pid[], events: PgEvent[]): void {
     const { group } = part
     const old = part.bag
     holder.count(-old.size)
-    part.bag = new Bag()
+    part.bag = new PidMultiset()
 
     const joined: Pid[] = []
     for (const pid of holder.room(group.key, pids)) {
@@ -180,7 +180,7 @@ export class Groups {
     group.changed()
   }
 
-  #empty(holder: Holder, part: NodeMembers): PgEvent {
+  #empty(holder: NodeMemberships, part: NodeMembers): PgEvent {
     const pids = [...part.bag]
     holder.count(-pids.length)
     this.#removePart(holder, part)
@@ -188,7 +188,7 @@ export class Groups {
     return { type: 'leave', group: part.group.name, pids }
   }
 
-  #addPart(holder: Holder, key: unknown, name: Term): NodeMembers {
+  #addPart(holder: NodeMemberships, key: unknown, name: Term): NodeMembers {
     const group = getOrAdd(this.#groups, key, () => new Group(key, name))
     const part = new NodeMembers(group)
     group.parts.push(part)
@@ -198,7 +198,7 @@ export class Groups {
     return part
   }
 
-  #removePart(holder: Holder, part: NodeMembers): void {
+  #removePart(holder: NodeMemberships, part: NodeMembers): void {
     const { group } = part
     group.parts.splice(group.parts.indexOf(part), 1)
     if (group.local === part) group.local = undefined
@@ -231,7 +231,7 @@ export function pidKey(pid: Pid): number | string {
 }
 
 /** An unordered multiset of pids from one node incarnation. Adding and removing take O(1). */
-export class Bag {
+export class PidMultiset {
   /** The distinct pids. */
   readonly #pids: Pid[] = []
   /** The index of each pid in the list, built once the list is long. */

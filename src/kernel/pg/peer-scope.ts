@@ -2,14 +2,14 @@ import { Backoff } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { castMessage, contentOf } from '../../process/gen.ts'
+import { castMessage, unwrapCast } from '../../process/gen.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, atom, isTuple, Pid, type Reference, type Term, type Tuple, tuple } from '../../term/index.ts'
 import { entries, isList, isMapLike } from '../../term/term.ts'
-import { type Groups, Holder, type Membership, type PgEvent } from './groups.ts'
+import { type Groups, type Membership, NodeMemberships, type PgEvent } from './groups.ts'
 
 /** Sends to the scope on one peer, over an existing link. Throws the link's send errors, and never dials. */
-export interface ScopeLine {
+export interface ScopeChannel {
   readonly peer: Atom
   /** Our own scope's process, the sender of all messages. */
   readonly self: Pid
@@ -39,7 +39,7 @@ export interface ScopeState {
 }
 
 /** A group that processes of this node have left. */
-export interface Left {
+export interface LeftGroup {
   readonly key: unknown
   readonly name: Term
   /** Whether the group has no local members left. */
@@ -73,9 +73,9 @@ const MAX_SYNCS_PER_WINDOW = 5
  * sent.
  */
 export class PeerScope {
-  readonly #channel: ScopeLine
+  readonly #channel: ScopeChannel
   readonly #state: ScopeState
-  readonly #memberships: Holder
+  readonly #memberships: NodeMemberships
   readonly #backoff = new Backoff()
   /** The monitor by name, while the process with that name has not answered. */
   #probe: Reference | undefined
@@ -96,10 +96,10 @@ export class PeerScope {
   #timer: Timer | undefined
   #warned = false
 
-  constructor(channel: ScopeLine, state: ScopeState) {
+  constructor(channel: ScopeChannel, state: ScopeState) {
     this.#channel = channel
     this.#state = state
-    this.#memberships = new Holder(state.pgMembers)
+    this.#memberships = new NodeMemberships(state.pgMembers)
   }
 
   get name(): Atom {
@@ -195,7 +195,7 @@ export class PeerScope {
   }
 
   /** Sends local leaves to the peer. A group is listed once for each time it was left. */
-  left(pids: readonly Pid[], groups: readonly Left[]): void {
+  left(pids: readonly Pid[], groups: readonly LeftGroup[]): void {
     const { self } = this.#channel
     const scope = this.#receiver
     const known = this.#withheld === undefined ? groups : groups.filter(({ key }) => !this.#withheld?.has(key))
@@ -432,7 +432,7 @@ export function leave(scope: Pid, pids: readonly Pid[], names: readonly Term[]):
  *     {update, Scope, [{Group, Add, Remove}]}            version 1
  */
 export function readMessage(message: Term): ScopeMessage | undefined {
-  const content = contentOf(message)
+  const content = unwrapCast(message)
   if (!isTuple(content)) return undefined
   const scope = content[1]
   if (!(scope instanceof Pid)) return undefined

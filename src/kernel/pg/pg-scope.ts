@@ -3,7 +3,7 @@ import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { Callbacks, emit } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { integer, knownOnly } from '../../base/options.ts'
+import { integer, rejectUnknownOptions } from '../../base/options.ts'
 import { AsyncQueue } from '../../base/queue.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
 import type { Link } from '../../link/link.ts'
@@ -11,7 +11,7 @@ import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import type { HasPid } from '../../process/address.ts'
 import { checkName } from '../../process/address.ts'
 import { ReferenceMap } from '../../process/references.ts'
-import { floatOf, funParts, recordParts, termKey } from '../../term/equal.ts'
+import { floatValue, funParts, recordParts, termKey } from '../../term/equal.ts'
 import {
   type Atom,
   atom,
@@ -106,9 +106,9 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     this.#assertOpen()
     const pids = this.#toLocalPids(members)
     const key = termKey(group)
-    checkZeros(group, key)
+    rejectNegativeZero(group, key)
     const known = this.#server.groups.find(key)
-    this.#server.join(key, { name: known === undefined ? ownName(group) : known.name, pids })
+    this.#server.join(key, { name: known === undefined ? copyGroupName(group) : known.name, pids })
   }
 
   /**
@@ -130,7 +130,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
    *   reason
    */
   async ready(options: WaitOptions = {}): Promise<void> {
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     this.#assertOpen()
     await this.#server.ready(options)
   }
@@ -250,7 +250,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   ): (AsyncQueue<PgEvent> & Snapshot) | (Snapshot & { readonly ref: Reference }) {
     this.#assertOpen()
     if ('to' in options) return { ref: this.#sendTo(options, key), ...snapshot }
-    knownOnly(options, ['signal', 'capacity', 'to'])
+    rejectUnknownOptions(options, ['signal', 'capacity', 'to'])
     if (options.capacity !== undefined) integer(1, Number.MAX_SAFE_INTEGER)(options.capacity, 'capacity')
 
     let end = (): void => {}
@@ -268,7 +268,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   }
 
   #sendTo(options: PgMessageOptions, key: unknown): Reference {
-    knownOnly(options, ['to'])
+    rejectUnknownOptions(options, ['to'])
     const { to } = options
     if (!(to instanceof Pid)) throw new OptionError('to', to, 'a pid of this node')
     const ref = this.#server.watchLocal(to)
@@ -307,7 +307,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
  *
  * @throws EncodeError when it is not a term
  */
-export function ownName(group: Term): Term {
+export function copyGroupName(group: Term): Term {
   const bytes = encode(group)
   return typeof group === 'object' && group !== null ? decode(bytes, { floats: 'exact' }) : group
 }
@@ -316,13 +316,13 @@ export function ownName(group: Term): Term {
  * Rejects −0.0 in a group name. Before OTP 27 it equals 0.0, so an older node would treat two groups as one. `key` is
  * the name's `termKey`.
  */
-export function checkZeros(group: Term, key: unknown): void {
+export function rejectNegativeZero(group: Term, key: unknown): void {
   if (typeof key !== 'string' || !key.includes('f-0;') || !hasNegativeZero(group)) return
   throw new OptionError('group', group, 'a name without -0.0, which OTP 25 and 26 treat as 0.0')
 }
 
 function hasNegativeZero(term: Term): boolean {
-  return Object.is(floatOf(term), -0) || subterms(term).some(hasNegativeZero)
+  return Object.is(floatValue(term), -0) || subterms(term).some(hasNegativeZero)
 }
 
 function subterms(term: Term): readonly Term[] {
@@ -375,7 +375,7 @@ interface OpenScope {
 }
 
 /** The open scopes of a node, by name. */
-export class Pg implements NodeService {
+export class PgScopeRegistry implements NodeService {
   readonly #core: NodeCore
   readonly #finder: NodeFinder | undefined
   readonly #open = new Map<Atom, OpenScope>()

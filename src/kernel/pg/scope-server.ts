@@ -1,18 +1,18 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { until, type WaitOptions, withTimeout } from '../../base/wait.ts'
-import { HAS_SERVERS } from '../../link/flags.ts'
+import { BEAM_NODE_FLAGS } from '../../link/flags.ts'
 import type { Link } from '../../link/link.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { DOWN } from '../../process/exit-reason.ts'
 import { GEN_CALL } from '../../process/gen.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
-import { EndListener } from '../../process/watchers.ts'
+import { ExitListener } from '../../process/watchers.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, atom, isTuple, Pid, Reference, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 import { Groups, type Membership, type PgEvent, pidKey } from './groups.ts'
-import { type Left, PeerScope, readMessage, type ScopeLine } from './peer-scope.ts'
+import { type LeftGroup, PeerScope, readMessage, type ScopeChannel } from './peer-scope.ts'
 
 /** Fixed decoding options, so that `1` and `1.0`, or two different non-UTF-8 binaries, always name different groups. */
 const TERMS = { binaries: 'auto', floats: 'exact', maps: 'auto' } as const
@@ -93,7 +93,7 @@ export class ScopeServer {
   }
 
   up(link: Link): void {
-    if (this.#closed || (link.flags & HAS_SERVERS) !== HAS_SERVERS) return
+    if (this.#closed || (link.flags & BEAM_NODE_FLAGS) !== BEAM_NODE_FLAGS) return
     const { clock, limits, logger } = this.#core.options
     const peer = new PeerScope(this.#createChannel(link), {
       name: this.#name.name,
@@ -212,7 +212,7 @@ export class ScopeServer {
       const created: Member = {
         pid,
         groups: new Map(),
-        onEnd: new EndListener(process, () => this.#onMemberExit(created)),
+        onEnd: new ExitListener(process, () => this.#onMemberExit(created)),
       }
       process.watch(created.onEnd)
       this.#members.set(id, created)
@@ -256,7 +256,7 @@ export class ScopeServer {
   }
 
   #sendLeft(pids: readonly Pid[], groups: readonly { readonly key: unknown; readonly name: Term }[]): void {
-    const left: Left[] = groups.map(({ key, name }) => ({ key, name, empty: !this.groups.local.parts.has(key) }))
+    const left: LeftGroup[] = groups.map(({ key, name }) => ({ key, name, empty: !this.groups.local.parts.has(key) }))
     for (const peer of this.#peers.values()) peer.left(pids, left)
     for (const { key, empty } of left) if (empty) this.#monitors?.left(key)
   }
@@ -264,7 +264,7 @@ export class ScopeServer {
   /**
    * Always encodes plain-object keys as atoms, regardless of the node's options, to match how group keys are computed.
    */
-  #createChannel(link: Link): ScopeLine {
+  #createChannel(link: Link): ScopeChannel {
     const { peer, send } = link
     const process = this.#process
     const { pid } = process
@@ -284,7 +284,7 @@ interface Member {
   readonly pid: Pid
   /** The number of memberships in each group, by group key. */
   readonly groups: Map<unknown, number>
-  readonly onEnd: EndListener
+  readonly onEnd: ExitListener
 }
 
 const MONITOR = atom('monitor')

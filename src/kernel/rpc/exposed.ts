@@ -1,12 +1,12 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { integer, knownOnly, warnOfUnknown } from '../../base/options.ts'
+import { integer, rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
 import { ErlangError } from '../../process/exit-reason.ts'
 import type { Process } from '../../process/process.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, isAtom, type OwnTermOptions, type Pid, type Term } from '../../term/index.ts'
-import { isPlainObject } from '../../term/recognize.ts'
 import { isList, TERM_OPTIONS } from '../../term/term.ts'
+import { isPlainObject } from '../../term/type-guards.ts'
 
 /** The `this` of an exposed function: its caller and the process it runs in. */
 export interface CallContext {
@@ -66,7 +66,7 @@ export interface ExposedEntry {
 }
 
 /** The functions of a node that peers may call, by module, name and arity. Peers cannot call anything else. */
-export class Exposed {
+export class ExposedRegistry {
   readonly #entries = new Map<string, Map<string, Map<number, ExposedEntry>>>()
 
   /**
@@ -77,8 +77,8 @@ export class Exposed {
    */
   expose(module: string, functions: ExposedFunctions, options: ExposeOptions = {}): Exposure {
     checkAtom(module, 'module')
-    knownOnly(options, ['terms'])
-    warnOfUnknown(options.terms, TERM_OPTIONS, 'terms')
+    rejectUnknownOptions(options, ['terms'])
+    warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
     if (typeof functions !== 'object' || functions === null) {
       throw new OptionError('functions', functions, 'an object of functions')
     }
@@ -146,7 +146,7 @@ function normalizeFunction(given: unknown, option: string): { call: ExposedFunct
     throw new OptionError(option, given, 'a function, or { arity, call }')
   }
 
-  knownOnly(given as object, ['arity', 'call'], `${option}.`)
+  rejectUnknownOptions(given as object, ['arity', 'call'], `${option}.`)
   const arities = typeof arity === 'number' ? [arity] : arity
   if (!Array.isArray(arities) || arities.length === 0) {
     throw new OptionError(`${option}.arity`, arity, 'a number of arguments, or a list of them')
@@ -173,7 +173,11 @@ const KINDS: readonly Kind[] = ['visible', 'hidden', 'connected', 'known']
  * @param netTickTime in milliseconds
  * @param nodes returns this node's peers of the given kind
  */
-export function exposeBuiltins(exposed: Exposed, netTickTime: number, nodes: (kind: Kind) => readonly string[]): void {
+export function exposeBuiltins(
+  exposed: ExposedRegistry,
+  netTickTime: number,
+  nodes: (kind: Kind) => readonly string[],
+): void {
   const call = (...args: readonly Term[]): Term => {
     const kinds = args.length === 0 ? (['visible'] as const) : parseKinds(args[0])
     if (kinds === undefined) throw new ErlangError(atom('badarg'))

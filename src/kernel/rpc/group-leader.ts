@@ -1,6 +1,6 @@
-import { bufferOf } from '../../base/layout.ts'
+import { asBuffer } from '../../base/layout.ts'
 import { stderrLogger } from '../../base/logger.ts'
-import { harmless } from '../../base/terminal-text.ts'
+import { printableWithColors } from '../../base/terminal-text.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { atomName } from '../../term/atom.ts'
@@ -146,7 +146,7 @@ export class GroupLeader {
     const [encoding, ...what] = given.length % 2 === 0 ? given : [LATIN1, ...given]
     try {
       const characters = what.length === 1 ? what[0] : await this.#apply(peer, what)
-      await write(harmless(chardataToString(characters, encoding === LATIN1 ? 'latin1' : 'utf8')))
+      await write(printableWithColors(chardataToString(characters, encoding === LATIN1 ? 'latin1' : 'utf8')))
       return OK
     } catch {
       return tuple(ERROR, atom('put_chars'))
@@ -200,7 +200,7 @@ function isSupportedOption(option: Term): boolean {
 /** Converts Erlang chardata (a binary, or a nested list of characters and binaries) to a string. */
 function chardataToString(data: Term, encoding: 'latin1' | 'utf8'): string {
   if (typeof data === 'number') return String.fromCodePoint(data)
-  if (data instanceof Uint8Array) return bufferOf(data).toString(encoding)
+  if (data instanceof Uint8Array) return asBuffer(data).toString(encoding)
   if (data instanceof ImproperList)
     return chardataToString(data.elements, encoding) + chardataToString(data.tail, encoding)
   if (isList(data)) return data.map((part) => chardataToString(part, encoding)).join('')

@@ -1,6 +1,6 @@
 import { type ErrorCode, TsunagiError, withStackOfCaller } from '../../base/errors.ts'
 import type { ConnectError } from '../../link/errors.ts'
-import { ErlangError, EXIT, ExitError, exitReasonOf } from '../../process/exit-reason.ts'
+import { ErlangError, EXIT, ExitError, toExitReason } from '../../process/exit-reason.ts'
 import { reasonText } from '../../process/reason-text.ts'
 import { quoteAtom } from '../../term/atom.ts'
 import { type Atom, atom, isTuple, Reference, type Term, tuple } from '../../term/index.ts'
@@ -29,7 +29,7 @@ export function thrownOutcome(thrown: unknown, stack: readonly Term[]): Outcome 
     return { kind, reason, stack: kind === 'error' ? stack : [] }
   }
 
-  const reason = exitReasonOf(thrown)
+  const reason = toExitReason(thrown)
   if (thrown instanceof TsunagiError && 'exitReason' in thrown) return { kind: 'exit', reason, stack: [] }
   // The reason is `{{Name, Message}, Stack}` for an Error, and `{{nocatch, Value}, []}` for anything else.
   const what = isTuple(reason) ? reason[0] : reason
@@ -103,12 +103,12 @@ export function readRpcReply(reply: Term): Outcome {
 }
 
 /** Returns the result of a call, or throws its error. @throws RpcError */
-export function resultOf(target: RpcTarget, outcome: Outcome): Term {
+export function unwrapOutcome(target: RpcTarget, outcome: Outcome): Term {
   switch (outcome.kind) {
     case 'return':
       return outcome.value
     case 'signal':
-      throw ended(target, outcome.reason)
+      throw killedError(target, outcome.reason)
     case 'refused':
       throw refused(target, outcome.reason)
     default:
@@ -242,7 +242,7 @@ export function undefinedFunction(target: RpcTarget, stacktrace: readonly Term[]
 }
 
 /** Creates the error for a call whose process was killed by an exit signal. */
-export function ended(target: RpcTarget, reason: Term): RpcError {
+export function killedError(target: RpcTarget, reason: Term): RpcError {
   const how = `was terminated with reason ${reasonText(reason)}`
   return new RpcError(target, { code: 'ERR_CALL_EXIT', class: 'exit', reason }, how)
 }

@@ -7,7 +7,7 @@ import type { ServiceProcess } from '../../process/service-process.ts'
 import { type Atom, atom, decode, encode, isAtom, isTuple, Pid, type Term, tuple } from '../../term/index.ts'
 import { LOSSLESS } from './group-leader.ts'
 import { type Outcome, rpcReply, unencodable } from './outcome.ts'
-import type { Application, Runner, RunnerBody } from './rpc-server.ts'
+import type { Invocation, RpcRunner, RunnerBody } from './rpc-server.ts'
 import { runBody } from './rpc-server.ts'
 
 const REX = atom('rex')
@@ -28,10 +28,10 @@ const NO_LINK_OR_MONITOR = { link: false, monitor: undefined } as const
  */
 export class Rex {
   readonly #core: NodeCore
-  readonly #runner: Runner
+  readonly #runner: RpcRunner
   readonly #process: ServiceProcess
 
-  constructor(core: NodeCore, runner: Runner) {
+  constructor(core: NodeCore, runner: RpcRunner) {
     this.#core = core
     this.#runner = runner
     this.#process = core.processes.serve('rex', LOSSLESS, (message, peer) => this.#handle(message, peer))
@@ -89,7 +89,7 @@ export class Rex {
       this.#runner.start(application, NO_LINK_OR_MONITOR, runBody(this.#runner, application))
   }
 
-  #call(application: Application, reply: (reply: Term) => void): void {
+  #call(application: Invocation, reply: (reply: Term) => void): void {
     const answer = (outcome: Outcome): void => {
       try {
         reply(rpcReply(outcome))
@@ -97,17 +97,17 @@ export class Rex {
         reply(rpcReply(unencodable(error)))
       }
     }
-    const body: RunnerBody = (running) => this.#runner.conclude(application, running, answer)
+    const body: RunnerBody = (running) => this.#runner.applyAndReport(application, running, answer)
     const pid = this.#runner.start(application, NO_LINK_OR_MONITOR, body)
     if (pid === undefined) answer({ kind: 'refused', reason: SYSTEM_LIMIT })
   }
 
   /** Reads `{call, Module, Function, Args, GroupLeader}` and similar requests. The group leader is ignored. */
-  #parseCall(request: Term, labels: readonly Atom[], from: Pid, caller: Atom = from.nodeAtom): Application | undefined {
+  #parseCall(request: Term, labels: readonly Atom[], from: Pid, caller: Atom = from.nodeAtom): Invocation | undefined {
     if (!isTuple(request) || request.length !== 5 || !labels.some((label) => label === request[0])) return undefined
     const [, module, name, given] = request
     if (!Array.isArray(given) || isTuple(given)) return undefined
-    const terms = this.#runner.entryOf({ module, name, args: given })?.terms
+    const terms = this.#runner.findEntry({ module, name, args: given })?.terms
     const args = this.#decodeAgain(given, terms) as readonly Term[]
     return { caller: caller.name, from, module, name, args }
   }

@@ -1,10 +1,10 @@
-import { ignoreAbort, listenToAbort } from '../../base/wait.ts'
+import { addAbortCallback, removeAbortCallback } from '../../base/wait.ts'
 import type { SpawnRequest } from '../../link/control-reader.ts'
 import type { LinkSender } from '../../link/link-sender.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import { readTraceToken, serveCall, type TraceCarrier, tracesIncoming } from '../../process/call-trace.ts'
 import type { Process } from '../../process/process.ts'
-import { SPAWN_LINKED, SPAWN_MONITORED, type SpawnTies } from '../../process/remote-spawn.ts'
+import { SPAWN_LINKED, SPAWN_MONITORED, type SpawnRelations } from '../../process/remote-spawn.ts'
 import { atomName } from '../../term/atom.ts'
 import {
   type Atom,
@@ -19,13 +19,13 @@ import {
   type Tuple,
   tuple,
 } from '../../term/index.ts'
-import { received, sent } from '../../term/json-values.ts'
+import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
 import { entries, isList, isMapLike } from '../../term/term.ts'
-import type { CallContext, Exposed, ExposedEntry } from './exposed.ts'
+import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
 import { type ExceptionClass, erpcReply, type Outcome, thrownOutcome, unencodable } from './outcome.ts'
 
 /** A requested function call. The module and name come from a peer, so they can be any terms. */
-export interface Application {
+export interface Invocation {
   /** The calling node. */
   readonly caller: string
   readonly from: Pid
@@ -45,7 +45,7 @@ interface ResolvedFunction {
 }
 
 /** The link and monitor between the process that runs a function and the caller. */
-export type RunnerTies = Pick<SpawnTies, 'link' | 'monitor' | 'unencodable'>
+export type RunnerRelations = Pick<SpawnRelations, 'link' | 'monitor' | 'unencodable'>
 
 type Raised = Extract<Outcome, { readonly kind: ExceptionClass }>
 
@@ -60,15 +60,15 @@ const BADARG = atom('badarg')
 const ERROR_INFO: Term = [tuple(atom('error_info'), { module: atom('erl_erts_errors') })]
 
 /** Runs exposed functions, each in its own process. */
-export class Runner implements NodeService {
+export class RpcRunner implements NodeService {
   readonly #core: NodeCore
-  readonly #exposed: Exposed
+  readonly #exposed: ExposedRegistry
   /** The number of running functions per peer. */
   readonly #running = new Map<string, number>()
   /** The number of running functions whose result is awaited. */
   #calls = 0
 
-  constructor(core: NodeCore, exposed: Exposed) {
+  constructor(core: NodeCore, exposed: ExposedRegistry) {
     this.#core = core
     this.#exposed = exposed
   }
@@ -78,17 +78,17 @@ export class Runner implements NodeService {
   }
 
   /** Runs a function for a local caller. Returns a function that abandons the call. */
-  call(application: Application, conclude: (outcome: Outcome) => void): () => void {
+  call(application: Invocation, conclude: (outcome: Outcome) => void): () => void {
     const running = new RunningCall(application)
     this.#core.processes.spawn(async (self) => {
       running.self = self
-      await this.conclude(application, running, conclude)
+      await this.applyAndReport(application, running, conclude)
     })
     return () => running.abandon()
   }
 
   /** Spawns a process that runs a function for a local caller. */
-  spawn(application: Application): Pid {
+  spawn(application: Invocation): Pid {
     return this.#core.processes.spawn(async (self) => {
       const running = new RunningCall(application)
       running.self = self
@@ -98,7 +98,7 @@ export class Runner implements NodeService {
   }
 
   /** Starts a process for a remote caller. Returns undefined when the limit for that peer is reached. */
-  start(application: Application, ties: RunnerTies, body: RunnerBody): Pid | undefined {
+  start(application: Invocation, ties: RunnerRelations, body: RunnerBody): Pid | undefined {
     const { caller, from } = application
     const running = this.#running.get(caller) ?? 0
     if (running >= this.#core.options.limits.spawnedPerPeer) return undefined
@@ -127,14 +127,14 @@ export class Runner implements NodeService {
   }
 
   /** Calls the function and resolves to the outcome. Never rejects. */
-  async apply(application: Application, running: RunningCall): Promise<Outcome> {
+  async apply(application: Invocation, running: RunningCall): Promise<Outcome> {
     const found = this.#find(application)
     if ('kind' in found) return found
 
     this.#calls++
     try {
       const result = await this.#invoke(application, found, running)
-      return { kind: 'return', value: sent(result, found.entry.terms ?? this.#core.options.terms) }
+      return { kind: 'return', value: toOutgoingTerm(result, found.entry.terms ?? this.#core.options.terms) }
     } catch (thrown) {
       return thrownOutcome(thrown, [found.frame])
     } finally {
@@ -146,12 +146,12 @@ export class Runner implements NodeService {
    * Calls the function and passes the outcome to `done`, exactly once. If the process is killed first, `done` is called
    * at that point.
    */
-  async conclude(application: Application, running: RunningCall, done: (outcome: Outcome) => void): Promise<void> {
+  async applyAndReport(application: Invocation, running: RunningCall, done: (outcome: Outcome) => void): Promise<void> {
     const { signal } = running.self
     const ended = (): void => done({ kind: 'signal', reason: signal.reason.reason })
-    listenToAbort(signal, ended)
+    addAbortCallback(signal, ended)
     const outcome = await this.apply(application, running)
-    ignoreAbort(signal, ended)
+    removeAbortCallback(signal, ended)
     if (!signal.aborted) done(outcome)
   }
 
@@ -159,7 +159,7 @@ export class Runner implements NodeService {
    * Calls the function as the body of a process: rethrows anything the function throws. If there is no such function,
    * it resolves to the reason to exit with.
    */
-  async run(application: Application, running: RunningCall): Promise<Term> {
+  async run(application: Invocation, running: RunningCall): Promise<Term> {
     const found = this.#find(application)
     if ('kind' in found) return tuple(found.reason, found.stack)
     await this.#invoke(application, found, running)
@@ -167,14 +167,14 @@ export class Runner implements NodeService {
   }
 
   /** The exposed function with this name. Does not unwrap `erlang:apply`. */
-  entryOf({ module, name, args }: Pick<Application, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
+  findEntry({ module, name, args }: Pick<Invocation, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
     return this.#exposed.find(module, name, args.length)
   }
 
-  #invoke({ caller, carrier }: Application, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
+  #invoke({ caller, carrier }: Invocation, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
     const { processes, self } = this.#core
     const terms = entry.terms ?? this.#core.options.terms
-    const invoke = (): unknown => entry.call.apply(running, [...(received(args, terms) as readonly Term[])])
+    const invoke = (): unknown => entry.call.apply(running, [...(fromIncomingTerm(args, terms) as readonly Term[])])
 
     if (!tracesIncoming(processes.tracer)) return invoke()
     const [module, name, arity] = frame as Tuple
@@ -191,12 +191,12 @@ export class Runner implements NodeService {
   /**
    * Finds the exposed function, unwrapping `erlang:apply`. If there is none, returns the error that OTP would raise.
    */
-  #find(application: Application): ResolvedFunction | Raised {
+  #find(application: Invocation): ResolvedFunction | Raised {
     let { module, name, args } = application
     // If the function was called through `apply`, the stack trace includes that frame too.
     let applyFrames: readonly Term[] = []
     for (;;) {
-      const entry = this.entryOf({ module, name, args })
+      const entry = this.findEntry({ module, name, args })
       if (entry !== undefined) return { entry, args, frame: tuple(module, name, args.length, []) }
 
       const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
@@ -223,7 +223,7 @@ class UnknownFun {
 /** Reads the arguments of `erlang:apply/2,3`. */
 function parseApply(
   given: readonly Term[],
-): Pick<Application, 'module' | 'name' | 'args'> | UnknownFun | 'badarg' | undefined {
+): Pick<Invocation, 'module' | 'name' | 'args'> | UnknownFun | 'badarg' | undefined {
   const args = given.at(-1)
   if (!isList(args)) return given.length === 3 ? 'badarg' : undefined
   if (given.length === 3) return { module: given[0], name: given[1], args }
@@ -247,7 +247,7 @@ export class RunningCall implements CallContext {
   #abandoned = false
   #controller: AbortController | undefined
 
-  constructor({ caller, from }: Application) {
+  constructor({ caller, from }: Invocation) {
     this.caller = caller
     this.from = from
   }
@@ -260,7 +260,7 @@ export class RunningCall implements CallContext {
       const ended = this.self.signal
       if (this.#abandoned) controller.abort()
       else if (ended.aborted) controller.abort(ended.reason)
-      else listenToAbort(ended, () => controller.abort(ended.reason))
+      else addAbortCallback(ended, () => controller.abort(ended.reason))
     }
     return this.#controller.signal
   }
@@ -278,8 +278,8 @@ const EXECUTE_CAST = atom('execute_cast')
 const BADOPT = atom('badopt')
 const SYSTEM_LIMIT = atom('system_limit')
 
-interface ParsedSpawn extends Pick<RunnerTies, 'unencodable'> {
-  readonly application: Application
+interface ParsedSpawn extends Pick<RunnerRelations, 'unencodable'> {
+  readonly application: Invocation
   readonly body: RunnerBody
 }
 
@@ -290,9 +290,9 @@ interface ParsedSpawn extends Pick<RunnerTies, 'unencodable'> {
  */
 export class SpawnRequests implements NodeService {
   readonly #core: NodeCore
-  readonly #runner: Runner
+  readonly #runner: RpcRunner
 
-  constructor(core: NodeCore, runner: Runner) {
+  constructor(core: NodeCore, runner: RpcRunner) {
     this.#core = core
     this.#runner = runner
   }
@@ -314,7 +314,7 @@ export class SpawnRequests implements NodeService {
   }
 
   /** Returns undefined when no more processes can be spawned. */
-  #start(peer: Atom, request: SpawnRequest, ties: RunnerTies): Pid | undefined {
+  #start(peer: Atom, request: SpawnRequest, ties: RunnerRelations): Pid | undefined {
     const { application, body, ...more } = this.#read(peer.name, request)
     try {
       return this.#runner.start(application, { ...ties, ...more }, body)
@@ -339,11 +339,11 @@ export class SpawnRequests implements NodeService {
       return { application, body, unencodable: (error) => erpcReply(args[0], unencodable(EncodeError.of(error, 2))) }
     }
 
-    let application: Application
+    let application: Invocation
     if (module === ERPC && name === EXECUTE_CAST && args.length === 3) {
       application = this.#parseNestedCall(caller, request, 0)
     } else {
-      const terms = runner.entryOf({ module, name, args })?.terms
+      const terms = runner.findEntry({ module, name, args })?.terms
       application = { caller, from, module, name, args: terms === undefined ? args : request.argsAs(terms), carrier }
     }
     return { application, body: runBody(runner, application) }
@@ -352,18 +352,18 @@ export class SpawnRequests implements NodeService {
   /**
    * Parses a call whose module, function and arguments are nested in the request's arguments, starting at index `at`.
    */
-  #parseNestedCall(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): Application {
+  #parseNestedCall(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): Invocation {
     const [module, name, args] = given.slice(at)
     const carrier = readTraceToken(token)
     if (!isList(args)) return { caller, from, module: ERLANG, name: APPLY, args: [module, name, args], carrier }
-    const terms = this.#runner.entryOf({ module, name, args })?.terms
+    const terms = this.#runner.findEntry({ module, name, args })?.terms
     const decoded = terms === undefined ? args : argsAs(terms)[at + 2]
     return { caller, from, module, name, args: isList(decoded) ? decoded : args, carrier }
   }
 }
 
 /** The body of a process that runs a function whose result is not awaited. */
-export function runBody(runner: Runner, application: Application): RunnerBody {
+export function runBody(runner: RpcRunner, application: Invocation): RunnerBody {
   return async (running, end) => {
     const reason = await runner.run(application, running)
     if (reason !== undefined) end(reason)

@@ -2,7 +2,7 @@ import { inspect } from 'node:util'
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { checkNodeName } from '../../base/node-name.ts'
-import { duration, knownOnly, warnOfUnknown } from '../../base/options.ts'
+import { duration, rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
 import type { ConnectError } from '../../link/errors.ts'
@@ -33,11 +33,11 @@ import {
   readErpcReply,
   readRpcReply,
   refused,
-  resultOf,
   rethrowToCaller,
   timedOut,
+  unwrapOutcome,
 } from './outcome.ts'
-import type { Application, Runner } from './rpc-server.ts'
+import type { Invocation, RpcRunner } from './rpc-server.ts'
 import { checkSchema, SchemaError, type StandardSchemaV1 } from './schema.ts'
 
 /** Options for `node.rpc`. */
@@ -67,11 +67,11 @@ interface RpcRequest extends RpcTarget {
  */
 export class Rpc implements NodeService {
   readonly #core: NodeCore
-  readonly #runner: Runner
+  readonly #runner: RpcRunner
   readonly #leader: GroupLeader
   readonly #pending = new Set<AnyPendingRequest>()
 
-  constructor(core: NodeCore, runner: Runner) {
+  constructor(core: NodeCore, runner: RpcRunner) {
     this.#core = core
     this.#runner = runner
     this.#leader = new GroupLeader(core, (...call) => this.call(...call, { terms: LOSSLESS }))
@@ -89,8 +89,8 @@ export class Rpc implements NodeService {
     args: readonly Term[] = [],
     options: RpcOptions = {},
   ): Promise<Term> {
-    knownOnly(options, [...WAIT_OPTIONS, 'terms'])
-    warnOfUnknown(options.terms, TERM_OPTIONS, 'terms')
+    rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
+    warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
 
     const rpcRequest = checkRequest(node, module, name, args)
     const pending = new PendingResult(rpcRequest, options.terms)
@@ -169,7 +169,7 @@ export class Rpc implements NodeService {
     args: readonly Term[] = [],
     options: WaitOptions = {},
   ): Promise<Pid> {
-    knownOnly(options, WAIT_OPTIONS)
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     const rpcRequest = checkRequest(node, module, name, args)
     if (rpcRequest.peer === this.#core.self) return this.#runner.spawn(this.#toLocalCall(rpcRequest))
 
@@ -196,7 +196,7 @@ export class Rpc implements NodeService {
     this.#pending.add(pending)
     pending.onSettled = () => this.#pending.delete(pending)
     pending.expireAfter(timeout, this.#core.options.clock, () => pending.giveUp(timedOut(pending.target, timeout)))
-    pending.follow(signal)
+    pending.abortOn(signal)
   }
 
   /** Sends a request once there is a link. `payload`: the part of the request that the application supplied. */
@@ -283,7 +283,7 @@ export class Rpc implements NodeService {
   }
 
   /** Describes a call that this node makes to itself. */
-  #toLocalCall({ module, name, args }: RpcRequest, trace?: OutgoingCall): Application {
+  #toLocalCall({ module, name, args }: RpcRequest, trace?: OutgoingCall): Invocation {
     const { processes, self } = this.#core
     return { caller: self.name, from: processes.pid, module, name, args, carrier: trace?.carrier }
   }
@@ -297,7 +297,7 @@ export class Rpc implements NodeService {
 }
 
 /** A pending request of any result type. */
-type AnyPendingRequest = Pick<PendingRequest<unknown>, 'expireAfter' | 'follow' | 'giveUp' | 'onSettled' | 'target'>
+type AnyPendingRequest = Pick<PendingRequest<unknown>, 'expireAfter' | 'abortOn' | 'giveUp' | 'onSettled' | 'target'>
 
 const NO_LISTENER = { terms: undefined, refused() {}, down() {} }
 
@@ -375,7 +375,7 @@ export class PendingResult extends PendingRequest<Term> {
 
   settle(outcome: Outcome): void {
     try {
-      this.resolve(resultOf(this.target, outcome))
+      this.resolve(unwrapOutcome(this.target, outcome))
     } catch (error) {
       this.reject(error)
     }
@@ -429,7 +429,7 @@ export function makeProxy<Api extends object>(
 ): RemoteModule<Api> {
   checkNodeName(node, 'node')
   checkAtom(module, 'module')
-  knownOnly(options, ['timeout', 'signal', 'terms', 'schemas'])
+  rejectUnknownOptions(options, ['timeout', 'signal', 'terms', 'schemas'])
 
   const { schemas, ...callOptions } = options
   const checked = checkSchemas(schemas)
@@ -461,7 +461,7 @@ function checkSchemas(schemas: unknown = {}): ReadonlyMap<string, FunctionSchema
   for (const [name, given] of Object.entries(schemas)) {
     const option = `schemas.${name}`
     if (typeof given !== 'object' || given === null) throw new OptionError(option, given, '{ args, result }')
-    knownOnly(given, ['args', 'result'], `${option}.`)
+    rejectUnknownOptions(given, ['args', 'result'], `${option}.`)
     for (const [of, schema] of Object.entries(given)) checkSchema(schema, `${option}.${of}`)
     checked.set(name, given)
   }

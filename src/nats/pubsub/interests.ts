@@ -1,5 +1,5 @@
 import type { Msg, NatsConnection, Subscription } from '@nats-io/transport-node'
-import { literalStart } from '../../pubsub/pattern.ts'
+import { literalPrefix } from '../../pubsub/pattern.ts'
 import { covers, type Subjects } from './packet.ts'
 import type { Sequences } from './receiver.ts'
 
@@ -53,7 +53,7 @@ export class NatsInterests {
       if (on) this.#acquire(subject, false)
       else this.#release(subject)
     } else {
-      for (const subject of this.#subjects.beginningWith(literalStart(topic))) {
+      for (const subject of this.#subjects.wildcardsForPrefix(literalPrefix(topic))) {
         if (on) this.#acquire(subject, true)
         else this.#release(subject)
       }

@@ -4,7 +4,7 @@ import { hasCode } from '../../base/errors.ts'
 import { type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { EngineContext } from '../../pubsub/engine.ts'
 import { encode, type Term } from '../../term/index.ts'
-import { header, type Packet, type Subjects, sized } from './packet.ts'
+import { header, lengthPrefixed, type Packet, type Subjects } from './packet.ts'
 
 /** Maximum number of known nodes, and of remembered replies. */
 const MAX_MEMBERS = 10_000
@@ -91,7 +91,7 @@ export class NatsMembers {
   }
 
   /** Handles a packet from another member. Returns false if the packet is invalid. */
-  take(packet: Packet, term: () => Term): boolean {
+  handle(packet: Packet, term: () => Term): boolean {
     const { kind, node } = packet
     if (node === this.#context.host.name) this.#warnOfDuplicate()
     else if (kind === HEARTBEAT) this.#onHeartbeat(packet)
@@ -221,7 +221,7 @@ export class NatsMembers {
     const head = header(kind, sender, this.#context.host.name, undefined)
     const toAll = node === undefined || !this.#canReplyDirectly
     const subject = toAll ? subjects.members : subjects.ofNode(node)
-    const packet = term === undefined ? head : Buffer.concat([head, sized(encode(term))])
+    const packet = term === undefined ? head : Buffer.concat([head, lengthPrefixed(encode(term))])
     if (!toAll && this.#recentReplies.length < MAX_MEMBERS) {
       this.#recentReplies.push({ subject, packet, at: this.#context.clock.now() })
     }

@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { defined, integer, string } from '../../base/options.ts'
+import { integer, string, withoutUndefined } from '../../base/options.ts'
 import { abortable, deferred, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type {
   Engine,
@@ -21,7 +21,7 @@ import {
 } from '../connection.ts'
 import { NatsInterests } from './interests.ts'
 import { NatsMembers } from './members.ts'
-import { SENDERS, Subjects } from './packet.ts'
+import { SENDER_ID_LIMIT, Subjects } from './packet.ts'
 import { NatsOutbox, NatsPublisher } from './publisher.ts'
 import { NatsReceiver, Sequences } from './receiver.ts'
 
@@ -90,7 +90,7 @@ class NatsEngine implements Engine {
    * Identifies this engine instance, so that receivers can tell when its sequence numbers restart, and so that the
    * engine can ignore its own echo.
    */
-  readonly #sender = randomInt(1, SENDERS)
+  readonly #sender = randomInt(1, SENDER_ID_LIMIT)
   readonly #outbox: NatsOutbox
   readonly #publisher: NatsPublisher
   readonly #interests: NatsInterests
@@ -111,7 +111,7 @@ class NatsEngine implements Engine {
     this.#outbox = new NatsOutbox({
       limits,
       buffer: setup.buffer,
-      dropped: (cause, count) => context.dropped(cause, count, defined({ error: this.#reason })),
+      dropped: (cause, count) => context.dropped(cause, count, withoutUndefined({ error: this.#reason })),
     })
 
     const sender = this.#sender
@@ -127,7 +127,7 @@ class NatsEngine implements Engine {
 
     const sequences = new Sequences((subject) => subjects.topicOf(subject))
     const receiver = new NatsReceiver({ context, sender, subjects, sequences, members: this.#members })
-    this.#interests = new NatsInterests(subjects, sequences, receiver.take)
+    this.#interests = new NatsInterests(subjects, sequences, receiver.receive)
     this.#interests.keep(subjects.ofNode(node))
     this.#interests.keep(subjects.members)
 
@@ -171,7 +171,7 @@ class NatsEngine implements Engine {
   /** Resolves when the outbox is below its high-water mark. */
   async drained(options: WaitOptions): Promise<void> {
     const limits = { clock: this.#context.clock, ...options }
-    await withTimeout(limits, 'the NATS server did not confirm all messages', this.#outbox.room())
+    await withTimeout(limits, 'the NATS server did not confirm all messages', this.#outbox.whenWritable())
     if (this.#closed !== undefined) throw new TsunagiError('ERR_CLOSED', `the pub/sub ${this.#context.name} is closed`)
   }
 

@@ -31,7 +31,7 @@ export interface Packet {
 /** The version of the format, and the first byte of every packet. */
 const FORMAT_VERSION = 1
 /** The kind of a packet with messages. */
-export const MESSAGES = 0
+export const MESSAGES_KIND = 0
 const FLAG_TOPIC = 1
 const FLAG_FIRST = 2
 
@@ -42,7 +42,7 @@ const FLAGS_OFFSET = 2
 const SENDER_OFFSET = 3
 const SEQUENCE_OFFSET = 9
 /** The exclusive upper bound of sender ids. */
-export const SENDERS = 2 ** 48
+export const SENDER_ID_LIMIT = 2 ** 48
 
 /** Returns a header without a sequence number. @param topic only if the subject does not contain it */
 export function header(kind: number, sender: number, node: string, topic: string | undefined): Buffer {
@@ -52,11 +52,11 @@ export function header(kind: number, sender: number, node: string, topic: string
   fixed[FLAGS_OFFSET] = topic === undefined ? 0 : FLAG_TOPIC
   fixed.writeUIntBE(sender, SENDER_OFFSET, 6)
   fixed[NAME_LENGTH_OFFSET] = name.length
-  return Buffer.concat([fixed, name, ...(topic === undefined ? [] : [sized(Buffer.from(topic))])])
+  return Buffer.concat([fixed, name, ...(topic === undefined ? [] : [lengthPrefixed(Buffer.from(topic))])])
 }
 
 /** Prefixes `bytes` with their 32-bit length. */
-export function sized(bytes: Buffer): Buffer {
+export function lengthPrefixed(bytes: Buffer): Buffer {
   const length = Buffer.alloc(4)
   length.writeUInt32BE(bytes.length)
   return Buffer.concat([length, bytes])
@@ -185,7 +185,7 @@ export class Subjects {
   }
 
   /** Returns wildcard subjects that cover every topic with the prefix `start`, and possibly more topics. */
-  beginningWith(start: string): readonly string[] {
+  wildcardsForPrefix(start: string): readonly string[] {
     const parts = start.split(':').slice(0, -1)
     const subject = `${this.#topics}${parts.map((part) => `${encodeToken(part)}.`).join('')}>`
     return [subject.length <= MAX_SUBJECT_LENGTH ? subject : `${this.#topics}>`, `${this.#long}*`]

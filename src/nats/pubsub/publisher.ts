@@ -4,11 +4,11 @@ import type { Limits } from '../../base/limits.ts'
 import { setLatest } from '../../base/maps.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
-import { encodeTerm, located } from '../../term/encode.ts'
+import { encodeTerm, withErrorPath } from '../../term/encode.ts'
 import { Encoder } from '../../term/encoder.ts'
 import type { Term } from '../../term/index.ts'
 import { Writer } from '../../term/writer.ts'
-import { header, MESSAGES, type Subjects, stamp } from './packet.ts'
+import { header, MESSAGES_KIND, type Subjects, stamp } from './packet.ts'
 
 /** Maximum size of a packet that holds several messages. */
 const MAX_BATCH_BYTES = 32 * 1024
@@ -66,7 +66,7 @@ export class NatsPublisher {
   constructor(options: PublisherOptions) {
     this.#options = options
     this.#encoder.markBytes = true
-    this.#plainHeader = header(MESSAGES, options.sender, options.node, undefined)
+    this.#plainHeader = header(MESSAGES_KIND, options.sender, options.node, undefined)
   }
 
   /** Sends to all subscribers of a topic. @throws EncodeError; TsunagiError `ERR_LIMIT`, before sending anything */
@@ -122,7 +122,9 @@ export class NatsPublisher {
     const max = this.#options.outbox.maxBytes
     const same = this.#route === route && (!route.named || this.#topic === topic)
     if (!same || this.#packet.position + size > Math.min(MAX_BATCH_BYTES, max)) {
-      const head = route.named ? header(MESSAGES, this.#options.sender, this.#options.node, topic) : this.#plainHeader
+      const head = route.named
+        ? header(MESSAGES_KIND, this.#options.sender, this.#options.node, topic)
+        : this.#plainHeader
       if (head.length + size > max) throw tooLargeError(head.length + size, max)
       this.flush()
       this.#packet.position = 0
@@ -151,7 +153,7 @@ export class NatsPublisher {
       this.#encoder.write(message)
       return out.bytes.subarray(0, out.position)
     } catch (error) {
-      throw located(message, error, this.#encoder)
+      throw withErrorPath(message, error, this.#encoder)
     } finally {
       this.#encoding = false
     }
@@ -236,7 +238,7 @@ export class NatsOutbox {
   }
 
   /** Resolves when the outbox is not full. */
-  room(): Promise<void> {
+  whenWritable(): Promise<void> {
     return new Promise((resolve) => {
       this.#waiters.push(resolve)
       this.#wake()

@@ -1,10 +1,10 @@
 import type { Msg } from '@nats-io/transport-node'
-import { bufferOf } from '../../base/layout.ts'
+import { asBuffer } from '../../base/layout.ts'
 import type { EngineContext } from '../../pubsub/engine.ts'
 import { Decoder } from '../../term/decoder.ts'
 import { DecodeError, type DecodeOptions, type Term } from '../../term/index.ts'
 import type { NatsMembers } from './members.ts'
-import { countEntries, eachEntry, MESSAGES, type Packet, readPacket, type Subjects } from './packet.ts'
+import { countEntries, eachEntry, MESSAGES_KIND, type Packet, readPacket, type Subjects } from './packet.ts'
 
 const TERM_VERSION = 131
 const EMPTY_BUFFER = Buffer.alloc(0)
@@ -36,16 +36,16 @@ export class NatsReceiver {
   }
 
   /** Handles a message from the server. Never throws. */
-  readonly take = (message: Msg): void => {
+  readonly receive = (message: Msg): void => {
     const { context, members, sender, sequences, subjects } = this.#options
     const { subject, data } = message
-    const bytes = bufferOf(data)
+    const bytes = asBuffer(data)
     const packet = readPacket(bytes)
     if (packet === undefined) return this.#undecodable(undefined)
     if (packet.sender === sender) return
 
     const isDirect = subject === this.#directSubject
-    if (packet.kind !== MESSAGES) {
+    if (packet.kind !== MESSAGES_KIND) {
       const isMemberSubject = isDirect || subject === subjects.members
       if (!isMemberSubject || !this.#handleMemberMessage(members, packet, bytes)) this.#undecodable(packet)
       return
@@ -56,7 +56,7 @@ export class NatsReceiver {
     const count = countEntries(bytes, packet.body)
     if (topic === undefined || count === undefined || count === 0) return this.#undecodable(packet)
 
-    const lost = sequences.take(stream, packet.sender, packet.sequence, count, packet.first)
+    const lost = sequences.record(stream, packet.sender, packet.sequence, count, packet.first)
     // A duplicate: the packet arrived through both a topic subscription and a pattern subscription.
     if (lost < 0) return
 
@@ -111,7 +111,7 @@ export class NatsReceiver {
       body = entry
     })
     try {
-      return members.take(packet, () => this.#decode(body ?? EMPTY_BUFFER, {}))
+      return members.handle(packet, () => this.#decode(body ?? EMPTY_BUFFER, {}))
     } catch {
       return false
     }
@@ -167,7 +167,7 @@ export class Sequences {
    *
    * @returns the number of messages lost before them; −1 for a duplicate
    */
-  take(stream: Stream, sender: number, sequence: number, count: number, first: boolean): number {
+  record(stream: Stream, sender: number, sequence: number, count: number, first: boolean): number {
     const expected = stream.next.get(sender)
     if (expected !== undefined && sequence < expected) return -1
     if (expected === undefined) this.#addSender(stream)

@@ -243,7 +243,7 @@ const MAX_PURGES_PER_RUN = 1000
  * Purges the markers (tombstones) that deletions leave in a bucket. The node that deleted a key purges its marker. If
  * that node stops first, the next node to start takes over.
  */
-export class Markers {
+export class MarkerPurger {
   readonly #clock: Clock
   readonly #purge: (key: string, revision: number) => Promise<void>
   /** Pending markers, ordered by when they are due. */

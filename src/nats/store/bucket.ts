@@ -7,7 +7,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
 import { pause, until } from '../../base/wait.ts'
-import { type NatsError, NatsSession, type Source } from '../connection.ts'
+import { type ConnectionSource, type NatsError, NatsSession } from '../connection.ts'
 import {
   type BucketRecord,
   bucketKey,
@@ -16,7 +16,7 @@ import {
   type RecordValue,
   storeKey,
 } from './bucket-record.ts'
-import { Markers, type Revision, RevisionTracker, type WatchMode, watchBucket } from './bucket-watch.ts'
+import { MarkerPurger, type Revision, RevisionTracker, type WatchMode, watchBucket } from './bucket-watch.ts'
 import {
   type BucketOptions,
   bucketError,
@@ -29,7 +29,7 @@ import {
 
 /** Options for a {@link Bucket}. */
 export interface BucketSetup extends Omit<BucketOptions, 'name'> {
-  readonly source: Source
+  readonly source: ConnectionSource
   /** The name of the bucket. Default: the store's name. */
   readonly bucket: string | undefined
 }
@@ -90,7 +90,7 @@ export class Bucket {
   /** The prefix of this instance's message ids, which is followed by a counter. */
   readonly #id = randomBytes(9).toString('base64url')
   #count = 0
-  readonly #markers: Markers
+  readonly #markers: MarkerPurger
   readonly #session: NatsSession
   readonly #abort = new AbortController()
   #connected: AbortController | undefined
@@ -113,7 +113,7 @@ export class Bucket {
     this.#options = { name, replicas: setup.replicas, storage: setup.storage }
     this.#clock = clock
     this.#listener = listener
-    this.#markers = new Markers(clock, (key, revision) => this.#purge(key, revision))
+    this.#markers = new MarkerPurger(clock, (key, revision) => this.#purge(key, revision))
     this.#session = new NatsSession(setup.source, clock, {
       up: (connection) => this.#up(connection),
       down: (error) => this.#down(error),
@@ -510,7 +510,7 @@ async function deleteHeaders() {
 }
 
 /** Carries a record's value over to a new revision that only changes the lease. The value keeps its version. */
-export function carried(slot: Slot | undefined): RecordValue | undefined {
+export function carryOverValue(slot: Slot | undefined): RecordValue | undefined {
   const value = slot?.record?.value
   return value === undefined ? undefined : { ...value, revision: value.revision ?? slot?.revision }
 }

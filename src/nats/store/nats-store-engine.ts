@@ -28,7 +28,7 @@ import { encodeValue, FrozenValues, StoredEntry } from '../../store/stored-entry
 import { defaultTimeout } from '../../store/timeout.ts'
 import { Version } from '../../store/version.ts'
 import type { Term } from '../../term/index.ts'
-import { Bucket, type BucketSetup, carried, type Slot } from './bucket.ts'
+import { Bucket, type BucketSetup, carryOverValue, type Slot } from './bucket.ts'
 import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bucket-record.ts'
 import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
 
@@ -50,7 +50,7 @@ export class NatsStoreEngine implements StoreEngine {
   readonly bucket: Bucket
   readonly #entries = new Map<string, StoredEntry>()
   readonly #values: FrozenValues
-  readonly #sweep: Sweep
+  readonly #sweep: BucketSweeper
   /** Resolved by the next change of a key. */
   readonly #changes = new Map<string, Deferred<void>>()
   readonly #pendingWrites = new Set<Promise<Applied>>()
@@ -64,7 +64,7 @@ export class NatsStoreEngine implements StoreEngine {
       dropped: (key) => this.#dropped(key),
       failed: (error) => this.#failed(error),
     })
-    this.#sweep = new Sweep(context, this.bucket, (key) => this.#entries.get(key))
+    this.#sweep = new BucketSweeper(context, this.bucket, (key) => this.#entries.get(key))
   }
 
   get size(): number {
@@ -305,7 +305,7 @@ export class NatsStoreEngine implements StoreEngine {
 
   async #takeLease(key: string, slot: Slot | undefined, id: string, hold: number, signal: AbortSignal) {
     const lease = { id, node: this.context.host.name }
-    const value = this.#liveEntry(key) === undefined ? undefined : carried(slot)
+    const value = this.#liveEntry(key) === undefined ? undefined : carryOverValue(slot)
     const record: BucketRecord = { value, lease, failure: slot?.record?.failure, key: undefined }
     try {
       let revision: number
@@ -481,7 +481,7 @@ class NatsLease implements Lease {
     const { signal } = new AbortController()
     try {
       const revision = await this.#write(build, signal)
-      const { failure, value } = build(carried(bucket.slot(this.key)))
+      const { failure, value } = build(carryOverValue(bucket.slot(this.key)))
       if (revision === undefined || value !== undefined) return
       if (failure !== undefined) await pause(FAILURE_RETENTION_MS, context.clock, signal)
       if (!bucket.closed) await bucket.remove(this.key, revision, signal)
@@ -508,7 +508,12 @@ class NatsLease implements Lease {
       if (slot?.record?.lease?.id !== this.#lease.id) return undefined
 
       try {
-        const revision = await bucket.put(this.key, build(carried(slot), slot.record.failure), signal, slot.revision)
+        const revision = await bucket.put(
+          this.key,
+          build(carryOverValue(slot), slot.record.failure),
+          signal,
+          slot.revision,
+        )
         // The next write replaces this revision, so the local copy must have it.
         await bucket.reached(revision, signal)
         return revision
@@ -562,7 +567,7 @@ const MAX_SWEEP_DELAY_MS = 60_000
 const MAX_REMOVALS_PER_RUN = 1000
 
 /** Removes expired values from the bucket. Every node tries, with jitter, and the first attempt wins. */
-export class Sweep {
+export class BucketSweeper {
   readonly #context: EngineContext
   readonly #bucket: Bucket
   readonly #entry: (key: string) => StoredEntry | undefined

@@ -3,27 +3,27 @@ import { basename } from 'node:path/posix'
 import { type Context, Hono } from 'hono'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { flagOf } from '../../base/options.ts'
+import { parseBooleanFlag } from '../../base/options.ts'
 import type { Action, Observatory, PageQuery } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import { SECTIONS } from '../sections.ts'
 import type { SectionName } from '../view.ts'
-import {
-  errorAnswer,
-  isOfType,
-  jsonAnswer,
-  pathOf,
-  queryOf,
-  type Refusal,
-  type Refusals,
-  refusal,
-  secure,
-  textOf,
-} from './answers.ts'
+import type { AccessGate, IncomingRequest } from './access-gate.ts'
 import type { ResolvedMountOptions } from './dashboard-options.ts'
 import { type Connection, type Feed, openTail, STREAM_HEADERS, type Viewers } from './feed.ts'
-import type { Gate, Visit } from './gate.ts'
-import { type Asset, answerWith } from './page.ts'
+import { type Asset, serveAsset } from './page.ts'
+import {
+  addSecurityHeaders,
+  errorResponse,
+  hasContentType,
+  jsonResponse,
+  parsePath,
+  parseQuery,
+  type Refusal,
+  type RejectionCounter,
+  readBody,
+  rejectionResponse,
+} from './responses.ts'
 
 /** The Node.js objects behind a request, as `@hono/node-server` provides them. */
 export interface NodeBindings {
@@ -35,8 +35,8 @@ export interface DashboardParts {
   readonly node: ObservedNode
   readonly observatory: Observatory
   readonly options: ResolvedMountOptions
-  readonly gate: Gate
-  readonly refusals: Refusals
+  readonly gate: AccessGate
+  readonly refusals: RejectionCounter
   readonly viewers: Viewers
   readonly feed: Feed
   readonly logger: Logger
@@ -45,7 +45,7 @@ export interface DashboardParts {
 }
 
 interface Env {
-  readonly Bindings: { readonly visit: Visit; readonly connection: Connection }
+  readonly Bindings: { readonly visit: IncomingRequest; readonly connection: Connection }
 }
 
 const ALLOWED_METHODS = ['GET', 'HEAD', 'POST']
@@ -66,11 +66,11 @@ export class DashboardApp {
    */
   async fetch(request: Request, bindings: NodeBindings = {}): Promise<Response> {
     try {
-      return secure(await this.#handle(request, bindings))
+      return addSecurityHeaders(await this.#handle(request, bindings))
     } catch (error) {
       const { logger } = this.#parts
       logger.error({ err: error }, `dashboard: a request failed: ${(error as Error).message}`)
-      return secure(errorAnswer(500, 'internal', 'internal error; see the node log'))
+      return addSecurityHeaders(errorResponse(500, 'internal', 'internal error; see the node log'))
     }
   }
 
@@ -88,16 +88,16 @@ export class DashboardApp {
       })
     }
 
-    const path = pathOf(target, options.path)
+    const path = parsePath(target, options.path)
     if (path === undefined) return this.#reject('bad_request', 'invalid path')
 
     const open = this.#openEndpoint(path, request.method, target)
     if (open !== undefined) return await open
 
-    const visit: Visit = {
+    const visit: IncomingRequest = {
       method: request.method,
       path: path === '' ? '/' : path,
-      query: queryOf(target),
+      query: parseQuery(target),
       header: (name) => request.headers.get(name),
       host: request.headers.get('host') ?? url.host,
       secure: url.protocol === 'https:',
@@ -127,7 +127,7 @@ export class DashboardApp {
   #probe(name: 'alive' | 'ready' | 'metrics', target: string): Response | Promise<Response> {
     const { metrics, node, options } = this.#parts
     if (name === 'metrics') return metrics()
-    return name === 'alive' ? alive() : ready(node, options.readyNodes, queryOf(target))
+    return name === 'alive' ? alive() : ready(node, options.readyNodes, parseQuery(target))
   }
 
   #makeRoutes(): Hono<Env> {
@@ -140,7 +140,7 @@ export class DashboardApp {
     routes.get('/api/events', (c) => this.#events(c))
     routes.get('/api/tail', (c) => this.#tail(c))
     routes.get('/api/page', (c) => this.#page(c))
-    for (const section of SECTIONS) routes.get(`/api/${section}`, () => jsonAnswer(observatory.section(section)))
+    for (const section of SECTIONS) routes.get(`/api/${section}`, () => jsonResponse(observatory.section(section)))
     routes.post('/api/actions', (c) => this.#act(c))
     routes.post('/login', (c) => this.#login(c))
     routes.get('*', (c) => this.#asset(c))
@@ -191,18 +191,18 @@ export class DashboardApp {
     const query: Record<string, string | number> = Object.fromEntries(env.visit.query)
     if (query.limit !== undefined) query.limit = Number(query.limit)
     // The observatory validates the query.
-    return jsonAnswer(await this.#parts.observatory.page(query as unknown as PageQuery))
+    return jsonResponse(await this.#parts.observatory.page(query as unknown as PageQuery))
   }
 
   async #act({ env, req }: Context<Env>): Promise<Response> {
     const { logger, observatory, options } = this.#parts
     if (!options.actions) return this.#reject('forbidden', 'actions are disabled; see the actions option')
-    if (!isOfType(req.header('content-type') ?? null, 'application/json')) {
-      return errorAnswer(415, 'unsupported_type', 'expected application/json')
+    if (!hasContentType(req.header('content-type') ?? null, 'application/json')) {
+      return errorResponse(415, 'unsupported_type', 'expected application/json')
     }
 
-    const text = await textOf(req.raw)
-    if (text === undefined) return errorAnswer(413, 'too_long', 'expected less than 16 KiB of UTF-8')
+    const text = await readBody(req.raw)
+    if (text === undefined) return errorResponse(413, 'too_long', 'expected less than 16 KiB of UTF-8')
 
     const action = parseJsonObject(text)
     if (action === undefined) return this.#reject('bad_request', 'expected an action as a JSON object')
@@ -213,18 +213,18 @@ export class DashboardApp {
       `dashboard: a viewer at ${address} requests ${JSON.stringify(action).slice(0, 200)}`,
     )
 
-    return jsonAnswer(await observatory.act(action as unknown as Action, `a viewer at ${address}`))
+    return jsonResponse(await observatory.act(action as unknown as Action, `a viewer at ${address}`))
   }
 
   /** Handles the login form. */
   async #login({ env, req }: Context<Env>): Promise<Response> {
     const { gate } = this.#parts
     if (!gate.hasToken) return this.#reject('not_found', 'this dashboard has no token')
-    if (!isOfType(req.header('content-type') ?? null, 'application/x-www-form-urlencoded')) {
-      return errorAnswer(415, 'unsupported_type', 'expected application/x-www-form-urlencoded')
+    if (!hasContentType(req.header('content-type') ?? null, 'application/x-www-form-urlencoded')) {
+      return errorResponse(415, 'unsupported_type', 'expected application/x-www-form-urlencoded')
     }
-    const text = await textOf(req.raw)
-    if (text === undefined) return errorAnswer(413, 'too_long', 'expected less than 16 KiB of UTF-8')
+    const text = await readBody(req.raw)
+    if (text === undefined) return errorResponse(413, 'too_long', 'expected less than 16 KiB of UTF-8')
     return gate.logIn(env.visit, new URLSearchParams(text).get('token') ?? '')
   }
 
@@ -232,17 +232,17 @@ export class DashboardApp {
     const page = await this.#parts.page()
     if (page === undefined) {
       const text = 'the page is missing: run npm run build. /api, /metrics, /alive and /ready work without it'
-      return errorAnswer(503, 'no_page', text)
+      return errorResponse(503, 'no_page', text)
     }
     const { path } = env.visit
     const asset = page.get(path === '/' ? '/index.html' : path)
     if (asset === undefined) return this.#reject('not_found', 'not found')
-    return answerWith(asset, (name) => req.header(name))
+    return serveAsset(asset, (name) => req.header(name))
   }
 
   #reject(kind: Refusal, message: string, headers = {}): Response {
     this.#parts.refusals.count(kind)
-    return refusal(kind, message, headers)
+    return rejectionResponse(kind, message, headers)
   }
 }
 
@@ -274,20 +274,22 @@ function toErrorResponse(error: TsunagiError): Response {
     ERR_UNSUPPORTED: 403,
   }
   const status = error instanceof OptionError ? 400 : (statuses[error.code] ?? 502)
-  return errorAnswer(status, error.code, error.message)
+  return errorResponse(status, error.code, error.message)
 }
 
 /** The liveness probe. Always succeeds: restarting a node that waits for other nodes would not help. */
 function alive(): Response {
-  return jsonAnswer({ alive: true })
+  return jsonResponse({ alive: true })
 }
 
 /** The readiness probe: 503 while `node.isReady()` is false. `?quorum=true` includes stores with `members`. */
 function ready(node: ObservedNode, needed: number, query: URLSearchParams): Response {
   const nodes = { connected: node.closed ? 0 : node.nodes().length, needed }
   const given = query.get('quorum')
-  const quorum = given !== null && flagOf(given) !== false
+  const quorum = given !== null && parseBooleanFlag(given) !== false
 
   const reason = node.unreadyReason({ nodes: needed, quorum })
-  return reason === undefined ? jsonAnswer({ ready: true, nodes }) : jsonAnswer({ ready: false, reason, nodes }, 503)
+  return reason === undefined
+    ? jsonResponse({ ready: true, nodes })
+    : jsonResponse({ ready: false, reason, nodes }, 503)
 }

@@ -6,13 +6,13 @@ import { TsunagiError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import type { Observatory } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
-import { Refusals, refusal, secure } from './answers.ts'
+import { AccessGate, Credentials, LoginThrottle } from './access-gate.ts'
 import { DashboardApp, type NodeBindings } from './dashboard-app.ts'
 import type { ResolvedDashboardOptions, ResolvedMountOptions } from './dashboard-options.ts'
 import { Feed, Viewers } from './feed.ts'
-import { Attempts, Credentials, Gate } from './gate.ts'
 import { Metrics } from './metrics.ts'
 import { type Asset, loadPage } from './page.ts'
+import { addSecurityHeaders, RejectionCounter, rejectionResponse } from './responses.ts'
 
 /** A dashboard mounted in an existing server. */
 export interface MountedDashboard extends AsyncDisposable {
@@ -110,7 +110,7 @@ function assemble(
 ): Omit<MountedDashboard, typeof Symbol.asyncDispose> {
   const { clock, logger } = node.serviceHost
   const { processMetrics, readyNodes, token } = options
-  const refusals = new Refusals(clock, logger)
+  const refusals = new RejectionCounter(clock, logger)
   const viewers = new Viewers(options.viewers, clock, logger)
   const metrics = new Metrics({ node, observatory, processMetrics, readyNodes, refusals, viewers })
   const credentials = token === undefined ? undefined : new Credentials(token, node.name)
@@ -120,7 +120,7 @@ function assemble(
     node,
     observatory,
     options,
-    gate: new Gate(options, credentials, new Attempts(clock, logger), refusals),
+    gate: new AccessGate(options, credentials, new LoginThrottle(clock, logger), refusals),
     refusals,
     viewers,
     feed: new Feed(observatory, viewers),
@@ -133,7 +133,7 @@ function assemble(
     // A library must not replace the application's global Request and Response.
     overrideGlobalObjects: false,
     // Called if the request cannot be converted to a Request, for example without a host.
-    errorHandler: () => secure(refusal('bad_request', 'invalid request')),
+    errorHandler: () => addSecurityHeaders(rejectionResponse('bad_request', 'invalid request')),
   })
 
   return {

@@ -85,7 +85,7 @@ export class Feed {
     const updates: EncodedUpdates = new Map()
 
     for (const viewer of [...this.#open]) {
-      const isUpToDate = viewer.stream.room && viewer.behind.size === 0
+      const isUpToDate = viewer.stream.hasCapacity && viewer.behind.size === 0
       for (const section of sections) if (viewer.sections.has(section)) viewer.behind.add(section)
       if (isUpToDate) {
         this.#sendUpdate(viewer, updates, events, encodedColumn)
@@ -124,14 +124,14 @@ export class Feed {
   #catchUp(viewer: Viewer): void {
     const { behind, stream } = viewer
     for (const section of SECTIONS) {
-      if (!stream.room) return
+      if (!stream.hasCapacity) return
       if (section !== 'timeline' && behind.delete(section)) stream.write(this.#section(section))
     }
 
     if (!behind.has('timeline')) return
 
     for (const event of this.#observatory.since(viewer.cursor)) {
-      if (!stream.room) return
+      if (!stream.hasCapacity) return
       stream.write(this.#event(event))
       viewer.cursor = event.cursor
     }
@@ -182,7 +182,7 @@ export function openTail(
   stream.write(encodeRetry(RECONNECT_DELAY_MS))
   try {
     stop = observatory.tail(pubsub, topic, (message) => {
-      if (!stream.room) {
+      if (!stream.hasCapacity) {
         skipped += 1 + message.skipped
         return
       }
@@ -268,8 +268,8 @@ export class Viewers {
       if (stream.stalled()) {
         this.stalled++
         this.#logger.info({ address }, `dashboard: disconnected the viewer at ${address}, which had stopped reading`)
-        stream.cut()
-      } else if (stream.room) {
+        stream.abort()
+      } else if (stream.hasCapacity) {
         stream.write(HEARTBEAT)
       }
     }
@@ -317,7 +317,7 @@ export class ViewerStream {
         },
         pull: () => {
           this.#wasDrained = true
-          if (!this.#ended && this.room) options.onRoom()
+          if (!this.#ended && this.hasCapacity) options.onRoom()
         },
         cancel: () => this.#end(),
       },
@@ -330,11 +330,11 @@ export class ViewerStream {
   }
 
   /** Whether the buffer has room. */
-  get room(): boolean {
+  get hasCapacity(): boolean {
     return !this.#ended && (this.#controller?.desiredSize ?? 0) > 0
   }
 
-  /** Writes a chunk even if it exceeds the buffer; check {@link room} first. */
+  /** Writes a chunk even if it exceeds the buffer; check {@link hasCapacity} first. */
   write(chunk: Uint8Array): void {
     if (!this.#ended) this.#controller?.enqueue(chunk)
   }
@@ -356,7 +356,7 @@ export class ViewerStream {
   }
 
   /** Aborts the stream immediately and discards the buffered data. */
-  cut(): void {
+  abort(): void {
     if (this.#ended) return
     const { cut } = this.#options
     if (cut === undefined) this.#controller?.error(new Error('the viewer stopped reading'))

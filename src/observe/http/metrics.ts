@@ -1,13 +1,13 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
 import { TsunagiError } from '../../base/errors.ts'
-import { follow } from '../../base/events.ts'
+import { addListeners } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { LinkInfo, LocalNodeEvents } from '../../kernel/local-node.ts'
 import type { AcceptCounts } from '../../link/listener.ts'
 import type { NodeDownReason } from '../../node/node-reports.ts'
 import type { PeerInfo } from '../../node/peers.ts'
-import { type CallMessage, followCalls } from '../../process/call-trace.ts'
+import { type CallMessage, subscribeToCalls } from '../../process/call-trace.ts'
 import type { ProcessCounts } from '../../process/process-system.ts'
 import type { PubSubStats } from '../../pubsub/pubsub-reports.ts'
 import type { EngineStatus } from '../../store/engine.ts'
@@ -15,8 +15,8 @@ import type { StoreStats } from '../../store/store-core.ts'
 import type { Observatory } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { LinkView, Overview, Traffic } from '../view.ts'
-import { errorAnswer, type Refusals } from './answers.ts'
 import type { Viewers } from './feed.ts'
+import { errorResponse, type RejectionCounter } from './responses.ts'
 
 /** The maximum number of mailboxes to read for one scrape. */
 const MAX_PROCESSES = 20_000
@@ -38,7 +38,7 @@ export interface MetricsOptions {
   readonly node: ObservedNode
   readonly observatory: Observatory
   readonly viewers: Viewers
-  readonly refusals: Refusals
+  readonly refusals: RejectionCounter
   readonly readyNodes: number
   readonly processMetrics: boolean
 }
@@ -62,7 +62,7 @@ export class Metrics {
 
   /** Responds in the text format of Prometheus, version 0.0.4. */
   async answer(): Promise<Response> {
-    if (this.#closed) return errorAnswer(503, 'ERR_CLOSED', 'the dashboard is closed')
+    if (this.#closed) return errorResponse(503, 'ERR_CLOSED', 'the dashboard is closed')
     this.#calls ??= new CallDurations(this.#options.node.name, this.#registry)
     this.#measurement = this.#measure()
     const texts = [await this.#registry.metrics()]
@@ -159,8 +159,8 @@ class CallDurations {
     })
 
     const stops = [
-      followCalls('call', (call) => this.#count(outgoing, call)),
-      followCalls('serve', (call) => this.#count(incoming, call)),
+      subscribeToCalls('call', (call) => this.#count(outgoing, call)),
+      subscribeToCalls('serve', (call) => this.#count(incoming, call)),
     ]
 
     this.close = () => {
@@ -196,7 +196,7 @@ export interface Measurement {
   /** `of`: `own`, or the peer that presented it. */
   readonly certificates: readonly { readonly subject: string; readonly of: string; readonly expires: number }[]
   readonly viewers: Viewers
-  readonly refusals: Refusals
+  readonly refusals: RejectionCounter
   /** Milliseconds since 1970. */
   readonly now: number
 }
@@ -448,7 +448,7 @@ class EventCounts {
 
   constructor(node: ObservedNode) {
     this.ups = node.peers().reduce((sum, peer) => sum + peer.ups, 0)
-    this.close = follow<LocalNodeEvents>(node, {
+    this.close = addListeners<LocalNodeEvents>(node, {
       nodeup: () => void this.ups++,
       nodedown: (_name, { reason }) => void this.downs.set(reason, (this.downs.get(reason) ?? 0) + 1),
       'connect-failed': (_name, { code }) => void this.failures.set(code, (this.failures.get(code) ?? 0) + 1),

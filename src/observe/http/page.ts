@@ -71,7 +71,7 @@ async function gzipIfSmaller(type: string, plain: Uint8Array): Promise<Uint8Arra
 }
 
 /** Responds with the file in the best encoding the browser accepts, or with 304 if its copy is current. */
-export function answerWith(asset: Asset, header: (name: string) => string | undefined): Response {
+export function serveAsset(asset: Asset, header: (name: string) => string | undefined): Response {
   const headers: Record<string, string> = {
     'content-type': asset.type,
     'cache-control': asset.hashed ? 'private, max-age=31536000, immutable' : 'no-cache',

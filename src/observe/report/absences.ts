@@ -1,8 +1,8 @@
-import { isVisitor, splitNodeName } from '../../base/node-name.ts'
+import { isCliNode, splitNodeName } from '../../base/node-name.ts'
 import type { LocalNode } from '../../kernel/local-node.ts'
 import type { ConnectError } from '../../link/errors.ts'
 import type { Atom } from '../../term/index.ts'
-import { Replacements } from './replacements.ts'
+import { ReplacementTracker } from './replacements.ts'
 
 /** Describes how the last connection to a now disconnected node closed. Times are on the local monotonic clock. */
 export interface Departure {
@@ -48,28 +48,28 @@ const IS_RUNNING_BY_ERROR_CODE: Readonly<Record<string, false | undefined>> = {
 }
 
 /** Infers from a connect error code whether the peer is running. Returns `undefined` if the code is inconclusive. */
-export function runsAfter(code: string): boolean | undefined {
+export function inferIsRunning(code: string): boolean | undefined {
   return code in IS_RUNNING_BY_ERROR_CODE ? IS_RUNNING_BY_ERROR_CODE[code] : true
 }
 
-const trackers = new WeakMap<LocalNode, Absences>()
+const trackers = new WeakMap<LocalNode, AbsenceTracker>()
 
 /** Returns the node's tracker, creating it on first use. The first call happens at node startup. */
-export function absencesOf(node: LocalNode): Absences {
+export function getAbsenceTracker(node: LocalNode): AbsenceTracker {
   let absences = trackers.get(node)
   if (absences === undefined) {
-    absences = new Absences(node)
+    absences = new AbsenceTracker(node)
     trackers.set(node, absences)
   }
   return absences
 }
 
 /** Records why nodes are disconnected, so that an operator can still find the cause hours later. */
-export class Absences {
+export class AbsenceTracker {
   readonly #node: LocalNode
   /** Keyed by node name, oldest first. */
   readonly #departures = new Map<string, Departure>()
-  readonly #replacements = new Replacements()
+  readonly #replacements = new ReplacementTracker()
   readonly #refusals = new Map<string, Refusal>()
 
   constructor(node: LocalNode) {
@@ -84,7 +84,7 @@ export class Absences {
       down: ({ name }, { announced, hidden, nameless, ours, reason }) => {
         if (reason === 'replaced') return
         this.#recordDeparture({ node: name, left: announced, reason, ours, hidden })
-        if (announced || nameless === undefined || isVisitor(name)) this.#replacements.left(name)
+        if (announced || nameless === undefined || isCliNode(name)) this.#replacements.left(name)
         else this.#replacements.crashed(name, nameless, this.#now)
       },
     })
@@ -146,7 +146,7 @@ export class Absences {
 
   #recordDeparture(departure: Omit<Departure, 'at'>): void {
     const { node } = departure
-    if (isVisitor(node)) return
+    if (isCliNode(node)) return
     this.#forget(node)
     this.#departures.set(node, { ...departure, at: this.#now })
     if (this.#departures.size <= MAX_DEPARTURES) return
@@ -156,7 +156,7 @@ export class Absences {
 
   /** The node name is unverified: it is whatever the peer sent in the handshake. */
   #recordRefusal({ node, reason }: ConnectError): void {
-    if (node === undefined || isVisitor(node)) return
+    if (node === undefined || isCliNode(node)) return
     const now = this.#now
     const before = this.#refusals.get(node)
     if (before === undefined && this.#refusals.size >= MAX_REFUSALS) return

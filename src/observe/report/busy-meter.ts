@@ -1,4 +1,4 @@
-import { type CallMessage, followCalls } from '../../process/call-trace.ts'
+import { type CallMessage, subscribeToCalls } from '../../process/call-trace.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
@@ -35,7 +35,7 @@ export class BusyMeter {
   }
 
   start(): void {
-    this.#stop ??= followCalls('serve', (call) => this.#onCall(call))
+    this.#stop ??= subscribeToCalls('serve', (call) => this.#onCall(call))
   }
 
   /** Idempotent. */

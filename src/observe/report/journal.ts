@@ -1,6 +1,6 @@
-import { messageOf } from '../../base/errors.ts'
-import { Callbacks, follow } from '../../base/events.ts'
-import { isVisitor } from '../../base/node-name.ts'
+import { errorMessage } from '../../base/errors.ts'
+import { addListeners, Callbacks } from '../../base/events.ts'
+import { isCliNode } from '../../base/node-name.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { TopologyEvents } from '../../cluster/topology-reports.ts'
 import type { LocalNodeEvents } from '../../kernel/local-node.ts'
@@ -9,11 +9,11 @@ import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { PubSubEvents } from '../../pubsub/pubsub-reports.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreEvents } from '../../store/store-core.ts'
-import { cut } from '../shape.ts'
+import { truncate } from '../shape.ts'
 import type { EventKind, TimelineEvent } from '../view.ts'
-import { absencesOf, runsAfter } from './absences.ts'
+import { getAbsenceTracker, inferIsRunning } from './absences.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { type EventReport, shortReason } from './report.ts'
+import { type EventReport, truncateReason } from './report.ts'
 
 export interface JournalEntry {
   readonly kind: EventKind
@@ -59,10 +59,16 @@ export class Journal {
 
   /** Adds an entry. Entries about CLI nodes are ignored: running the CLI every minute would evict all other events. */
   add({ kind, severity, text, reason = null, peer = null }: JournalEntry): void {
-    if (peer !== null && isVisitor(peer)) return
+    if (peer !== null && isCliNode(peer)) return
 
     const at = this.#wallClock()
-    const details = { kind, severity, peer, text: cut(text, 300), reason: reason === null ? null : shortReason(reason) }
+    const details = {
+      kind,
+      severity,
+      peer,
+      text: truncate(text, 300),
+      reason: reason === null ? null : truncateReason(reason),
+    }
     const key = JSON.stringify([kind, peer, details.text, details.reason])
     const before = this.#last.get(key)
     const window = kind === 'node-up' || kind === 'node-down' ? CONNECTION_MERGE_WINDOW_MS : MERGE_WINDOW_MS
@@ -118,8 +124,8 @@ export class JournalWriter {
   constructor(node: ObservedNode, journal: Journal) {
     this.#node = node
     this.#journal = journal
-    const absences = absencesOf(node)
-    this.#stop = follow<LocalNodeEvents>(node, {
+    const absences = getAbsenceTracker(node)
+    this.#stop = addListeners<LocalNodeEvents>(node, {
       nodeup: (peer, { nodeType }) => {
         const text = nodeType === 'hidden' ? `${peer} is up (hidden)` : `${peer} is up`
         journal.add({ kind: 'node-up', severity: 'good', peer, text })
@@ -131,15 +137,15 @@ export class JournalWriter {
       },
       'connect-failed': (peer, error) => {
         // The node's departure is already in the journal, so failed reconnects add nothing unless it is running again.
-        if (runsAfter(error.code) === true || !absences.isGone(peer)) this.#dialFailed(peer, error)
+        if (inferIsRunning(error.code) === true || !absences.isGone(peer)) this.#dialFailed(peer, error)
       },
       'accept-failed': (address, error) => {
         const text = `a connection from ${address ?? 'an unknown address'} was refused`
-        journal.add({ kind: 'accept-failed', severity: 'warning', text, reason: messageOf(error) })
+        journal.add({ kind: 'accept-failed', severity: 'warning', text, reason: errorMessage(error) })
       },
       'send-failed': (peer, _dropped, error) => {
         const text = `messages to ${peer} were dropped`
-        journal.add({ kind: 'send-failed', severity: 'warning', peer, text, reason: messageOf(error) })
+        journal.add({ kind: 'send-failed', severity: 'warning', peer, text, reason: errorMessage(error) })
       },
       'certificate-expiring': ({ subject }, days) => {
         const text = days <= 0 ? `the certificate of ${subject} has expired` : `the certificate of ${subject} expires`
@@ -186,14 +192,14 @@ export class JournalWriter {
       this.#journal.add({ kind: 'topology', severity: 'info', peer, text: `topology ${name} ${text}` })
     }
 
-    return follow<TopologyEvents>(topology, {
+    return addListeners<TopologyEvents>(topology, {
       found: (node) => add(`found ${node.name}`, node.name),
       lost: (node) => add(`no longer finds ${node}`, node),
       paused: () => add('was paused'),
       resumed: () => add('was resumed'),
       'discovery-failed': (error) => {
         const text = `the lookup of topology ${name} failed`
-        const reason = messageOf(error.cause ?? error)
+        const reason = errorMessage(error.cause ?? error)
         this.#journal.add({ kind: 'discovery-failed', severity: 'warning', text, reason })
       },
     })
@@ -206,10 +212,10 @@ export class JournalWriter {
       this.#journal.add({ kind: 'pubsub', severity, text: `pub/sub ${pubsub.name} ${text}`, reason })
     }
 
-    return follow<PubSubEvents>(pubsub, {
+    return addListeners<PubSubEvents>(pubsub, {
       'engine-up': () => add('good', 'is connected'),
       'engine-down': (error) => {
-        add('warning', 'is disconnected', error === undefined ? null : messageOf(error))
+        add('warning', 'is disconnected', error === undefined ? null : errorMessage(error))
       },
       dropped: ({ cause }) => {
         const now = clock.now()
@@ -224,7 +230,7 @@ export class JournalWriter {
     const add = (severity: TimelineEvent['severity'], text: string, reason: string | null = null): void => {
       this.#journal.add({ kind: 'store', severity, text: `store ${store.name} ${text}`, reason })
     }
-    return follow<StoreEvents>(store, {
+    return addListeners<StoreEvents>(store, {
       loader: (loader) => {
         if (loader === undefined) add('warning', 'has no loader')
         else add('info', `now has ${loader} as its loader`)
@@ -233,7 +239,7 @@ export class JournalWriter {
       failed: (error) => add('error', 'cannot accept writes', error.message),
       recovered: () => add('good', 'accepts writes again'),
       'refresh-failed': (key, error) => {
-        add('warning', `could not recompute ${key}`, messageOf(error))
+        add('warning', `could not recompute ${key}`, errorMessage(error))
       },
     })
   }

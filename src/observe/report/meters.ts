@@ -7,7 +7,7 @@ import type { Rtt, Traffic } from '../view.ts'
 import { type LinkReport, type NodeReport, REPORT_LIMITS, type Sample } from './report.ts'
 
 /** The interval between metric samples. */
-export const SAMPLE_STEP = 5000
+export const SAMPLE_INTERVAL_MS = 5000
 
 /** The counters and gauges of a node at one moment. */
 export interface Reading {
@@ -63,7 +63,7 @@ export class TrafficMeter {
 }
 
 /** Computes rates and ratios between two readings. Gauges take their value from the later reading. */
-export function sampleOf(before: Reading, now: Reading): Sample {
+export function computeSample(before: Reading, now: Reading): Sample {
   const seconds = Math.max(0.001, (now.at - before.at) / 1000)
   const rate = (key: keyof Traffic): number => rounded(Math.max(0, now.traffic[key] - before.traffic[key]) / seconds)
   const busy = now.node.busyTime - before.node.busyTime
@@ -99,7 +99,7 @@ export function percentile(sorted: readonly number[], fraction: number): number 
 }
 
 /** Keeps the samples of the last ten minutes. */
-export class Recorder {
+export class SampleRecorder {
   readonly #samples: Sample[] = []
   #before: Reading | undefined
 
@@ -108,7 +108,7 @@ export class Recorder {
   }
 
   add(reading: Reading): void {
-    if (this.#before !== undefined) this.#samples.push(sampleOf(this.#before, reading))
+    if (this.#before !== undefined) this.#samples.push(computeSample(this.#before, reading))
     this.#before = reading
     if (this.#samples.length > REPORT_LIMITS.samples) this.#samples.shift()
   }
@@ -232,7 +232,7 @@ interface PingedPeer {
  * Measures the round-trip time of each connection. It sends the same request as `net_adm:ping/1` (`{is_auth, Node}` to
  * `net_kernel`), which both Tsunagi and BEAM nodes answer immediately.
  */
-export class RoundTrips {
+export class RoundTripMeter {
   readonly #node: LocalNode
   readonly #peers = new Map<string, PingedPeer>()
 

@@ -1,13 +1,13 @@
-import type { Nameless } from '../../node/nameless.ts'
+import type { AutoNamedProcess } from '../../node/auto-named-process.ts'
 
 /** The maximum time for which a replacement process may run alongside the process it replaces. */
 const MAX_OVERLAP_MS = 120_000
 
-interface Running extends Nameless {
+interface Running extends AutoNamedProcess {
   isReplacement: boolean
 }
 
-interface Crashed extends Nameless {
+interface Crashed extends AutoNamedProcess {
   readonly endedAt: number
   isReplaced: boolean
 }
@@ -16,12 +16,12 @@ interface Crashed extends Nameless {
  * Tracks, by node name, which crashed processes have been replaced. A process manager starts the replacement either
  * after the crash or shortly before it stops the old process.
  */
-export class Replacements {
+export class ReplacementTracker {
   readonly #running = new Map<string, Running>()
   /** Oldest first. */
   readonly #crashed = new Map<string, Crashed>()
 
-  started(node: string, process: Nameless): void {
+  started(node: string, process: AutoNamedProcess): void {
     this.#crashed.delete(node)
     this.#running.set(node, { ...process, isReplacement: false })
     this.#match()
@@ -31,7 +31,7 @@ export class Replacements {
     this.#running.delete(node)
   }
 
-  crashed(node: string, process: Nameless, endedAt: number): void {
+  crashed(node: string, process: AutoNamedProcess, endedAt: number): void {
     this.#running.delete(node)
     this.#crashed.set(node, { ...process, endedAt, isReplaced: false })
     this.#match()
@@ -57,7 +57,7 @@ export class Replacements {
   }
 }
 
-function replaces(it: Nameless, { program, startedAt, endedAt }: Crashed): boolean {
+function replaces(it: AutoNamedProcess, { program, startedAt, endedAt }: Crashed): boolean {
   if (it.program !== program) return false
   // Processes that started at about the same time are siblings, not replacements for each other.
   const maxOverlapMs = Math.min(MAX_OVERLAP_MS, (it.startedAt - startedAt) / 4)

@@ -1,12 +1,12 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
-import { boolean, instance, knownOnly } from '../../base/options.ts'
+import { boolean, instance, rejectUnknownOptions } from '../../base/options.ts'
 import type { From } from '../../process/from.ts'
 import { noReply } from '../../process/gen-server.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../term/index.ts'
-import { absencesOf } from './absences.ts'
+import { getAbsenceTracker } from './absences.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { vitalsOf } from './vitals.ts'
+import { getVitals } from './vitals.ts'
 
 /** The registered name of the report service. */
 export const REPORTER = 'tsunagi_observe'
@@ -32,7 +32,7 @@ export interface Observable {
 export function checkObservable(value: boolean | Observable): Observable | undefined {
   if (typeof value === 'boolean') return value ? {} : undefined
   instance(value, 'observable', 'true, false, or { actions: true }', (it) => !Array.isArray(it))
-  knownOnly(value, ['actions'], 'observable.')
+  rejectUnknownOptions(value, ['actions'], 'observable.')
   if (value.actions !== undefined) boolean(value.actions, 'observable.actions')
   return value
 }
@@ -69,8 +69,8 @@ export class ReportService {
     this.#actions = actions
     this.#clock = serviceHost.clock
 
-    const absences = absencesOf(node)
-    vitalsOf(node)
+    const absences = getAbsenceTracker(node)
+    getVitals(node)
     const service = serviceHost.serve(REPORTER, { binaries: 'auto', maps: 'map' }, (message) => {
       const request = isTuple(message) && message[0] === CAST ? message[1] : undefined
       if (!isTuple(request) || request.length !== 3 || request[0] !== DISMISS || request[1] !== 1) return
@@ -94,7 +94,7 @@ export class ReportService {
 
   async #answerAsync(kind: string, json: string, peer: string): Promise<Term> {
     try {
-      const { answerOf } = await import('./answer.ts')
+      const { handleRequest: answerOf } = await import('./request-handler.ts')
       return tuple(OK, await answerOf(this.#node, this.#actions, kind, json, peer))
     } catch (error) {
       if (error instanceof TypeError || error instanceof SyntaxError) return errorReply('badarg')
@@ -116,7 +116,7 @@ export class ReportService {
 
 /** Makes this node and all connected nodes forget a lost node. See `AbsenceTracker.dismiss`. */
 export function dismiss(node: ObservedNode, lost: string): void {
-  absencesOf(node).dismiss(lost)
+  getAbsenceTracker(node).dismiss(lost)
   node.abcast(node.nodes(), REPORTER, tuple(DISMISS, 1, lost))
 }
 

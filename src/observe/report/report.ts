@@ -2,7 +2,6 @@ import {
   byName,
   choice,
   count,
-  cut,
   date,
   type Fields,
   fields,
@@ -13,6 +12,7 @@ import {
   type Shaped,
   text,
   time,
+  truncate,
 } from '../shape.ts'
 
 /**
@@ -22,7 +22,7 @@ import {
 export const REPORT_VERSION = 1
 
 /** The maximum length of a response, in characters. */
-export const MAX_ANSWER = 2 * 1024 * 1024
+export const MAX_RESPONSE_LENGTH = 2 * 1024 * 1024
 /** The maximum number of entries in each part of a report. Both the sender and the receiver drop the rest. */
 export const REPORT_LIMITS = {
   links: 1000,
@@ -55,8 +55,8 @@ export const REPORT_LIMITS = {
 const MAX_REASON_LENGTH = 300
 
 /** Truncates a reason to the maximum length allowed in a report. */
-export function shortReason(given: string): string {
-  return cut(given, MAX_REASON_LENGTH)
+export function truncateReason(given: string): string {
+  return truncate(given, MAX_REASON_LENGTH)
 }
 
 const nodeName = text(255)

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { arch, availableParallelism, hostname, platform, release } from 'node:os'
 import { cpuUsage, memoryUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { errorMessage } from '../../base/errors.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { LinkInfo } from '../../kernel/local-node.ts'
@@ -10,16 +10,23 @@ import type { PeerInfo } from '../../node/peers.ts'
 import type { ProcessInfo } from '../../process/process-info.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { Store } from '../../store/store.ts'
-import { cut } from '../shape.ts'
+import { truncate } from '../shape.ts'
 import { version } from '../version.ts'
 import type { ProcessView, TopicView } from '../view.ts'
-import { absencesOf } from './absences.ts'
+import { getAbsenceTracker } from './absences.ts'
 import { BusyMeter } from './busy-meter.ts'
+import { HIGH_LATENCY_MS, MAILBOX_BACKLOG_THRESHOLD, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
 import { Journal, JournalWriter } from './journal.ts'
-import { EventLoopMeter, mapTraffic, Recorder, RoundTrips, SAMPLE_STEP, TrafficMeter, WallTime } from './meters.ts'
+import {
+  EventLoopMeter,
+  mapTraffic,
+  RoundTripMeter,
+  SAMPLE_INTERVAL_MS,
+  SampleRecorder,
+  TrafficMeter,
+  WallTime,
+} from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { DISTANT, MANY_MESSAGES, SLOW_LOOP } from './onsets.ts'
-import type { ReportQuestion } from './questions.ts'
 import {
   type FailureReport,
   type LinkReport,
@@ -31,12 +38,13 @@ import {
   REPORT_VERSION,
   type Report,
   type StoreReport,
-  shortReason,
   type TopologyReport,
+  truncateReason,
   type VitalsReport,
 } from './report.ts'
-import type { Supply } from './supplies.ts'
-import { vitalsOf } from './vitals.ts'
+import type { ReportRequest } from './requests.ts'
+import type { ResourceUsage } from './resource-usage.ts'
+import { getVitals } from './vitals.ts'
 
 /** The node stops recording samples when no report has been requested for this long. */
 const SAMPLING_IDLE_TIMEOUT_MS = 15 * 60_000
@@ -45,13 +53,13 @@ const BUSY_METER_IDLE_TIMEOUT_MS = 20_000
 /** A timer that fires at least this late is recorded as a process stall. */
 const STALL_THRESHOLD_MS = 1000
 /** The interval between round-trip measurements. */
-const ROUND_TRIP_INTERVAL_MS = { watched: 2000, unwatched: 3 * SAMPLE_STEP }
+const ROUND_TRIP_INTERVAL_MS = { watched: 2000, unwatched: 3 * SAMPLE_INTERVAL_MS }
 
 /** One reporter per node, shared by all observatories and peers that request reports. */
 const reporters = new WeakMap<ObservedNode, Reporter>()
 
 /** Returns the node's reporter, which is created on first use and closed with the node. */
-export function reporterOf(node: ObservedNode, wallClock: () => number = systemWallClock): Reporter {
+export function getReporter(node: ObservedNode, wallClock: () => number = systemWallClock): Reporter {
   let reporter = reporters.get(node)
   if (reporter === undefined) {
     reporter = new Reporter(node, wallClock)
@@ -73,8 +81,8 @@ export class Reporter {
   readonly #startedAt: number
   readonly #journalWriter: JournalWriter
   readonly #eventLoop = new EventLoopMeter()
-  readonly #recorder = new Recorder()
-  readonly #roundTrips: RoundTrips
+  readonly #recorder = new SampleRecorder()
+  readonly #roundTrips: RoundTripMeter
   readonly #busy: BusyMeter
   readonly #traffic = new TrafficMeter()
   #timer: Timer | undefined
@@ -89,7 +97,7 @@ export class Reporter {
     this.times = new WallTime(clock, wallClock)
     this.journal = new Journal(() => this.times.now)
     this.#journalWriter = new JournalWriter(node, this.journal)
-    this.#roundTrips = new RoundTrips(node)
+    this.#roundTrips = new RoundTripMeter(node)
     this.#busy = new BusyMeter(node)
     this.#startedAt = this.times.ago(node.age) ?? 0
     this.#requestedAt = clock.now()
@@ -97,7 +105,7 @@ export class Reporter {
     this.#record()
   }
 
-  report({ parts, run, revision, watched }: ReportQuestion): Report {
+  report({ parts, run, revision, watched }: ReportRequest): Report {
     this.#requestedAt = this.node.serviceHost.clock.now()
     if (this.#timer === undefined && !this.#closed) this.#record()
     this.#journalWriter.followOpenParts()
@@ -108,7 +116,7 @@ export class Reporter {
 
     this.#roundTrips.measure(ROUND_TRIP_INTERVAL_MS[watched ? 'watched' : 'unwatched'])
     const { node, times } = this
-    const wants = (part: ReportQuestion['parts'][number]): boolean => parts.includes(part)
+    const wants = (part: ReportRequest['parts'][number]): boolean => parts.includes(part)
     const top = wants('processes') ? REPORT_LIMITS.processes : REPORT_LIMITS.mailboxes
     const survey = node.survey({ top, scan: REPORT_LIMITS.scan })
     const links = this.#linkReports()
@@ -173,7 +181,7 @@ export class Reporter {
       servesEpmd: node.servesEpmd,
       certificates: certificates
         .slice(0, 10)
-        .map(({ subject, expires, use }) => ({ subject: cut(subject, 200), expires, use })),
+        .map(({ subject, expires, use }) => ({ subject: truncate(subject, 200), expires, use })),
       actions: this.actions,
     }
   }
@@ -195,7 +203,7 @@ export class Reporter {
         dialled: peer.dialled ?? null,
         upSince: this.times.ago(peer.upFor),
         address: link?.address ?? null,
-        wantedBy: peer.wantedBy.slice(0, 20).map((it) => cut(it, 100)),
+        wantedBy: peer.wantedBy.slice(0, 20).map((it) => truncate(it, 100)),
         ups: peer.ups,
         retryAt: this.times.in(peer.retryIn),
         error: linkError(peer, this.times),
@@ -212,7 +220,7 @@ export class Reporter {
   /** Dates the outage from the last data received, not from the first unanswered ping. */
   #silentSince(peer: string): number | null {
     const silence = this.#roundTrips.silence(peer)
-    const heardAt = silence === undefined ? undefined : vitalsOf(this.node).heardAt(peer)
+    const heardAt = silence === undefined ? undefined : getVitals(this.node).heardAt(peer)
     return heardAt === undefined ? this.times.ago(silence) : this.times.at(heardAt)
   }
 
@@ -237,8 +245,8 @@ export class Reporter {
     if (clock.now() - this.#watchedAt > BUSY_METER_IDLE_TIMEOUT_MS) this.#busy.stop()
     if (clock.now() - this.#requestedAt > SAMPLING_IDLE_TIMEOUT_MS) return
 
-    this.#timerDue = clock.now() + SAMPLE_STEP
-    this.#timer = clock.after(SAMPLE_STEP, () => {
+    this.#timerDue = clock.now() + SAMPLE_INTERVAL_MS
+    this.#timer = clock.after(SAMPLE_INTERVAL_MS, () => {
       this.#checkForStall(clock.now() - this.#timerDue)
       this.#record()
     })
@@ -246,15 +254,15 @@ export class Reporter {
 
   #recordConditions(top: readonly ProcessInfo[]): void {
     const { clock, limits } = this.node.serviceHost
-    const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_LOOP ? ['slow'] : []
+    const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_EVENT_LOOP_MS ? ['slow'] : []
     for (const { messages, process } of mailboxReports(top)) {
-      if (messages >= MANY_MESSAGES) conditions.push(`mailbox ${process}`)
+      if (messages >= MAILBOX_BACKLOG_THRESHOLD) conditions.push(`mailbox ${process}`)
     }
     for (const { node, queuedBytes } of this.node.links()) {
       if (queuedBytes > limits.linkHighWater) conditions.push(`full ${node}`)
-      if ((this.#roundTrips.of(node)?.last ?? 0) > DISTANT) conditions.push(`distant ${node}`)
+      if ((this.#roundTrips.of(node)?.last ?? 0) > HIGH_LATENCY_MS) conditions.push(`distant ${node}`)
     }
-    vitalsOf(this.node).onsets.note(conditions, clock.now())
+    getVitals(this.node).onsets.note(conditions, clock.now())
   }
 
   #checkForStall(delayMs: number): void {
@@ -275,7 +283,7 @@ const OS_INFO = {
 }
 
 function absenceReport(node: ObservedNode, times: WallTime): Pick<Report, 'departures' | 'refusals'> {
-  const { departures, refusals } = absencesOf(node)
+  const { departures, refusals } = getAbsenceTracker(node)
   const wallTime = (at: number): number => times.at(at)
   return {
     // Lost nodes come first, so that they survive if the list is truncated.
@@ -283,23 +291,23 @@ function absenceReport(node: ObservedNode, times: WallTime): Pick<Report, 'depar
       .toSorted((a, b) => Number(a.left) - Number(b.left))
       .slice(0, REPORT_LIMITS.departures)
       .map((it) => {
-        const heardAt = vitalsOf(node).heardAt(it.node)
+        const heardAt = getVitals(node).heardAt(it.node)
         return { ...it, at: wallTime(it.at), heardAt: heardAt === undefined ? null : wallTime(heardAt) }
       }),
-    refusals: refusals.map(({ at, node, reason }) => ({ node, at: wallTime(at), reason: shortReason(reason) })),
+    refusals: refusals.map(({ at, node, reason }) => ({ node, at: wallTime(at), reason: truncateReason(reason) })),
   }
 }
 
 function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
-  const { clockSetAt, losses, onsets, relapses, shortages, supplies } = vitalsOf(node)
-  const path = (it: Supply): string => cut(it.path, 300)
+  const { clockSetAt, losses, onsets, relapses, shortages, supplies } = getVitals(node)
+  const path = (it: ResourceUsage): string => truncate(it.path, 300)
   const period = (it: { readonly firstAt: number; readonly lastAt: number }) => {
     return { firstAt: times.at(it.firstAt), lastAt: times.at(it.lastAt) }
   }
 
   return {
     clockSetAt: times.at(clockSetAt),
-    onsets: Object.fromEntries(Array.from(onsets.all, ([condition, at]) => [cut(condition, 320), times.at(at)])),
+    onsets: Object.fromEntries(Array.from(onsets.all, ([condition, at]) => [truncate(condition, 320), times.at(at)])),
     supplies: supplies.slice(0, REPORT_LIMITS.supplies).map((it) => ({ ...it, path: path(it) })),
     shortages: shortages.slice(0, REPORT_LIMITS.supplies).map((it) => {
       const fullAt = it.fullAt === undefined ? null : times.at(it.fullAt)
@@ -307,7 +315,7 @@ function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
     }),
     losses: losses.slice(0, REPORT_LIMITS.losses).map((it) => ({ ...it, ...period(it) })),
     relapses: relapses.slice(0, REPORT_LIMITS.relapses).map((it) => {
-      return { ...it, ...period(it), subject: cut(it.subject, 300), until: times.at(it.until) }
+      return { ...it, ...period(it), subject: truncate(it.subject, 300), until: times.at(it.until) }
     }),
   }
 }
@@ -318,7 +326,7 @@ function failureReports({ serviceHost: { clock, processes } }: ObservedNode, tim
     .slice(0, REPORT_LIMITS.failures)
     .map((it) => ({
       ...it,
-      reason: shortReason(it.reason),
+      reason: truncateReason(it.reason),
       firstAt: times.at(it.firstAt),
       lastAt: times.at(it.lastAt),
     }))
@@ -328,7 +336,7 @@ function mailboxReports(top: readonly ProcessInfo[]): MailboxReport[] {
   return top
     .filter(({ mailboxLength }) => mailboxLength > 0)
     .slice(0, REPORT_LIMITS.mailboxes)
-    .map(({ mailboxLength, name, pid }) => ({ process: name ?? pidText(pid), messages: mailboxLength }))
+    .map(({ mailboxLength, name, pid }) => ({ process: name ?? formatPid(pid), messages: mailboxLength }))
 }
 
 function tlsReport(link: LinkInfo | undefined): LinkReport['tls'] {
@@ -337,8 +345,8 @@ function tlsReport(link: LinkInfo | undefined): LinkReport['tls'] {
   return {
     protocol,
     cipher,
-    subject: peer === undefined ? null : cut(peer.subject, 200),
-    names: (peer?.names ?? []).slice(0, 20).map((name) => cut(name, 200)),
+    subject: peer === undefined ? null : truncate(peer.subject, 200),
+    names: (peer?.names ?? []).slice(0, 20).map((name) => truncate(name, 200)),
     expires: peer?.expires ?? null,
   }
 }
@@ -346,7 +354,7 @@ function tlsReport(link: LinkInfo | undefined): LinkReport['tls'] {
 /** The last failed connection attempt, or else the reason the last link was lost. */
 function linkError({ error, lost }: PeerInfo, times: WallTime): LinkReport['error'] {
   const at = times.ago(lost?.ago)
-  if (error !== undefined) return { code: error.code, reason: shortReason(error.reason), at }
+  if (error !== undefined) return { code: error.code, reason: truncateReason(error.reason), at }
   if (lost === undefined) return null
   return { code: lost.reason, reason: `the link was lost: ${lost.reason}`, at }
 }
@@ -360,8 +368,8 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
   const errors = lastError === undefined ? (lastResult?.errors ?? []) : [lastError.cause ?? lastError]
 
   return {
-    name: cut(name, 200),
-    strategy: cut(schedule.strategy, 100),
+    name: truncate(name, 200),
+    strategy: truncate(schedule.strategy, 100),
     mode: schedule.mode,
     state: state === 'paused' ? 'paused' : 'running',
     interval: Number.isFinite(schedule.interval) ? schedule.interval : null,
@@ -371,13 +379,13 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
     connected: connected.slice(0, REPORT_LIMITS.names),
     missing: missing.slice(0, REPORT_LIMITS.names).map((it) => {
       const error = node.lastError(it)
-      return { node: it, reason: error === undefined ? null : shortReason(error.reason) }
+      return { node: it, reason: error === undefined ? null : truncateReason(error.reason) }
     }),
     counts: { found: found.length, connected: connected.length, missing: missing.length },
-    errors: errors.slice(0, 10).map((error) => shortReason(messageOf(error))),
+    errors: errors.slice(0, 10).map((error) => truncateReason(errorMessage(error))),
     rejected: (lastResult?.rejected ?? []).slice(0, 10).map(({ value, reason }) => ({
-      value: cut(value, 200),
-      reason: shortReason(reason),
+      value: truncate(value, 200),
+      reason: truncateReason(reason),
     })),
   }
 }
@@ -395,7 +403,7 @@ function processesReport(node: ObservedNode, top: readonly ProcessInfo[], times:
 export function processReport(info: ProcessInfo, times: WallTime): ProcessView {
   const { pid, name, age, kind, mailboxLength, mailboxBytes, dropped, links, monitors, monitoredBy, trapExit } = info
   return {
-    pid: pidText(pid),
+    pid: formatPid(pid),
     name: name ?? null,
     kind,
     mailboxLength,
@@ -411,7 +419,7 @@ export function processReport(info: ProcessInfo, times: WallTime): ProcessView {
 }
 
 /** Formats a pid the way its own node prints it. */
-export function pidText({ id, serial }: ProcessInfo['pid']): string {
+export function formatPid({ id, serial }: ProcessInfo['pid']): string {
   return `<0.${id}.${serial}>`
 }
 
@@ -438,7 +446,7 @@ export function topTopics(pubsub: PubSub, limit: number, filter?: string): Omit<
   for (const { topic, pattern, subscriptions } of pubsub.topics()) {
     if (++scanned > REPORT_LIMITS.scan) break
     if (filter !== undefined && !topic.toLowerCase().includes(filter)) continue
-    found.push({ topic: cut(topic, 300), pattern, subscribers: subscriptions })
+    found.push({ topic: truncate(topic, 300), pattern, subscribers: subscriptions })
   }
   found.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
   return found.slice(0, limit)
@@ -462,16 +470,16 @@ function storeReport(store: Store): StoreReport {
     members: store.members.slice(0, REPORT_LIMITS.names),
     counts: store.stats,
     functions: functions.slice(0, REPORT_LIMITS.functions).map(({ name, version, hash, state, error }) => ({
-      name: cut(name, 255),
+      name: truncate(name, 255),
       version: version === undefined ? '' : String(version),
       hash,
       state,
-      error: error === undefined ? null : cut(error.message, 300),
+      error: error === undefined ? null : truncate(error.message, 300),
     })),
     functionCount: functions.length,
-    missing: missing === undefined ? null : cut(missing, 300),
-    roles: roles.slice(0, REPORT_LIMITS.roles).map((role) => ({ ...role, name: cut(role.name, 255) })),
+    missing: missing === undefined ? null : truncate(missing, 300),
+    roles: roles.slice(0, REPORT_LIMITS.roles).map((role) => ({ ...role, name: truncate(role.name, 255) })),
     roleCount: roles.length,
-    excluded: excluded.slice(0, 10).map(({ node, reason }) => ({ node, reason: shortReason(reason) })),
+    excluded: excluded.slice(0, 10).map(({ node, reason }) => ({ node, reason: truncateReason(reason) })),
   }
 }

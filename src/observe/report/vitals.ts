@@ -3,12 +3,12 @@ import { wallClock } from '../../base/timers.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
 import type { Store } from '../../store/store.ts'
 import { atom } from '../../term/index.ts'
-import { Filling } from './filling.ts'
+import { ConditionStartTimes } from './condition-start-times.ts'
+import { ExhaustionForecast } from './exhaustion-forecast.ts'
+import { FlapDetector, type FlapSeries } from './flap-detector.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { Onsets } from './onsets.ts'
-import { type Relapse, Relapses } from './relapses.ts'
 import type { VitalsReport } from './report.ts'
-import { readDisks, readMemory, type Supply } from './supplies.ts'
+import { type ResourceUsage, readDisks, readMemory } from './resource-usage.ts'
 
 /** The interval between health checks. */
 const CHECK_INTERVAL_MS = 5000
@@ -31,7 +31,7 @@ const DISK_FULL_THRESHOLD = { share: 0.01, bytes: 4 * 1024 ** 2 }
 type Loss = VitalsReport['losses'][number]
 
 /** Memory or disk space that is almost exhausted. */
-export interface Shortage extends Supply {
+export interface Shortage extends ResourceUsage {
   readonly full: boolean
   readonly since: number
   /** When the resource is predicted to run out; undefined if usage is not growing quickly. */
@@ -44,7 +44,7 @@ const IGNORED_DROP_CAUSES: ReadonlySet<DropCause> = new Set<DropCause>(['invalid
 const vitalsByNode = new WeakMap<ObservedNode, Vitals>()
 
 /** Returns the node's vitals, creating them on first use. The first call happens at node startup. */
-export function vitalsOf(node: ObservedNode): Vitals {
+export function getVitals(node: ObservedNode): Vitals {
   let vitals = vitalsByNode.get(node)
   if (vitals === undefined) {
     vitals = new Vitals(node)
@@ -59,18 +59,18 @@ export function vitalsOf(node: ObservedNode): Vitals {
  */
 export class Vitals {
   readonly #node: ObservedNode
-  readonly #flapDetector = new Relapses()
+  readonly #flapDetector = new FlapDetector()
   /** The bytes received from each peer, including disconnected peers, and when that count last changed. */
   readonly #lastReceived = new Map<string, { bytes: number; at: number }>()
   readonly #losses = new Map<string, { total: number; loss: Loss | undefined }>()
-  readonly #forecasts = new Map<string, { readonly filling: Filling; supply: Supply }>()
-  #resources: readonly Supply[] = []
+  readonly #forecasts = new Map<string, { readonly filling: ExhaustionForecast; supply: ResourceUsage }>()
+  #resources: readonly ResourceUsage[] = []
   #isReading = false
   #offset: number
   /**
    * Condition start times. This class records `store NAME` for blocked or divided stores; the reporter adds the rest.
    */
-  readonly onsets = new Onsets()
+  readonly onsets = new ConditionStartTimes()
   /** When the wall clock was last reset, or when the node started if it never was. */
   clockSetAt: number
 
@@ -105,7 +105,7 @@ export class Vitals {
     serviceHost.closeFirst(() => timer.cancel())
   }
 
-  get relapses(): readonly Relapse[] {
+  get relapses(): readonly FlapSeries[] {
     return this.#flapDetector.current(this.#node.serviceHost.clock.now())
   }
 
@@ -117,7 +117,7 @@ export class Vitals {
   }
 
   /** Memory and disk usage. Empty for the first few seconds after startup. */
-  get supplies(): readonly Supply[] {
+  get supplies(): readonly ResourceUsage[] {
     return this.#resources
   }
 
@@ -197,7 +197,7 @@ export class Vitals {
       const key = `${kind} ${path}`
       present.add(key)
 
-      const known = this.#forecasts.get(key) ?? { filling: new Filling(), supply }
+      const known = this.#forecasts.get(key) ?? { filling: new ExhaustionForecast(), supply }
       this.#forecasts.set(key, known)
       known.supply = supply
       known.filling.add(
@@ -212,6 +212,9 @@ export class Vitals {
   }
 }
 
-function isBelow({ limit, used }: Supply, threshold: { readonly share: number; readonly bytes: number }): boolean {
+function isBelow(
+  { limit, used }: ResourceUsage,
+  threshold: { readonly share: number; readonly bytes: number },
+): boolean {
   return limit - used < Math.min(threshold.bytes, threshold.share * limit)
 }

@@ -2,7 +2,7 @@ import { type Atom, isAtom } from '../../term/atom.ts'
 import { Pid } from '../../term/identifiers.ts'
 import type { Term } from '../../term/term.ts'
 import type { LocalProcess } from '../local-process.ts'
-import { keyOf, type ResolvedChild } from './options.ts'
+import { childKey, type ResolvedChild } from './options.ts'
 
 /** A supervisor's child. It exists, running or not, until its specification is deleted. */
 export class Child {
@@ -50,12 +50,12 @@ export class Children implements Iterable<Child> {
 
   add(child: Child): void {
     this.#all.add(child)
-    if (child.spec.id !== undefined) this.#byId.set(keyOf(child.spec.id), child)
+    if (child.spec.id !== undefined) this.#byId.set(childKey(child.spec.id), child)
   }
 
   delete(child: Child): void {
     this.#all.delete(child)
-    if (child.spec.id !== undefined) this.#byId.delete(keyOf(child.spec.id))
+    if (child.spec.id !== undefined) this.#byId.delete(childKey(child.spec.id))
   }
 
   /** Finds a child by its id or pid. The argument can come from another node, so the id can be a string or an atom. */
@@ -65,7 +65,7 @@ export class Children implements Iterable<Child> {
   }
 
   byId(id: string | Atom): Child | undefined {
-    return this.#byId.get(keyOf(id))
+    return this.#byId.get(childKey(id))
   }
 
   byPid(pid: Pid): Child | undefined {

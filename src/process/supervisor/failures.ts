@@ -23,7 +23,7 @@ const MAX_FAILURES = 200
 /**
  * Records the failures of supervised processes from the moment the node starts, so that they can be inspected later.
  */
-export class Failures {
+export class ChildFailureLog {
   /** Keyed by supervisor and child, ordered from oldest to most recent. */
   readonly #all = new Map<string, ChildFailure>()
 

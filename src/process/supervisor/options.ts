@@ -5,16 +5,16 @@ import {
   duration,
   fn,
   integer,
-  knownOnly,
   listOf,
   oneOf,
   plainObject,
   type Resolved,
+  rejectUnknownOptions,
   resolveOptions,
 } from '../../base/options.ts'
 import { type Atom, isAtom } from '../../term/atom.ts'
 import { GenServer, type ServerSource } from '../gen-server.ts'
-import { checkSpawnOptions, type ProcessBody, type SpawnOptions, spawnOptions } from '../process.ts'
+import { checkSpawnOptions, type ProcessBody, SPAWN_OPTIONS, type SpawnOptions } from '../process.ts'
 import type { ResourceStart } from './resource.ts'
 
 /** When a child is restarted. */
@@ -150,8 +150,8 @@ export function resolveSupervisor(options: SupervisorOptions): ResolvedSuperviso
   const keys = new Set<string>()
   for (const { id } of children) {
     if (id === undefined) continue
-    if (keys.has(keyOf(id))) throw new OptionError('id', id, 'an id that no other child has')
-    keys.add(keyOf(id))
+    if (keys.has(childKey(id))) throw new OptionError('id', id, 'an id that no other child has')
+    keys.add(childKey(id))
   }
 
   return { ...resolved, spawn, children }
@@ -160,7 +160,7 @@ export function resolveSupervisor(options: SupervisorOptions): ResolvedSuperviso
 /** @throws OptionError with the name and value of the invalid option */
 export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor['autoShutdown']): ResolvedChild {
   if (typeof child !== 'object' || child === null) throw new OptionError('child', child, 'a child specification')
-  knownOnly(child, ['id', 'restart', 'shutdown', 'significant', ...spawnOptions, ...CHILD_KINDS], 'child.')
+  rejectUnknownOptions(child, ['id', 'restart', 'shutdown', 'significant', ...SPAWN_OPTIONS, ...CHILD_KINDS], 'child.')
 
   const { server, process, supervisor, start } = child as Partial<
     ServerChild & ProcessChild & SupervisorChild & ResourceChild
@@ -186,7 +186,7 @@ export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor[
   }
 
   const common = { id, type, restart, shutdown, significant } as const
-  const spawn = Object.fromEntries(Object.entries(child).filter(([name]) => spawnOptions.includes(name as 'name')))
+  const spawn = Object.fromEntries(Object.entries(child).filter(([name]) => SPAWN_OPTIONS.includes(name as 'name')))
   if (supervisor !== undefined) {
     const [extra] = Object.keys(spawn)
     if (extra !== undefined)
@@ -203,7 +203,7 @@ export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor[
 }
 
 /** The key of a child in the supervisor's maps: the id, whether string or atom. */
-export function keyOf(id: string | Atom): string {
+export function childKey(id: string | Atom): string {
   return isAtom(id) ? id.name : id
 }
 

@@ -1,16 +1,16 @@
-import { namedMessageOf } from '../../base/errors.ts'
+import { errorMessageWithName } from '../../base/errors.ts'
 import type { Pid } from '../../term/identifiers.ts'
 import { print, type Term } from '../../term/term.ts'
 import { ExitError } from '../exit-reason.ts'
 import type { LocalProcess } from '../local-process.ts'
 import { reasonText, termText } from '../reason-text.ts'
 import type { Child } from './children.ts'
-import { keyOf } from './options.ts'
+import { childKey } from './options.ts'
 
 const MAX_ERROR_LENGTH = 200
 
 /** The log messages of a supervisor. They correspond to OTP's supervisor reports. */
-export class Reports {
+export class SupervisorLog {
   readonly #supervisor: LocalProcess
 
   constructor(supervisor: LocalProcess) {
@@ -61,7 +61,7 @@ export class Reports {
   #log(level: 'debug' | 'error', child: Child, message: string, data: object, childPid = child.pid): void {
     const { logger } = this.#supervisor.table
     const supervisor = this.#supervisor.name ?? String(this.#supervisor.pid)
-    const id = child.spec.id === undefined ? undefined : keyOf(child.spec.id)
+    const id = child.spec.id === undefined ? undefined : childKey(child.spec.id)
     const pid = childPid === undefined ? undefined : String(childPid)
     const subject = id === undefined ? `${pid}` : pid === undefined ? id : `${id} (${pid})`
     const context = { supervisor, ...(id === undefined ? {} : { child: id }), ...(pid === undefined ? {} : { pid }) }
@@ -77,7 +77,7 @@ function formatFullReason(reason: Term): string {
 function errorText(error: unknown): string {
   const cause = error instanceof ExitError ? (error.cause ?? error) : error
   if (cause instanceof ExitError) return reasonText(cause.reason)
-  return truncate(namedMessageOf(cause))
+  return truncate(errorMessageWithName(cause))
 }
 
 function truncate(text: string): string {

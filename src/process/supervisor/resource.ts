@@ -1,5 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
-import { listenToAbort } from '../../base/wait.ts'
+import { addAbortCallback } from '../../base/wait.ts'
 import { isTuple, type Term } from '../../term/term.ts'
 import { EXIT, NORMAL } from '../exit-reason.ts'
 import type { ServerHandlers, ServerProcess } from '../gen-server.ts'
@@ -39,7 +39,7 @@ export class ResourceServer implements ServerHandlers {
     }
 
     // `terminate` doesn't run if the process is killed.
-    listenToAbort(self.signal, () => void this.#closeQuietly())
+    addAbortCallback(self.signal, () => void this.#closeQuietly())
     if (self.signal.aborted) return void (await this.#closeQuietly())
 
     this.#resource.ended?.then(

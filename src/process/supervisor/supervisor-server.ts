@@ -4,7 +4,7 @@ import { nextTurn, soon } from '../../base/turn.ts'
 import { atom } from '../../term/atom.ts'
 import { Pid } from '../../term/identifiers.ts'
 import { isTuple, type Term, type Tuple, tuple } from '../../term/term.ts'
-import { EXIT, ExitError, exitReasonOf, isOrderly, KILL, KILLED, SHUTDOWN } from '../exit-reason.ts'
+import { EXIT, ExitError, isCleanExit, KILL, KILLED, SHUTDOWN, toExitReason } from '../exit-reason.ts'
 import type { From } from '../from.ts'
 import { noReply, type ServerHandlers, type ServerSource } from '../gen-server.ts'
 import { link } from '../links.ts'
@@ -13,18 +13,18 @@ import { LocalServer } from '../local-server.ts'
 import type { ProcessBody } from '../process.ts'
 import { reasonText } from '../reason-text.ts'
 import { sendExit } from '../send.ts'
-import { whenEnded } from '../watchers.ts'
+import { whenExited } from '../watchers.ts'
 import { ChildError } from './child-error.ts'
 import { Child, Children } from './children.ts'
-import { keyOf, type ResolvedChild, type ResolvedSupervisor } from './options.ts'
-import { Reports } from './report.ts'
+import { childKey, type ResolvedChild, type ResolvedSupervisor } from './options.ts'
+import { SupervisorLog } from './report.ts'
 import { ResourceServer } from './resource.ts'
 
 /**
  * An operation for a supervisor to run. The local {@link Supervisor} object sends commands as calls, so that they are
  * handled in order. The supervisor also sends commands to itself as plain messages.
  */
-export class Command {
+export class SupervisorCommand {
   readonly run: (supervisor: SupervisorServer) => Promise<void>
 
   constructor(run: (supervisor: SupervisorServer) => Promise<void>) {
@@ -50,7 +50,7 @@ export class SupervisorServer implements ServerHandlers {
   readonly #self: LocalServer
   readonly #options: ResolvedSupervisor
   readonly #intensity: RestartIntensity
-  readonly #reports: Reports
+  readonly #reports: SupervisorLog
   /** The supervisor's name, or its pid if it has no name. */
   readonly #label: string
 
@@ -58,7 +58,7 @@ export class SupervisorServer implements ServerHandlers {
     this.#self = self
     this.#options = options
     this.#intensity = new RestartIntensity(options.maxRestarts, options.maxSeconds * 1000, self.clock)
-    this.#reports = new Reports(self)
+    this.#reports = new SupervisorLog(self)
     this.#label = self.name ?? String(self.pid)
   }
 
@@ -67,13 +67,13 @@ export class SupervisorServer implements ServerHandlers {
     const failed = await this.#startAll(this.children.from())
     if (failed === undefined) return void this.#self.table.failures.resolve(this.#label)
     await this.#stopChildren(this.children.from())
-    const reason = tuple(atom('failed_to_start_child'), failed.child.spec.id, exitReasonOf(failed.error))
+    const reason = tuple(atom('failed_to_start_child'), failed.child.spec.id, toExitReason(failed.error))
     throw new ExitError(tuple(SHUTDOWN, reason), failed.error)
   }
 
   async handleCall(request: Term, from: From): Promise<Term | typeof noReply> {
     const command: unknown = request
-    if (command instanceof Command) return void (await command.run(this))
+    if (command instanceof SupervisorCommand) return void (await command.run(this))
     await answerRequest(this, request, from)
     return noReply
   }
@@ -84,7 +84,7 @@ export class SupervisorServer implements ServerHandlers {
 
   async handleInfo(message: Term): Promise<void> {
     const command: unknown = message
-    if (command instanceof Command) await command.run(this)
+    if (command instanceof SupervisorCommand) await command.run(this)
     else if (isTuple(message) && message.length === 3 && message[0] === EXIT && message[1] instanceof Pid) {
       const child = this.children.byPid(message[1])
       // Any process can send this message, so check that the child really has exited.
@@ -165,11 +165,11 @@ export class SupervisorServer implements ServerHandlers {
 
   async #onChildExit(child: Child, reason: Term): Promise<void> {
     const { restart } = child.spec
-    if (restart === 'permanent' || (restart === 'transient' && !isOrderly(reason))) {
+    if (restart === 'permanent' || (restart === 'transient' && !isCleanExit(reason))) {
       return this.#restart(child, reason)
     }
 
-    if (!isOrderly(reason)) this.#reports.ended(child, reason)
+    if (!isCleanExit(reason)) this.#reports.ended(child, reason)
     this.children.setProcess(child, undefined)
     this.#retire(child)
     if (this.#triggersAutoShutdown(child)) this.#self.stop(SHUTDOWN)
@@ -221,10 +221,10 @@ export class SupervisorServer implements ServerHandlers {
 
     const next = failed.child
     next.restarting = true
-    this.#recordCrash(next, exitReasonOf(failed.error))
+    this.#recordCrash(next, toExitReason(failed.error))
     // Retry in a later turn, so that other messages are handled first and a child that always fails doesn't block the
     // event loop.
-    const retry = new Command(async () => {
+    const retry = new SupervisorCommand(async () => {
       if (next.restarting && this.children.has(next)) await this.#restart(next)
     })
     nextTurn(() => this.#self.deliver(retry as unknown as Term, 0))
@@ -310,7 +310,7 @@ export class SupervisorServer implements ServerHandlers {
     const { restart, shutdown } = child.spec
     const isBrutal = shutdown === 'brutal_kill'
     if (!process.ended) {
-      const ended = whenEnded(process)
+      const ended = whenExited(process)
       sendExit(this.#self, process.pid, isBrutal ? KILL : SHUTDOWN)
       const kill = (): void => sendExit(this.#self, process.pid, KILL)
       const hasLimit = !isBrutal && shutdown !== Number.POSITIVE_INFINITY
@@ -321,7 +321,7 @@ export class SupervisorServer implements ServerHandlers {
 
     this.#detach(child, process.pid)
     const { reason } = process.endError()
-    const isExpected = reason === (isBrutal ? KILLED : SHUTDOWN) || (restart !== 'permanent' && isOrderly(reason))
+    const isExpected = reason === (isBrutal ? KILLED : SHUTDOWN) || (restart !== 'permanent' && isCleanExit(reason))
     if (!isExpected) this.#reports.shutdownFailed(child, process.pid, reason)
   }
 
@@ -334,7 +334,7 @@ export class SupervisorServer implements ServerHandlers {
 
 /** The name of a child in the list of failures: empty if it has no id and no name. */
 function failureName({ spec: { id, spawn } }: Child): string {
-  return id === undefined ? (spawn.name ?? '') : keyOf(id)
+  return id === undefined ? (spawn.name ?? '') : childKey(id)
 }
 
 /** Returns the id or pid that identifies a child in error messages. */
@@ -374,7 +374,7 @@ async function answerRequest(supervisor: SupervisorServer, request: Term, from: 
     from.reply(await computeReply(supervisor, request))
   } catch (error) {
     try {
-      from.reply(tuple(ERROR, error instanceof ChildError ? atom(error.reason) : exitReasonOf(error)))
+      from.reply(tuple(ERROR, error instanceof ChildError ? atom(error.reason) : toExitReason(error)))
     } catch {
       from.reply(tuple(ERROR, atom('unencodable_reason')))
     }

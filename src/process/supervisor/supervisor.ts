@@ -5,9 +5,9 @@ import { call } from '../call.ts'
 import { SHUTDOWN } from '../exit-reason.ts'
 import type { LocalProcess } from '../local-process.ts'
 import type { LocalServer } from '../local-server.ts'
-import { whenEnded } from '../watchers.ts'
+import { whenExited } from '../watchers.ts'
 import { type ChildSpec, resolveChild } from './options.ts'
-import { type ChildCounts, Command, countChildren, type SupervisorServer } from './supervisor-server.ts'
+import { type ChildCounts, countChildren, SupervisorCommand, type SupervisorServer } from './supervisor-server.ts'
 
 /** Information about a child, returned by {@link Supervisor.whichChildren}. */
 export interface ChildInfo {
@@ -98,7 +98,7 @@ export class Supervisor implements AsyncDisposable {
    */
   close(reason: Term = SHUTDOWN): Promise<void> {
     this.#process.stop(reason)
-    return whenEnded(this.#process)
+    return whenExited(this.#process)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -111,7 +111,7 @@ export class Supervisor implements AsyncDisposable {
 
   async #runCommand<T>(operation: (supervisor: SupervisorServer) => Promise<T>): Promise<T> {
     let outcome: Promise<T> | undefined
-    const command = new Command(async (supervisor) => {
+    const command = new SupervisorCommand(async (supervisor) => {
       outcome = operation(supervisor)
       await outcome.catch(() => {})
     })

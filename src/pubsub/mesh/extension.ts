@@ -1,5 +1,5 @@
 import { TsunagiError } from '../../base/errors.ts'
-import { follow } from '../../base/events.ts'
+import { addListeners } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import type { PgScope, PgScopeEvents } from '../../kernel/pg/pg-scope.ts'
@@ -54,7 +54,7 @@ export class TsunagiExtension {
     const left = (group: Term, pids: readonly Pid[]): void => {
       if (group === name) for (const pid of pids) this.#remove(pid)
     }
-    this.#stop = follow<PgScopeEvents>(scope, { join: joined, leave: left })
+    this.#stop = addListeners<PgScopeEvents>(scope, { join: joined, leave: left })
     joined(name, scope.members(name))
     scope.join(name, this.#process.pid)
   }

@@ -3,7 +3,7 @@ import type { EncodedTerm } from '../../term/encoder.ts'
 import type { Atom } from '../../term/index.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { Outgoing } from '../engine.ts'
-import { messageOf } from '../retained.ts'
+import { decodeRetained } from '../retained.ts'
 
 /** Limits on the buffer. Nodes that are discovered later miss any messages beyond these limits. */
 const MAX_MESSAGES = 10_000
@@ -48,6 +48,6 @@ export class FirstBroadcasts {
   missedBy(node: Atom): Outgoing[] {
     const missed = this.#known.has(node) ? [] : this.#buffered.filter(({ to }) => to === undefined || to === node)
     this.#known.add(node)
-    return missed.map((kept) => ({ ...kept.outgoing, message: messageOf(kept, LOSSLESS) }))
+    return missed.map((kept) => ({ ...kept.outgoing, message: decodeRetained(kept, LOSSLESS) }))
   }
 }

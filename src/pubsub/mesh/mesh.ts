@@ -9,7 +9,7 @@ import { phash2Binary } from '../../term/phash2.ts'
 import type { Engine, EngineContext, EngineFactory, Outgoing, ReadyOptions } from '../engine.ts'
 import { shareScope, TsunagiExtension } from './extension.ts'
 import { FirstBroadcasts } from './first-broadcasts.ts'
-import { GroupNames, MAX_POOL, payloadOf, readForward } from './messages.ts'
+import { extractPayload, GroupNames, MAX_POOL_SIZE, readForward } from './messages.ts'
 import { PeerDispatchers, PubSubPeer, PubSubPeers, Sender } from './peers.ts'
 
 /** Options for {@link mesh}. */
@@ -26,7 +26,7 @@ export interface MeshOptions {
   readonly broadcastPoolSize?: number
 }
 
-const RULES = { poolSize: [integer(1, MAX_POOL), 1], broadcastPoolSize: [integer(1, MAX_POOL)] } as const
+const RULES = { poolSize: [integer(1, MAX_POOL_SIZE), 1], broadcastPoolSize: [integer(1, MAX_POOL_SIZE)] } as const
 
 /**
  * Carries messages over the connections between nodes, using the protocol of Phoenix.PubSub's PG2 adapter. BEAM nodes
@@ -39,7 +39,7 @@ export function mesh(options: MeshOptions = {}): EngineFactory {
   if (broadcastPoolSize !== undefined && broadcastPoolSize > poolSize) {
     throw new OptionError('broadcastPoolSize', broadcastPoolSize, `at most poolSize, ${poolSize}`)
   }
-  return new MeshFactory({ poolSize, broadcastPoolSize: broadcastPoolSize ?? MAX_POOL })
+  return new MeshFactory({ poolSize, broadcastPoolSize: broadcastPoolSize ?? MAX_POOL_SIZE })
 }
 
 class MeshFactory implements EngineFactory {
@@ -230,7 +230,7 @@ export class MeshEngine implements Engine {
       return
     }
     const { topic, message: sent, dispatcher, retained } = read
-    const decodePayload = (terms: DecodeOptions): Term => payloadOf(decodeEnvelope(terms))
+    const decodePayload = (terms: DecodeOptions): Term => extractPayload(decodeEnvelope(terms))
     this.#context.deliver({ topic, message: sent, node, dispatcher, retained, bytes, as: decodePayload })
   }
 }
@@ -279,7 +279,7 @@ class Workers {
 
   /** Joins more groups when another node has a pool of this size, because that node may send to any of them. */
   follow(size: number): void {
-    if (this.#size === 0 || size <= this.#size || size > MAX_POOL) return
+    if (this.#size === 0 || size <= this.#size || size > MAX_POOL_SIZE) return
     try {
       this.#listen(size)
     } catch (error) {

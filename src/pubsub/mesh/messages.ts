@@ -36,7 +36,7 @@ export function readForward(message: Term, as: (terms: DecodeOptions) => Term): 
 }
 
 /** Extracts the broadcast message from a `forward_to_local` tuple. */
-export function payloadOf(message: Term): Term {
+export function extractPayload(message: Term): Term {
   return (message as Tuple)[2]
 }
 
@@ -58,7 +58,7 @@ export function readStamp(stamp: Term): RetainedStamp | undefined {
 }
 
 /** The largest pool whose groups are joined. Larger pools are unlikely, and each group needs a process. */
-export const MAX_POOL = 64
+export const MAX_POOL_SIZE = 64
 
 /**
  * The pg groups of a pub/sub, named as in Phoenix.PubSub's PG2 adapter. Each member of a pool has a group. Every node

@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
-import { follow } from '../../base/events.ts'
+import { addListeners } from '../../base/events.ts'
 import { setLatest } from '../../base/maps.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import type { PgScope, PgScopeEvents } from '../../kernel/pg/pg-scope.ts'
@@ -39,7 +39,7 @@ export class PubSubPeers {
 
   /** Starts watching the scope, and reports the nodes that have already joined. */
   start(): void {
-    this.#stop = follow<PgScopeEvents>(this.#scope, { join: this.#joined, leave: this.#left })
+    this.#stop = addListeners<PgScopeEvents>(this.#scope, { join: this.#joined, leave: this.#left })
     for (const group of this.#scope.groups()) this.#joined(group, this.#scope.members(group))
   }
 
@@ -96,7 +96,7 @@ export class PubSubPeers {
  * Messages held until a node reports whether it has a dispatcher. Later messages to that node are also held, to
  * preserve their order.
  */
-export interface Held {
+export interface HeldMessages {
   readonly messages: { readonly outgoing: Outgoing; readonly form: Tuple; readonly bytes: number }[]
   bytes: number
 }
@@ -104,7 +104,7 @@ export interface Held {
 export class PubSubPeer {
   readonly node: Atom
   readonly dispatchers: PeerDispatchers
-  held: Held | undefined
+  held: HeldMessages | undefined
   /** The node's processes by pool member, see `GroupNames.memberOf`. */
   readonly #workers = new Map<number, Pid>()
   #target: Pid | undefined

@@ -80,7 +80,7 @@ function merge(a: Context, b: Context, choose: (a: number, b: number) => number)
 }
 
 /** A replica with its vector clock. */
-export interface SeenBy {
+export interface ReplicaContext {
   readonly replica: ReplicaKey
   readonly context: Context
 }
@@ -89,7 +89,7 @@ export interface SeenBy {
  * Adds a replica to a list of replicas that together have seen everything, and removes any that become redundant.
  * Requesting transfers only from the listed replicas minimizes the number of transfers.
  */
-export function keepDominant(seen: readonly SeenBy[], next: SeenBy): readonly SeenBy[] {
+export function keepDominant(seen: readonly ReplicaContext[], next: ReplicaContext): readonly ReplicaContext[] {
   if (next.context.size === 0) return seen
   const all = seen.reduce<Context>((sum, { context }) => upperBound(sum, context), new Map())
   if (dominates(next.context, all)) return [next]

@@ -4,8 +4,8 @@ import { OptionError } from '../../base/errors.ts'
 import { instance } from '../../base/options.ts'
 import type { ServiceHost } from '../../kernel/service-host.ts'
 import { NORMAL } from '../../process/exit-reason.ts'
+import { MonitorCallbacks, type MonitorHandle } from '../../process/monitor-callbacks.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
-import { type Watch, Watches } from '../../process/watches.ts'
 import type { EncodeOptions, Pid, Term } from '../../term/index.ts'
 import { isMapLike } from '../../term/term.ts'
 import { LOSSLESS } from '../delivery.ts'
@@ -16,7 +16,7 @@ import { checkKey, checkMeta, exactCopy, type Meta, PHX_REF, PHX_REF_PREV } from
 interface Owner {
   readonly handles: Set<PresenceHandle>
   /** Monitors a process that the application passed as `pid`. */
-  readonly watch?: Watch
+  readonly watch?: MonitorHandle
   /** The process that was started for a single handle. */
   readonly process?: ServiceProcess
 }
@@ -26,7 +26,7 @@ export class Owners {
   readonly #host: ServiceHost
   /** Holds the monitors. */
   readonly #process: ServiceProcess
-  readonly #watches: Watches
+  readonly #watches: MonitorCallbacks
   readonly #owners = new Map<string, Owner>()
   readonly #ended: (handles: readonly PresenceHandle[]) => void
 
@@ -37,7 +37,7 @@ export class Owners {
     this.#process = host.serve(undefined, LOSSLESS, (message, peer) => {
       if (peer === undefined) this.#watches.receive(message)
     })
-    this.#watches = new Watches(this.#process)
+    this.#watches = new MonitorCallbacks(this.#process)
   }
 
   /** The presence's own process. */
@@ -93,7 +93,7 @@ export class Owners {
 }
 
 /** Converts the keys and metadata passed to `track` to the form that is stored and sent. */
-export class OwnTerms {
+export class TermNormalizer {
   readonly #anyTerms: boolean
   readonly #options: EncodeOptions
 

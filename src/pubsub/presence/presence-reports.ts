@@ -1,8 +1,8 @@
 import type { EventEmitter } from 'node:events'
 import { emit } from '../../base/events.ts'
-import { type Logger, loggerOf } from '../../base/logger.ts'
+import { childLogger, type Logger } from '../../base/logger.ts'
 import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
-import { OWN_PROTOCOL } from '../pubsub-options.ts'
+import { INTERNAL_PROTOCOL } from '../pubsub-options.ts'
 import type { Diff, Entry } from './entry.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
 import { byTopic, type PresenceDiff, type Present, presenceDiffBroadcast, type Views } from './present.ts'
@@ -42,7 +42,7 @@ export class PresenceReports {
     this.#emitter = emitter
     this.#options = options
     this.#host = host
-    this.#logger = loggerOf(host.node.serviceHost.logger, `presence ${options.name}`, { presence: options.name })
+    this.#logger = childLogger(host.node.serviceHost.logger, `presence ${options.name}`, { presence: options.name })
     this.#views = views
   }
 
@@ -130,7 +130,7 @@ export class PresenceReports {
     this.#emit('diff', diff)
     for (const watch of [...(this.#watches.get(diff.topic) ?? [])]) watch.push(diff)
     if (this.#closed || !this.#options.broadcastDiffs || !this.#host.hasSubscribers(diff.topic)) return
-    this.#host.pubsub.localBroadcast(diff.topic, presenceDiffBroadcast(diff), OWN_PROTOCOL)
+    this.#host.pubsub.localBroadcast(diff.topic, presenceDiffBroadcast(diff), INTERNAL_PROTOCOL)
   }
 
   #onRefused(refusal: PresenceRefusal): void {

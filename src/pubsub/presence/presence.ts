@@ -1,16 +1,16 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { follow } from '../../base/events.ts'
+import { addListeners } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { integer, knownOnly, plainObject } from '../../base/options.ts'
+import { integer, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { until, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import type { HasPid } from '../../process/address.ts'
 import { termKey } from '../../term/equal.ts'
 import { Pid, type Term } from '../../term/index.ts'
 import { resolveTermOptions } from '../../term/term.ts'
 import { checkTopic, firstDifference } from '../pubsub-options.ts'
-import { type HandleOwner, Owners, OwnTerms, PresenceHandle } from './owners.ts'
+import { type HandleOwner, Owners, PresenceHandle, TermNormalizer } from './owners.ts'
 import {
   type CloseOptions,
   type PresenceNode,
@@ -47,7 +47,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   readonly #host: PresenceHost
   readonly #options: ResolvedPresenceOptions
   readonly #onClose: () => void
-  readonly #terms: OwnTerms
+  readonly #terms: TermNormalizer
   readonly #views: Views
   readonly #owners: Owners
   readonly #shards: readonly Shard[]
@@ -63,7 +63,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     this.#host = host
     this.#options = options
     this.#onClose = onClose
-    this.#terms = new OwnTerms(options.anyTerms, host.terms)
+    this.#terms = new TermNormalizer(options.anyTerms, host.terms)
     this.#views = new Views(options.terms)
     this.#reports = new PresenceReports(this, options, host, this.#views)
 
@@ -132,7 +132,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
    */
   async ready(options: PresenceReadyOptions = {}): Promise<void> {
-    knownOnly(options, ['nodes', ...WAIT_OPTIONS])
+    rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
     const wanted = options.nodes === undefined ? 1 : integer(0, Number.MAX_SAFE_INTEGER)(options.nodes, 'nodes')
     this.#assertOpen()
 
@@ -142,7 +142,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     }
 
     const changes = (changed: () => void): (() => void) =>
-      follow<PresenceEvents>(this, { synced: changed, nodeup: changed, closed: changed })
+      addListeners<PresenceEvents>(this, { synced: changed, nodeup: changed, closed: changed })
     const { clock } = this.#host.node.serviceHost
     const what = `fewer than ${wanted} other nodes with the presence ${this.name} were synced`
     await withTimeout({ clock, ...options }, what, (signal) => until(enough, changes, signal))
@@ -160,7 +160,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
    */
   track(topic: string, key: Term, meta: Meta = {}, options: TrackOptions = {}): PresenceHandle {
     this.#assertOpen()
-    knownOnly(options, ['pid'])
+    rejectUnknownOptions(options, ['pid'])
     checkTopic(topic)
 
     const given = options.pid === undefined ? undefined : toPid(options.pid)
@@ -232,7 +232,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   watch(topic: string, options: WatchOptions = {}): PresenceWatch {
     this.#assertOpen()
     checkTopic(topic)
-    knownOnly(options, ['capacity', 'signal'])
+    rejectUnknownOptions(options, ['capacity', 'signal'])
     if (options.capacity !== undefined) integer(1, Number.MAX_SAFE_INTEGER)(options.capacity, 'capacity')
     return this.#reports.watch(topic, this.present(topic), options)
   }
@@ -242,7 +242,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
    * with `permdownOnShutdown`. Called when the pub/sub closes. Idempotent.
    */
   close(options: CloseOptions = {}): void {
-    knownOnly(options, ['permdown'])
+    rejectUnknownOptions(options, ['permdown'])
     const { permdown = this.#options.permdownOnShutdown } = options
     if (this.#closed) return
     this.#closed = true

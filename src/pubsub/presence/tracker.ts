@@ -4,10 +4,10 @@ import { type DecodeOptions, type EncodeOptions, type Pid, Reference, type Term 
 import { phash2Binary } from '../../term/phash2.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { EngineCapabilities } from '../engine.ts'
-import { type BroadcastOptions, type CallbackOptions, OWN_PROTOCOL } from '../pubsub-options.ts'
+import { type BroadcastOptions, type CallbackOptions, INTERNAL_PROTOCOL } from '../pubsub-options.ts'
 import type { Subscription } from '../subscription.ts'
 import { type Delta, DeltaGenerations, extractDelta, type Mergeable } from './delta.ts'
-import { type Diff, type Entry, keepDominant, restrict, type SeenBy, type Tracked } from './entry.ts'
+import { type Diff, type Entry, keepDominant, type ReplicaContext, restrict, type Tracked } from './entry.ts'
 import {
   gracefulPermdown,
   heartbeat,
@@ -78,7 +78,7 @@ export class Tracker {
   /** The `MapSet` layout that each node used last. */
   readonly #shapes = new Map<string, MapSetShape>()
   /** The last vector clock of each node, since the clocks were last compared. */
-  readonly #clocks = new Map<string, SeenBy>()
+  readonly #clocks = new Map<string, ReplicaContext>()
   /** Transfers that each node has requested in this period. */
   readonly #requests = new Map<string, number>()
   /** Each node's own clock, as it last reported it. */
@@ -286,7 +286,7 @@ export class Tracker {
     this.#samplePeriods = this.#setup.options.clockSamplePeriods
     const own = this.#setup.replica
     const context = this.#state.clocks
-    let ahead: readonly SeenBy[] = []
+    let ahead: readonly ReplicaContext[] = []
 
     // A request names only replicas that this node considers up, so the reply cannot contain any other replica.
     for (const { replica, context: theirs } of this.#clocks.values()) {
@@ -405,8 +405,8 @@ export class Shard {
       events,
       transport: {
         broadcast: (message) =>
-          attempt(() => pubsub.broadcastFrom(subscription, topic, message, OWN_PROTOCOL), undefined),
-        send: (to, message) => attempt(() => pubsub.directBroadcast(to, topic, message, OWN_PROTOCOL), to),
+          attempt(() => pubsub.broadcastFrom(subscription, topic, message, INTERNAL_PROTOCOL), undefined),
+        send: (to, message) => attempt(() => pubsub.directBroadcast(to, topic, message, INTERNAL_PROTOCOL), to),
       },
     })
   }

@@ -1,13 +1,13 @@
 import { compileFunction } from 'node:vm'
 import { atom, tuple } from '../../term/index.ts'
-import { FunctionError, quoted, sourceError } from './definition.ts'
+import { describeFunction, FunctionError, sourceError } from './definition.ts'
 
 /**
  * The code that wraps a function's source for compilation. The checker parses the same wrapped code, so a source cannot
  * close the parentheses and inject more code. The function starts on the second line.
  */
-export const BEFORE = '"use strict";return (\n'
-export const AFTER = '\n)'
+export const SOURCE_PREFIX = '"use strict";return (\n'
+export const SOURCE_SUFFIX = '\n)'
 
 /** The source of a function that has passed the check. */
 export interface CheckedSource {
@@ -30,17 +30,17 @@ export interface Compilable extends CheckedSource {
 
 /**
  * Compiles a function in strict mode. It runs in the caller's realm, so `instanceof` works for its arrays and errors.
- * Stack traces show the file name from {@link fileOf}, with line numbers relative to the function's source.
+ * Stack traces show the file name from {@link stackFileName}, with line numbers relative to the function's source.
  *
  * @throws FunctionError `ERR_FUNCTION_SOURCE` if this version of Node.js does not support the syntax
  */
 export function compile(compilable: Compilable): CompiledFunction {
   const { name, source } = compilable
   const importer = unusedName(source)
-  const text = BEFORE + withImports(compilable, importer) + AFTER
+  const text = SOURCE_PREFIX + withImports(compilable, importer) + SOURCE_SUFFIX
   try {
     const make = compileFunction(text, ['atom', 'tuple', '__name', importer], {
-      filename: fileOf(compilable),
+      filename: stackFileName(compilable),
       lineOffset: -1,
     })
     return make(atom, tuple, setName, createImporter(compilable)) as CompiledFunction
@@ -51,7 +51,7 @@ export function compile(compilable: Compilable): CompiledFunction {
 }
 
 /** Returns the file name that stack traces show for a function. */
-export function fileOf({ name, hash }: { readonly name: string; readonly hash: string }): string {
+export function stackFileName({ name, hash }: { readonly name: string; readonly hash: string }): string {
   return `tsunagi:function/${encodeURIComponent(name)}@${hash.slice(0, 8)}.js`
 }
 
@@ -81,7 +81,7 @@ function createImporter({ name, modules }: Compilable): (specifier: string) => P
   return async (specifier) => {
     const url = modules.get(specifier)
     if (url !== undefined) return import(url)
-    const message = `${quoted(name)}: \`functions.imports\` does not allow ${JSON.stringify(specifier)}`
+    const message = `${describeFunction(name)}: \`functions.imports\` does not allow ${JSON.stringify(specifier)}`
     throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: name })
   }
 }

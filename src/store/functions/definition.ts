@@ -18,7 +18,7 @@ export interface FunctionDefinition {
 const MAX_NAME_LENGTH = 1024
 
 /** Hashes a checked source. The prefix must change if the meaning of an existing source ever changes. */
-export function hashOf(source: string): string {
+export function hashSource(source: string): string {
   return createHash('sha256').update('tsunagi function 1\0').update(source).digest('hex')
 }
 
@@ -62,7 +62,7 @@ export function isVersion(version: unknown): version is number {
  * Returns an error if a definition must not replace the current one, because it has a lower version, or the same
  * version with a different source. Only the loader checks this, so that all nodes agree.
  */
-export function staleness(
+export function staleVersionError(
   current: FunctionDefinition | undefined,
   next: FunctionDefinition,
 ): FunctionError | undefined {
@@ -72,7 +72,7 @@ export function staleness(
     next.version < current.version
       ? `version ${next.version} is older than the current version ${current.version}`
       : `version ${next.version} already exists with a different source`
-  return new FunctionError('ERR_FUNCTION_REFUSED', `${quoted(next.name)}: ${why}`, { function: next.name })
+  return new FunctionError('ERR_FUNCTION_REFUSED', `${describeFunction(next.name)}: ${why}`, { function: next.name })
 }
 
 /** A reason why a source cannot be distributed. */
@@ -131,11 +131,11 @@ export function sourceError(
     .slice(0, MAX_SHOWN_PROBLEMS)
     .map(({ message, line, column }) => `${message} (line ${line}, column ${column})`)
   if (problems.length > MAX_SHOWN_PROBLEMS) shown.push(`and ${problems.length - MAX_SHOWN_PROBLEMS} more`)
-  const message = `${quoted(name)} cannot be distributed: ${shown.join('; ')}`
+  const message = `${describeFunction(name)} cannot be distributed: ${shown.join('; ')}`
   return new FunctionError('ERR_FUNCTION_SOURCE', message, { function: name, problems, cause })
 }
 
 /** Formats a function's name for error messages. */
-export function quoted(name: string | undefined): string {
+export function describeFunction(name: string | undefined): string {
   return name === undefined ? 'the function' : `the function ${JSON.stringify(name)}`
 }

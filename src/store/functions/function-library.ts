@@ -20,9 +20,9 @@ import {
 import { Pending } from '../../base/pending.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { withTimeout } from '../../base/wait.ts'
-import { isPlainObject } from '../../term/recognize.ts'
-import { type CheckedSource, type CompiledFunction, compile, fileOf } from './compile.ts'
-import { type FunctionDefinition, FunctionError, quoted } from './definition.ts'
+import { isPlainObject } from '../../term/type-guards.ts'
+import { type CheckedSource, type CompiledFunction, compile, stackFileName } from './compile.ts'
+import { describeFunction, type FunctionDefinition, FunctionError } from './definition.ts'
 import { FunctionThreads } from './function-threads.ts'
 import { SourceChecker } from './source-checker.ts'
 
@@ -171,7 +171,17 @@ export class FunctionLibrary {
   list(): FunctionInfo[] {
     return Array.from(this.#slots.values(), ({ definition, state, error, calls }) => {
       const { name, version, hash, submitter, source } = definition
-      return { name, version, hash, submitter, size: source.length, file: fileOf(definition), state, error, calls }
+      return {
+        name,
+        version,
+        hash,
+        submitter,
+        size: source.length,
+        file: stackFileName(definition),
+        state,
+        error,
+        calls,
+      }
     })
   }
 
@@ -190,7 +200,7 @@ export class FunctionLibrary {
     try {
       const checked = checker.check(source, name)
       if (checked.source !== source || checked.hash !== hash) {
-        const message = `the hash of ${quoted(name)}, defined by ${submitter}, does not match its source`
+        const message = `the hash of ${describeFunction(name)}, defined by ${submitter}, does not match its source`
         throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: name })
       }
       if (slot.current?.checked.hash !== hash) {
@@ -229,7 +239,7 @@ export class FunctionLibrary {
       const pending = new Pending<unknown>(resolve, reject)
       const onTimeout = (): void => pending.reject(timedOut(name, timeout))
       pending.expireAfter(timeout, this.#context.clock, onTimeout, { keepAlive: true })
-      pending.follow(options?.signal)
+      pending.abortOn(options?.signal)
       Promise.resolve(result).then(
         (value) => pending.resolve(value),
         (error) => pending.reject(error),
@@ -252,7 +262,7 @@ export class FunctionLibrary {
 }
 
 function timedOut(name: string, timeout: number): TsunagiError {
-  return new TsunagiError('ERR_TIMEOUT', `${quoted(name)} did not return within ${timeout} ms`)
+  return new TsunagiError('ERR_TIMEOUT', `${describeFunction(name)} did not return within ${timeout} ms`)
 }
 
 /** The `functions` option of a store. */

@@ -2,11 +2,11 @@ import { Worker } from 'node:worker_threads'
 import { TsunagiError } from '../../base/errors.ts'
 import { Pending } from '../../base/pending.ts'
 import { threadPrograms } from '../../base/thread-programs.ts'
-import { abortable, deferred, ignoreAbort, listenToAbort } from '../../base/wait.ts'
+import { abortable, addAbortCallback, deferred, removeAbortCallback } from '../../base/wait.ts'
 import { decode, EncodeError, type Term } from '../../term/index.ts'
 import { encodeValue } from '../stored-entry.ts'
 import type { Compilable } from './compile.ts'
-import { FunctionError, quoted } from './definition.ts'
+import { describeFunction, FunctionError } from './definition.ts'
 
 /** The maximum number of calls waiting for a thread. */
 const MAX_QUEUED_CALLS = 10_000
@@ -37,7 +37,7 @@ export class FunctionThreads {
     const thread = await this.#acquire(signal)
     const end = (): void => void thread.end()
     if (signal.aborted) end()
-    listenToAbort(signal, end)
+    addAbortCallback(signal, end)
 
     try {
       return await abortable(thread.run(what, encoded), signal)
@@ -45,7 +45,7 @@ export class FunctionThreads {
       if (this.#closed && error instanceof FunctionError && error.code === 'ERR_FUNCTION_ENDED') throw closedError()
       throw error
     } finally {
-      ignoreAbort(signal, end)
+      removeAbortCallback(signal, end)
       this.#release(thread)
     }
   }
@@ -72,7 +72,7 @@ export class FunctionThreads {
     const { promise, resolve, reject } = deferred<FunctionThread>()
     const waiting = new Pending(resolve, reject)
     this.#waiting.add(waiting)
-    waiting.follow(signal)
+    waiting.abortOn(signal)
     return promise.finally(() => this.#waiting.delete(waiting))
   }
 
@@ -110,7 +110,7 @@ function closedError(): TsunagiError {
 }
 
 /** A call, as it is sent to the thread. */
-export interface ToThread {
+export interface ThreadRequest {
   /** Identifies the function and its source. */
   readonly key: string
   /** The function, if the thread has not compiled it yet. */
@@ -122,7 +122,7 @@ export interface ToThread {
 }
 
 /** The thread's reply. */
-export type FromThread =
+export type ThreadReply =
   | { readonly type: 'result'; readonly bytes: Uint8Array<ArrayBuffer> }
   | { readonly type: 'thrown'; readonly thrown: Thrown }
   /** The result cannot be encoded as a term. */
@@ -162,7 +162,7 @@ export class FunctionThread {
       },
     })
 
-    this.#worker.on('message', (reply: FromThread) => this.#handleReply(reply))
+    this.#worker.on('message', (reply: ThreadReply) => this.#handleReply(reply))
     this.#worker.on('error', (error) => {
       this.#failure = error
     })
@@ -193,7 +193,7 @@ export class FunctionThread {
     if (reset) this.#compiled.clear()
     this.#compiled.add(key)
 
-    const message: ToThread = { key, what: known ? undefined : what, args, reset }
+    const message: ThreadRequest = { key, what: known ? undefined : what, args, reset }
     return new Promise((resolve, reject) => {
       this.#call = { name: what.name, resolve, reject }
       this.#worker.ref()
@@ -207,13 +207,13 @@ export class FunctionThread {
     await this.#worker.terminate()
   }
 
-  #handleReply(reply: FromThread): void {
+  #handleReply(reply: ThreadReply): void {
     const call = this.#take()
     if (call === undefined) return
     try {
       if (reply.type === 'result') call.resolve(decode(reply.bytes))
       else if (reply.type === 'thrown') call.reject(restoreThrown(reply.thrown))
-      else call.reject(new EncodeError(`the result of ${quoted(call.name)}: ${reply.message}`, reply.path))
+      else call.reject(new EncodeError(`the result of ${describeFunction(call.name)}: ${reply.message}`, reply.path))
     } catch (error) {
       call.reject(error)
     }
@@ -230,7 +230,10 @@ export class FunctionThread {
     const cause = this.#failure
     const memory = (cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_WORKER_OUT_OF_MEMORY'
     const why = memory ? 'it used more memory than `functions.memory` allows' : (cause?.message ?? 'its thread exited')
-    return new FunctionError('ERR_FUNCTION_ENDED', `${quoted(name)} was terminated: ${why}`, { function: name, cause })
+    return new FunctionError('ERR_FUNCTION_ENDED', `${describeFunction(name)} was terminated: ${why}`, {
+      function: name,
+      cause,
+    })
   }
 }
 

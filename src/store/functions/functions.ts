@@ -1,19 +1,19 @@
 import { hasCode, OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { knownOnly, warnOfUnknown } from '../../base/options.ts'
+import { rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine.ts'
 import { isConflict } from '../store-error.ts'
 import type { CompiledFunction } from './compile.ts'
 import {
   definitionTerm,
+  describeFunction,
   type FunctionDefinition,
   FunctionError,
   isFunctionName,
   isVersion,
-  quoted,
   readDefinition,
-  staleness,
+  staleVersionError,
 } from './definition.ts'
 import {
   type FunctionContext,
@@ -93,7 +93,7 @@ export class Functions {
     given: Distributable | string | VersionedSource,
     options: DefineOptions = {},
   ): Promise<FunctionInfo> {
-    warnOfUnknown(options, WAIT_OPTIONS, 'define')
+    warnAboutUnknownOptions(options, WAIT_OPTIONS, 'define')
     const definition = await this.#definition(name, given)
     if (definition.version === undefined) await this.#submit(toPut(definition), options)
     else await this.#replaceOlder(definition, options)
@@ -118,7 +118,7 @@ export class Functions {
     make: () => Distributable<A, R> | string | Promise<Distributable<A, R> | string>,
     options?: RunOptions,
   ): Promise<Awaited<R>> {
-    warnOfUnknown(options, RUN_OPTIONS, 'call')
+    warnAboutUnknownOptions(options, RUN_OPTIONS, 'call')
     this.#loadDirectory()
     if (this.#library.definition(name) === undefined) {
       this.#assertEnabled(name)
@@ -142,7 +142,7 @@ export class Functions {
    *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
    */
   run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
-    warnOfUnknown(options, RUN_OPTIONS, 'run')
+    warnAboutUnknownOptions(options, RUN_OPTIONS, 'run')
     this.#loadDirectory()
     return this.#library.run(name, args, options)
   }
@@ -162,7 +162,7 @@ export class Functions {
    * @throws FunctionError `ERR_FUNCTION_REFUSED` if the loader does not list this node in `functions.from`
    */
   async remove(name: string, options: DefineOptions = {}): Promise<boolean> {
-    warnOfUnknown(options, WAIT_OPTIONS, 'remove')
+    warnAboutUnknownOptions(options, WAIT_OPTIONS, 'remove')
     this.#assertEnabled(name)
     return (await this.#submit({ kind: 'delete', key: functionKey(name) }, options)).changed[0] === true
   }
@@ -193,7 +193,7 @@ export class Functions {
     const checked = (await this.#library.checker()).check(source, name)
     if (checked.source !== source || checked.hash !== hash) throw refused(name, 'its hash does not match its source')
     // Check the version last, because a newer one may have been installed during the `await`.
-    const stale = staleness(this.#library.definition(name), definition)
+    const stale = staleVersionError(this.#library.definition(name), definition)
     if (stale !== undefined) throw stale
   }
 
@@ -268,7 +268,7 @@ export class Functions {
     if (definition?.name === name) this.install(definition, source)
     else this.uninstall(name, source)
     if (entry !== undefined && definition?.name !== name) {
-      const message = `${quoted(name)}, received from ${source}, is not a valid definition`
+      const message = `${describeFunction(name)}, received from ${source}, is not a valid definition`
       this.#context.logger.warn({ function: name, node: source }, message)
     }
 
@@ -317,7 +317,7 @@ export class Functions {
     const put = toPut(definition)
     for (let attempt = 1; ; attempt++) {
       const entry = this.#engine.read(put.key)
-      const stale = staleness(readDefinition(entry?.value), definition)
+      const stale = staleVersionError(readDefinition(entry?.value), definition)
       if (stale !== undefined) throw stale
 
       try {
@@ -366,15 +366,15 @@ export class Functions {
 const DISABLED_REASON = 'functions are off in this store: see `functions.from`'
 
 function refused(name: string, why: string): FunctionError {
-  return new FunctionError('ERR_FUNCTION_REFUSED', `${quoted(name)} is refused: ${why}`, { function: name })
+  return new FunctionError('ERR_FUNCTION_REFUSED', `${describeFunction(name)} is refused: ${why}`, { function: name })
 }
 
 function missing(name: string): FunctionError {
-  return new FunctionError('ERR_FUNCTION_MISSING', `${quoted(name)} was removed`, { function: name })
+  return new FunctionError('ERR_FUNCTION_MISSING', `${describeFunction(name)} was removed`, { function: name })
 }
 
 function checkVersionedSource(given: VersionedSource): { source: unknown; version: number | undefined } {
-  knownOnly(given, ['source', 'version'])
+  rejectUnknownOptions(given, ['source', 'version'])
   const { source, version } = given
   if (version !== undefined && !isVersion(version)) {
     throw new OptionError('version', version, 'a non-negative integer')

@@ -1,8 +1,8 @@
 import { types } from 'node:util'
 import type { Expression, FunctionExpression, ImportExpression, Node, Program } from 'acorn'
 import { setLatest } from '../../base/maps.ts'
-import { AFTER, BEFORE, type CheckedSource } from './compile.ts'
-import { FunctionError, hashOf, type SourceProblem, sourceError } from './definition.ts'
+import { type CheckedSource, SOURCE_PREFIX, SOURCE_SUFFIX } from './compile.ts'
+import { FunctionError, hashSource, type SourceProblem, sourceError } from './definition.ts'
 import { isNameHelper } from './name-helper.ts'
 
 /** The restrictions that a node places on function sources. */
@@ -38,7 +38,7 @@ export class SourceChecker {
   private constructor(parsers: Parsers, rules: SourceRules) {
     this.#parsers = parsers
     this.#rules = rules
-    this.#allowedGlobals = new Set([...ALLOWED_GLOBALS, ...PROVIDED, ...rules.globals])
+    this.#allowedGlobals = new Set([...ALLOWED_GLOBALS, ...INJECTED_VARIABLES, ...rules.globals])
   }
 
   static async load(rules: SourceRules): Promise<SourceChecker> {
@@ -73,7 +73,7 @@ export class SourceChecker {
   }
 
   #checkedSource(source: string, name: string | undefined): CheckedSource {
-    const hash = hashOf(source)
+    const hash = hashSource(source)
     const before = this.#cache.get(hash)
     if (before !== undefined) return before
     const checked = { source, hash, imports: this.#checkText(source, name) }
@@ -96,12 +96,13 @@ export class SourceChecker {
   #checkText(source: string, name: string | undefined): number[] {
     const problems: SourceProblem[] = []
     const report = (position: number, message: string): void => {
-      if (problems.length < MAX_PROBLEMS) problems.push({ message, ...lineAndColumn(source, position - BEFORE.length) })
+      if (problems.length < MAX_PROBLEMS)
+        problems.push({ message, ...lineAndColumn(source, position - SOURCE_PREFIX.length) })
     }
 
     let imports: number[]
     try {
-      const program = this.#parsers.acorn.parse(BEFORE + source + AFTER, {
+      const program = this.#parsers.acorn.parse(SOURCE_PREFIX + source + SOURCE_SUFFIX, {
         ...WRAPPED_PARSER_OPTIONS,
         onComment: (_block, text, start) => checkComment(source, start, text, report),
       })
@@ -133,7 +134,7 @@ export class SourceChecker {
         report(node.start, 'it uses `this` from outside, which is not distributed')
       if (node.type === 'ImportExpression') {
         this.#checkImport(node as ImportExpression, report)
-        imports.push(node.start - BEFORE.length)
+        imports.push(node.start - SOURCE_PREFIX.length)
       }
       for (const child of childNodes(node)) open.push([child, outer && !bindsThis(node, child, root)])
     }
@@ -150,14 +151,14 @@ export class SourceChecker {
     if (options != null) report(node.start, '`import()` with options')
   }
 
-  /** Renames a bundler's name helper to `__name`, which is one of the {@link PROVIDED} variables. */
+  /** Renames a bundler's name helper to `__name`, which is one of the {@link INJECTED_VARIABLES} variables. */
   #rename(source: string, helper: string): string {
-    const program = this.#parsers.acorn.parse(BEFORE + source + AFTER, WRAPPED_PARSER_OPTIONS)
+    const program = this.#parsers.acorn.parse(SOURCE_PREFIX + source + SOURCE_SUFFIX, WRAPPED_PARSER_OPTIONS)
     let text = ''
     let end = 0
     for (const { identifier } of this.#outerReferences(program)) {
       if (identifier.name !== helper) continue
-      const start = (identifier as unknown as Node).start - BEFORE.length
+      const start = (identifier as unknown as Node).start - SOURCE_PREFIX.length
       text += `${source.slice(end, start)}__name`
       end = start + helper.length
     }
@@ -185,7 +186,7 @@ export class SourceChecker {
       const { start } = reference.identifier as unknown as Node
       problems.push({
         message: describeCapture(name, written),
-        ...lineAndColumn(source, start - BEFORE.length),
+        ...lineAndColumn(source, start - SOURCE_PREFIX.length),
         variable: name,
       })
     }
@@ -221,7 +222,7 @@ function checkComment(
   text: string,
   report: (position: number, message: string) => void,
 ): void {
-  const opening = source.slice(start - BEFORE.length).slice(0, 4)
+  const opening = source.slice(start - SOURCE_PREFIX.length).slice(0, 4)
   if (opening === '<!--' || opening.startsWith('-->')) report(start, 'an HTML comment')
   else if (/^[#@]\s*source(?:Mapping)?URL\b/.test(text)) report(start, 'a comment that changes the name of the source')
 }
@@ -251,7 +252,7 @@ export const ALLOWED_GLOBALS: readonly string[] = Object.freeze([
 ])
 
 /** The variables that `compile` injects. Some TypeScript compilers insert calls to `__name` into functions. */
-export const PROVIDED: readonly string[] = Object.freeze(['atom', 'tuple', '__name'])
+export const INJECTED_VARIABLES: readonly string[] = Object.freeze(['atom', 'tuple', '__name'])
 
 /** A function's source, or the reason why it could not be extracted. */
 type Extracted = { readonly source: string } | { readonly problem: SourceProblem; readonly cause?: unknown }

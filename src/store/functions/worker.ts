@@ -6,18 +6,18 @@ import { parentPort } from 'node:worker_threads'
 import { decode, type Term } from '../../term/index.ts'
 import { encodeValue } from '../stored-entry.ts'
 import { type CompiledFunction, compile } from './compile.ts'
-import { describeThrown, type FromThread, type ToThread } from './function-threads.ts'
+import { describeThrown, type ThreadReply, type ThreadRequest } from './function-threads.ts'
 
 const compiled = new Map<string, CompiledFunction>()
 
-parentPort?.on('message', (message: ToThread) => {
+parentPort?.on('message', (message: ThreadRequest) => {
   if (message.reset) compiled.clear()
   void run(message).then((answer) => {
     parentPort?.postMessage(answer, answer.type === 'result' ? [answer.bytes.buffer] : [])
   })
 })
 
-async function run({ key, what, args }: ToThread): Promise<FromThread> {
+async function run({ key, what, args }: ThreadRequest): Promise<ThreadReply> {
   let result: unknown
   try {
     if (what !== undefined) compiled.set(key, compile(what))

@@ -1,4 +1,4 @@
-import { messageOf } from '../../base/errors.ts'
+import { errorMessage } from '../../base/errors.ts'
 import type { Command, Delete, EngineContext, Put } from '../engine.ts'
 import type { Refused, Request } from '../replication/messages.ts'
 import type { ValueReader } from '../stored-entry.ts'
@@ -36,7 +36,7 @@ export class Admission {
   }
 
   /** Checks a peer's request. Returns the rejection, or undefined if the request is allowed. */
-  async refusalOf({ operation }: Request, peer: string): Promise<Omit<Refused, 'kind' | 'request'> | undefined> {
+  async checkPeerRequest({ operation }: Request, peer: string): Promise<Omit<Refused, 'kind' | 'request'> | undefined> {
     const checks = this.#checks.get(peer) ?? 0
     if (checks >= this.#context.host.serviceHost.limits.storeRequests) {
       return { code: 'ERR_LIMIT', message: 'this node has too many pending writes' }
@@ -47,7 +47,7 @@ export class Admission {
       await this.#admit(operation, peer)
       return undefined
     } catch (error) {
-      return { code: 'ERR_STORE_REFUSED', message: messageOf(error) }
+      return { code: 'ERR_STORE_REFUSED', message: errorMessage(error) }
     } finally {
       const left = (this.#checks.get(peer) ?? 1) - 1
       if (left === 0) this.#checks.delete(peer)

@@ -2,12 +2,12 @@ import { randomUUID } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Saved } from '../replication/actions.ts'
-import { mergeSaved, vectorOf } from '../replication/merge-saved.ts'
+import { mergeSaved, savedVector } from '../replication/merge-saved.ts'
 import { runToEnd, type Steps } from '../sliced-task.ts'
 import { StoreError } from '../store-error.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
-import { DirectoryLock, Heartbeats, type Holder } from './directory-lock.ts'
+import { type DirectoryHolder, DirectoryLock, Heartbeats } from './directory-lock.ts'
 import { Disk } from './disk.ts'
 import { readLastVersion } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
@@ -147,13 +147,13 @@ export class Directories {
     return { disk, saved }
   }
 
-  #take(directory: string): DirectoryLock | Holder {
+  #take(directory: string): DirectoryLock | DirectoryHolder {
     return DirectoryLock.take(directory, this.#options.store, this.#heartbeats)
   }
 
   // With members
 
-  #lockOwn(): DirectoryLock | Holder {
+  #lockOwn(): DirectoryLock | DirectoryHolder {
     const { members = [], node, path } = this.#options
     const taken = this.#take(path)
     if (!(taken instanceof DirectoryLock)) {
@@ -188,11 +188,11 @@ export class Directories {
   }
 
   /** Locks the free directory with the latest entry. */
-  *#lockLatest(): Steps<DirectoryLock | Holder> {
+  *#lockLatest(): Steps<DirectoryLock | DirectoryHolder> {
     const { reader, store } = this.#options
-    const used: Holder[] = []
+    const used: DirectoryHolder[] = []
     const free: DirectoryLock[] = []
-    let unchecked: Holder | undefined
+    let unchecked: DirectoryHolder | undefined
     let chosen: DirectoryLock | undefined
 
     try {
@@ -231,10 +231,10 @@ export class Directories {
       read.push(path)
       try {
         const last = yield* readLastVersion(path, reader)
-        if (last === undefined || (saved !== undefined && vectorOf(saved).covers(last))) continue
+        if (last === undefined || (saved !== undefined && savedVector(saved).covers(last))) continue
         const { saved: other } = yield* this.#read(path, saved)
         if (other === undefined) continue
-        if (saved === undefined || vectorOf(other).coversAll(vectorOf(saved).copy())) saved = other
+        if (saved === undefined || savedVector(other).coversAll(savedVector(saved).copy())) saved = other
         else saved = yield* mergeSaved(saved, other, `${node}#${randomUUID()}`, reader)
       } finally {
         lock.release()
@@ -263,12 +263,12 @@ function* findLatest(locks: readonly DirectoryLock[], reader: ValueReader): Step
   return latest
 }
 
-function lockedError({ directory, process, store }: Holder, why: string): StoreError {
+function lockedError({ directory, process, store }: DirectoryHolder, why: string): StoreError {
   const user = store === undefined ? process : `the store ${store} of ${process}`
   return new StoreError('ERR_STORE_LOCKED', `${directory} is in use by ${user}: ${why}`)
 }
 
-function reasonToWait({ directory, isRunning, process }: Holder): string {
+function reasonToWait({ directory, isRunning, process }: DirectoryHolder): string {
   if (isRunning) return `${process} is still opening or closing ${directory}`
   return `${process} may still be using ${directory}; if it has exited, its lock expires within 10 s`
 }

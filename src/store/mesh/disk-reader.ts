@@ -9,7 +9,7 @@ import type { Steps } from '../sliced-task.ts'
 import type { StoredEntry, ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { takeMergeOrigins, takeOrigin } from './disk-origins.ts'
-import { type Content, DamagedError, type InvalidRecord, lastVersionIn, readRecords } from './records.ts'
+import { DamagedError, type InvalidRecord, lastVersionIn, type RecordContent, readRecords } from './records.ts'
 
 export interface ReadOptions {
   readonly reader: ValueReader
@@ -100,7 +100,7 @@ export function* readLastVersion(directory: string, reader: ValueReader): Steps<
 function* readTable(path: string, { reader, shareWith }: ReadOptions): Steps<TableState> {
   const entries = new TableEntries()
   let lastIncluded: Version | undefined
-  let end: Extract<Content, { kind: 'end' }> | undefined
+  let end: Extract<RecordContent, { kind: 'end' }> | undefined
   let count = 0
 
   const invalid = yield* readRecords(path, reader, (record) => {
@@ -142,7 +142,7 @@ class LogReplay {
     this.#hasTable = state !== undefined
   }
 
-  add(record: Content): void {
+  add(record: RecordContent): void {
     if (record.kind === 'meta') {
       const { kind, ...meta } = record
       this.#meta = meta

@@ -15,7 +15,7 @@ import { basename, join } from 'node:path'
 import type { Saved } from '../replication/actions.ts'
 import type { Steps } from '../sliced-task.ts'
 import { type DirectoryContents, fileNumbers, noMeta } from './disk-reader.ts'
-import { type DamagedError, INVALID_HEADER, recordOf } from './records.ts'
+import { type DamagedError, frameRecord, INVALID_HEADER } from './records.ts'
 
 /** Data that had to be dropped when a directory was opened. */
 export interface Damage {
@@ -64,7 +64,7 @@ export function* repairLog(directory: string, { saved, invalid }: DirectoryConte
     copies.push(...laterPaths.map(moveAside))
     syncDirectory(directory)
 
-    const record = recordOf({ kind: 'meta', ...meta })
+    const record = frameRecord({ kind: 'meta', ...meta })
     overwrite(file, offset, record)
     ftruncateSync(file, offset + record.length)
     fsyncSync(file)

@@ -9,7 +9,7 @@ import type { Version } from '../version.ts'
 import { withMergeOrigins, withOrigin } from './disk-origins.ts'
 import { fileNumbers, type ReadOptions, readDirectory } from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
-import { type Content, DamagedError, recordOf } from './records.ts'
+import { DamagedError, frameRecord, type RecordContent } from './records.ts'
 
 /** The data of one `save` action. */
 export interface Save {
@@ -26,7 +26,7 @@ const COMPACTION_THRESHOLD_BYTES = 64 * 1024 * 1024
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
 
 /**
- * The files of a store: a table, as it was after one log entry, and the log since. Both consist of {@link recordOf |
+ * The files of a store: a table, as it was after one log entry, and the log since. Both consist of {@link frameRecord |
  * records}.
  *
  * Files have numbers. `5.table` is written under another name, and renamed when it is complete. `5.log` is started when
@@ -114,7 +114,7 @@ export class Disk {
         this.#incomplete = this.#number
       }
 
-      if (meta !== undefined) records.push(recordOf({ kind: 'meta', ...meta }))
+      if (meta !== undefined) records.push(frameRecord({ kind: 'meta', ...meta }))
       records.push(...entryRecords(entries))
       if (state === undefined) continue
 
@@ -128,7 +128,7 @@ export class Disk {
     }
 
     if (committed !== undefined && this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES) {
-      records.push(recordOf({ kind: 'position', lastIncluded: committed }))
+      records.push(frameRecord({ kind: 'position', lastIncluded: committed }))
       this.#bytesSinceCommitMark = 0
     }
     await this.#append(records)
@@ -208,8 +208,8 @@ export class Disk {
     const file = await open(`${path}.new`, 'w')
     let written = 0
     try {
-      const write = async (content: Content): Promise<void> => {
-        const bytes = recordOf(content)
+      const write = async (content: RecordContent): Promise<void> => {
+        const bytes = frameRecord(content)
         written += bytes.length
         await writeAll(file, bytes)
       }
@@ -254,7 +254,7 @@ function entryRecords(entries: readonly LogEntry[]): Buffer[] {
   for (let start = 0, end = 0; start < entries.length; start = end) {
     for (let bytes = 0; end < entries.length && bytes < TARGET_RECORD_BYTES; end++)
       bytes += sizeOf(entries[end] as LogEntry)
-    records.push(recordOf({ kind: 'entries', entries: entries.slice(start, end).map(withMergeOrigins) }))
+    records.push(frameRecord({ kind: 'entries', entries: entries.slice(start, end).map(withMergeOrigins) }))
   }
   return records
 }

@@ -33,7 +33,7 @@ import { Capacity } from './capacity.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { Departure } from './departure.ts'
 import { ExitWatcher } from './exit-watcher.ts'
-import type { Opening } from './opening.ts'
+import type { PendingOpen } from './opening.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
 import { PendingCalls } from './pending-calls.ts'
@@ -218,12 +218,12 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     return this.#replica.table.entries()
   }
 
-  get opening(): Opening['wait'] | undefined {
+  get opening(): PendingOpen['wait'] | undefined {
     return this.#opening?.wait
   }
 
   /** Set while this node is waiting for its directory, and so has not joined the store yet. */
-  get #opening(): Opening | undefined {
+  get #opening(): PendingOpen | undefined {
     return this.#storage?.opening
   }
 
@@ -534,7 +534,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 
   /** Passes a request with guarded keys to the replica, or refuses it. */
   async #admit(peer: string, request: Request): Promise<void> {
-    const refusal = await this.#admission.refusalOf(request, peer)
+    const refusal = await this.#admission.checkPeerRequest(request, peer)
     if (refusal !== undefined) return this.#send(peer, { kind: 'refused', request: request.request, ...refusal })
     this.#handle((now) => this.#replica.receive(peer, { kind: 'submit', requests: [request] }, now))
   }

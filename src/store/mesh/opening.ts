@@ -9,7 +9,7 @@ const LOCK_TIMEOUT_MS = 15_000
 const REPORT_DELAY_MS = 3000
 
 /** The period in which a store is waiting for its directory or reading it. Calls made during this period wait too. */
-export class Opening {
+export class PendingOpen {
   readonly #clock: Clock
   readonly #report: (reason: string) => void
   readonly #since: number

@@ -39,7 +39,7 @@ function packEntries(entries: readonly LogEntry[]): Buffer {
 
 /** Decodes log entries, and checks that their indexes are consecutive and follow `previous`. */
 function unpackEntries(bytes: Uint8Array, reader: ValueReader, previous: number): readonly LogEntry[] {
-  const entries = new Unpacker(bytes, reader).whole(logEntries)
+  const entries = new Unpacker(bytes, reader).readAll(logEntries)
   let last = previous
   for (const { version } of entries) {
     if (version.sequence !== ++last) throw new PackError('the indexes of log entries are not consecutive')
@@ -316,5 +316,5 @@ export function packMessage(given: Message, to = new Packer()): Buffer {
 
 /** @throws PackError for invalid bytes */
 export function unpackMessage(bytes: Uint8Array, reader: ValueReader): Message {
-  return fromWire(new Unpacker(bytes, reader).whole(message))
+  return fromWire(new Unpacker(bytes, reader).readAll(message))
 }

@@ -1,5 +1,5 @@
 import { TsunagiError } from '../../base/errors.ts'
-import { bufferOf } from '../../base/layout.ts'
+import { asBuffer } from '../../base/layout.ts'
 import type { RaftTerm } from '../replication/log.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { Version } from '../version.ts'
@@ -283,12 +283,12 @@ export class Unpacker implements Codec {
   readonly #names: string[] = []
 
   constructor(bytes: Uint8Array, reader: ValueReader) {
-    this.#bytes = bufferOf(bytes)
+    this.#bytes = asBuffer(bytes)
     this.reader = reader
   }
 
   /** Decodes a value, and rejects trailing bytes. */
-  whole<T>(format: Format<T>): T {
+  readAll<T>(format: Format<T>): T {
     const value = format(this, PLACEHOLDER)
     if (this.#at !== this.#bytes.length) throw new PackError('there are bytes after the end')
     return value

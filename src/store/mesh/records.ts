@@ -9,8 +9,8 @@ import type { Version } from '../version.ts'
 import { entry, incarnations, sessions, stored, vector } from './log-format.ts'
 import { type Format, PackError, Packer, Unpacker, union } from './packer.ts'
 
-/** The payload of a {@link recordOf | record}. A table file has a `position`, any number of `values`, and an `end`. */
-export type Content =
+/** The payload of a {@link frameRecord | record}. A table file has a `position`, any number of `values`, and an `end`. */
+export type RecordContent =
   | ({ readonly kind: 'meta' } & Meta)
   | { readonly kind: 'entries'; readonly entries: readonly LogEntry[] }
   | { readonly kind: 'position'; readonly lastIncluded: Version }
@@ -20,7 +20,7 @@ export type Content =
 /** Unlike a term in a message, a saved term has no index. */
 const savedTerm: Format<RaftTerm> = (io, { epoch, loader }) => ({ epoch: io.epoch(epoch), loader: io.name(loader) })
 
-export const content = union<Content>(
+export const content = union<RecordContent>(
   'record',
   {
     meta: (io, given) => ({
@@ -65,7 +65,7 @@ export class DamagedError extends Error {
  *
  * Integers are little-endian.
  */
-export function recordOf(given: Content): Buffer {
+export function frameRecord(given: RecordContent): Buffer {
   const to = new Packer(given.kind === 'values' ? 65_536 : 1024)
   content(to, given)
   const payload = to.finish()
@@ -119,7 +119,7 @@ export interface InvalidRecord {
 export function* readRecords(
   path: string,
   reader: ValueReader,
-  take: (content: Content) => void,
+  take: (content: RecordContent) => void,
 ): Steps<InvalidRecord | undefined> {
   const file = new ChunkedFile(path)
   try {
@@ -151,10 +151,10 @@ export function* readRecords(
 }
 
 /** Returns the content of a record, or the reason why it is invalid. */
-function parse(payload: Buffer, checksum: number, reader: ValueReader): Content | string {
+function parse(payload: Buffer, checksum: number, reader: ValueReader): RecordContent | string {
   if (crc32(payload) !== checksum) return 'a record does not match its checksum'
   try {
-    return new Unpacker(payload, reader).whole(content)
+    return new Unpacker(payload, reader).readAll(content)
   } catch (error) {
     if (!(error instanceof PackError)) throw error
     return `a record cannot be decoded (${error.message})`

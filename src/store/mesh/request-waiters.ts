@@ -84,7 +84,7 @@ export class RequestWaiters<T> {
       waiter.expireAfter(timeout, this.#clock, () => this.#timedOut(waiter), { keepAlive: true })
     }
 
-    waiter.follow(signal)
+    waiter.abortOn(signal)
     this.#waiting.set(request, waiter)
   }
 

@@ -1,8 +1,8 @@
 import type { Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { errorMessage } from '../../base/errors.ts'
 import type { EngineContext } from '../engine.ts'
 import type { Saved } from '../replication/actions.ts'
-import { stateOf } from '../replication/merge-saved.ts'
+import { replaySaved } from '../replication/merge-saved.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
 import { runUpTo, runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
@@ -13,7 +13,7 @@ import type { Save } from './disk.ts'
 import { noMeta, readDirectory } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
 import { DiskWriter } from './disk-writer.ts'
-import { Opening } from './opening.ts'
+import { PendingOpen } from './opening.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
 const OPEN_RETRY_MS = 250
@@ -32,7 +32,7 @@ const BUSY_DIRECTORY_TIMEOUT_MS = 30_000
  */
 export class Storage {
   /** Set until this node joins the store, while it is waiting for its directory or reading it. */
-  opening: Opening | undefined
+  opening: PendingOpen | undefined
   readonly #context: EngineContext
   readonly #path: string
   readonly #reader: ValueReader
@@ -175,7 +175,7 @@ export class Storage {
       this.#handle(() => this.#replica.wakeAfter(0))
     }
     this.#reloading = new SlicedTask(this.#restoreTable(directory), reloaded, (err) => {
-      logger.error({ err, store: name }, `store ${name} cannot read ${directory} again: ${messageOf(err)}`)
+      logger.error({ err, store: name }, `store ${name} cannot read ${directory} again: ${errorMessage(err)}`)
       this.#timer = clock.after(RELOAD_RETRY_MS, () => this.#reload(directory))
     })
   }
@@ -183,7 +183,7 @@ export class Storage {
   *#restoreTable(directory: string): Steps<void> {
     const { saved } = yield* readDirectory(directory, { reader: this.#reader, isLogCommitted: true })
     if (saved === undefined) throw new Error('it is empty')
-    this.#replica.outdated.restore(stateOf(saved, this.#reader), this.#context.host.name)
+    this.#replica.outdated.restore(replaySaved(saved, this.#reader), this.#context.host.name)
   }
 
   #unreadState(): Directories['unread'] {
@@ -198,7 +198,7 @@ export class Storage {
   /** Another process's directory must not keep this store from starting. */
   #giveUpOnOthers(err: unknown): void {
     const { logger, name } = this.#context
-    logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${messageOf(err)}`)
+    logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${errorMessage(err)}`)
     this.#directories.forgetUnread()
   }
 
@@ -222,7 +222,7 @@ export class Storage {
       this.#loading = undefined
       this.#attempted(found, opened)
     }
-    this.#loading = new SlicedTask(steps, finish, (error) => finish(messageOf(error)))
+    this.#loading = new SlicedTask(steps, finish, (error) => finish(errorMessage(error)))
   }
 
   /** @param found the directory, or the reason why it cannot be used yet */
@@ -230,7 +230,7 @@ export class Storage {
     const { clock, host } = this.#context
     if (typeof found === 'string') {
       this.#beginOpening().blocked(found)
-      const failed = (error: unknown): void => this.#attempted(messageOf(error), opened)
+      const failed = (error: unknown): void => this.#attempted(errorMessage(error), opened)
       this.#timer = clock.after(OPEN_RETRY_MS, () => this.#attempt(opened, failed))
       return
     }
@@ -244,9 +244,9 @@ export class Storage {
     opening?.end()
   }
 
-  #beginOpening(): Opening {
+  #beginOpening(): PendingOpen {
     const { clock, logger, name } = this.#context
-    this.opening ??= new Opening(clock, (why) => logger.warn({ store: name }, `store ${name} is not ready: ${why}`))
+    this.opening ??= new PendingOpen(clock, (why) => logger.warn({ store: name }, `store ${name} is not ready: ${why}`))
     return this.opening
   }
 
@@ -283,7 +283,7 @@ export class Storage {
         this.#report(undefined)
       },
       failed: (cause) => {
-        const reason = `${writer.directory}: ${messageOf(cause)}`
+        const reason = `${writer.directory}: ${errorMessage(cause)}`
         this.#handle((now) => this.#replica.diskFailed(now, reason))
         this.#report(new StoreError('ERR_STORE_DISK', this.#replica.diskRefusal?.message ?? reason, { cause }))
       },

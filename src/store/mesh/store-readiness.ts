@@ -1,6 +1,6 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { deferred, withTimeout } from '../../base/wait.ts'
-import { DISCOVERY_TIMEOUT_MS } from '../../kernel/surroundings.ts'
+import { DISCOVERY_TIMEOUT_MS } from '../../kernel/initial-discovery.ts'
 import type { EngineContext, ReadyOptions } from '../engine.ts'
 import type { Message } from '../replication/messages.ts'
 import { OpenReplica } from '../replication/open-replica.ts'

@@ -11,7 +11,10 @@ export interface CacheLimits {
 }
 
 /** Returns an error message if one of the writes is larger than the whole cache. */
-export function tooLargeFor({ isExempt, maxBytes }: CacheLimits, writes: readonly Write[]): string | undefined {
+export function explainOversizedWrite(
+  { isExempt, maxBytes }: CacheLimits,
+  writes: readonly Write[],
+): string | undefined {
   for (const { key, bytes } of writes) {
     const size = key.length + (bytes?.length ?? 0)
     if (size > maxBytes && !isExempt(key)) return `${key} has ${size} bytes, more than maxBytes (${maxBytes})`
@@ -20,7 +23,7 @@ export function tooLargeFor({ isExempt, maxBytes }: CacheLimits, writes: readonl
 }
 
 /** The leader's LRU index for a store with size limits. */
-export class Evictions {
+export class LruIndex {
   readonly #limits: CacheLimits
   /** The size of each entry, least recently used first. */
   readonly #sizes = new Map<string, number>()

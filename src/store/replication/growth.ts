@@ -1,7 +1,7 @@
 import type { CacheLimits } from './eviction.ts'
-import { isServiceKey } from './kept-together.ts'
 import type { Increment, Operation } from './log.ts'
 import { isRoleKey } from './role-rules.ts'
+import { isServiceKey } from './service-keys.ts'
 import type { Table } from './table.ts'
 
 /** Approximate memory overhead of an entry, beyond its key and value. */

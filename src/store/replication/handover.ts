@@ -1,6 +1,6 @@
 import type { RaftTerm } from './log.ts'
 import type { TimeoutNow } from './messages.ts'
-import type { Punctuality } from './punctuality.ts'
+import type { TickScheduler } from './tick-scheduler.ts'
 
 /** Minimum time before a leader's first handover offer, and between two offers. */
 const OFFER_INTERVAL_MS = 60_000
@@ -30,14 +30,14 @@ export const handoverMessages = { offer: timeoutNow, accept: timeoutNow, takeOve
 export class Handover {
   /** The follower that will lead next. */
   successor: string | undefined
-  readonly #ticks: Punctuality
+  readonly #ticks: TickScheduler
   /** Timeout for each step of the handover. */
   readonly #timeoutMs: number
   /** When this node became the leader, made an offer, or received an acceptance, whichever was last. */
   #since: number
   #hasSentTakeover = false
 
-  constructor(ticks: Punctuality, heartbeat: number, now: number) {
+  constructor(ticks: TickScheduler, heartbeat: number, now: number) {
     this.#ticks = ticks
     this.#timeoutMs = heartbeat / 2
     this.#since = now
@@ -68,14 +68,14 @@ export class Handover {
 }
 
 /** The follower's side of a handover: remembers which leader's offer it has accepted. */
-export class Acceptance {
-  readonly #ticks: Punctuality
+export class HandoverAcceptance {
+  readonly #ticks: TickScheduler
   readonly #timeoutMs: number
   #leader: string | undefined
   #since = 0
 
   /** @param heartbeat how long an accepted offer stays valid, in milliseconds */
-  constructor(ticks: Punctuality, heartbeat: number) {
+  constructor(ticks: TickScheduler, heartbeat: number) {
     this.#ticks = ticks
     this.#timeoutMs = heartbeat
   }
@@ -89,7 +89,7 @@ export class Acceptance {
 
   /** Accepts an offer if this node is responsive enough to lead. Returns whether it did. */
   accept(leader: string, now: number): boolean {
-    if (!this.#ticks.isCalm) return false
+    if (!this.#ticks.isResponsive) return false
 
     this.#leader = leader
     this.#since = now

@@ -43,11 +43,11 @@ export class HeldRequests {
 
 /** Whether a request depends on earlier writes, or determines who holds a role. */
 export function isConditional(request: Request): boolean {
-  return request.operation.kind === 'increment' || isExact(request)
+  return request.operation.kind === 'increment' || isLagExempt(request)
 }
 
 /** Whether a request has a fence or an expected version, or writes an ephemeral value. */
-export function isExact({ fence, operation }: Request): boolean {
+export function isLagExempt({ fence, operation }: Request): boolean {
   if (fence !== undefined) return true
   if (operation.kind !== 'write') return false
   return operation.writes.some((write) => write.expected !== undefined || isEphemeralWrite(write))

@@ -8,7 +8,7 @@
 import type { Delete, Put } from '../engine.ts'
 import { lifetimeAfter } from '../increment.ts'
 import { ephemeralLifetime, type Operation, type Write } from './log.ts'
-import type { Tail } from './tail.ts'
+import type { SpeculativeTable } from './speculative-table.ts'
 
 /** Followed by the index of the marked write. User keys cannot contain U+0000. */
 const MARKER_PREFIX = '\0keep-expiry\0'
@@ -28,7 +28,7 @@ export function keepExpiryMarkers(commands: readonly (Put | Delete)[]): Write[] 
  *
  * @param at when the operation is ordered, in milliseconds since 1970
  */
-export function keepExpiries(operation: Operation, tail: Pick<Tail, 'read'>, at: number): Operation {
+export function keepExpiries(operation: Operation, tail: Pick<SpeculativeTable, 'read'>, at: number): Operation {
   if (operation.kind !== 'write' || !isMarker(operation.writes.at(-1))) return operation
 
   const marked = new Set(operation.writes.filter(isMarker).map(({ key }) => Number(key.slice(MARKER_PREFIX.length))))

@@ -16,7 +16,7 @@ export interface Candidate {
 }
 
 /** Picks the leader. `loader` lists the eligible nodes in order of preference; undefined allows any node. */
-export function preferredOf(
+export function pickLeader(
   candidates: Iterable<Candidate>,
   loader: readonly string[] | undefined,
 ): Candidate | undefined {

@@ -1,12 +1,12 @@
-import { writeOf } from '../increment.ts'
+import { incrementToWrite } from '../increment.ts'
 import type { StoredEntry } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 import type { Refusal, ReplicaOptions } from './actions.ts'
 import { Backlog, type ClientRequests } from './client-requests.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
-import { Evictions } from './eviction.ts'
+import { LruIndex } from './eviction.ts'
 import { type AppendHead, Followers } from './followers.ts'
-import { HeldRequests, isExact } from './held-requests.ts'
+import { HeldRequests, isLagExempt } from './held-requests.ts'
 import { keepExpiries } from './keep-expiry.ts'
 import { KeyLeases } from './key-leases.ts'
 import { LeaderExpiries, REMOVED_PER_ENTRY } from './leader-expiries.ts'
@@ -35,8 +35,8 @@ import type {
   Used,
 } from './messages.ts'
 import type { Persistence } from './persistence.ts'
+import { SpeculativeTable } from './speculative-table.ts'
 import { liveAt, type Table, type TableChange } from './table.ts'
-import { Tail } from './tail.ts'
 
 /** The leader rejects writes while it has more uncommitted entries than this. */
 const MAX_UNCOMMITTED = 1_000_000
@@ -45,10 +45,10 @@ const MAX_UNCOMMITTED_BYTES = 512 * 1024 * 1024
 const INDEXED_PER_TURN = 10_000
 
 /** Properties of the leader's term that are included in every append. */
-export type TermFacts = Pick<AppendHead, 'acceptsWrites' | 'termStart' | 'unanimous'>
+export type TermInfo = Pick<AppendHead, 'acceptsWrites' | 'termStart' | 'unanimous'>
 
 /** The parts of a replica that its leader role uses. See `Replica` for their documentation. */
-export interface LedReplica {
+export interface LeaderContext {
   readonly options: ReplicaOptions
   readonly log: Log
   readonly table: Table
@@ -74,8 +74,8 @@ export interface LedReplica {
  */
 export abstract class LogLeader {
   readonly followers = new Followers()
-  protected readonly replica: LedReplica
-  protected readonly facts: TermFacts
+  protected readonly replica: LeaderContext
+  protected readonly facts: TermInfo
   protected readonly keyLeases: KeyLeases
   /** The last entry that must reach every node without delay: see `ReplicaOptions.lag`. */
   protected exactIndex = 0
@@ -83,10 +83,10 @@ export abstract class LogLeader {
   protected heartbeatDue = false
   readonly #backlog: Backlog
   readonly #expiries: LeaderExpiries
-  readonly #evictions: Evictions | undefined
+  readonly #evictions: LruIndex | undefined
   /** The inherited entries that still have to be indexed. Undefined once indexing is complete. */
   #unindexed: Iterator<[string, StoredEntry]> | undefined
-  readonly #speculative: Tail
+  readonly #speculative: SpeculativeTable
   /** This node's own requests. */
   readonly #held = new HeldRequests()
   /** Whether any node may have held requests. */
@@ -96,15 +96,15 @@ export abstract class LogLeader {
   /** At least one request in this turn needs `all` durability. */
   #waitsForAll = false
 
-  constructor(replica: LedReplica, facts: TermFacts) {
+  constructor(replica: LeaderContext, facts: TermInfo) {
     const { lastLeader, log, now, options, owners, table } = replica
     const { cache, limits, wallOffset } = options
     this.replica = replica
     this.facts = facts
     this.#backlog = new Backlog(limits)
     this.#expiries = new LeaderExpiries(table, wallOffset)
-    this.#evictions = cache && new Evictions(cache)
-    this.#speculative = new Tail(table)
+    this.#evictions = cache && new LruIndex(cache)
+    this.#speculative = new SpeculativeTable(table)
 
     this.keyLeases = new KeyLeases(
       limits.leases,
@@ -137,7 +137,7 @@ export abstract class LogLeader {
   /** Recomputes the commit index after this node or a follower has stored more of the log. */
   abstract advanceCommit(): void
   /** Whether every follower has been in contact since the given time. */
-  protected abstract hears(since: number): boolean
+  protected abstract hasHeardFromAll(since: number): boolean
 
   /** False for a leader that only replicates until it can transfer its leadership to a node that may be the loader. */
   get acceptsWrites(): boolean {
@@ -157,8 +157,8 @@ export abstract class LogLeader {
 
   /** Whether every follower has been in contact since `since`, and no value or lease expires before `until`. */
   isQuiet(since: number, until: number): boolean {
-    if (!this.hears(since) || !this.keyLeases.isEmpty) return false
-    return !this.replica.owners.awaits && !this.#expiries.isDue(until)
+    if (!this.hasHeardFromAll(since) || !this.keyLeases.isEmpty) return false
+    return !this.replica.owners.hasAbsentOwners && !this.#expiries.isDue(until)
   }
 
   end(): void {
@@ -331,7 +331,7 @@ export abstract class LogLeader {
         ? this.#resolveIncrement(request, operation, at)
         : keepExpiries(operation, this.#speculative, at)
     this.#append(request, appended, at)
-    if (lease !== undefined || isExact(request)) this.exactIndex = log.last.sequence
+    if (lease !== undefined || isLagExempt(request)) this.exactIndex = log.last.sequence
     this.#markWaiting(node, request)
   }
 
@@ -348,7 +348,9 @@ export abstract class LogLeader {
    */
   #resolveIncrement({ client, request }: Request, increment: Increment, at: number): Operation {
     const isOver = this.replica.table.isOver(client, request)
-    const write = isOver ? undefined : writeOf(increment, liveAt(this.#speculative.read(increment.key), at), at)
+    const write = isOver
+      ? undefined
+      : incrementToWrite(increment, liveAt(this.#speculative.read(increment.key), at), at)
     return write === undefined ? NO_WRITE : { kind: 'write', writes: [write] }
   }
 
@@ -463,6 +465,6 @@ export abstract class LogLeader {
 
   protected awaitAllReplies(): void {
     const { last } = this.replica.log
-    for (const follower of this.followers.values()) if (follower.counts) follower.awaitReply(last.sequence)
+    for (const follower of this.followers.values()) if (follower.countsTowardQuorum) follower.awaitReply(last.sequence)
   }
 }

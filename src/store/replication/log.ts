@@ -1,4 +1,4 @@
-import { isOwner, NEVER, type StoredEntry } from '../stored-entry.ts'
+import { isOwner, NO_EXPIRY_MS, type StoredEntry } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 
 /**
@@ -129,7 +129,7 @@ export interface Write {
  * the owner is stored in `stale`, in a range that no duration reaches.
  */
 export function ephemeralLifetime(owner: number, ttl?: number): Pick<Write, 'ttl' | 'stale'> {
-  return { ttl: ttl ?? NEVER, stale: owner }
+  return { ttl: ttl ?? NO_EXPIRY_MS, stale: owner }
 }
 
 /** Whether a write has an {@link ephemeralLifetime}. */
@@ -264,7 +264,7 @@ const MIN_RETENTION = { entries: 4096, bytes: 4 * 1024 * 1024 }
  * Returns how much of the log to retain for reconnecting nodes once all connected followers have received it: up to an
  * eighth of the table's size. A node that is further behind gets a snapshot.
  */
-export function boundsBeside(
+export function retentionBounds(
   { bytes, size }: { readonly bytes: number; readonly size: number },
   max: LogBounds,
 ): LogBounds {

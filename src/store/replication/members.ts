@@ -63,7 +63,7 @@ export class Members {
   }
 
   /** The highest value that a majority of the members has reached. */
-  majorityOf(value: (voter: string) => number): number {
+  quorumValue(value: (voter: string) => number): number {
     return this.names.map(value).sort((a, b) => b - a)[this.quorum - 1] as number
   }
 }

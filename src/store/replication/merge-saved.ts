@@ -7,7 +7,7 @@ import { Merge } from './merge.ts'
 import { Tombstones } from './merge-history.ts'
 import type { Join } from './messages.ts'
 import type { TableState } from './snapshot.ts'
-import { AT_ONCE, StateUpload } from './state-upload.ts'
+import { MERGE_BATCH_ENTRIES, StateUpload } from './state-upload.ts'
 import { Table } from './table.ts'
 import { TableEntries } from './table-entries.ts'
 
@@ -15,7 +15,7 @@ import { TableEntries } from './table-entries.ts'
 const STEP_BYTES = 256 * 1024
 
 /** Returns the version vector of the saved state of a replica without members. */
-export function vectorOf({ state, entries }: Saved): VersionVector {
+export function savedVector({ state, entries }: Saved): VersionVector {
   const vector = VersionVector.of(state?.vector ?? [])
   for (const { version, operation } of entries) {
     vector.add(version, version.sequence)
@@ -62,7 +62,7 @@ export function* mergeSaved(first: Saved, second: Saved, client: string, reader:
 }
 
 /** Rebuilds the table from a saved state. Takes ownership of the saved entries. */
-export function stateOf(saved: Saved, reader: ValueReader): TableState {
+export function replaySaved(saved: Saved, reader: ValueReader): TableState {
   return runToEnd(replay(saved, reader)).state()
 }
 
@@ -79,7 +79,7 @@ function* copy(state: TableState): Steps<TableState> {
   const entries = new TableEntries()
   for (const entry of state.entries.values()) {
     entries.add(entry)
-    if (entries.size % AT_ONCE === 0) yield STEP_BYTES
+    if (entries.size % MERGE_BATCH_ENTRIES === 0) yield STEP_BYTES
   }
   return { ...state, entries }
 }

@@ -1,8 +1,8 @@
 import type { StoredEntry } from '../stored-entry.ts'
-import { BRANCHES, CREATED, HEAD, headOf, isInternal, splitStateKey, statePrefix } from './kept-together.ts'
 import type { MergedWrite, MergeOperation, VersionVector } from './log.ts'
 import type { MergeEntry } from './messages.ts'
 import { Branches, INCOMPLETE_HEAD, isIncomplete, readCreated, writesAhead } from './service-history.ts'
+import { BRANCHES, CREATED, HEAD, isInternal, serviceHeadKey, splitStateKey, statePrefix } from './service-keys.ts'
 import { changeSetEntries, type StateChange, sealKey } from './set-aside.ts'
 import type { Table } from './table.ts'
 
@@ -53,7 +53,7 @@ export function* mergeServices(
 
   let visited = 0
   for (const [key, entry] of context.table.entries()) {
-    const head = headOf(key)
+    const head = serviceHeadKey(key)
     if (head !== undefined) merges.get(head)?.ownEntries.set(key, entry)
     if (++visited % context.keysPerTurn === 0) yield
   }

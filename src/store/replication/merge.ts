@@ -1,12 +1,12 @@
 import { getOrAdd } from '../../base/maps.ts'
-import { ownerIn, type StoredEntry } from '../stored-entry.ts'
+import { extractOwnerId, type StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
-import { headOf } from './kept-together.ts'
 import { type Discarded, type MergedWrite, type Operation, type SessionState, VersionVector } from './log.ts'
 import type { Tombstones } from './merge-history.ts'
 import { type MergeSteps, mergeServices } from './merge-service.ts'
 import type { Join, MergeEntry, MergePart } from './messages.ts'
-import { AT_ONCE } from './state-upload.ts'
+import { serviceHeadKey } from './service-keys.ts'
+import { MERGE_BATCH_ENTRIES } from './state-upload.ts'
 import type { Table } from './table.ts'
 
 /** Limits on one merge operation. The byte limit applies to values only. */
@@ -49,7 +49,7 @@ export class Merge {
   readonly #batchSize: number
   /** The other side's keys. The value is true if the merge added the key to this side. */
   readonly #theirKeys = new Map<string, boolean>()
-  /** The entries of each service, by head key: see {@link headOf}. */
+  /** The entries of each service, by head key: see {@link serviceHeadKey}. */
   readonly #services = new Map<string, Map<string, MergeEntry>>()
   #serviceSteps: MergeSteps | undefined
   /** Values whose versions do not show which side should win. */
@@ -69,7 +69,7 @@ export class Merge {
     tombstones: Tombstones,
     trusts: (key: string) => boolean,
     now: number,
-    batchSize = AT_ONCE,
+    batchSize = MERGE_BATCH_ENTRIES,
   ) {
     this.peer = peer
     this.joinId = join.joinId
@@ -97,7 +97,7 @@ export class Merge {
     this.#nextPart++
     const merged = new MergedValues()
     for (const entry of part.entries) {
-      const head = headOf(entry.key)
+      const head = serviceHeadKey(entry.key)
       if (head === undefined) {
         this.#theirKeys.set(entry.key, false)
         this.#compare(entry, merged)
@@ -226,7 +226,7 @@ export class Merge {
       }
 
       const [key, own] = next.value
-      if (headOf(key) !== undefined) continue
+      if (serviceHeadKey(key) !== undefined) continue
 
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined) {
@@ -284,7 +284,7 @@ class MergedValues {
       ) {
         const write = writes[at] as MergedWrite
         bytes += write.bytes?.length ?? 0
-        isEphemeral = ownerIn(write.staleAt, write.expiresAt) !== undefined
+        isEphemeral = extractOwnerId(write.staleAt, write.expiresAt) !== undefined
         // Each ephemeral value needs a distinct version, because the version is its fencing token.
         if (isEphemeral) break
       }

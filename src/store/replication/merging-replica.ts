@@ -1,10 +1,10 @@
 import type { StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
-import { headOf, isServiceKey } from './kept-together.ts'
 import { type MergeOperation, type TermProgress, VersionVector } from './log.ts'
 import { MergeHistory, Tombstones } from './merge-history.ts'
 import type { MergeDiscarded, MergeHistoryVector, MergePartReceived, MergeRequest } from './messages.ts'
 import { Replica } from './replica.ts'
+import { isServiceKey, serviceHeadKey } from './service-keys.ts'
 import { StateUpload } from './state-upload.ts'
 import type { TableChange } from './table.ts'
 
@@ -112,7 +112,7 @@ export abstract class MergingReplica extends Replica {
   /** Reports the values that the merge discarded. Call it once the leader's snapshot is installed. */
   protected reportConflicts(): void {
     for (const discarded of this.#discarded) {
-      if (headOf(discarded.key) === discarded.key) this.#reportServiceChanges(discarded.key)
+      if (serviceHeadKey(discarded.key) === discarded.key) this.#reportServiceChanges(discarded.key)
       const kept = this.table.read(discarded.key)
       this.emit({ kind: 'conflict', conflict: { key: discarded.key, discarded, kept } })
     }
@@ -140,7 +140,7 @@ export abstract class MergingReplica extends Replica {
       if (key !== head) this.emit({ kind: 'conflict', conflict: { key, discarded, kept: this.table.read(key) } })
     }
     for (const [key, deletion] of this.tombstones.entries()) {
-      const kept = headOf(key) === head ? this.table.read(key) : undefined
+      const kept = serviceHeadKey(key) === head ? this.table.read(key) : undefined
       if (kept === undefined || upload.known.covers(deletion) || !this.#uploadedVector.covers(kept.origin)) continue
       this.emit({ kind: 'conflict', conflict: { key, discarded: undefined, kept } })
     }

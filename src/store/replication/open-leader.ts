@@ -3,18 +3,18 @@ import { FollowerProgress } from './followers.ts'
 import { Handover, handoverMessages } from './handover.ts'
 import { isConditional } from './held-requests.ts'
 import { compareTerms, type TermProgress } from './log.ts'
-import { type LedReplica, LogLeader } from './log-leader.ts'
+import { type LeaderContext, LogLeader } from './log-leader.ts'
 import { Merge } from './merge.ts'
 import type { Tombstones } from './merge-history.ts'
 import type { Appended, Hello, Join, MergePart, Request } from './messages.ts'
-import type { Punctuality } from './punctuality.ts'
+import type { TickScheduler } from './tick-scheduler.ts'
 
 /** How long the leader waits for an acknowledgment before it asks other followers, as a fraction of the heartbeat. */
 const ACK_TIMEOUT_HEARTBEATS = 0.025
 
 /** The parts of an `OpenReplica` that its leader role uses. */
-interface OpenLeaderContext extends LedReplica {
-  readonly punctuality: Punctuality
+interface OpenLeaderContext extends LeaderContext {
+  readonly punctuality: TickScheduler
   readonly tombstones: Tombstones
   emit(action: Action): void
   hello(wantsReply: boolean): Hello
@@ -59,7 +59,7 @@ export class OpenLeader extends LogLeader {
     return super.busy || this.#merge?.isComplete === true
   }
 
-  protected hears(since: number): boolean {
+  protected hasHeardFromAll(since: number): boolean {
     if (this.#isHandingOver || this.busy || this.#joins.size > 0) return false
     return [...this.followers.values()].every(({ lastContact }) => lastContact > since)
   }
@@ -154,9 +154,9 @@ export class OpenLeader extends LogLeader {
     // The writer does not need the leader to confirm its own copy.
     const writer = this.followers.get(name)
     const others = [...this.followers.values()].filter(
-      (follower) => follower !== writer && follower.counts && !follower.isTransferring,
+      (follower) => follower !== writer && follower.countsTowardQuorum && !follower.isTransferring,
     )
-    let missing = this.#requiredFollowers(this.#matchIndexes(), commitIndex) - (writer?.counts ? 1 : 0)
+    let missing = this.#requiredFollowers(this.#matchIndexes(), commitIndex) - (writer?.countsTowardQuorum ? 1 : 0)
     if (missing > 0) this.replica.wakeAfter(ACK_TIMEOUT_HEARTBEATS * options.heartbeat)
 
     for (const follower of others.sort((a, b) => a.lateAt - b.lateAt)) {
@@ -169,7 +169,7 @@ export class OpenLeader extends LogLeader {
   #askAllIfLate(): void {
     const timeoutMs = ACK_TIMEOUT_HEARTBEATS * this.replica.options.heartbeat
     for (const follower of this.followers.values()) {
-      if (follower.becomesLate(this.replica.now, timeoutMs)) this.awaitAllReplies()
+      if (follower.checkAckTimeout(this.replica.now, timeoutMs)) this.awaitAllReplies()
       else if (follower.isAwaited) this.replica.wakeAfter(timeoutMs)
     }
   }
@@ -186,7 +186,7 @@ export class OpenLeader extends LogLeader {
       const isBehind = !follower.isTransferring && follower.matchIndex <= majority
       const completed = (isBehind ? indexes[half - 1] : majority) as number
       const reached = this.#requiredFollowers(indexes, completed) < half ? indexes[0] : completed
-      follower.commitIfStored = follower.counts ? reached : undefined
+      follower.commitIfStored = follower.countsTowardQuorum ? reached : undefined
     }
 
     this.#completeHandover()
@@ -199,7 +199,7 @@ export class OpenLeader extends LogLeader {
     if (follower === undefined || compareTerms(term, leaderTerm) > 0) return
     // The follower's log no longer matches, and it will rejoin.
     if (matchIndex === undefined) return
-    follower.counts = recovered
+    follower.countsTowardQuorum = recovered
     follower.matched(Math.min(matchIndex, log.last.sequence), recovered && matchIndex === hint)
     this.advanceCommit()
   }
@@ -227,7 +227,7 @@ export class OpenLeader extends LogLeader {
     const { persistence } = this.replica
     const indexes = [persistence.failed ? 0 : persistence.savedIndex]
     for (const follower of this.followers.values()) {
-      if (!follower.isTransferring) indexes.push(follower.counts ? follower.matchIndex : 0)
+      if (!follower.isTransferring) indexes.push(follower.countsTowardQuorum ? follower.matchIndex : 0)
     }
     return indexes.sort((a, b) => b - a)
   }
@@ -251,7 +251,7 @@ export class OpenLeader extends LogLeader {
    */
   isConfirmedBy(peer: string): boolean {
     const follower = this.followers.get(peer)
-    if (follower === undefined || follower.isTransferring || !follower.counts) return false
+    if (follower === undefined || follower.isTransferring || !follower.countsTowardQuorum) return false
 
     const { sequence } = this.replica.log.last
     const target = this.#isSealed ? sequence : (this.#handoverTargets.get(follower) ?? sequence)
@@ -345,7 +345,7 @@ export class OpenLeader extends LogLeader {
     this.#awaited.delete(peer)
     this.followers.set(peer, follower)
     if (log.at(lastApplied.sequence)?.equals(lastApplied) !== true) follower.sendSnapshot(table.snapshot())
-    follower.counts = true
+    follower.countsTowardQuorum = true
     // Announce the leader to the new follower, even if there is nothing else to send.
     this.heartbeatDue = true
   }

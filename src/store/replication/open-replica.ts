@@ -1,10 +1,10 @@
 import type { Version } from '../version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
-import { Acceptance, handoverMessages } from './handover.ts'
-import { type Candidate, preferredOf, rankWhileLeaving } from './leader-choice.ts'
+import { HandoverAcceptance, handoverMessages } from './handover.ts'
+import { type Candidate, pickLeader, rankWhileLeaving } from './leader-choice.ts'
 import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
 import { type LogEntry, noTerm } from './log.ts'
-import { stateOf } from './merge-saved.ts'
+import { replaySaved } from './merge-saved.ts'
 import { MergingReplica } from './merging-replica.ts'
 import type { Append, Hello, Message } from './messages.ts'
 import { OpenLeader } from './open-leader.ts'
@@ -71,7 +71,7 @@ export class OpenReplica extends MergingReplica {
   /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
   readonly #unresponsive = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
-  readonly #acceptance: Acceptance
+  readonly #acceptance: HandoverAcceptance
   /** The selected leader. Undefined if it is this node, or if there is no candidate. */
   #selectedLeader: string | undefined
   /** The selected leader is replicating its log to this node. */
@@ -89,7 +89,7 @@ export class OpenReplica extends MergingReplica {
     super(options)
     this.#openedAt = options.openedAt
     this.#guard = new LeadershipGuard(options.sources, options)
-    this.#acceptance = new Acceptance(this.punctuality, options.heartbeat)
+    this.#acceptance = new HandoverAcceptance(this.punctuality, options.heartbeat)
     if (saved !== undefined) this.restore(saved)
   }
 
@@ -104,7 +104,7 @@ export class OpenReplica extends MergingReplica {
 
   /** Replaces the state with a newer state found on disk. The replica must be neither leading nor following. */
   adopt(saved: Saved, now: number): void {
-    const state = stateOf(saved, this.options.reader)
+    const state = replaySaved(saved, this.options.reader)
     this.table.source = this.options.self
     this.table.install(state)
     this.log.reset(state.lastIncluded)
@@ -130,7 +130,7 @@ export class OpenReplica extends MergingReplica {
     return this.#unresponsive.size === 0 && super.isQuiet(now)
   }
 
-  protected hearsLeader(since: number): boolean {
+  protected hasHeardFromLeader(since: number): boolean {
     return this.#selectedLeader !== undefined && (this.#contacts.get(this.#selectedLeader) ?? since) > since
   }
 
@@ -159,7 +159,7 @@ export class OpenReplica extends MergingReplica {
   override peerDown(peer: string, now: number): void {
     super.peerDown(peer, now)
     // This can be the first event after a pause.
-    this.timePassed()
+    this.checkDeadlines()
     if (peer === this.#selectedLeader) this.#guard.leaderLost(now)
     this.#unresponsive.delete(peer)
     this.#contacts.delete(peer)
@@ -169,7 +169,7 @@ export class OpenReplica extends MergingReplica {
 
   tick(now: number, alone = false): void {
     this.now = now
-    this.timePassed()
+    this.checkDeadlines()
     const { heartbeat } = this.options
     if (this.#discoveryEndsAt === undefined) this.#guard.started(now)
     this.#discoveryEndsAt = alone ? now : (this.#discoveryEndsAt ?? now + heartbeat)
@@ -181,7 +181,7 @@ export class OpenReplica extends MergingReplica {
   }
 
   /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
-  protected timePassed(): void {
+  protected checkDeadlines(): void {
     const pause = this.now - this.#lastEventAt
     this.#lastEventAt = this.now
     if (pause < this.options.lease / 2) return
@@ -335,7 +335,7 @@ export class OpenReplica extends MergingReplica {
     for (const [name, hello] of this.peers) if (!this.#unresponsive.has(name)) candidates.push({ name, hello })
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
     const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
-    const first = preferredOf(possible, loader)?.name
+    const first = pickLeader(possible, loader)?.name
     if (first !== self) return first
 
     const isTooEarly = !this.#hasData && this.now < (this.#discoveryEndsAt as number)
@@ -448,7 +448,7 @@ export class OpenReplica extends MergingReplica {
     this.commitIndex = 0
     this.#commitIfStored = 0
     this.resetUpload()
-    this.dropParts()
+    this.dropIncomingSnapshot()
   }
 
   /** Whether the join has timed out, because the selected node was not leading yet or has dropped this follower. */

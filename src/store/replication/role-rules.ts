@@ -1,6 +1,6 @@
 // Rules shared by the holder of a role (a lock, leader, singleton or service) and the leader that can revoke it.
 
-import { SERVICE_PREFIX } from './kept-together.ts'
+import { SERVICE_PREFIX } from './service-keys.ts'
 
 /** Prefix of the candidates' keys. Kind, name, number and client follow, separated by U+0000. */
 export const ROLE_PREFIX = '\0role\0'

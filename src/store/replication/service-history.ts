@@ -1,6 +1,6 @@
 // Metadata that describes the history of a service's state. It can come from a peer, so parsing never throws.
 
-import { bufferOf } from '../../base/layout.ts'
+import { asBuffer } from '../../base/layout.ts'
 import { decode, encode, type Term } from '../../term/index.ts'
 import type { Version } from '../version.ts'
 import { compareTerms, type TermProgress } from './log.ts'
@@ -13,7 +13,7 @@ const MAX_RANGES = 256
 
 /** Whether a head is the {@link INCOMPLETE_HEAD}. */
 export function isIncomplete(head: Uint8Array | undefined): boolean {
-  return head !== undefined && bufferOf(head).equals(INCOMPLETE_HEAD)
+  return head !== undefined && asBuffer(head).equals(INCOMPLETE_HEAD)
 }
 
 /** If one instance wrote both heads: how many writes the first is ahead of the second. Otherwise undefined. */

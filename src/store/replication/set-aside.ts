@@ -11,11 +11,11 @@
 // wins, and even merges led by 0.3.0.
 
 import { createHash } from 'node:crypto'
-import { bufferOf } from '../../base/layout.ts'
+import { asBuffer } from '../../base/layout.ts'
 import { BIT_BINARY, VERSION } from '../../term/tags.ts'
-import { ownerOf } from '../stored-entry.ts'
+import { ownerId } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
-import { SET_ASIDE_PREFIX } from './kept-together.ts'
+import { SET_ASIDE_PREFIX } from './service-keys.ts'
 
 const MAX_NAME_LENGTH = 256
 /** Version, tag, length and bit count: the header with which a store encodes a `Uint8Array`. */
@@ -46,7 +46,7 @@ export function setAsidePrefix(service: string): string {
  */
 export function sealKey(service: string, { epoch, sequence, loader }: Version): string {
   const sortable = (number: number): string => number.toString(36).padStart(11, '0')
-  return `${setAsidePrefix(service)}${sortable(epoch)}${sortable(sequence)}${ownerOf(loader).toString(36)}\0`
+  return `${setAsidePrefix(service)}${sortable(epoch)}${sortable(sequence)}${ownerId(loader).toString(36)}\0`
 }
 
 /** The key of the seal that belongs to a key which starts with {@link setAsidePrefix}. */
@@ -81,7 +81,7 @@ function encodeChange({ key, bytes }: StateChange): Uint8Array {
 
 /** Reads the value of a change. */
 export function decodeChange(stored: Uint8Array): StateChange {
-  const buffer = bufferOf(stored)
+  const buffer = asBuffer(stored)
   const keyEnd = HEADER_BYTES + (buffer.length < HEADER_BYTES ? 0 : buffer.readUInt16BE(TERM_HEADER_BYTES))
   const bytes = keyEnd < buffer.length ? buffer.subarray(keyEnd) : undefined
   return { key: buffer.toString('utf8', HEADER_BYTES, keyEnd), bytes }

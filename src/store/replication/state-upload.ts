@@ -1,12 +1,12 @@
 import { getOrAdd } from '../../base/maps.ts'
 import type { StoredEntry } from '../stored-entry.ts'
-import { headOf, isHistoryKey } from './kept-together.ts'
 import { VersionVector } from './log.ts'
 import type { MergeEntry, MergePart, MergeRequest } from './messages.ts'
+import { isHistoryKey, serviceHeadKey } from './service-keys.ts'
 import type { Table } from './table.ts'
 
 /** Maximum number of entries sent per part, and of keys compared per turn. */
-export const AT_ONCE = 4096
+export const MERGE_BATCH_ENTRIES = 4096
 /** Maximum size of the keys and values in one part. */
 const MAX_PART_BYTES = 256 * 1024
 /** A higher limit for the last part, which should not be split. */
@@ -37,7 +37,7 @@ export class StateUpload {
   #acknowledgedPart = -1
   #done = false
 
-  constructor(table: Table, { joinId, vector }: MergeRequest, batchSize = AT_ONCE) {
+  constructor(table: Table, { joinId, vector }: MergeRequest, batchSize = MERGE_BATCH_ENTRIES) {
     this.joinId = joinId
     this.#batchSize = batchSize
     this.#table = table
@@ -81,7 +81,7 @@ export class StateUpload {
         continue
       }
       const isNew = !this.known.covers(version)
-      const head = isNew && !this.known.covers(origin) ? headOf(key) : undefined
+      const head = isNew && !this.known.covers(origin) ? serviceHeadKey(key) : undefined
       if (head !== undefined) getOrAdd(this.serviceWrites, head, () => []).push(entry)
 
       const bytes = isNew || isHistoryKey(key) ? entry.bytes : undefined

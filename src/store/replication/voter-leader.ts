@@ -1,16 +1,16 @@
 import { FollowerProgress } from './followers.ts'
 import { compareTerms, type RaftTerm } from './log.ts'
-import { type LedReplica, LogLeader, type TermFacts } from './log-leader.ts'
+import { type LeaderContext, LogLeader, type TermInfo } from './log-leader.ts'
 import type { Members } from './members.ts'
 import { type Appended, NO_JOIN } from './messages.ts'
-import type { Punctuality } from './punctuality.ts'
+import type { TickScheduler } from './tick-scheduler.ts'
 
 /** The fraction of its lease that a leader relies on, allowing for 10% clock drift between nodes. */
 const LEASE_SAFETY_FACTOR = 0.9
 
 /** The parts of a `VoterReplica` that its leader role uses. */
-interface VoterLeaderContext extends LedReplica {
-  readonly punctuality: Punctuality
+interface VoterLeaderContext extends LeaderContext {
+  readonly punctuality: TickScheduler
   readonly members: Members
   readonly loaders: readonly string[]
   readonly counts: boolean
@@ -25,7 +25,7 @@ export class VoterLeader extends LogLeader {
   #leaseUntil: number
 
   /** @param electedAt when this node requested the votes */
-  constructor(replica: VoterLeaderContext, facts: TermFacts, electedAt: number) {
+  constructor(replica: VoterLeaderContext, facts: TermInfo, electedAt: number) {
     super(replica, facts)
     this.#leaseUntil = electedAt + replica.options.lease * LEASE_SAFETY_FACTOR
     this.heartbeatDue = replica.punctuality.takeHeartbeat(replica.now, true)
@@ -46,8 +46,10 @@ export class VoterLeader extends LogLeader {
     return compareTerms(this.replica.table.lastApplied, this.replica.leaderTerm) === 0
   }
 
-  protected hears(since: number): boolean {
-    return [...this.followers.values()].every(({ counts, lastContact }) => !counts || lastContact > since)
+  protected hasHeardFromAll(since: number): boolean {
+    return [...this.followers.values()].every(
+      ({ countsTowardQuorum: counts, lastContact }) => !counts || lastContact > since,
+    )
   }
 
   override tick(): void {
@@ -70,7 +72,7 @@ export class VoterLeader extends LogLeader {
     if (commitIndex !== log.last.sequence) return undefined
     return loaders.find((name) => {
       const follower = this.followers.get(name)
-      return follower?.counts === true && follower.matchIndex === log.last.sequence
+      return follower?.countsTowardQuorum === true && follower.matchIndex === log.last.sequence
     })
   }
 
@@ -109,15 +111,15 @@ export class VoterLeader extends LogLeader {
     // follow only a leader with a later term.
     if (compareTerms(reply.currentTerm, leaderTerm) > 0) return this.replica.enterTerm(reply.currentTerm)
 
-    follower.counts = reply.recovered && members.has(peer)
+    follower.countsTowardQuorum = reply.recovered && members.has(peer)
     if (reply.matchIndex === undefined) return follower.mismatched(reply.hint, reply.sentAt)
 
     follower.contacted(Math.min(reply.sentAt, this.replica.now))
-    const hasStoredAll = follower.counts && reply.matchIndex === reply.hint
+    const hasStoredAll = follower.countsTowardQuorum && reply.matchIndex === reply.hint
     follower.matched(Math.min(reply.matchIndex, log.last.sequence), hasStoredAll)
 
     const contact = this.#quorumValue(
-      (voter) => (voter.counts ? voter.lastContact : Number.NEGATIVE_INFINITY),
+      (voter) => (voter.countsTowardQuorum ? voter.lastContact : Number.NEGATIVE_INFINITY),
       this.replica.now,
     )
     this.#leaseUntil = Math.max(this.#leaseUntil, contact + options.lease * LEASE_SAFETY_FACTOR)
@@ -127,7 +129,7 @@ export class VoterLeader extends LogLeader {
   /** The highest value that a majority of the members has reached. `own` is this node's value. */
   #quorumValue(value: (voter: FollowerProgress) => number, own: number): number {
     const { members, options } = this.replica
-    return members.majorityOf((voter) => {
+    return members.quorumValue((voter) => {
       if (voter === options.self) return own
       const follower = this.followers.get(voter)
       return follower === undefined ? Number.NEGATIVE_INFINITY : value(follower)
@@ -142,10 +144,10 @@ export class VoterLeader extends LogLeader {
 
   /** The highest index that is committed as soon as this follower has stored it. */
   #commitWith(follower: FollowerProgress): number | undefined {
-    if (!follower.counts) return undefined
+    if (!follower.countsTowardQuorum) return undefined
     const reached = this.#quorumValue((voter) => {
       if (voter === follower) return Number.POSITIVE_INFINITY
-      return voter.counts ? voter.matchIndex : 0
+      return voter.countsTowardQuorum ? voter.matchIndex : 0
     }, this.#ownMatch)
     return reached < this.facts.termStart ? undefined : Math.min(reached, this.replica.log.last.sequence)
   }
@@ -153,7 +155,7 @@ export class VoterLeader extends LogLeader {
   advanceCommit(): void {
     const { allIndex, members, options } = this.replica
     const own = this.#ownMatch
-    const reached = this.#quorumValue((voter) => (voter.counts ? voter.matchIndex : 0), own)
+    const reached = this.#quorumValue((voter) => (voter.countsTowardQuorum ? voter.matchIndex : 0), own)
     // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2).
     if (reached < this.facts.termStart) return
 
@@ -162,7 +164,7 @@ export class VoterLeader extends LogLeader {
     for (const voter of members.names) {
       if (voter === options.self) continue
       const follower = this.followers.get(voter)
-      all = Math.min(all, follower?.counts ? follower.matchIndex : 0)
+      all = Math.min(all, follower?.countsTowardQuorum ? follower.matchIndex : 0)
     }
 
     this.replica.allIndex = Math.max(allIndex, Math.min(all, this.replica.commitIndex))

@@ -66,7 +66,7 @@ export class VoterReplica extends Voter {
     return this.leader !== undefined && this.#isUpToDate && !this.isRecovering
   }
 
-  protected hearsLeader(since: number): boolean {
+  protected hasHeardFromLeader(since: number): boolean {
     return this.leaderSeenSince(since)
   }
 
@@ -96,7 +96,7 @@ export class VoterReplica extends Voter {
     }
 
     if (this.leaderTerm.loader === peer) {
-      this.dropParts()
+      this.dropIncomingSnapshot()
       this.#forgetLeader()
     }
     if (this.currentTerm.loader === peer) this.leaderLost()
@@ -104,7 +104,7 @@ export class VoterReplica extends Voter {
 
   tick(now: number): void {
     this.now = now
-    this.timePassed()
+    this.checkDeadlines()
     if (this.leading !== undefined) {
       this.leading.tick()
       if (!this.acceptsWrites) this.#transferLeadership()
@@ -178,7 +178,7 @@ export class VoterReplica extends Voter {
     this.#unanimous = unanimous
     this.#termStart = this.log.last.sequence + 1
     this.allIndex = 0
-    this.dropParts()
+    this.dropIncomingSnapshot()
 
     const acceptsWrites = this.loaders.includes(this.options.self)
     const facts = { acceptsWrites, termStart: this.#termStart, unanimous }
@@ -188,7 +188,7 @@ export class VoterReplica extends Voter {
     this.setLeader(acceptsWrites ? this.options.self : undefined)
   }
 
-  protected timePassed(): void {
+  protected checkDeadlines(): void {
     if (this.leading !== undefined && this.now >= this.leading.leaseUntil) this.stepDown()
   }
 
@@ -233,7 +233,7 @@ export class VoterReplica extends Voter {
       this.#diverged = false
       this.#isUpToDate = false
       this.#unanimous = false
-      this.dropParts()
+      this.dropIncomingSnapshot()
       this.setLeader(undefined)
       if (this.members.includesSelf && !this.persistence.failed) this.#saveTerm()
     }

@@ -1,4 +1,4 @@
-import type { Answer, ServiceCall } from './desk.ts'
+import type { ServiceCall, ServiceReply } from './call-processor.ts'
 import type { Payload } from './messages.ts'
 
 /** A call with the size of its encoded request. */
@@ -14,7 +14,7 @@ export interface CallerHost<Address> {
 }
 
 interface PendingCall extends SizedCall {
-  readonly answered: (answer: Answer) => void
+  readonly answered: (answer: ServiceReply) => void
 }
 
 /**
@@ -41,7 +41,7 @@ export class Caller<Address> {
   }
 
   /** Queues a call and returns its number, which can be passed to {@link Caller.forget}. */
-  call({ value: request, size }: Payload, answered: (answer: Answer) => void): number {
+  call({ value: request, size }: Payload, answered: (answer: ServiceReply) => void): number {
     const slot = this.#freeSlots.pop() ?? this.#slots++
     const number = ++this.#lastNumber
     const call = { slot, number, request, size, answered }
@@ -51,7 +51,7 @@ export class Caller<Address> {
     return number
   }
 
-  answered(number: number, answer: Answer): void {
+  answered(number: number, answer: ServiceReply): void {
     const call = this.#pending.get(number)
     this.forget(number)
     call?.answered(answer)

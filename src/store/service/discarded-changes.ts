@@ -1,6 +1,6 @@
 import { getOrAdd } from '../../base/maps.ts'
 import type { Conflict, Put } from '../engine.ts'
-import { HEAD, isInternal, SERVICE_PREFIX, splitStateKey } from '../replication/kept-together.ts'
+import { HEAD, isInternal, SERVICE_PREFIX, splitStateKey } from '../replication/service-keys.ts'
 import { changeSetEntries, type StateChange, sealKey, TERM_HEADER_BYTES } from '../replication/set-aside.ts'
 import type { StoreCore } from '../store-core.ts'
 import type { Version } from '../version.ts'

@@ -1,9 +1,9 @@
-import { hasCode, messageOf } from '../../base/errors.ts'
+import { errorMessage, hasCode } from '../../base/errors.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import type { ServiceHost } from '../../kernel/service-host.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { type Pid, tuple } from '../../term/index.ts'
-import type { CheckedAnswer, ServiceCall } from './desk.ts'
+import type { CheckedReply, ServiceCall } from './call-processor.ts'
 import { type CallMessage, sendInBatches } from './messages.ts'
 
 /** The delay before resending replies that were rejected because the connection's send buffer was full. */
@@ -11,7 +11,7 @@ const RESEND_DELAY_MS = 100
 /** The maximum size of a client ID, which becomes part of a key. Real IDs are two node names and a few numbers. */
 const MAX_CLIENT_ID_BYTES = 2560
 
-interface Reply extends CheckedAnswer {
+interface Reply extends CheckedReply {
   readonly number: number
 }
 
@@ -46,7 +46,7 @@ export class Endpoint {
   }
 
   /** Replies of the same turn are sent together. */
-  reply(id: string, number: number, answer: CheckedAnswer): void {
+  reply(id: string, number: number, answer: CheckedReply): void {
     const client = this.#clients.get(id)
     if (client?.unsent.push({ number, ...answer }) === 1) queueMicrotask(() => this.#flush(client))
   }
@@ -68,7 +68,7 @@ export class Endpoint {
     sendInBatches(replies, this.#host.limits, send, (reply, error) => {
       if (hasCode(error, 'ERR_LINK_FULL')) client.unsent.push(reply)
       // The client's node has a lower limit than this one.
-      else if (!reply.isError) client.unsent.push({ ...reply, isError: true, value: messageOf(error), size: 0 })
+      else if (!reply.isError) client.unsent.push({ ...reply, isError: true, value: errorMessage(error), size: 0 })
     })
     if (client.unsent.length > 0) this.#host.clock.after(RESEND_DELAY_MS, () => this.#flush(client))
   }

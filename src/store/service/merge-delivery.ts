@@ -2,7 +2,7 @@ import { getOrAdd } from '../../base/maps.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../term/index.ts'
 import { decodeChange, sealKeyFor, setAsidePrefix } from '../replication/set-aside.ts'
-import type { Desk } from './desk.ts'
+import type { CallProcessor } from './call-processor.ts'
 
 /** The writes from the losing side of a partition, by key. An undefined value means that the key was deleted. */
 export type MergeChanges = ReadonlyMap<string, Term | undefined>
@@ -53,7 +53,7 @@ interface Batch {
  */
 export class MergeDelivery {
   readonly #host: MergeHost
-  readonly #processor: Desk
+  readonly #processor: CallProcessor
   readonly #prefix: string
   #steps: Steps | undefined
   #isSearchDue = false
@@ -64,7 +64,7 @@ export class MergeDelivery {
   #additions = 0
   #hasEnded = false
 
-  constructor(host: MergeHost, processor: Desk) {
+  constructor(host: MergeHost, processor: CallProcessor) {
     this.#host = host
     this.#processor = processor
     this.#prefix = setAsidePrefix(host.service)

@@ -3,12 +3,12 @@
 import { hasCode, TsunagiError } from '../../base/errors.ts'
 import type { Limits } from '../../base/limits.ts'
 import { decode, encode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../term/index.ts'
-import { sent } from '../../term/json-values.ts'
+import { toOutgoingTerm } from '../../term/json-values.ts'
 
 /** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
 export type CallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
 /** The instance's response: a list of replies as `{number, isError, value}`. */
-export type AnswerMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
+export type ReplyMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
 
 /** An upper bound on the size of a message, excluding its calls or replies. */
 const ENVELOPE_BYTES = 8192
@@ -30,7 +30,7 @@ export interface Payload {
  * @throws EncodeError, DecodeError; TsunagiError `ERR_LIMIT`
  */
 export function toPayload(given: Sendable, terms: TermOptions, limits: Limits): Payload {
-  const value = sent(given, terms)
+  const value = toOutgoingTerm(given, terms)
   // Strings always encode, so skip the costly trial encoding.
   const bytes = typeof value === 'string' ? undefined : encode(value)
   const size = bytes?.length ?? Buffer.byteLength(value as string)

@@ -1,8 +1,8 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { encode, type Sendable, type Term, type TermOptions } from '../../term/index.ts'
-import { sent } from '../../term/json-values.ts'
+import { toOutgoingTerm } from '../../term/json-values.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../keys.ts'
-import { isInternal } from '../replication/kept-together.ts'
+import { isInternal } from '../replication/service-keys.ts'
 import { FrozenValues } from '../stored-entry.ts'
 import type { Draft } from './draft.ts'
 
@@ -74,7 +74,7 @@ export class ServiceState {
       this.#draft.set(text, value, Buffer.byteLength(value))
     } else {
       // Round-trip the value, so that it reads the same before and after it is committed.
-      const bytes = encode(sent(value, this.#host.terms))
+      const bytes = encode(toOutgoingTerm(value, this.#host.terms))
       this.#draft.set(text, this.#values.read(bytes).value, bytes.length)
     }
     this.#host.changed()

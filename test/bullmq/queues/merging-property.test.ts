@@ -100,9 +100,9 @@ function failOver(side: Side): void {
 
 /** Everything that a failover must preserve. */
 function snapshot(side: Side): unknown {
-  const { children, deduplications, lines, logs, meta, schedulers } = side.queues.get(QUEUE)
+  const { children, deduplications, lists, logs, meta, schedulers } = side.queues.get(QUEUE)
   const plain = {
-    jobs: Object.values(lines).map((line) => line.slice()),
+    jobs: Object.values(lists).map((line) => line.slice()),
     children: [...children].map(([id, all]) => [id, [...all].sort()]).sort(),
     logs: [...logs].map(([id, { rows }]) => [id, rows]).sort(),
     deduplications: Object.fromEntries(deduplications),

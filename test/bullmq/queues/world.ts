@@ -1,4 +1,4 @@
-import { Operation, type WorkerFacts } from '../../../src/bullmq/queues/operation.ts'
+import { Operation, type WorkerSettings } from '../../../src/bullmq/queues/operation.ts'
 import { type Arguments, type OperationName, type Result, run } from '../../../src/bullmq/queues/operations.ts'
 import { Queues } from '../../../src/bullmq/queues/queues.ts'
 import { waitForJob } from '../../../src/bullmq/queues/waiting.ts'
@@ -17,13 +17,13 @@ export class World {
   }
 
   /** Runs an operation as a worker with the given options. */
-  as<Name extends OperationName>(worker: WorkerFacts, name: Name, ...args: Arguments<Name>): Result<Name> {
+  as<Name extends OperationName>(worker: WorkerSettings, name: Name, ...args: Arguments<Name>): Result<Name> {
     return this.on(QUEUE, worker, name, ...args)
   }
 
   on<Name extends OperationName>(
     queue: string,
-    worker: WorkerFacts,
+    worker: WorkerSettings,
     name: Name,
     ...args: Arguments<Name>
   ): Result<Name> {
@@ -57,7 +57,7 @@ export class World {
   }
 
   /** A worker takes the next job. Returns its id. */
-  take(token = 'token', worker: WorkerFacts = {}): string | 0 | undefined {
+  take(token = 'token', worker: WorkerSettings = {}): string | 0 | undefined {
     return this.as(worker, 'moveToActive', token)[1]
   }
 

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { DiscoveredNodes } from '../../../src/cluster/answer.ts'
-import { nameOf, placesOfEndpointSlice, placesOfPod } from '../../../src/cluster/strategies/kubernetes.ts'
+import { endpointSliceAddresses, podAddresses, podNodeName } from '../../../src/cluster/strategies/kubernetes.ts'
 import { fields, followObjects, type KubernetesApi } from '../../../src/cluster/strategies/kubernetes-api.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { strategyContext } from '../../../src/testing/strategy-context.ts'
@@ -35,9 +35,9 @@ describe('any reply of the API server', () => {
     let found = 0
     fc.assert(
       fc.property(objects, (object) => {
-        for (const read of [placesOfPod, placesOfEndpointSlice]) {
+        for (const read of [podAddresses, endpointSliceAddresses]) {
           const places = read(fields(object))
-          const names = places.map((place) => nameOf(place, naming)).filter((name) => name !== undefined)
+          const names = places.map((place) => podNodeName(place, naming)).filter((name) => name !== undefined)
           try {
             found += new DiscoveredNodes(100).take(names, policy).nodes.size
           } catch (error) {
@@ -65,7 +65,7 @@ describe('any reply of the API server', () => {
           },
         }
         const context = strategyContext({ signal: abort.signal, clock: new FakeClock() })
-        const resource = { path: () => '/', selector: 'app=nodes', read: placesOfPod }
+        const resource = { path: () => '/', selector: 'app=nodes', read: podAddresses }
         const follow = async (): Promise<unknown> => {
           for await (const all of followObjects(api as KubernetesApi, resource, context)) {
             expect(all.size).toBeLessThan(10)

@@ -5,7 +5,7 @@ import type { OtpNode } from '../../support/otp.ts'
 import type { Scene, TestNode } from '../../support/scene.ts'
 
 /** Test options with a timeout long enough for a very busy machine. */
-export const PATIENCE = { timeout: 60_000 }
+export const LONG_TIMEOUT = { timeout: 60_000 }
 
 /** Polls for a condition that has no event. */
 export async function until(check: () => void | Promise<void>): Promise<void> {

@@ -15,7 +15,7 @@ import {
   VERSION,
 } from '../../../src/kernel/global/messages.ts'
 import { NameServer } from '../../../src/kernel/global/name-server.ts'
-import { type Exposed, Exposed as Functions } from '../../../src/kernel/rpc/exposed.ts'
+import { type ExposedRegistry, ExposedRegistry as Functions } from '../../../src/kernel/rpc/exposed.ts'
 import type { Rpc } from '../../../src/kernel/rpc/rpc.ts'
 import type { NodeCore } from '../../../src/node/node-core.ts'
 import { type NodeOptions, resolveNodeOptions } from '../../../src/node/node-options.ts'
@@ -34,7 +34,7 @@ export async function settle(): Promise<void> {
 export class GlobalNode {
   readonly network = new FakeNetwork()
   readonly node: FakeNode
-  readonly exposed: Exposed = new Functions()
+  readonly exposed: ExposedRegistry = new Functions()
   readonly service: NameServer
   readonly global: Global
   readonly #links = new Map<Atom, FakeLink>()

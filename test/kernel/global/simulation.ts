@@ -1,7 +1,7 @@
 import { silentLogger } from '../../../src/base/logger.ts'
 import { Global } from '../../../src/kernel/global/global.ts'
 import { NameServer } from '../../../src/kernel/global/name-server.ts'
-import { Exposed } from '../../../src/kernel/rpc/exposed.ts'
+import { ExposedRegistry } from '../../../src/kernel/rpc/exposed.ts'
 import type { Rpc } from '../../../src/kernel/rpc/rpc.ts'
 import type { Link } from '../../../src/link/link.ts'
 import type { NodeCore } from '../../../src/node/node-core.ts'
@@ -23,7 +23,7 @@ export class SimulatedNode {
   readonly service: NameServer
   readonly global: Global
   readonly #cluster: GlobalSimulation
-  readonly #exposed = new Exposed()
+  readonly #exposed = new ExposedRegistry()
   readonly #links = new Map<Atom, Link>()
   /** Callbacks waiting for a dial. */
   readonly #waiting = new Map<Atom, { up: () => void; failed: () => void }[]>()

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import type { LearnedNames } from '../../../src/kernel/mesh/learned-names.ts'
-import { Announcer, decodeMeshMessage, GATHER } from '../../../src/kernel/mesh/mesh.ts'
+import { Announcer, BATCH_DELAY_MS, decodeMeshMessage } from '../../../src/kernel/mesh/mesh.ts'
 import type { Link } from '../../../src/link/link.ts'
 import { atom, Pid, type Term } from '../../../src/term/index.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -42,7 +42,7 @@ function link(name: string): Link {
 }
 
 /** What was reported since the last call, after changes were batched. */
-function later(ms = GATHER): string[] {
+function later(ms = BATCH_DELAY_MS): string[] {
   clock.advance(ms)
   return told.splice(0)
 }
@@ -55,7 +55,7 @@ describe('the announcer', () => {
     expect(told.splice(0)).toEqual([`${X} +c@host ~b@host`])
     announcer.up('d@host', 'active')
     announcer.down('b@host')
-    expect(later(GATHER - 1)).toEqual([])
+    expect(later(BATCH_DELAY_MS - 1)).toEqual([])
     expect(later(1)).toEqual([`${X} +d@host -b@host`])
     expect([later(100_000), clock.pending]).toEqual([[], 0])
   })

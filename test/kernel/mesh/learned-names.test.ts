@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest'
-import { COURTESY, LearnedNames, type LearnedPeers, MAX_NAMES } from '../../../src/kernel/mesh/learned-names.ts'
+import { DIAL_YIELD_MS, LearnedNames, type LearnedPeers, MAX_NAMES } from '../../../src/kernel/mesh/learned-names.ts'
 import { ConnectError } from '../../../src/link/errors.ts'
 import type { Connector } from '../../../src/node/connector.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -70,7 +70,7 @@ describe('a learned name', () => {
 
   it('is not dialed at first if that node also dials and has the lesser name', () => {
     learned.add(ONE, LESSER, 'active')
-    clock.advance(COURTESY - 1)
+    clock.advance(DIAL_YIELD_MS - 1)
     expect(seen()).toEqual([])
     clock.advance(1)
     expect(seen()).toEqual([`want ${LESSER} learned`])
@@ -97,7 +97,7 @@ describe('a learned name', () => {
     learned.departed('b@host')
     learned.add(ONE, 'c@host', 'active')
     learned.close()
-    clock.advance(COURTESY)
+    clock.advance(DIAL_YIELD_MS)
     expect([seen(), clock.pending]).toEqual([[], 0])
   })
 

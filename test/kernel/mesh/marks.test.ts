@@ -1,17 +1,17 @@
 import { beforeEach, describe, expect, it } from 'vitest'
-import { MAX_PAUSE, Marks } from '../../../src/kernel/mesh/learned-names.ts'
+import { EpmdMarkCache, MAX_BACKOFF_MS } from '../../../src/kernel/mesh/learned-names.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { settle } from '../../link/joined-links.ts'
 
 let clock: FakeClock
 let asked: { name: string; signal: AbortSignal; answer: (ours: boolean) => void; fail: () => void }[]
 let ours: string[]
-let marks: Marks
+let marks: EpmdMarkCache
 beforeEach(() => {
   clock = new FakeClock()
   asked = []
   ours = []
-  marks = new Marks(clock, 5_000, (name, signal) => {
+  marks = new EpmdMarkCache(clock, 5_000, (name, signal) => {
     return new Promise((resolve, reject) => {
       asked.push({ name, signal, answer: resolve, fail: () => reject(new Error('no EPMD')) })
     })
@@ -44,9 +44,9 @@ describe('EPMD marks', () => {
       clock.advance(1_000)
     }
     expect(times.slice(0, 5)).toEqual([0, 5_000, 15_000, 35_000, 75_000])
-    expect((times.at(-1) as number) - (times.at(-2) as number)).toBe(MAX_PAUSE)
+    expect((times.at(-1) as number) - (times.at(-2) as number)).toBe(MAX_BACKOFF_MS)
     marks.isOurs('a@host')
-    clock.advance(MAX_PAUSE)
+    clock.advance(MAX_BACKOFF_MS)
     marks.isOurs('a@host')
     await answer(true)
     expect(ours).toEqual(['a@host'])

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { Bag, Groups, Holder, type PgEvent } from '../../../src/kernel/pg/groups.ts'
+import { Groups, NodeMemberships, type PgEvent, PidMultiset } from '../../../src/kernel/pg/groups.ts'
 import { Pid } from '../../../src/term/index.ts'
 import '../../support/seed.ts'
 
@@ -14,7 +14,7 @@ describe('a bag of pids', () => {
   it('matches a plain list after the same changes', () => {
     fc.assert(
       fc.property(fc.array(operation, { maxLength: 200 }), (operations) => {
-        const bag = new Bag()
+        const bag = new PidMultiset()
         const list: string[] = []
         for (const [add, index] of operations) {
           const pid = again(pids[index] as Pid)
@@ -34,7 +34,7 @@ describe('a bag of pids', () => {
   })
 
   it('distinguishes pids with huge numbers', () => {
-    const bag = new Bag()
+    const bag = new PidMultiset()
     const huge = [100, 101, 2 ** 32 - 1].flatMap((id) =>
       [0, 2 ** 21, 2 ** 32 - 1].map((serial) => new Pid('a@host', id, serial, 1)),
     )
@@ -49,12 +49,12 @@ describe('a bag of pids', () => {
 describe('groups', () => {
   const [p, q, r] = pids as [Pid, Pid, Pid]
   const at = (node: string, id: number): Pid => new Pid(node, id, 0, 1)
-  const add = (groups: Groups, holder: Holder, name: string, members: Pid[]) =>
+  const add = (groups: Groups, holder: NodeMemberships, name: string, members: Pid[]) =>
     groups.add(holder, name, { name, pids: members })
 
   it('exist while they have members', () => {
     const groups = new Groups()
-    const peer = new Holder()
+    const peer = new NodeMemberships()
     add(groups, groups.local, 'g', [p])
     add(groups, peer, 'g', [q])
     expect(sorted(groups.members('g'))).toEqual(sorted([p, q]))
@@ -70,7 +70,7 @@ describe('groups', () => {
 
   it('return the same frozen array until something changes', () => {
     const groups = new Groups()
-    const peer = new Holder()
+    const peer = new NodeMemberships()
     add(groups, peer, 'g', [p])
     const members = groups.members('g')
     expect(Object.isFrozen(members)).toBe(true)
@@ -89,7 +89,7 @@ describe('groups', () => {
     fc.assert(
       fc.property(state, state, (before, after) => {
         const groups = new Groups()
-        const peer = new Holder()
+        const peer = new NodeMemberships()
         const mine = at('b@host', 1)
         add(groups, groups.local, 'a', [mine])
         for (const [group, list] of Object.entries(before)) add(groups, peer, group, list)
@@ -109,7 +109,7 @@ describe('groups', () => {
 
   it('limit the members of each node, counting long names toward the limit', () => {
     const groups = new Groups()
-    const peer = new Holder(3)
+    const peer = new NodeMemberships(3)
     expect(add(groups, peer, 'g', [p, q])).toEqual([p, q])
     expect(peer.full).toBe(false)
     expect(add(groups, peer, 'h', [p, q, r])).toEqual([p])

@@ -8,7 +8,7 @@ import { atom, charlist, Float, type Pid, type Term, tuple } from '../../../src/
 import { Cluster, event } from '../../node/cluster.ts'
 import { openProcess } from '../../support/scene.ts'
 import { failure } from './failure.ts'
-import { Held } from './held.ts'
+import { HeldFunction } from './held.ts'
 
 let cluster: Cluster
 let a: LocalNode
@@ -154,7 +154,7 @@ describe.each([
 
   it('rejects after its timeout, and leaves nothing behind when the function returns', async () => {
     const { name } = there()
-    const job = new Held()
+    const job = new HeldFunction()
     there().expose('m', { hold: job.hold })
     // A dial would count towards the timeout.
     if (there() !== a) await a.connect(name)
@@ -170,7 +170,7 @@ describe.each([
 
   it('rejects with the reason of its signal, before and after the request was sent', async () => {
     const { name } = there()
-    const job = new Held()
+    const job = new HeldFunction()
     there().expose('m', { hold: job.hold })
     const reason = new Error('changed my mind')
     expect(await failure(a.rpc(name, 'm', 'hold', [], { signal: AbortSignal.abort(reason) }))).toBe(reason)
@@ -188,7 +188,7 @@ describe.each([
 
   it("rejects when the function's process is killed", async () => {
     const { name } = there()
-    const job = new Held()
+    const job = new HeldFunction()
     there().expose('m', { hold: job.hold })
     const call = failure(a.rpc(name, 'm', 'hold', [], FOREVER))
     await job.called(1)
@@ -238,7 +238,7 @@ describe('a call', () => {
   })
 
   it("rejects when the link goes down, and the function's signal aborts", async () => {
-    const job = new Held()
+    const job = new HeldFunction()
     b.expose('m', { hold: job.hold })
     const call = failure(a.rpc(b.name, 'm', 'hold', [], FOREVER))
     await job.called(1)
@@ -251,7 +251,7 @@ describe('a call', () => {
   })
 
   it('rejects when its node closes', async () => {
-    const job = new Held()
+    const job = new HeldFunction()
     b.expose('m', { hold: job.hold })
     const call = failure(a.rpc(b.name, 'm', 'hold', [], FOREVER))
     await job.called(1)

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest'
-import { Exposed, type ExposedFunctions } from '../../../src/kernel/rpc/exposed.ts'
+import { type ExposedFunctions, ExposedRegistry } from '../../../src/kernel/rpc/exposed.ts'
 import { atom, type Term } from '../../../src/term/index.ts'
 
 const m = atom('Elixir.Math')
 const one = () => 1
-const find = (exposed: Exposed, name: string, arity: number) => exposed.find(m, atom(name), arity)
+const find = (exposed: ExposedRegistry, name: string, arity: number) => exposed.find(m, atom(name), arity)
 
 describe('exposed functions', () => {
   it('are found by module, name and the number of their parameters', () => {
-    const exposed = new Exposed()
+    const exposed = new ExposedRegistry()
     exposed.expose('Elixir.Math', { pi: () => 3, add: (a: number, b: number) => a + b })
     expect(find(exposed, 'pi', 0)?.call.call({} as never)).toBe(3)
     expect(find(exposed, 'add', 2)).toBeDefined()
@@ -18,7 +18,7 @@ describe('exposed functions', () => {
   })
 
   it('can have an explicit arity', () => {
-    const exposed = new Exposed()
+    const exposed = new ExposedRegistry()
     const log = (text: string, level = 'info') => `${level}: ${text}`
     exposed.expose('Elixir.Math', {
       log: { arity: [1, 2], call: log },
@@ -30,7 +30,7 @@ describe('exposed functions', () => {
   })
 
   it('are own properties only', () => {
-    const exposed = new Exposed()
+    const exposed = new ExposedRegistry()
     class Service {
       own = () => 1
       inherited() {}
@@ -51,7 +51,7 @@ describe('exposed functions', () => {
   })
 
   it('may be named like atoms that are JavaScript values, such as true', () => {
-    const exposed = new Exposed()
+    const exposed = new ExposedRegistry()
     exposed.expose('nil', { true: () => 1 })
     expect(exposed.find(null, true, 0)).toBeDefined()
     expect(exposed.find(atom('nil'), atom('true'), 0)).toBeDefined()
@@ -59,7 +59,7 @@ describe('exposed functions', () => {
   })
 
   it('are exposed atomically: if one name is taken, none is exposed', async () => {
-    const exposed = new Exposed()
+    const exposed = new ExposedRegistry()
     const first = exposed.expose('Elixir.Math', { add: (a, b) => a + b })
     expect(() => exposed.expose('Elixir.Math', { other: () => 1, add: (a, b) => a - b })).toThrow(
       expect.objectContaining({ code: 'ERR_NAME_TAKEN', message: 'Elixir.Math:add/2 is already exposed' }),
@@ -77,7 +77,7 @@ describe('exposed functions', () => {
   })
 
   it('are removed at the end of a using block', async () => {
-    const exposed = new Exposed()
+    const exposed = new ExposedRegistry()
     {
       await using _ = exposed.expose('Elixir.Math', { pi: () => 3 })
       expect(find(exposed, 'pi', 0)).toBeDefined()
@@ -97,7 +97,7 @@ describe('exposed functions', () => {
     ['functions.f.arity', 'm', { f: { arity: [], call: one } }],
     ['functions.f.arty', 'm', { f: { arity: 1, arty: 2, call: one } }],
   ])('report which option is invalid: %s', (option, module, functions) => {
-    expect(() => new Exposed().expose(module as string, functions as unknown as ExposedFunctions)).toThrow(
+    expect(() => new ExposedRegistry().expose(module as string, functions as unknown as ExposedFunctions)).toThrow(
       expect.objectContaining({ code: 'ERR_INVALID_OPTION', option }),
     )
   })

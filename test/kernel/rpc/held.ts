@@ -7,7 +7,7 @@ interface HeldCall {
 }
 
 /** A function to expose. It runs until the test releases it, and records its calls. */
-export class Held {
+export class HeldFunction {
   readonly #calls: HeldCall[] = []
   #woken: (() => void) | undefined
   /** The function itself. */

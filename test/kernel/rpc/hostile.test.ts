@@ -7,7 +7,7 @@ import { Target } from '../../fault/target.ts'
 import type { RawPeer } from '../../support/raw-peer.ts'
 import { nextSignal, PLAIN, plainMessage, plainSignals, sendPlain } from '../../support/raw-signals.ts'
 import { failure } from './failure.ts'
-import { Held } from './held.ts'
+import { HeldFunction } from './held.ts'
 
 let target: Target
 let peer: RawPeer
@@ -276,7 +276,7 @@ describe('a request to spawn', () => {
   })
 
   it('beyond the limit is rejected with system_limit, even if processes are killed while their functions keep running', async () => {
-    const job = new Held()
+    const job = new HeldFunction()
     target.node.expose('m', { hold: job.hold, f: () => 1 })
     for (let id = 1; id <= 4; id++) execute(id, atom('m'), atom('hold'), [])
     expect((await answered(4))[4]).toBe(atom('system_limit'))

@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
-import { ask, StandIn } from './stage.ts'
+import { FakeNode, sendRawRequest } from './support.ts'
 
 describe('/ready', () => {
   it('returns 503 until enough nodes are connected, and while the node leaves', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open({ readyNodes: 2 })
     const probe = async () => {
-      const { body, status } = await ask(dashboard.address.port, 'GET /ready HTTP/1.1')
+      const { body, status } = await sendRawRequest(dashboard.address.port, 'GET /ready HTTP/1.1')
       return [status, JSON.parse(body)]
     }
     node.peerNames = ['b@127.0.0.1']
@@ -20,32 +20,32 @@ describe('/ready', () => {
       { ready: false, reason: 'the node is leaving', nodes: { connected: 2, needed: 2 } },
     ])
     // It is still alive, so nothing should restart it.
-    expect((await ask(dashboard.address.port, 'GET /alive HTTP/1.1')).status).toBe(200)
+    expect((await sendRawRequest(dashboard.address.port, 'GET /alive HTTP/1.1')).status).toBe(200)
   })
 
   it('needs no other node by default', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open()
-    expect((await ask(dashboard.address.port, 'GET /ready HTTP/1.1')).status).toBe(200)
+    expect((await sendRawRequest(dashboard.address.port, 'GET /ready HTTP/1.1')).status).toBe(200)
   })
 })
 
 describe('the open option', () => {
   it('lets the health checks work without a token by default', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const token = 'correct-horse-battery'
     await using usual = await node.open({ token })
     await using none = await node.open({ token, open: [] })
     await using metrics = await node.open({ token, open: ['metrics'] })
     const statuses = async (port: number) => {
       const answers = ['/alive', '/ready', '/metrics'].map((path) =>
-        ask(port, `GET ${path} HTTP/1.1\nHost: 10.1.2.3:${port}`),
+        sendRawRequest(port, `GET ${path} HTTP/1.1\nHost: 10.1.2.3:${port}`),
       )
       return (await Promise.all(answers)).map(({ status }) => status)
     }
     expect(await statuses(usual.address.port)).toEqual([200, 200, 403])
     expect(await statuses(none.address.port)).toEqual([403, 403, 403])
     expect(await statuses(metrics.address.port)).toEqual([403, 403, 200])
-    expect((await ask(usual.address.port, 'POST /alive HTTP/1.1', '{}')).status).toBe(401)
+    expect((await sendRawRequest(usual.address.port, 'POST /alive HTTP/1.1', '{}')).status).toBe(401)
   })
 })

@@ -8,7 +8,7 @@ import type { TsunagiNode } from '../../../src/tsunagi.ts'
 import { Cluster } from '../../node/cluster.ts'
 import { FakeObservatory } from './fake-observatory.ts'
 import { parseMetrics } from './prometheus.ts'
-import { StandIn } from './stage.ts'
+import { FakeNode } from './support.ts'
 
 async function scrape(node: TsunagiNode, options = {}) {
   const dashboard = attachDashboard(node, new FakeObservatory(), resolveMountOptions({ token: false, ...options }))
@@ -80,7 +80,7 @@ describe('/metrics', () => {
   })
 
   it('escapes special characters in names', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const hostile = 'a"} 1\nevil_metric{x="\\@h'
     node.links = () => [linkOf(hostile)] as never
     await using dashboard = node.mount({ processMetrics: false })

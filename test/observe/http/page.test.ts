@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { loadPage } from '../../../src/observe/http/page.ts'
-import { ask, StandIn } from './stage.ts'
+import { FakeNode, sendRawRequest } from './support.ts'
 
 let place: string
 const script = `console.log(${JSON.stringify('x'.repeat(1000))})`
@@ -23,17 +23,17 @@ afterAll(() => rm(place, { recursive: true }))
 
 describe('the page', () => {
   it('is sent in an encoding that the browser accepts', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open({}, { page: () => loadPage(place) })
     const get = (path: string, headers = {}) => fetch(new URL(path, dashboard.url), { headers })
     const plain = await get('assets/index-1a2b.js', { 'accept-encoding': 'identity' })
     expect([plain.headers.get('content-encoding'), await plain.text()]).toEqual([null, script])
     expect(plain.headers.get('cache-control')).toBe('private, max-age=31536000, immutable')
     const { port } = dashboard.address
-    const brotli = await ask(port, 'GET /assets/index-1a2b.js HTTP/1.1\nAccept-Encoding: gzip, br')
+    const brotli = await sendRawRequest(port, 'GET /assets/index-1a2b.js HTTP/1.1\nAccept-Encoding: gzip, br')
     expect([brotli.headers.get('content-encoding'), brotli.body]).toEqual(['br', 'pretend brotli'])
     expect(brotli.headers.get('vary')).toBe('accept-encoding')
-    const without = await ask(port, 'GET /assets/index-1a2b.js HTTP/1.1\nAccept-Encoding: gzip, br;q=0')
+    const without = await sendRawRequest(port, 'GET /assets/index-1a2b.js HTTP/1.1\nAccept-Encoding: gzip, br;q=0')
     expect(without.headers.get('content-encoding')).toBe('gzip')
     const page = await loadPage(place)
     const zipped = page?.get('/assets/index-1a2b.js')?.gzip as Uint8Array
@@ -46,16 +46,16 @@ describe('the page', () => {
   })
 
   it('is not sent again if it has not changed', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open({}, { page: () => loadPage(place) })
     const { port } = dashboard.address
-    const etag = (await ask(port, 'GET / HTTP/1.1')).headers.get('etag') as string
+    const etag = (await sendRawRequest(port, 'GET / HTTP/1.1')).headers.get('etag') as string
     for (const tag of [etag, `W/${etag}`, `"other", ${etag}`, '*']) {
-      const { body, headers, status } = await ask(port, `GET / HTTP/1.1\nIf-None-Match: ${tag}`)
+      const { body, headers, status } = await sendRawRequest(port, `GET / HTTP/1.1\nIf-None-Match: ${tag}`)
       expect([tag, status, body, headers.get('etag')]).toEqual([tag, 304, '', etag])
     }
-    expect((await ask(port, 'GET / HTTP/1.1\nIf-None-Match: "other"')).status).toBe(200)
-    const head = await ask(port, 'HEAD / HTTP/1.1')
+    expect((await sendRawRequest(port, 'GET / HTTP/1.1\nIf-None-Match: "other"')).status).toBe(200)
+    const head = await sendRawRequest(port, 'HEAD / HTTP/1.1')
     expect([head.status, head.body]).toEqual([200, ''])
   })
 
@@ -65,17 +65,17 @@ describe('the page', () => {
   })
 
   it('is replaced by an error if it was not built, and everything else works', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open({}, { page: () => loadPage(join(place, 'nowhere')) })
     const { port } = dashboard.address
-    const index = await ask(port, 'GET / HTTP/1.1')
+    const index = await sendRawRequest(port, 'GET / HTTP/1.1')
     expect(index.status).toBe(503)
     expect(JSON.parse(index.body).error).toEqual({
       code: 'no_page',
       message: 'the page is missing: run npm run build. /api, /metrics, /alive and /ready work without it',
     })
     for (const path of ['/api/overview', '/metrics', '/alive', '/ready']) {
-      expect((await ask(port, `GET ${path} HTTP/1.1`)).status, path).toBe(200)
+      expect((await sendRawRequest(port, `GET ${path} HTTP/1.1`)).status, path).toBe(200)
     }
   })
 })

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { mountDashboard } from '../../../src/observe/index.ts'
 import { Cluster } from '../../node/cluster.ts'
-import { EventReader, serve } from './stage.ts'
+import { EventReader, serve } from './support.ts'
 
 describe('the dashboard of a node', () => {
   it('shows when a peer connects and disconnects, with the reason', async () => {

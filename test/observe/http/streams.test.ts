@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { describe, expect, it } from 'vitest'
-import { EventReader, StandIn } from './stage.ts'
+import { EventReader, FakeNode } from './support.ts'
 
 /** Long enough for a busy machine. */
 const POLL_OPTIONS = { timeout: 30_000 }
@@ -25,7 +25,7 @@ async function lazyViewer(port: number, path: string): Promise<Socket> {
 
 describe('api/events', () => {
   it('starts with all sections, then sends changes', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     observatory.happen('before')
     await using dashboard = await node.open()
@@ -44,7 +44,7 @@ describe('api/events', () => {
   })
 
   it('sends only the requested sections, and observes only those', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     await using dashboard = await node.open()
     const links = await EventReader.open(`${dashboard.url}api/events?sections=links,nonsense`)
@@ -71,7 +71,7 @@ describe('api/events', () => {
   })
 
   it('replays the missed timeline events after a reconnection', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     for (const text of ['one', 'two', 'three']) observatory.happen(text)
     await using dashboard = await node.open()
@@ -93,7 +93,7 @@ describe('api/events', () => {
   })
 
   it('sends heartbeats', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open()
     await using reader = await EventReader.open(`${dashboard.url}api/events`)
     await reader.until((it) => it.last('charts'))
@@ -105,7 +105,7 @@ describe('api/events', () => {
   })
 
   it('sends no requests to the cluster without viewers', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open()
     expect(node.observatory.followers).toBe(0)
     const reader = await EventReader.open(`${dashboard.url}api/events`)
@@ -120,7 +120,7 @@ describe('api/events', () => {
 
 describe('a viewer that stops reading', () => {
   it('has a bounded buffer and gets only the latest of what it missed, while other viewers get everything', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     await using dashboard = await node.open()
     const { port } = dashboard.address
@@ -155,7 +155,7 @@ describe('a viewer that stops reading', () => {
   })
 
   it('is disconnected at the second heartbeat, which is logged', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     await using dashboard = await node.open()
     const lazy = await lazyViewer(dashboard.address.port, '/api/events?sections=nodes')
@@ -178,7 +178,7 @@ describe('a viewer that stops reading', () => {
 
 describe('a thousand viewers', () => {
   it('receive the same bytes, encoded once', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     await using dashboard = await node.open({ viewers: 1000 })
     const { port } = dashboard.address
@@ -213,7 +213,7 @@ describe('a thousand viewers', () => {
   })
 
   it('are limited to a hundred', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open()
     const { port } = dashboard.address
     const statuses = new Map<string, number>()
@@ -241,7 +241,7 @@ describe('a thousand viewers', () => {
 
 describe('api/tail', () => {
   it('streams the messages of a topic, and stops when the viewer disconnects', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     await using dashboard = await node.open()
     const url = `${dashboard.url}api/tail?pubsub=MyApp.PubSub&topic=t`
@@ -255,7 +255,7 @@ describe('api/tail', () => {
   })
 
   it('explains which topics cannot be tailed', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open()
     await using without = await node.open({ tail: false })
     const statuses = async (base: string, query: string) => (await fetch(`${base}api/tail?${query}`)).status
@@ -267,7 +267,7 @@ describe('api/tail', () => {
   })
 
   it('skips messages for a slow reader, and reports how many', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     const { observatory } = node
     await using dashboard = await node.open()
     const lazy = await lazyViewer(dashboard.address.port, '/api/tail?pubsub=MyApp.PubSub&topic=t')
@@ -297,7 +297,7 @@ describe('api/tail', () => {
 
 describe('api/page', () => {
   it('returns pages, and the errors of invalid requests', async () => {
-    const node = new StandIn()
+    const node = new FakeNode()
     await using dashboard = await node.open()
     const answer = await fetch(`${dashboard.url}api/page?list=names&node=b@h&limit=20`)
     expect(await answer.json()).toEqual({ items: ['limit 20'], total: 1, more: false })

@@ -16,10 +16,10 @@ function open() {
 describe('the stream of a viewer', () => {
   it('is stalled if nothing was read between two checks', () => {
     const { stream } = open()
-    expect([stream.room, stream.stalled()]).toEqual([true, false])
+    expect([stream.hasCapacity, stream.stalled()]).toEqual([true, false])
     stream.write(LARGE_CHUNK)
     // The data may have been written only a moment ago.
-    expect([stream.room, stream.stalled()]).toEqual([false, false])
+    expect([stream.hasCapacity, stream.stalled()]).toEqual([false, false])
     expect(stream.stalled()).toBe(true)
   })
 
@@ -29,9 +29,9 @@ describe('the stream of a viewer', () => {
     stream.write(LARGE_CHUNK)
     stream.stalled()
     await reader.read()
-    expect([stream.room, stream.stalled()]).toEqual([false, false])
+    expect([stream.hasCapacity, stream.stalled()]).toEqual([false, false])
     await reader.read()
-    expect(stream.room).toBe(true)
+    expect(stream.hasCapacity).toBe(true)
     stream.write(LARGE_CHUNK)
     stream.write(LARGE_CHUNK)
     expect(stream.stalled()).toBe(false)
@@ -44,11 +44,11 @@ describe('the stream of a viewer', () => {
     const before = seen.room
     await reader.read()
     expect(seen.room).toBe(before + 1)
-    stream.cut()
+    stream.abort()
     stream.close()
     stream.write(LARGE_CHUNK)
     expect(seen).toMatchObject({ ends: 1, cuts: 1 })
-    expect([stream.ended, stream.room]).toEqual([true, false])
+    expect([stream.ended, stream.hasCapacity]).toEqual([true, false])
   })
 
   it('ends when its reader cancels', async () => {

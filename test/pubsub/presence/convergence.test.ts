@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest'
 import type { Delta } from '../../../src/pubsub/presence/delta.ts'
 import type { Entry } from '../../../src/pubsub/presence/entry.ts'
 import type { PresenceState } from '../../../src/pubsub/presence/state.ts'
-import { A, B, C, connected, newPid, ref, sync } from './cast.ts'
 import { FakeTrackers } from './fake-trackers.ts'
+import { A, B, C, connected, newPid, ref, sync } from './replica-fixtures.ts'
 
 const replicas = [A, B, C, ref('d')]
 const index = fc.nat({ max: replicas.length - 1 })

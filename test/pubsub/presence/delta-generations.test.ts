@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { type Delta, DeltaGenerations } from '../../../src/pubsub/presence/delta.ts'
 import { allValues } from '../../../src/pubsub/presence/entry.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
-import { A, B, C, keys, someone } from './cast.ts'
+import { A, B, C, keys, someone } from './replica-fixtures.ts'
 
 const people = (generations: DeltaGenerations) => generations.deltas.map(({ values }) => keys(allValues(values)))
 const tags = ({ clouds }: Delta) =>

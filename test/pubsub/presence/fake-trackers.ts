@@ -5,7 +5,7 @@ import { replicaKey } from '../../../src/pubsub/presence/replicas.ts'
 import { Tracker } from '../../../src/pubsub/presence/tracker.ts'
 import { decode, encode, type Term } from '../../../src/term/index.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
-import { newPid } from './cast.ts'
+import { newPid } from './replica-fixtures.ts'
 
 interface Member {
   readonly name: string

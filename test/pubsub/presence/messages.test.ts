@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { LOSSLESS } from '../../../src/pubsub/delivery.ts'
-import { payloadOf, readForward } from '../../../src/pubsub/mesh/messages.ts'
+import { extractPayload, readForward } from '../../../src/pubsub/mesh/messages.ts'
 import type { Diff } from '../../../src/pubsub/presence/entry.ts'
 import {
   gracefulPermdown,
@@ -29,12 +29,12 @@ import {
 } from '../../../src/term/index.ts'
 import { arbitraryTerm } from '../../support/arbitrary-term.ts'
 import { bytesOf, type Recording, recordings } from '../recordings.ts'
-import { A, B, connected, diffKeys, keys, ref, someone } from './cast.ts'
+import { A, B, connected, diffKeys, keys, ref, someone } from './replica-fixtures.ts'
 
 const MAX_ITEMS = 10_000
 
 /** What one tracker has told another one in a broadcast. */
-const termOf = (recording: Recording, name: string): Term => payloadOf(decode(bytesOf(recording, name), LOSSLESS))
+const termOf = (recording: Recording, name: string): Term => extractPayload(decode(bytesOf(recording, name), LOSSLESS))
 
 function read<K extends TrackerMessage['kind']>(
   recording: Recording,

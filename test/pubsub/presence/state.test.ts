@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { mergeDeltas } from '../../../src/pubsub/presence/delta.ts'
 import { allValues } from '../../../src/pubsub/presence/entry.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
-import { A, B, C, connected, diffKeys, keys, nothing, ref, someone, sync } from './cast.ts'
+import { A, B, C, connected, diffKeys, keys, nothing, ref, someone, sync } from './replica-fixtures.ts'
 
 type States = [PresenceState, PresenceState, PresenceState]
 

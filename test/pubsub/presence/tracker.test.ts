@@ -9,8 +9,8 @@ import {
 } from '../../../src/pubsub/presence/messages.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
 import { atom, decode, encode, Reference, type Term, tuple } from '../../../src/term/index.ts'
-import { newPid, ref, someone } from './cast.ts'
 import { FakeTrackers } from './fake-trackers.ts'
+import { newPid, ref, someone } from './replica-fixtures.ts'
 
 const decoded = (message: Term): Term => decode(encode(message), LOSSLESS)
 

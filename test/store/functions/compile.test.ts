@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { compile, fileOf } from '../../../src/store/functions/compile.ts'
+import { compile, stackFileName } from '../../../src/store/functions/compile.ts'
 import { SourceChecker } from '../../../src/store/functions/source-checker.ts'
 import { errorOf } from './support.ts'
 
@@ -8,7 +8,7 @@ const modules = new Map([['m', 'data:text/javascript,export const x = 7']])
 
 const made = (source: string, name = 'sum') => {
   const checked = checker.check(source, name)
-  return { fn: compile({ ...checked, name, modules }), file: fileOf({ ...checked, name }) }
+  return { fn: compile({ ...checked, name, modules }), file: stackFileName({ ...checked, name }) }
 }
 
 it('stack traces show the function, its version, and its own lines and columns', async () => {
@@ -27,7 +27,9 @@ it('columns are correct after an import', async () => {
 })
 
 it('file names are valid paths', () => {
-  expect(fileOf({ name: 'a/b c?#"', hash: '0123456789' })).toBe('tsunagi:function/a%2Fb%20c%3F%23%22@01234567.js')
+  expect(stackFileName({ name: 'a/b c?#"', hash: '0123456789' })).toBe(
+    'tsunagi:function/a%2Fb%20c%3F%23%22@01234567.js',
+  )
 })
 
 it('only allowed modules are loaded, from the location that the node configures', async () => {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
-import { DirectoryLock, Heartbeats, type Holder } from '../../../src/store/mesh/directory-lock.ts'
+import { type DirectoryHolder, DirectoryLock, Heartbeats } from '../../../src/store/mesh/directory-lock.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import type { OsProcess } from '../../support/os-process.ts'
 import { describeSkipped } from '../../support/tools.ts'
@@ -28,7 +28,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true })
 })
 
-function tryToTake(): DirectoryLock | Holder {
+function tryToTake(): DirectoryLock | DirectoryHolder {
   const taken = DirectoryLock.take(directory, 'sessions', heartbeats)
   if (taken instanceof DirectoryLock) locks.push(taken)
   return taken
@@ -73,7 +73,7 @@ describe('a directory lock', () => {
     expect(tryToTake()).toMatchObject({ isRunning: true, store: 'sessions', busy: true })
     expect(tryToTake()).toMatchObject({ process: expect.stringContaining(`process ${pid} on `) })
     first.setBusy(false)
-    await vi.waitUntil(() => (tryToTake() as Holder).busy === false)
+    await vi.waitUntil(() => (tryToTake() as DirectoryHolder).busy === false)
     expect(await first.isHeld()).toBe(true)
     first.release()
     const second = take()
@@ -134,7 +134,7 @@ describe('a directory lock', () => {
     rewrite({ host: 'elsewhere' })
     expect(tryToTake()).toMatchObject({ isRunning: false })
     lock.setBusy(false)
-    await vi.waitUntil(() => (tryToTake() as Holder).isRunning)
+    await vi.waitUntil(() => (tryToTake() as DirectoryHolder).isRunning)
   }, 60_000)
 
   it('is taken over 10 s after the last heartbeat, even if the clock was set back', { timeout: 30_000 }, async () => {
@@ -156,7 +156,7 @@ function container(): void {
     await using holder = start(CONTAINER)
     expect(await firstLine(holder)).toBe('taken')
     expect(tryToTake()).toMatchObject({ isRunning: false, process: expect.stringMatching(/^process \d on /) })
-    await vi.waitUntil(() => (tryToTake() as Holder).isRunning, { timeout: 10_000 })
+    await vi.waitUntil(() => (tryToTake() as DirectoryHolder).isRunning, { timeout: 10_000 })
     holder.kill('SIGKILL')
     await holder.exited
     await vi.waitUntil(() => tryToTake() instanceof DirectoryLock, { timeout: 30_000 })

@@ -35,7 +35,7 @@ it('the packer rejects every log entry that would not be read back as it is', ()
     }
 
     outcomes.add('written')
-    expect(new Unpacker(packer.finish(), { read: () => ({ value: 1, shared: true }) }).whole(entry)).toEqual(written)
+    expect(new Unpacker(packer.finish(), { read: () => ({ value: 1, shared: true }) }).readAll(entry)).toEqual(written)
   })
 
   fc.assert(property, { numRuns: 1000 })

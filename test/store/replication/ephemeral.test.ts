@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
-import { fenceOf } from '../../../src/store/replication/ephemeral.ts'
-import { NEVER } from '../../../src/store/stored-entry.ts'
+import { toFencingToken } from '../../../src/store/replication/ephemeral.ts'
+import { NO_EXPIRY_MS } from '../../../src/store/stored-entry.ts'
 import { Scene } from './scene.ts'
 
 /** Writes an ephemeral key. */
 function put(scene: Scene, name: string, key: string, expected?: 'absent'): void {
   const process = scene.process(name)
-  const write = { key, bytes: Buffer.from(name), ttl: NEVER, stale: process.replica.owner, expected }
+  const write = { key, bytes: Buffer.from(name), ttl: NO_EXPIRY_MS, stale: process.replica.owner, expected }
   scene.simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
 }
 
@@ -92,7 +92,7 @@ describe.each([
     const { scene, first, second } = open()
     put(scene, first, 'lock')
     scene.run(1000)
-    const fence = fenceOf(scene.process(first).replica.table.read('lock')?.version as never)
+    const fence = toFencingToken(scene.process(first).replica.table.read('lock')?.version as never)
     const write = (key: string): void => {
       const writes = [{ key, bytes: Buffer.from(key), ttl: undefined, stale: 0, expected: undefined }]
       scene.simulation.submit(scene.process(second), { kind: 'write', writes }, 'majority', { fence })
@@ -114,7 +114,7 @@ describe.each([
       scene.run(delay)
       scene.simulation.kill(loader)
       scene.run(10_000)
-      const fence = fenceOf(scene.process(first).replica.table.read('lock')?.version as never)
+      const fence = toFencingToken(scene.process(first).replica.table.read('lock')?.version as never)
       const writes = [{ key: 'data', bytes: Buffer.of(), ttl: undefined, stale: 0, expected: undefined }]
       scene.simulation.submit(scene.process(first), { kind: 'write', writes }, 'majority', { fence })
       scene.run(1000)

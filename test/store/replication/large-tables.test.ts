@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { Expiries } from '../../../src/store/expiries.ts'
-import { Evictions } from '../../../src/store/replication/eviction.ts'
+import { LruIndex } from '../../../src/store/replication/eviction.ts'
 import { IncomingSnapshot } from '../../../src/store/replication/snapshot.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/stored-entry.ts'
 import { Version } from '../../../src/store/version.ts'
@@ -71,7 +71,7 @@ it('the expiry heap stays ordered and keeps all current values while it is prune
 })
 
 it('keys that are used while a new loader indexes its table are evicted last', () => {
-  const evictions = new Evictions({ maxEntries: 2, maxBytes: Number.POSITIVE_INFINITY, isExempt: () => false })
+  const evictions = new LruIndex({ maxEntries: 2, maxBytes: Number.POSITIVE_INFINITY, isExempt: () => false })
   evictions.add(stored('read'))
   evictions.changed('written', stored('written'))
   evictions.used('read')

@@ -1,9 +1,9 @@
 import { Candidates, type Holder, type RoleKind } from '../../../src/store/candidates.ts'
-import { fenceOf } from '../../../src/store/replication/ephemeral.ts'
+import { toFencingToken } from '../../../src/store/replication/ephemeral.ts'
 import type { LogEntry, Outcome } from '../../../src/store/replication/log.ts'
 import { ROLE_PREFIX } from '../../../src/store/replication/role-rules.ts'
 import type { TableChange } from '../../../src/store/replication/table.ts'
-import { NEVER } from '../../../src/store/stored-entry.ts'
+import { NO_EXPIRY_MS } from '../../../src/store/stored-entry.ts'
 import { Random } from '../../support/random.ts'
 import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
@@ -157,7 +157,13 @@ export class RoleCluster implements SimulationObserver {
 
   #put(actor: Actor, key: string): void {
     const { candidates, process } = actor
-    const write = { key, bytes: Buffer.of(), ttl: NEVER, stale: process.replica.owner, expected: candidates.expected }
+    const write = {
+      key,
+      bytes: Buffer.of(),
+      ttl: NO_EXPIRY_MS,
+      stale: process.replica.owner,
+      expected: candidates.expected,
+    }
     actor.puts.set(this.simulation.submit(process, { kind: 'write', writes: [write] }, 'majority'), key)
   }
 
@@ -237,7 +243,7 @@ export class RoleCluster implements SimulationObserver {
       fence: number
     }
     const version = replica.table.read(key)?.version
-    if (version === undefined || fenceOf(version) !== fence) {
+    if (version === undefined || toFencingToken(version) !== fence) {
       this.#observer.fail(`${client} applies a write from ${from} with the old fence ${fence} for ${role}`)
     }
 

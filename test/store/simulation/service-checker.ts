@@ -1,10 +1,15 @@
 import { setImmediate } from 'node:timers/promises'
-import { messageOf } from '../../../src/base/errors.ts'
-import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../../../src/store/replication/kept-together.ts'
+import { errorMessage } from '../../../src/base/errors.ts'
 import type { LogEntry, Outcome } from '../../../src/store/replication/log.ts'
 import { isIncomplete } from '../../../src/store/replication/service-history.ts'
+import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../../../src/store/replication/service-keys.ts'
 import type { TableChange } from '../../../src/store/replication/table.ts'
-import { type Answer, Desk, type DeskHost, type ServiceCall } from '../../../src/store/service/desk.ts'
+import {
+  CallProcessor,
+  type CallProcessorHost,
+  type ServiceCall,
+  type ServiceReply,
+} from '../../../src/store/service/call-processor.ts'
 import { MergeDelivery, STALLED_MERGE_MS } from '../../../src/store/service/merge-delivery.ts'
 import type { CallMessage } from '../../../src/store/service/messages.ts'
 import type { ServiceInstance } from '../../../src/store/service/service.ts'
@@ -35,9 +40,9 @@ export interface ServiceReport {
 interface Instance {
   readonly number: number
   readonly process: SimulatedProcess
-  readonly desk: Desk
+  readonly desk: CallProcessor
   readonly merges: MergeDelivery
-  readonly writes: Map<number, Parameters<DeskHost['write']>[2]>
+  readonly writes: Map<number, Parameters<CallProcessorHost['write']>[2]>
 }
 
 /**
@@ -182,7 +187,7 @@ class ServiceSchedule extends ScheduledCluster {
     const later = (run: () => void): void => this.#after(process, 0, run)
     this.log(`${process.client} starts instance ${number} with ${fence}`)
 
-    const host: DeskHost = {
+    const host: CallProcessorHost = {
       fence,
       id: number,
       wallClock: () => process.replica.options.wallOffset() + simulation.clock(process),
@@ -190,7 +195,7 @@ class ServiceSchedule extends ScheduledCluster {
       entries: () => Array.from(stateKeys(process), (name) => [name, host.read(name)]),
       handle: (request) => service.handleCall(request, { node: '' }),
       recall: (note, request) => service.recall?.(note, request, { node: '' }),
-      toAnswer: (value, isError) => ({ isError, value: (isError ? messageOf(value) : value) as Term, size: 0 }),
+      toAnswer: (value, isError) => ({ isError, value: (isError ? errorMessage(value) : value) as Term, size: 0 }),
       answer: (client, number, answer) => this.#answer(process, client, number, answer),
       write: (changes, head, done) => {
         const list = Array.from(changes, ([name, value]) => ({
@@ -206,7 +211,7 @@ class ServiceSchedule extends ScheduledCluster {
       later,
       lost: () => this.#stop(process, key),
     }
-    const desk = new Desk(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
+    const desk = new CallProcessor(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
     const state = new ServiceState(desk.draft, {
       prefix: PREFIX,
       terms: {},
@@ -224,7 +229,7 @@ class ServiceSchedule extends ScheduledCluster {
         decode,
         discarded: () => {},
         failed: (_count, error) => {
-          this.#failure ??= `a merge failed: ${messageOf(error)}`
+          this.#failure ??= `a merge failed: ${errorMessage(error)}`
         },
         takeTurn: () => this.random.chance(0.8),
         later: (run) => this.#after(process, this.random.below(20), run),
@@ -285,7 +290,7 @@ class ServiceSchedule extends ScheduledCluster {
       this.#ledger.acknowledged(call)
       if (action === 'add') this.#removable.push(number)
     } catch (error) {
-      if (action !== 'fail') this.#failure ??= `${process.client}/${number} failed: ${messageOf(error)}`
+      if (action !== 'fail') this.#failure ??= `${process.client}/${number} failed: ${errorMessage(error)}`
     }
     this.#answers++
     this.#unanswered.delete(number)
@@ -298,7 +303,7 @@ class ServiceSchedule extends ScheduledCluster {
     this.#deliver(from, to.process, () => to.desk.receive(from.client, calls))
   }
 
-  #answer(from: SimulatedProcess, name: string, number: number, { isError, value }: Answer): void {
+  #answer(from: SimulatedProcess, name: string, number: number, { isError, value }: ServiceReply): void {
     for (const [process, client] of this.#clients) {
       if (process.client === name) this.#deliver(from, process, () => client.receive([tuple(number, isError, value)]))
     }

@@ -1,5 +1,5 @@
 import type { LogEntry, VersionVector } from '../../../src/store/replication/log.ts'
-import { noted } from '../../../src/store/service/answer-marks.ts'
+import { noted } from '../../../src/store/service/reply-wrappers.ts'
 import type { ServiceInstance } from '../../../src/store/service/service.ts'
 import type { ServiceState } from '../../../src/store/service/service-state.ts'
 import type { Version } from '../../../src/store/version.ts'

@@ -24,7 +24,7 @@ function decode(word: string): string {
 }
 
 /** Builds the URL of a panel. */
-export function hrefOf(panel: string, item?: string, params: Readonly<Record<string, string>> = {}): string {
+export function panelHref(panel: string, item?: string, params: Readonly<Record<string, string>> = {}): string {
   const query = new URLSearchParams(params).toString()
   const path = item === undefined ? panel : `${panel}/${encodeURIComponent(item)}`
   return `#/${path}${query === '' ? '' : `?${query}`}`
@@ -60,7 +60,7 @@ export function useParam(name: string, initial = ''): [string, (value: string) =
     const { panel, item, params } = parseRoute()
     params.delete(name)
     if (value !== initial) params.set(name, value)
-    history.replaceState(null, '', hrefOf(panel, item, Object.fromEntries(params)))
+    history.replaceState(null, '', panelHref(panel, item, Object.fromEntries(params)))
     notifyListeners()
   }
   return [params.get(name) ?? initial, set]

@@ -47,7 +47,7 @@ export const PANELS: readonly Panel[] = [
 const SEARCH_PANEL: Panel = { id: 'search', title: 'Search', Icon: SearchIcon, View: SearchPanel }
 
 /** Returns the panel with the given ID, or the first panel if the ID is unknown. */
-export function panelOf(id: string): Panel {
+export function findPanel(id: string): Panel {
   if (id === SEARCH_PANEL.id) return SEARCH_PANEL
   return PANELS.find((panel) => panel.id === id) ?? (PANELS[0] as Panel)
 }

@@ -2,7 +2,7 @@ import { useEffect, useRef } from 'preact/hooks'
 import { Kanji } from '../brand/kanji.tsx'
 import { Mark } from '../brand/mark.tsx'
 import { useSection } from '../feed/use-feed.ts'
-import { hrefOf } from '../route/route.ts'
+import { panelHref } from '../route/route.ts'
 import { PANELS, type Panel } from './panels.ts'
 import { SearchField } from './search-field.tsx'
 
@@ -13,7 +13,7 @@ export function Rail({ current }: { readonly current: Panel }) {
 
   // On narrow screens, the list scrolls sideways. Keep the current panel in view.
   useEffect(() => {
-    const link = list.current?.querySelector<HTMLElement>(`[href="${hrefOf(current.id)}"]`)
+    const link = list.current?.querySelector<HTMLElement>(`[href="${panelHref(current.id)}"]`)
     if (list.current !== null && link !== null && link !== undefined) {
       list.current.scrollLeft = link.offsetLeft - (list.current.clientWidth - link.offsetWidth) / 2
     }
@@ -26,7 +26,7 @@ export function Rail({ current }: { readonly current: Panel }) {
 
   return (
     <header class="rail">
-      <a class="brand" href={hrefOf('')}>
+      <a class="brand" href={panelHref('')}>
         <Mark />
         <span>
           <span class="name">tsunagi</span>
@@ -38,7 +38,7 @@ export function Rail({ current }: { readonly current: Panel }) {
         <ul class="panels" ref={list}>
           {PANELS.map(({ id, title, Icon }) => (
             <li key={id}>
-              <a href={hrefOf(id)} aria-current={id === current.id ? 'page' : undefined}>
+              <a href={panelHref(id)} aria-current={id === current.id ? 'page' : undefined}>
                 <Icon />
                 {title}
                 {counts[id] !== undefined && <span class="count">{counts[id]}</span>}

@@ -1,4 +1,4 @@
-import { hrefOf, useRoute } from '../route/route.ts'
+import { panelHref, useRoute } from '../route/route.ts'
 
 /** Finds processes, topics, keys and nodes by name. */
 export function SearchField() {
@@ -7,7 +7,7 @@ export function SearchField() {
   const onSubmit = (event: Event) => {
     event.preventDefault()
     const text = String(new FormData(event.currentTarget as HTMLFormElement).get('text') ?? '').trim()
-    location.hash = hrefOf('search', undefined, text === '' ? {} : { filter: text })
+    location.hash = panelHref('search', undefined, text === '' ? {} : { filter: text })
   }
 
   return (

@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { hrefOf } from '../route/route.ts'
+import { panelHref } from '../route/route.ts'
 import { PANELS } from './panels.ts'
 import { toggleTheme } from './theme.ts'
 import { togglePause } from './tools.tsx'
@@ -103,7 +103,7 @@ function Keys({ keys, meaning }: { readonly keys: readonly string[]; readonly me
 /** Handles a key. Returns whether it is a shortcut. */
 function handleKey(key: string, onHelp: () => void): boolean {
   const panel = /^[1-9]$/.test(key) ? PANELS[Number(key) - 1] : undefined
-  if (panel !== undefined) location.hash = hrefOf(panel.id)
+  if (panel !== undefined) location.hash = panelHref(panel.id)
   else if (key === '/') document.querySelector<HTMLElement>('main input[type="search"]')?.focus()
   else if (key === 'p') togglePause()
   else if (key === 't') toggleTheme()

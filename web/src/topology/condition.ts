@@ -1,15 +1,15 @@
 import type { NodeView, Problem, ProblemKind } from '../../../src/observe/view.ts'
 
 /** A short label for a node's problem. */
-export interface Sign {
+export interface ProblemLabel {
   readonly level: Problem['level']
   readonly text: string
 }
 
-export type Signs = ReadonlyMap<string, Sign>
+export type ProblemLabels = ReadonlyMap<string, ProblemLabel>
 
 /** Short labels for node and connection problems, by kind. */
-export const WORDS: Readonly<Record<ProblemKind, string>> = {
+export const LABEL_BY_KIND: Readonly<Record<ProblemKind, string>> = {
   split: 'unreachable',
   lost: 'lost',
   'disk-full': 'disk is full',
@@ -42,12 +42,12 @@ export const WORDS: Readonly<Record<ProblemKind, string>> = {
  *
  * @param without pass `links` to omit connection problems, which the map shows on its edges
  */
-export function signsOf(problems: readonly Problem[], without?: 'links'): Signs {
-  const signs = new Map<string, Sign>()
+export function labelProblems(problems: readonly Problem[], without?: 'links'): ProblemLabels {
+  const signs = new Map<string, ProblemLabel>()
   // The most severe problem comes first.
   for (const { kind, level, links, nodes } of problems) {
     if (links.length > 0 && without === 'links') continue
-    const text = links.length > 0 ? `a link is ${WORDS[kind]}` : WORDS[kind]
+    const text = links.length > 0 ? `a link is ${LABEL_BY_KIND[kind]}` : LABEL_BY_KIND[kind]
     for (const node of nodes) if (!signs.has(node)) signs.set(node, { level, text })
   }
   return signs
@@ -58,7 +58,7 @@ export function isUp({ state }: NodeView): boolean {
 }
 
 /** Returns the label for a node: its problem if it has one, and otherwise its state. */
-export function stateText({ answer, left, state }: NodeView, sign?: Sign): string {
+export function stateText({ answer, left, state }: NodeView, sign?: ProblemLabel): string {
   if (sign !== undefined) return sign.text
   if (state === 'connected' && answer.state === 'late') return 'slow to respond'
   if (left) return 'left'
@@ -73,7 +73,7 @@ export function stateText({ answer, left, state }: NodeView, sign?: Sign): strin
 }
 
 /** Returns the current and expected cluster members, excluding nodes that shut down gracefully. */
-export function membersOf(nodes: readonly NodeView[], signs: Signs): readonly NodeView[] {
+export function clusterMembers(nodes: readonly NodeView[], signs: ProblemLabels): readonly NodeView[] {
   return nodes.filter((node) => {
     return isUp(node) || signs.has(node.name) || node.state === 'barred' || (node.state === 'connecting' && !node.left)
   })

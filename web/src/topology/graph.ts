@@ -1,5 +1,5 @@
 import type { LinkView, NodeView, Problem } from '../../../src/observe/view.ts'
-import { WORDS } from './condition.ts'
+import { LABEL_BY_KIND } from './condition.ts'
 
 /** A connection, combined from the reports of both ends. */
 export interface Edge {
@@ -22,14 +22,14 @@ export interface Edge {
 }
 
 /** The connections between the nodes on the map. */
-export function edgesOf(
+export function buildEdges(
   nodes: readonly NodeView[],
   links: readonly LinkView[],
   problems: readonly Problem[],
 ): readonly Edge[] {
   const drawn = new Set(nodes.map(({ name }) => name))
   const troubles = problemsByPair(problems)
-  const beyond = beyondOf(problems)
+  const beyond = partitionedNodes(problems)
   const pairs = new Map<string, LinkView[]>()
 
   // A broken connection may be reported by neither end.
@@ -51,7 +51,7 @@ export function edgesOf(
       source,
       target,
       state: kind === 'cut' ? 'cut' : !up ? 'dialling' : kind === undefined ? 'up' : 'weak',
-      trouble: kind === undefined ? null : WORDS[kind],
+      trouble: kind === undefined ? null : LABEL_BY_KIND[kind],
       bytes: largest(ends.map(({ traffic }) => (traffic === null ? null : traffic.bytesIn + traffic.bytesOut))),
       messages: largest(
         ends.map(({ traffic }) => (traffic === null ? null : traffic.messagesIn + traffic.messagesOut)),
@@ -65,7 +65,7 @@ export function edgesOf(
 }
 
 /** Returns the nodes on the other side of a network partition. */
-export function beyondOf(problems: readonly Problem[]): ReadonlySet<string> {
+export function partitionedNodes(problems: readonly Problem[]): ReadonlySet<string> {
   return new Set(problems.flatMap(({ kind, nodes }) => (kind === 'split' ? nodes : [])))
 }
 
@@ -88,13 +88,13 @@ function largest(values: readonly (number | null)[]): number | null {
 }
 
 /** The width of a line in pixels: 1.25 for an idle link, 1.6 at 1 kB/s, 4.4 at 100 kB/s, 10 from 10 MB/s. */
-export function widthOf(bytes: number | null): number {
+export function edgeWidth(bytes: number | null): number {
   if (bytes === null || bytes <= 100) return 1.25
   return 1.25 + 0.35 * Math.min(5, Math.log10(bytes / 100)) ** 2
 }
 
 /** The nodes that a node is connected to. */
-export function neighboursOf(name: string, edges: readonly Edge[]): readonly string[] {
+export function findNeighbors(name: string, edges: readonly Edge[]): readonly string[] {
   return edges
     .filter(({ state }) => state === 'up' || state === 'weak')
     .flatMap(({ source, target }) => (source === name ? [target] : target === name ? [source] : []))

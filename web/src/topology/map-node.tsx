@@ -1,7 +1,7 @@
 import type { NodeView } from '../../../src/observe/view.ts'
 import { plural, shortName } from '../ui/format.ts'
-import { familyOf, runtimeBadge, runtimeText } from '../ui/runtime.tsx'
-import { isUp, type Sign, stateText } from './condition.ts'
+import { runtimeBadge, runtimeFamily, runtimeText } from '../ui/runtime.tsx'
+import { isUp, type ProblemLabel, stateText } from './condition.ts'
 
 /** The letters inside the symbol. */
 function nodeGlyph(node: NodeView): string {
@@ -9,13 +9,13 @@ function nodeGlyph(node: NodeView): string {
 }
 
 /** The small text below the name. */
-function nodeSubtitle(node: NodeView, sign: Sign | undefined): string {
+function nodeSubtitle(node: NodeView, sign: ProblemLabel | undefined): string {
   if (sign !== undefined || !isUp(node)) return stateText(node, sign)
   return node.visibility === 'hidden' ? `${runtimeBadge(node)} · hidden` : runtimeBadge(node)
 }
 
 /** A description for screen readers. Starts with the visible text, so that users of speech input can refer to it. */
-export function nodeLabel(node: NodeView, neighbors: readonly string[], sign: Sign | undefined): string {
+export function nodeLabel(node: NodeView, neighbors: readonly string[], sign: ProblemLabel | undefined): string {
   const visibility = node.visibility === null ? '' : `, ${node.visibility}`
   const linked = `${plural(neighbors.length, 'link')}${neighbors.length === 0 ? '' : `: ${neighbors.map(shortName).join(', ')}`}`
   const seen = `${nodeGlyph(node)} ${shortName(node.name)} ${nodeSubtitle(node, sign)}`.trim()
@@ -24,7 +24,7 @@ export function nodeLabel(node: NodeView, neighbors: readonly string[], sign: Si
 
 interface MapNodeProps {
   readonly node: NodeView
-  readonly sign: Sign | undefined
+  readonly sign: ProblemLabel | undefined
 }
 
 /**
@@ -32,7 +32,7 @@ interface MapNodeProps {
  * cross. A node with a problem gets the problem's color and an exclamation mark.
  */
 export function MapNode({ node, sign }: MapNodeProps) {
-  const family = familyOf(node.runtime)
+  const family = runtimeFamily(node.runtime)
   const up = isUp(node)
   return (
     <g

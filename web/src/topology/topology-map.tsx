@@ -1,15 +1,15 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { NodeView } from '../../../src/observe/view.ts'
 import { formatByteRate, formatMs, orUnknown, plural, shortName } from '../ui/format.ts'
-import type { Signs } from './condition.ts'
-import { type Edge, neighboursOf, widthOf } from './graph.ts'
+import type { ProblemLabels } from './condition.ts'
+import { type Edge, edgeWidth, findNeighbors } from './graph.ts'
 import { Layout } from './layout.ts'
 import { MapNode, nodeLabel } from './map-node.tsx'
 
 interface TopologyMapProps {
   readonly nodes: readonly NodeView[]
   readonly edges: readonly Edge[]
-  readonly signs: Signs
+  readonly signs: ProblemLabels
   /** The nodes on the other side of a network partition. */
   readonly beyond: ReadonlySet<string>
   readonly selected: string | undefined
@@ -89,7 +89,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
   const names = new Set(nodes.map(({ name }) => name))
   // The Tab key stops at one node; arrow keys move to the others.
   const entry = focused !== undefined && names.has(focused) ? focused : nodes[0]?.name
-  const near = selected === undefined ? undefined : new Set([selected, ...neighboursOf(selected, edges)])
+  const near = selected === undefined ? undefined : new Set([selected, ...findNeighbors(selected, edges)])
 
   return (
     <>
@@ -123,7 +123,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
             role="button"
             tabIndex={node.name === entry ? 0 : -1}
             aria-pressed={node.name === selected}
-            aria-label={nodeLabel(node, neighboursOf(node.name, edges), signs.get(node.name))}
+            aria-label={nodeLabel(node, findNeighbors(node.name, edges), signs.get(node.name))}
             onFocus={() => setFocused(node.name)}
             onKeyDown={(event) => onKeyDown(event, node.name)}
             onPointerDown={(event) => onPointerDown(event, node.name)}
@@ -153,7 +153,7 @@ function MapEdge({ edge, selected }: { readonly edge: Edge; readonly selected: s
         {`${shortName(edge.source)} – ${shortName(edge.target)}: ${edgeLabel(edge)}, round trip ${orUnknown(edge.rtt, formatMs)}, ${orUnknown(edge.bytes, formatByteRate)}`}
       </title>
       <line class="touch" />
-      <line class="line" pathLength={edge.state === 'cut' ? 100 : undefined} stroke-width={widthOf(edge.bytes)} />
+      <line class="line" pathLength={edge.state === 'cut' ? 100 : undefined} stroke-width={edgeWidth(edge.bytes)} />
       <text class="edge-label" text-anchor="middle">
         {edge.state === 'up'
           ? [edge.rtt === null ? '' : formatMs(edge.rtt), edge.bytes === null ? '' : formatByteRate(edge.bytes)]

@@ -85,7 +85,7 @@ export function formatMs(ms: number): string {
 }
 
 /** Formats a fraction as a percentage, such as `12 %`. */
-export function formatShare(fraction: number): string {
+export function formatPercent(fraction: number): string {
   return `${toThreeDigits(fraction * 100)} %`
 }
 

@@ -1,17 +1,19 @@
 import type { ComponentChildren } from 'preact'
-import { hrefOf } from '../route/route.ts'
+import { panelHref } from '../route/route.ts'
 import { shortName } from './format.ts'
 
 /** Maps words to the URLs they should link to. */
-export type Places = Map<string, string>
+export type LinkTargets = Map<string, string>
 
 /** Returns link targets for nodes, keyed by both their full and their short names. */
-export function placesOf(nodes: readonly string[]): Places {
-  return new Map(nodes.flatMap((node) => [node, shortName(node)].map((word) => [word, hrefOf('nodes', node)] as const)))
+export function nodeLinkTargets(nodes: readonly string[]): LinkTargets {
+  return new Map(
+    nodes.flatMap((node) => [node, shortName(node)].map((word) => [word, panelHref('nodes', node)] as const)),
+  )
 }
 
 /** Turns each known word in a string into a link. */
-export function linked(text: string, places: Places): ComponentChildren {
+export function linkify(text: string, places: LinkTargets): ComponentChildren {
   const words = [...places.keys()]
     .sort((a, b) => b.length - a.length)
     .map((word) => word.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&'))

@@ -1,6 +1,6 @@
 import type { NodesView } from '../../../src/observe/view.ts'
 import { useSection } from '../feed/use-feed.ts'
-import { hrefOf } from '../route/route.ts'
+import { panelHref } from '../route/route.ts'
 import { hostOf, shortName } from './format.ts'
 import { RuntimeMark } from './runtime.tsx'
 
@@ -28,7 +28,7 @@ export function NodeName({ name, short = false }: NodeNameProps) {
   const node = nodes?.nodes.find((candidate) => candidate.name === name)
   const host = short || nodes === undefined || haveSameHost(nodes) ? '' : hostOf(name)
   return (
-    <a class="node-name" href={hrefOf('nodes', name)} title={name}>
+    <a class="node-name" href={panelHref('nodes', name)} title={name}>
       <RuntimeMark runtime={node?.runtime ?? 'unknown'} hidden={node?.visibility === 'hidden'} />
       <span>
         <bdi>{shortName(name)}</bdi>

@@ -1,7 +1,7 @@
 import type { Problem } from '../../../src/observe/view.ts'
 import { useSection } from '../feed/use-feed.ts'
-import { linked, placesOf } from './linked.tsx'
-import { hrefOfProblem } from './problem-link.ts'
+import { linkify, nodeLinkTargets } from './linked.tsx'
+import { problemHref } from './problem-link.ts'
 
 interface ProblemTextProps {
   readonly problem: Problem
@@ -13,15 +13,15 @@ interface ProblemTextProps {
 export function ProblemText({ problem, reason = true }: ProblemTextProps) {
   const all = useSection('nodes')?.nodes ?? []
   const { count, item, kind, links, nodes, what } = problem
-  const places = placesOf([...nodes, ...links.flatMap(({ from, to }) => [from, to])])
-  if (item !== null) places.set(item, hrefOfProblem(problem))
+  const places = nodeLinkTargets([...nodes, ...links.flatMap(({ from, to }) => [from, to])])
+  if (item !== null) places.set(item, problemHref(problem))
 
   const isList = kind === 'split' || count > 1
   return (
     <>
-      {linked(what, places)}
+      {linkify(what, places)}
       {reason && problem.reason !== null && (
-        <>: {isList ? linked(problem.reason, placesOf(all.map(({ name }) => name))) : problem.reason}</>
+        <>: {isList ? linkify(problem.reason, nodeLinkTargets(all.map(({ name }) => name))) : problem.reason}</>
       )}
     </>
   )

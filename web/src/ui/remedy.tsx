@@ -1,9 +1,9 @@
 import type { Problem } from '../../../src/observe/view.ts'
 import { useSection } from '../feed/use-feed.ts'
-import { hrefOf, useRoute } from '../route/route.ts'
+import { panelHref, useRoute } from '../route/route.ts'
 import { ActionButton } from './action-button.tsx'
 import { shortName } from './format.ts'
-import { hrefOfProblem } from './problem-link.ts'
+import { problemHref } from './problem-link.ts'
 
 /** With more dismissible nodes than this, a single button dismisses them all. */
 const MAX_BUTTONS = 3
@@ -13,11 +13,11 @@ export function Remedy({ problem }: { readonly problem: Problem }) {
   const { advice, command, dismissible } = problem
   const buttons = useSection('overview')?.actions === true && dismissible.length > 0
   const { item, panel } = useRoute()
-  const href = hrefOfProblem(problem)
+  const href = problemHref(problem)
 
   return (
     <>
-      {advice} {href !== hrefOf(panel, item) && <a href={href}>Show it</a>}{' '}
+      {advice} {href !== panelHref(panel, item) && <a href={href}>Show it</a>}{' '}
       {buttons && dismissible.length <= MAX_BUTTONS && (
         <span class="actions">
           {dismissible.map((peer) => (

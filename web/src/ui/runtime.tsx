@@ -1,7 +1,7 @@
 import type { NodeView, Runtime } from '../../../src/observe/view.ts'
 
 /** Tsunagi nodes are drawn as circles, BEAM nodes as hexagons. */
-export function familyOf(runtime: Runtime): 'typescript' | 'beam' | 'unknown' {
+export function runtimeFamily(runtime: Runtime): 'typescript' | 'beam' | 'unknown' {
   if (runtime === 'typescript' || runtime === 'unknown') return runtime
   return 'beam'
 }
@@ -19,7 +19,7 @@ export function runtimeText({ runtime, versions }: Pick<NodeView, 'runtime' | 'v
   const { node, otp, elixir, gleam } = versions
   const own = runtime === 'elixir' ? elixir : runtime === 'gleam' ? gleam : undefined
   const name = own === undefined ? NAMES[runtime] : `${NAMES[runtime]} ${own}`
-  if (familyOf(runtime) === 'beam') return otp === undefined ? name : `${name} · OTP ${otp}`
+  if (runtimeFamily(runtime) === 'beam') return otp === undefined ? name : `${name} · OTP ${otp}`
   return node === undefined ? name : `${name} · Node.js ${node.replace(/^v/, '')}`
 }
 
@@ -28,7 +28,7 @@ export function runtimeBadge({ runtime, versions }: Pick<NodeView, 'runtime' | '
   if (runtime === 'typescript')
     return versions.node === undefined ? 'Node.js' : `Node ${versions.node.replace(/^v|\..*/g, '')}`
   if (runtime === 'elixir' && versions.elixir !== undefined) return `Elixir ${versions.elixir.split('.', 2).join('.')}`
-  if (familyOf(runtime) === 'beam' && versions.otp !== undefined) return `OTP ${versions.otp}`
+  if (runtimeFamily(runtime) === 'beam' && versions.otp !== undefined) return `OTP ${versions.otp}`
   return NAMES[runtime]
 }
 
@@ -39,7 +39,7 @@ interface RuntimeMarkProps {
 
 /** The symbol for a runtime. The adjacent text must also name the runtime. */
 export function RuntimeMark({ runtime, hidden }: RuntimeMarkProps) {
-  const family = familyOf(runtime)
+  const family = runtimeFamily(runtime)
   return (
     <svg class="runtime-mark" data-family={family} data-hidden={hidden} viewBox="0 0 16 16" aria-hidden="true">
       {family === 'beam' ? <path d="M8 1.6 13.6 4.8v6.4L8 14.4l-5.6-3.2V4.8Z" /> : <circle cx="8" cy="8" r="5.8" />}

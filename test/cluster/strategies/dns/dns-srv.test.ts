@@ -4,7 +4,7 @@ import type { PartialAnswer } from '../../../../src/cluster/strategy.ts'
 import type { StrategyUnderTest } from '../../../../src/testing/strategy-checks.ts'
 import { strategyContext } from '../../../../src/testing/strategy-context.ts'
 import { conform } from '../conform.ts'
-import { NameServer, type Said } from './name-server.ts'
+import { type DnsReply, NameServer } from './name-server.ts'
 
 const closers: (() => Promise<void>)[] = []
 afterEach(async () => {
@@ -14,14 +14,14 @@ afterEach(async () => {
 const HERE = { search: [], ndots: 1 }
 const QUERY = '_dist-erl._tcp.app.test'
 
-const ZONE: Readonly<Record<string, Said>> = {
+const ZONE: Readonly<Record<string, DnsReply>> = {
   [`SRV ${QUERY}`]: ['9100 pod-0.app.test', '9101 pod-1.app.test'],
   'A pod-0.app.test': ['10.0.0.1'],
   'A pod-1.app.test': ['10.0.0.2'],
   'AAAA pod-1.app.test': ['fd00::2'],
 }
 
-async function look(zone: Readonly<Record<string, Said>>, options: Partial<DnsSrvOptions>): Promise<PartialAnswer> {
+async function look(zone: Readonly<Record<string, DnsReply>>, options: Partial<DnsSrvOptions>): Promise<PartialAnswer> {
   const server = await NameServer.open(zone)
   closers.push(() => server[Symbol.asyncDispose]())
   const strategy = dnsSrv({ query: QUERY, servers: [server.address], ...HERE, ...options })
@@ -94,7 +94,7 @@ describe('dnsSrv', () => {
     expect([...nodes]).toHaveLength(2)
   })
 
-  it.each<[Said, string]>([
+  it.each<[DnsReply, string]>([
     ['NXDOMAIN', `the name ${QUERY} does not exist (NXDOMAIN)`],
     ['SERVFAIL', `SRV of ${QUERY}: the server failed (SERVFAIL)`],
   ])('rejects if the server replies with %s', async (said, message) => {

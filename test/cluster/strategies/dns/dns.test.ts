@@ -6,14 +6,14 @@ import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 import type { StrategyUnderTest } from '../../../../src/testing/strategy-checks.ts'
 import { strategyContext } from '../../../../src/testing/strategy-context.ts'
 import { conform } from '../conform.ts'
-import { NameServer, type Said } from './name-server.ts'
+import { type DnsReply, NameServer } from './name-server.ts'
 
 const closers: (() => Promise<void>)[] = []
 afterEach(async () => {
   for (const close of closers.splice(0)) await close()
 })
 
-async function open(zone: Readonly<Record<string, Said>>): Promise<NameServer> {
+async function open(zone: Readonly<Record<string, DnsReply>>): Promise<NameServer> {
   const server = await NameServer.open(zone)
   closers.push(() => server[Symbol.asyncDispose]())
   return server
@@ -72,7 +72,7 @@ describe('dns', () => {
     expect(server.asked).toEqual(['AAAA app.test'])
   })
 
-  it.each<[string, Said, string]>([
+  it.each<[string, DnsReply, string]>([
     ['fails', 'SERVFAIL', 'AAAA of app.test: the server failed (SERVFAIL)'],
     ['is not understood', 'FORMERR', 'AAAA of app.test: the server does not understand the query (FORMERR)'],
   ])('returns the A records if AAAA %s', async (_, said, error) => {
@@ -122,7 +122,7 @@ describe('dns', () => {
     expect(await look(server, { query: 'app.test' })).toEqual({ names: [], errors: [] })
   })
 
-  it.each<[Said, string]>([
+  it.each<[DnsReply, string]>([
     ['NXDOMAIN', 'the name app.test does not exist (NXDOMAIN)'],
     ['SERVFAIL', 'A of app.test: the server failed (SERVFAIL); AAAA of app.test: the server failed (SERVFAIL)'],
     [
@@ -160,7 +160,7 @@ describe('dns', () => {
     expect(await look(server, { query: 'app.test', servers })).toEqual({ names: ['app@10.0.0.1'], errors: [] })
   })
 
-  it.each<Said>(['SERVFAIL', 'REFUSED', 'silence'])(
+  it.each<DnsReply>(['SERVFAIL', 'REFUSED', 'silence'])(
     'asks the next server if the first one replies with %s',
     async (said) => {
       const bad = await open({})
@@ -190,7 +190,7 @@ describe('dns', () => {
     })
   })
 
-  it.each<[Said, string[]]>([
+  it.each<[DnsReply, string[]]>([
     ['SERVFAIL', ['A app.a', 'A app.b', 'A app']],
     ['REFUSED', ['A app.a', 'A app']],
   ])('finds a name after a search domain that returns %s, and can then lose nodes', async (said, asked) => {

@@ -10,7 +10,7 @@ const RCODES = { NOERROR: 0, FORMERR: 1, SERVFAIL: 2, NXDOMAIN: 3, NOTIMP: 4, RE
  * The reply to a query: records as text, a failure, silence, invalid bytes, or a truncated reply that continues over
  * TCP, where nothing listens.
  */
-export type Said = readonly string[] | keyof typeof RCODES | 'silence' | 'garbage' | 'truncated'
+export type DnsReply = readonly string[] | keyof typeof RCODES | 'silence' | 'garbage' | 'truncated'
 
 /** A UDP DNS server that gives any reply that a test needs, even invalid ones. */
 export class NameServer implements AsyncDisposable {
@@ -18,14 +18,14 @@ export class NameServer implements AsyncDisposable {
   /** All queries so far, such as `A app.test`. */
   readonly asked: string[] = []
   /** Replies by query. Names without an entry do not exist. */
-  zone: Readonly<Record<string, Said>>
+  zone: Readonly<Record<string, DnsReply>>
   /** If set, overrides the reply to every query. */
-  always: Said | undefined
+  always: DnsReply | undefined
   /** Modifies each reply after its first two bytes. */
   spoil: (rest: Buffer) => Buffer = (rest) => rest
   readonly #socket: Socket
 
-  private constructor(socket: Socket, zone: Readonly<Record<string, Said>>) {
+  private constructor(socket: Socket, zone: Readonly<Record<string, DnsReply>>) {
     this.#socket = socket
     this.port = socket.address().port
     this.zone = zone
@@ -37,7 +37,7 @@ export class NameServer implements AsyncDisposable {
     })
   }
 
-  static async open(zone: Readonly<Record<string, Said>>): Promise<NameServer> {
+  static async open(zone: Readonly<Record<string, DnsReply>>): Promise<NameServer> {
     const socket = createSocket('udp4')
     socket.bind(0, '127.0.0.1')
     await once(socket, 'listening')
@@ -70,7 +70,7 @@ export class NameServer implements AsyncDisposable {
   }
 
   /** A name with records of another type exists. */
-  #absent(name: string): Said {
+  #absent(name: string): DnsReply {
     return Object.keys(this.zone).some((question) => question.endsWith(` ${name}`)) ? [] : 'NXDOMAIN'
   }
 }

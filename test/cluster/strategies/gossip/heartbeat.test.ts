@@ -2,7 +2,7 @@ import { deflateSync } from 'node:zlib'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { splitNodeName } from '../../../../src/base/node-name.ts'
-import { encryptedFormat, MAX_PACKET, plainFormat } from '../../../../src/cluster/strategies/gossip.ts'
+import { encryptedFormat, MAX_PACKET_BYTES, plainFormat } from '../../../../src/cluster/strategies/gossip.ts'
 import { atom, encode, type Term, tuple } from '../../../../src/term/index.ts'
 
 const NAME = 'a@127.0.0.1'
@@ -56,7 +56,7 @@ describe('a plain heartbeat', () => {
   it('can contain the longest name', () => {
     const longest = `${'繋'.repeat(200)}@${'ぎ'.repeat(54)}`
     const packet = plainFormat.write(longest)
-    expect(packet.length).toBeLessThan(MAX_PACKET)
+    expect(packet.length).toBeLessThan(MAX_PACKET_BYTES)
     expect(plainFormat.read(packet)).toBe(longest)
   })
 
@@ -121,7 +121,7 @@ describe('any packet', () => {
 
   it('results in a name or undefined, and never in an exception', () => {
     const packets = fc.oneof(
-      fc.uint8Array({ maxLength: MAX_PACKET }),
+      fc.uint8Array({ maxLength: MAX_PACKET_BYTES }),
       fc.uint8Array({ maxLength: 200 }).map((rest) => Buffer.concat([Buffer.from('heartbeat::\x83', 'latin1'), rest])),
       fc.tuple(fc.nat(OTP_26.length - 1), fc.integer({ min: 1, max: 255 })).map(([at, bits]) => {
         const changed = Buffer.from(OTP_26)

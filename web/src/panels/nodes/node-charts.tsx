@@ -3,7 +3,7 @@ import type { Metric, NodeView } from '../../../../src/observe/view.ts'
 import type { Line } from '../../charts/chart.tsx'
 import type { ChartRings } from '../../feed/chart-rings.ts'
 import { useCharts } from '../../feed/use-feed.ts'
-import { formatByteRate, formatBytes, formatCount, formatMs, formatShare } from '../../ui/format.ts'
+import { formatByteRate, formatBytes, formatCount, formatMs, formatPercent } from '../../ui/format.ts'
 
 type ChartParts = Pick<typeof import('../../charts/chart.tsx'), 'Chart'>
 
@@ -39,7 +39,7 @@ const CHART_SPECS: readonly ChartSpec[] = [
     ],
     format: formatBytes,
   },
-  { title: 'CPU', lines: [{ metric: 'cpu', label: 'of one core' }], format: formatShare },
+  { title: 'CPU', lines: [{ metric: 'cpu', label: 'of one core' }], format: formatPercent },
   { title: 'Round trip from this node', lines: [{ metric: 'rtt', label: 'round trip' }], format: formatMs },
   { title: 'Processes', lines: [{ metric: 'processes', label: 'processes' }], format: formatCount },
   { title: 'Send queue', lines: [{ metric: 'queued', label: 'bytes' }], format: formatBytes },

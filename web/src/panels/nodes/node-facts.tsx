@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import type { NodeView } from '../../../../src/observe/view.ts'
-import { formatBytes, formatCount, formatMs, formatShare, shortName } from '../../ui/format.ts'
+import { formatBytes, formatCount, formatMs, formatPercent, shortName } from '../../ui/format.ts'
 import { Clock, Since } from '../../ui/times.tsx'
 
 type Fact = readonly [title: string, value: ComponentChildren]
@@ -54,11 +54,11 @@ function loadFacts({ eventLoop, cpu, processes }: NodeView): Fact[] {
       ['event-loop delay', `median ${formatMs(eventLoop.p50)}`],
       ['event-loop delay, p99', formatMs(eventLoop.p99)],
       ['event-loop delay, maximum', formatMs(eventLoop.max)],
-      ['event loop busy', formatShare(eventLoop.utilisation)],
+      ['event loop busy', formatPercent(eventLoop.utilisation)],
     )
   }
 
-  if (cpu !== null) facts.push(['CPU, of one core', formatShare(cpu)])
+  if (cpu !== null) facts.push(['CPU, of one core', formatPercent(cpu)])
   if (processes !== null) {
     facts.push(['processes', formatCount(processes.count)], ['registered names', formatCount(processes.names)])
     if (processes.mailbox !== null) facts.push(['messages in mailboxes', formatCount(processes.mailbox)])
@@ -109,7 +109,7 @@ function UsageMeter({ limit, used }: { readonly limit: number; readonly used: nu
   const share = Math.min(1, used / Math.max(1, limit))
   return (
     <>
-      {formatShare(share)} <span class="soft">of {formatBytes(limit)}</span>
+      {formatPercent(share)} <span class="soft">of {formatBytes(limit)}</span>
       <svg
         class="supply"
         data-scarce={share >= USAGE_WARNING_RATIO}

@@ -1,6 +1,6 @@
 import type { NodeView } from '../../../../src/observe/view.ts'
 import { useSection, useTimeline } from '../../feed/use-feed.ts'
-import { hrefOf } from '../../route/route.ts'
+import { panelHref } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { formatBytes, shortName } from '../../ui/format.ts'
 import { RuntimeMark, runtimeText } from '../../ui/runtime.tsx'
@@ -25,7 +25,7 @@ export function NodePage({ name }: { readonly name: string }) {
   return (
     <>
       <p class="crumbs">
-        <a href={hrefOf('nodes')}>Nodes</a> <span aria-hidden="true">/</span> {shortName(name)}
+        <a href={panelHref('nodes')}>Nodes</a> <span aria-hidden="true">/</span> {shortName(name)}
       </p>
       {node === undefined ? (
         <div class="card">
@@ -42,7 +42,7 @@ export function NodePage({ name }: { readonly name: string }) {
       <section class="card" aria-labelledby="node-events">
         <div class="panel-head">
           <h2 id="node-events">Events</h2>
-          <a class="spread" href={hrefOf('timeline', undefined, { filter: name })}>
+          <a class="spread" href={panelHref('timeline', undefined, { filter: name })}>
             All events
           </a>
         </div>
@@ -79,8 +79,8 @@ function Head({ node }: { readonly node: NodeView }) {
         <NodeState node={node} />
       </span>
       <p class="links-to">
-        <a href={hrefOf('links', undefined, { filter: node.name })}>Its links</a>
-        <a href={hrefOf('processes', undefined, { node: node.name })}>Its processes</a>
+        <a href={panelHref('links', undefined, { filter: node.name })}>Its links</a>
+        <a href={panelHref('processes', undefined, { node: node.name })}>Its processes</a>
       </p>
     </section>
   )

@@ -1,6 +1,6 @@
 import type { NodeView } from '../../../../src/observe/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
-import { type Sign, signsOf, stateText } from '../../topology/condition.ts'
+import { labelProblems, type ProblemLabel, stateText } from '../../topology/condition.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'
 
 const TONES: Readonly<Record<NodeView['state'], Tone>> = {
@@ -15,7 +15,7 @@ const TONES: Readonly<Record<NodeView['state'], Tone>> = {
 /** Shows the node's problem if it has one, and otherwise its state. */
 export function NodeState({ node }: { readonly node: NodeView }) {
   const problems = useSection('overview')?.verdict.problems ?? []
-  const sign = signsOf(problems).get(node.name)
+  const sign = labelProblems(problems).get(node.name)
   return (
     <Badge tone={pickTone(node, sign)} title={node.answer.reason ?? undefined}>
       {stateText(node, sign)}
@@ -23,7 +23,7 @@ export function NodeState({ node }: { readonly node: NodeView }) {
   )
 }
 
-function pickTone({ answer, left, state }: NodeView, sign: Sign | undefined): Tone {
+function pickTone({ answer, left, state }: NodeView, sign: ProblemLabel | undefined): Tone {
   if (sign !== undefined) return sign.level === 'alarm' ? 'bad' : 'warn'
   if (left) return 'plain'
   return answer.state === 'late' ? 'warn' : TONES[state]

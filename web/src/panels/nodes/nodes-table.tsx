@@ -3,7 +3,7 @@ import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField, matches } from '../../ui/filter-field.tsx'
-import { formatBytes, formatCount, formatMs, formatShare, orUnknown, plural } from '../../ui/format.ts'
+import { formatBytes, formatCount, formatMs, formatPercent, orUnknown, plural } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { runtimeText } from '../../ui/runtime.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
@@ -65,7 +65,7 @@ const COLUMNS: readonly Column<NodeView>[] = [
     label: 'CPU',
     hint: 'Percent of one core',
     numeric: true,
-    cell: ({ cpu }) => orUnknown(cpu, formatShare),
+    cell: ({ cpu }) => orUnknown(cpu, formatPercent),
     value: ({ cpu }) => cpu,
   },
   {

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import type { Busiest as BusiestView } from '../../../../src/observe/view.ts'
-import { hrefOf } from '../../route/route.ts'
+import { panelHref } from '../../route/route.ts'
 import { formatBytes, formatCount, formatMs, shortName } from '../../ui/format.ts'
 
 interface Row {
@@ -17,28 +17,28 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
     [
       'Unread messages',
       mailboxes.map(({ messages, node, process }) => {
-        const href = hrefOf('processes', undefined, { node, filter: process })
+        const href = panelHref('processes', undefined, { node, filter: process })
         return { name: process, where: shortName(node), value: formatCount(messages), href }
       }),
     ],
     [
       'Slowest servers, p99',
       servers.map(({ node, p99, server }) => {
-        const href = hrefOf('processes', undefined, { node, filter: server })
+        const href = panelHref('processes', undefined, { node, filter: server })
         return { name: server, where: shortName(node), value: formatMs(p99), href }
       }),
     ],
     [
       'Busiest topics',
       topics.map(({ node, pubsub, rate, topic }) => {
-        const href = hrefOf('pubsub', undefined, { pubsub, filter: topic })
+        const href = panelHref('pubsub', undefined, { pubsub, filter: topic })
         return { name: topic, where: shortName(node), value: `${formatCount(rate)}/s`, href }
       }),
     ],
     [
       'Waiting to be sent',
       queues.map(({ bytes, from, to }) => {
-        const href = hrefOf('links', undefined, { filter: to })
+        const href = panelHref('links', undefined, { filter: to })
         return { name: shortName(to), where: `from ${shortName(from)}`, value: formatBytes(bytes), href }
       }),
     ],

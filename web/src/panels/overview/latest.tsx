@@ -1,5 +1,5 @@
 import { useTimeline } from '../../feed/use-feed.ts'
-import { hrefOf } from '../../route/route.ts'
+import { panelHref } from '../../route/route.ts'
 import { Empty } from '../../ui/empty.tsx'
 import { EventList } from '../timeline/event-list.tsx'
 
@@ -12,7 +12,7 @@ export function Latest() {
     <section class="card" aria-labelledby="latest-title">
       <div class="panel-head">
         <h2 id="latest-title">Latest events</h2>
-        <a class="spread" href={hrefOf('timeline')}>
+        <a class="spread" href={panelHref('timeline')}>
           All events
         </a>
       </div>

@@ -1,8 +1,8 @@
 import { useMemo } from 'preact/hooks'
 import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
-import { membersOf, signsOf } from '../../topology/condition.ts'
-import { beyondOf, edgesOf } from '../../topology/graph.ts'
+import { clusterMembers, labelProblems } from '../../topology/condition.ts'
+import { buildEdges, partitionedNodes } from '../../topology/graph.ts'
 import { TopologyMap } from '../../topology/topology-map.tsx'
 import { Waiting } from '../../ui/empty.tsx'
 import { Segments } from '../../ui/segments.tsx'
@@ -38,8 +38,12 @@ export function OverviewPanel() {
   const problems = overview?.verdict.problems
 
   const { members, edges, beyond } = useMemo(() => {
-    const members = membersOf(nodes?.nodes ?? [], signsOf(problems ?? []))
-    return { members, edges: edgesOf(members, links?.links ?? [], problems ?? []), beyond: beyondOf(problems ?? []) }
+    const members = clusterMembers(nodes?.nodes ?? [], labelProblems(problems ?? []))
+    return {
+      members,
+      edges: buildEdges(members, links?.links ?? [], problems ?? []),
+      beyond: partitionedNodes(problems ?? []),
+    }
   }, [nodes, links, problems])
 
   if (nodes === undefined || links === undefined || problems === undefined) return <Waiting />
@@ -59,16 +63,16 @@ export function OverviewPanel() {
             </span>
           </div>
           {view === 'list' ? (
-            <TopologyList nodes={members} edges={edges} signs={signsOf(problems)} />
+            <TopologyList nodes={members} edges={edges} signs={labelProblems(problems)} />
           ) : members.length > MAX_MAP_NODES ? (
-            <Tiles nodes={members} signs={signsOf(problems)} />
+            <Tiles nodes={members} signs={labelProblems(problems)} />
           ) : (
             <>
               <div class="topology-frame">
                 <TopologyMap
                   nodes={members}
                   edges={edges}
-                  signs={signsOf(problems, 'links')}
+                  signs={labelProblems(problems, 'links')}
                   beyond={beyond}
                   selected={node?.name}
                   onSelect={(name) => setSelected(name ?? '')}

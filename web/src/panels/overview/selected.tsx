@@ -1,6 +1,6 @@
 import type { NodeView, Problem } from '../../../../src/observe/view.ts'
-import { hrefOf } from '../../route/route.ts'
-import { type Edge, neighboursOf } from '../../topology/graph.ts'
+import { panelHref } from '../../route/route.ts'
+import { type Edge, findNeighbors } from '../../topology/graph.ts'
 import { formatByteRate, formatBytes, formatMs, orUnknown, plural, shortName } from '../../ui/format.ts'
 import { ProblemText } from '../../ui/problem-text.tsx'
 import { runtimeText } from '../../ui/runtime.tsx'
@@ -15,7 +15,7 @@ interface SelectedProps {
 
 /** A summary of the node that is selected on the map. */
 export function Selected({ node, edges, problems, onClose }: SelectedProps) {
-  const neighbours = neighboursOf(node.name, edges)
+  const neighbours = findNeighbors(node.name, edges)
   const mine = edges.filter(({ source, target }) => source === node.name || target === node.name)
   const bytes = mine.map((edge) => edge.bytes).filter((value) => value !== null)
   return (
@@ -69,7 +69,7 @@ export function Selected({ node, edges, problems, onClose }: SelectedProps) {
         )}
       </dl>
       <p>
-        <a href={hrefOf('nodes', node.name)}>Details of {shortName(node.name)}</a>
+        <a href={panelHref('nodes', node.name)}>Details of {shortName(node.name)}</a>
       </p>
     </section>
   )

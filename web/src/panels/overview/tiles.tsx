@@ -1,12 +1,12 @@
 import type { NodeView } from '../../../../src/observe/view.ts'
-import { hrefOf } from '../../route/route.ts'
-import { isUp, type Signs, stateText } from '../../topology/condition.ts'
+import { panelHref } from '../../route/route.ts'
+import { isUp, type ProblemLabels, stateText } from '../../topology/condition.ts'
 import { formatBytes, formatMs, orUnknown, shortName } from '../../ui/format.ts'
 import { worstFirst } from './worst-first.ts'
 
 interface TilesProps {
   readonly nodes: readonly NodeView[]
-  readonly signs: Signs
+  readonly signs: ProblemLabels
 }
 
 /** Shows a large cluster as tiles, least healthy first. A map would be an unreadable tangle of lines. */
@@ -17,7 +17,7 @@ export function Tiles({ nodes, signs }: TilesProps) {
         const sign = signs.get(node.name)
         return (
           <li key={node.name}>
-            <a href={hrefOf('nodes', node.name)} class="tile" data-level={sign?.level ?? 'good'} title={node.name}>
+            <a href={panelHref('nodes', node.name)} class="tile" data-level={sign?.level ?? 'good'} title={node.name}>
               <span class="name">{shortName(node.name)}</span>
               <span class="note">
                 {sign === undefined && isUp(node)

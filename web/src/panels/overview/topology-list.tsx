@@ -1,7 +1,7 @@
 import type { NodeView } from '../../../../src/observe/view.ts'
-import type { Signs } from '../../topology/condition.ts'
+import type { ProblemLabels } from '../../topology/condition.ts'
 import { stateText } from '../../topology/condition.ts'
-import { type Edge, neighboursOf } from '../../topology/graph.ts'
+import { type Edge, findNeighbors } from '../../topology/graph.ts'
 import { shortName } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { runtimeText } from '../../ui/runtime.tsx'
@@ -12,12 +12,12 @@ import { worstFirst } from './worst-first.ts'
 interface TopologyListProps {
   readonly nodes: readonly NodeView[]
   readonly edges: readonly Edge[]
-  readonly signs: Signs
+  readonly signs: ProblemLabels
 }
 
 /** The map's content as a table, least healthy nodes first. */
 export function TopologyList({ nodes, edges, signs }: TopologyListProps) {
-  const linked = (node: NodeView) => neighboursOf(node.name, edges).map(shortName)
+  const linked = (node: NodeView) => findNeighbors(node.name, edges).map(shortName)
   const columns: readonly Column<NodeView>[] = [
     { id: 'node', label: 'Node', cell: ({ name }) => <NodeName name={name} />, value: ({ name }) => name },
     {

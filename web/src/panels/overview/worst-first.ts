@@ -1,8 +1,8 @@
 import type { NodeView } from '../../../../src/observe/view.ts'
-import { isUp, type Signs } from '../../topology/condition.ts'
+import { isUp, type ProblemLabels } from '../../topology/condition.ts'
 
 /** Sorts nodes by health: alarms, then warnings, then disconnected nodes, then healthy nodes. */
-export function worstFirst(nodes: readonly NodeView[], signs: Signs): readonly NodeView[] {
+export function worstFirst(nodes: readonly NodeView[], signs: ProblemLabels): readonly NodeView[] {
   const rank = (node: NodeView): number => {
     const level = signs.get(node.name)?.level
     return level === 'alarm' ? 0 : level === 'warning' ? 1 : isUp(node) ? 3 : 2

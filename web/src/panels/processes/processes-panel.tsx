@@ -4,7 +4,7 @@ import { useParam } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField } from '../../ui/filter-field.tsx'
 import { plural, shortName } from '../../ui/format.ts'
-import { familyOf } from '../../ui/runtime.tsx'
+import { runtimeFamily } from '../../ui/runtime.tsx'
 import { Segments } from '../../ui/segments.tsx'
 import { Tabs } from '../../ui/tabs.tsx'
 import { NameList } from './name-list.tsx'
@@ -54,7 +54,7 @@ export function ProcessesPanel() {
         {view === 'supervisors' ? (
           <SupervisorTree key={current.node} node={current.node} />
         ) : (
-          <Processes current={current} filter={filter} typescript={familyOf(runtime) === 'typescript'} />
+          <Processes current={current} filter={filter} typescript={runtimeFamily(runtime) === 'typescript'} />
         )}
       </Tabs>
     </section>

@@ -1,7 +1,7 @@
 import type { SearchHit } from '../../../../src/observe/observatory.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { usePage } from '../../feed/use-page.ts'
-import { hrefOf, useParam } from '../../route/route.ts'
+import { panelHref, useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { matches } from '../../ui/filter-field.tsx'
@@ -35,9 +35,9 @@ const COLUMNS: readonly Column<SearchHit>[] = [
 
 function searchHitHref({ kind, name, node, of }: SearchHit): string {
   const filter = name
-  if (kind === 'process') return hrefOf('processes', undefined, { node, filter })
-  if (kind === 'topic') return hrefOf('pubsub', undefined, { pubsub: of ?? '', filter })
-  return hrefOf('store', undefined, { store: of ?? '', filter })
+  if (kind === 'process') return panelHref('processes', undefined, { node, filter })
+  if (kind === 'topic') return panelHref('pubsub', undefined, { pubsub: of ?? '', filter })
+  return panelHref('store', undefined, { store: of ?? '', filter })
 }
 
 /** Searches all nodes for names that contain the text in the URL. */
@@ -50,7 +50,7 @@ export function SearchPanel() {
       {nodes.length > 0 && (
         <p class="badges">
           {nodes.slice(0, 20).map(({ name }) => (
-            <a key={name} href={hrefOf('nodes', name)}>
+            <a key={name} href={panelHref('nodes', name)}>
               node {shortName(name)}
             </a>
           ))}

@@ -1,6 +1,6 @@
 import type { StoreNode, StoreView } from '../../../../src/observe/view.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'
-import { formatCount, formatShare } from '../../ui/format.ts'
+import { formatCount, formatPercent } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
@@ -49,7 +49,7 @@ const COLUMNS: readonly Column<StoreNode>[] = [
     numeric: true,
     cell: (row) => {
       const share = hitRatio(row)
-      return share === null ? '–' : formatShare(share)
+      return share === null ? '–' : formatPercent(share)
     },
     value: hitRatio,
   },

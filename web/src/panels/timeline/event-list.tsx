@@ -1,8 +1,8 @@
 import type { TimelineEvent } from '../../../../src/observe/view.ts'
-import { hrefOf } from '../../route/route.ts'
+import { panelHref } from '../../route/route.ts'
 import { formatTime, shortName } from '../../ui/format.ts'
 import { BadIcon, GoodIcon, InfoIcon, WarnIcon } from '../../ui/icons.tsx'
-import { linked, placesOf } from '../../ui/linked.tsx'
+import { linkify, nodeLinkTargets } from '../../ui/linked.tsx'
 
 export const SEVERITIES = {
   error: { word: 'Error', Icon: BadIcon },
@@ -47,7 +47,7 @@ function Event({ event, compact }: { readonly event: TimelineEvent; readonly com
       </span>
       <div class="what">
         <p class="wrap-anywhere">
-          {linked(text, placesOf([...peers, ...nodes]))}
+          {linkify(text, nodeLinkTargets([...peers, ...nodes]))}
           {compact && LOCAL_KINDS.has(event.kind) && <span class="times"> on {nodes.map(shortName).join(', ')}</span>}
           {count > 1 && (
             <span class="times">
@@ -63,7 +63,7 @@ function Event({ event, compact }: { readonly event: TimelineEvent; readonly com
             {peer !== null && peers.length === 1 && (
               <>
                 {' · '}
-                <a href={hrefOf('links', undefined, { filter: peer })}>links of {shortName(peer)}</a>
+                <a href={panelHref('links', undefined, { filter: peer })}>links of {shortName(peer)}</a>
               </>
             )}
           </p>

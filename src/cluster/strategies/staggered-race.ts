@@ -1,0 +1,66 @@
+import type { Clock, Timer } from '../../base/clock.ts'
+import { errorMessage } from '../../base/errors.ts'
+import { abortable } from '../../base/wait.ts'
+
+/**
+ * Starts one task per item, in order. Each task starts as soon as the previous one has failed or has run for
+ * `headStart` ms. Resolves with the first successful result and aborts all other tasks.
+ *
+ * @throws AggregateError when all tasks have failed; or the signal's reason
+ */
+export async function staggeredRace<I, T>(
+  items: readonly I[],
+  { headStart, clock, signal }: { readonly headStart: number; readonly clock: Clock; readonly signal: AbortSignal },
+  start: (item: I, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const tasks: AbortController[] = []
+  const errors: unknown[] = []
+  let failed = 0
+  let timer: Timer | undefined
+  let winner: AbortController | undefined
+
+  const first = new Promise<T>((resolve, reject) => {
+    const next = (): void => {
+      timer?.cancel()
+      if (winner !== undefined || signal.aborted) return
+      const i = tasks.length
+      if (i === items.length) {
+        if (failed === i) reject(new AggregateError(errors, 'all have failed'))
+        return
+      }
+      const task = new AbortController()
+      tasks.push(task)
+      timer = clock.after(headStart, next)
+      start(items[i] as I, AbortSignal.any([signal, task.signal])).then(
+        (result) => {
+          winner ??= task
+          resolve(result)
+        },
+        (error: unknown) => {
+          errors[i] = error
+          failed++
+          next()
+        },
+      )
+    }
+    next()
+  })
+
+  try {
+    return await abortable(first, signal)
+  } finally {
+    timer?.cancel()
+    for (const task of tasks) if (task !== winner) task.abort()
+  }
+}
+
+/** Maximum number of distinct reasons in a {@link combinedError} message. */
+const MAX_REASONS = 5
+
+/** Returns a single error unchanged, or combines several into an AggregateError whose message lists the reasons. */
+export function combinedError(errors: readonly unknown[]): Error {
+  if (errors.length === 1 && errors[0] instanceof Error) return errors[0]
+  const reasons = [...new Set(errors.map(errorMessage))]
+  const rest = reasons.length > MAX_REASONS ? [`and ${reasons.length - MAX_REASONS} more`] : []
+  return new AggregateError(errors, [...reasons.slice(0, MAX_REASONS), ...rest].join('; '))
+}

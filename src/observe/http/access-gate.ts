@@ -1,0 +1,316 @@
+import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
+import { isIP } from 'node:net'
+import { hostname } from 'node:os'
+import type { Clock } from '../../base/clock.ts'
+import { addressBlock, FailureBudget } from '../../base/failure-budget.ts'
+import type { Logger } from '../../base/logger.ts'
+import { isLoopbackHost } from '../../base/node-name.ts'
+import type { ResolvedAccess } from './dashboard-options.ts'
+import { type Refusal, type RejectionCounter, rejectionResponse } from './responses.ts'
+
+/** The parts of a request that decide whether it is allowed. */
+export interface IncomingRequest {
+  readonly method: string
+  /** Relative to the dashboard, such as `/api/nodes`. */
+  readonly path: string
+  readonly query: URLSearchParams
+  readonly header: (name: string) => string | null
+  /** Host and port from the request. */
+  readonly host: string
+  readonly secure: boolean
+  /** The client's address, or `unknown`. */
+  readonly address: string
+  /** The server address that the client connected to; undefined if unknown. */
+  readonly localAddress: string | undefined
+}
+
+/** Checks the host, origin and credentials of each request. */
+export class AccessGate {
+  readonly #access: ResolvedAccess
+  readonly #credentials: Credentials | undefined
+  readonly #attempts: LoginThrottle
+  readonly #refusals: RejectionCounter
+
+  constructor(
+    access: ResolvedAccess,
+    credentials: Credentials | undefined,
+    attempts: LoginThrottle,
+    refusals: RejectionCounter,
+  ) {
+    this.#access = access
+    this.#credentials = credentials
+    this.#attempts = attempts
+    this.#refusals = refusals
+  }
+
+  get hasToken(): boolean {
+    return this.#credentials !== undefined
+  }
+
+  /** Returns the response to a request that is not allowed, or undefined if it is. */
+  check(visit: IncomingRequest): Response | undefined {
+    const { header, path } = visit
+    // Another site's page cannot add this header, so the origin needs no check.
+    const bearer = parseBearerToken(header('authorization'))
+    if (this.#credentials !== undefined && bearer !== undefined) return this.#checkBearerToken(visit, bearer)
+
+    const refused = this.checkOrigin(visit)
+    if (refused !== undefined) return refused
+    if (this.#credentials === undefined || this.#credentials.isSession(header('cookie'))) return undefined
+
+    const given = path === '/' && visit.method === 'GET' ? visit.query.get('token') : null
+    if (given !== null) return this.logIn(visit, given)
+    if (path !== '/') {
+      this.#refusals.count('unauthorized')
+      return unauthorized()
+    }
+
+    // After a click on another site's link, the browser omits the strict cookie even if it has one.
+    if (header('sec-fetch-site') === 'cross-site') return reloadPage()
+    return loginPage('none')
+  }
+
+  /** Protects against DNS rebinding and cross-site requests. Returns the response to a request that is not allowed. */
+  checkOrigin(visit: IncomingRequest): Response | undefined {
+    const { header, host, localAddress } = visit
+    const name = parseHostHeader(host)
+    if (name === undefined || !isAllowedHost(name, localAddress, this.#access.allowedHosts)) {
+      const text = 'unknown host name; add it to the allowedHosts option if it belongs to this dashboard'
+      return this.#refuse('unknown_host', visit, `Host: ${host}`, text)
+    }
+    if (isCrossOrigin(visit)) {
+      const detail = `Origin: ${header('origin')}, Sec-Fetch-Site: ${header('sec-fetch-site')}`
+      return this.#refuse('foreign_origin', visit, detail, 'requests from other sites are not allowed')
+    }
+    return undefined
+  }
+
+  /** Exchanges a token for a cookie, and redirects to the page without the token in its address. */
+  logIn(visit: IncomingRequest, given: string): Response {
+    const wait = this.#attempts.wait(visit.address)
+    if (wait > 0) {
+      this.#refusals.count('too_many_attempts')
+      return loginPage('wait', retryAfter(wait))
+    }
+
+    if (this.#credentials?.isToken(given) !== true) {
+      this.#attempts.recordFailure(visit.address)
+      this.#refusals.count('unauthorized')
+      return loginPage('wrong')
+    }
+
+    return new Response(null, {
+      status: 303,
+      headers: {
+        location: './',
+        'set-cookie': this.#credentials.cookie(visit.secure),
+        'cache-control': 'no-store',
+      },
+    })
+  }
+
+  #checkBearerToken(visit: IncomingRequest, bearer: string): Response | undefined {
+    const wait = this.#attempts.wait(visit.address)
+    if (wait > 0) {
+      this.#refusals.count('too_many_attempts')
+      return rejectionResponse('too_many_attempts', 'too many wrong tokens; wait a minute', retryAfter(wait))
+    }
+    if (this.#credentials?.isToken(bearer) === true) return undefined
+    this.#attempts.recordFailure(visit.address)
+    this.#refusals.count('unauthorized')
+    return unauthorized()
+  }
+
+  #refuse(kind: Refusal, visit: IncomingRequest, detail: string, message: string): Response {
+    this.#refusals.add(kind, visit.address, detail)
+    return rejectionResponse(kind, message)
+  }
+}
+
+function unauthorized(): Response {
+  const text = 'token required: send Authorization: Bearer …'
+  return rejectionResponse('unauthorized', text, { 'www-authenticate': 'Bearer' })
+}
+
+function retryAfter(ms: number): Record<string, string> {
+  return { 'retry-after': `${Math.ceil(ms / 1000)}` }
+}
+
+/**
+ * The token, and the session cookie that a browser gets for it. The cookie is random, so it reveals nothing about the
+ * token.
+ */
+export class Credentials {
+  readonly cookieName: string
+  readonly #token: Buffer
+  readonly #session = randomBytes(32).toString('base64url')
+
+  /** @param id distinguishes dashboards on the same host, because cookies are shared between ports */
+  constructor(token: string, id: string) {
+    this.#token = digest(token)
+    this.cookieName = `tsunagi_${createHash('sha256').update(id).digest('hex').slice(0, 12)}`
+  }
+
+  isToken(text: string): boolean {
+    return timingSafeEqual(digest(text), this.#token)
+  }
+
+  /** @param header the request's `Cookie` */
+  isSession(header: string | null): boolean {
+    const own = digest(this.#session)
+    let found = false
+    for (const pair of (header ?? '').split(';')) {
+      const at = pair.indexOf('=')
+      if (at === -1 || pair.slice(0, at).trim() !== this.cookieName) continue
+      if (timingSafeEqual(digest(pair.slice(at + 1).trim()), own)) found = true
+    }
+    return found
+  }
+
+  /**
+   * Builds the `Set-Cookie` value. It has no `Path`, so the browser uses the URL it sees, which a proxy may rewrite.
+   */
+  cookie(secure: boolean): string {
+    return `${this.cookieName}=${this.#session}; HttpOnly; SameSite=Strict${secure ? '; Secure' : ''}`
+  }
+}
+
+/** `timingSafeEqual` requires values of equal length. */
+function digest(text: string): Buffer {
+  return createHash('sha256').update(text).digest()
+}
+
+/** The token of an `Authorization: Bearer` header. */
+function parseBearerToken(header: string | null): string | undefined {
+  return /^Bearer +(\S+)$/i.exec(header ?? '')?.[1]
+}
+
+/** The number of wrong tokens that an address may send per minute. */
+const MAX_WRONG_TOKENS = 10
+const MINUTE_MS = 60_000
+
+/** Limits wrong tokens per address, to prevent guessing. */
+export class LoginThrottle {
+  readonly #budget: FailureBudget
+  readonly #logger: Logger
+
+  constructor(clock: Clock, logger: Logger) {
+    this.#budget = new FailureBudget({ clock, maxFailures: MAX_WRONG_TOKENS, refillMs: MINUTE_MS })
+    this.#logger = logger
+  }
+
+  /** Returns how long an address must wait before trying again, in milliseconds; 0 if it may try now. */
+  wait(address: string): number {
+    return this.#budget.retryAfterMs(address)
+  }
+
+  /** Counts a wrong token. Logs an address's first failure and the failure that gets it blocked. */
+  recordFailure(address: string): void {
+    const left = this.#budget.charge(address)
+    if (left === MAX_WRONG_TOKENS - 1) this.#logger.warn({ address }, `dashboard: wrong token from ${address}`)
+    if (left > 0) return
+    const block = addressBlock(address)
+    const text = `dashboard: ${MAX_WRONG_TOKENS} wrong tokens from ${block}, which is blocked for now`
+    this.#logger.warn({ address, block, wait: this.wait(address) }, text)
+  }
+}
+
+/** The name or address in a `Host` header, in lower case, without port and brackets; undefined if it is invalid. */
+function parseHostHeader(header: string | null): string | undefined {
+  const match = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::\d{1,5})?$/i.exec(header ?? '')
+  if (match === null) return undefined
+  const [, ipv6, name] = match
+  if (ipv6 !== undefined) return isIP(ipv6) === 6 ? ipv6.toLowerCase() : undefined
+  return name?.toLowerCase().replace(/\.$/, '')
+}
+
+/**
+ * Whether a request for this host is meant for the dashboard. In a DNS rebinding attack, `evil.example` makes its own
+ * name resolve to the dashboard's address, and the requests of its scripts carry that name. Therefore only known names
+ * are allowed. IP addresses cannot be rebound, but a connection over loopback must name a loopback address.
+ *
+ * @param host from {@link parseHostHeader}
+ * @param localAddress the server address that the client connected to; undefined if unknown
+ */
+function isAllowedHost(host: string, localAddress: string | undefined, allowed: ReadonlySet<string>): boolean {
+  if (host === 'localhost' || host.endsWith('.localhost') || isLoopbackHost(host) || allowed.has(host)) return true
+  if (isIP(host) !== 0) return localAddress === undefined || !isLoopbackHost(localAddress)
+  return host === hostname().toLowerCase()
+}
+
+/**
+ * Whether a page of another origin caused a request, other than by a link to the dashboard. Browsers report it in
+ * `Sec-Fetch-Site` (Fetch Metadata) and `Origin`, which pages cannot change. Other clients send neither header.
+ */
+function isCrossOrigin({ method, host, header }: IncomingRequest): boolean {
+  const site = header('sec-fetch-site')
+  const own = site === null || site === 'same-origin' || site === 'none'
+  if (!own && !isNavigation(method, header)) return true
+  const origin = header('origin')
+  return origin !== null && !originMatchesHost(origin, host)
+}
+
+/** Whether the user followed a link or entered an address. */
+function isNavigation(method: string, header: IncomingRequest['header']): boolean {
+  return method === 'GET' && header('sec-fetch-mode') === 'navigate' && header('sec-fetch-dest') === 'document'
+}
+
+/** Ignores the scheme, because a proxy may terminate TLS. */
+function originMatchesHost(origin: string, host: string): boolean {
+  const url = URL.canParse(origin) ? new URL(origin) : undefined
+  if (url === undefined || (url.protocol !== 'http:' && url.protocol !== 'https:')) return false
+  const own = `${url.protocol}//${host}`
+  return URL.canParse(own) && new URL(own).host === url.host
+}
+
+const LOGIN_PAGE_STYLE =
+  ':root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}body{max-width:26rem;margin:15vh auto;padding:0 1rem}' +
+  'label{display:block}input,button{font:inherit;padding:.4rem .6rem;margin:.4rem .4rem .4rem 0}input{width:16rem;max-width:100%}'
+
+/** The login form. Contains no text from the request. */
+function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<string, string>> = {}): Response {
+  const hints = {
+    none: '',
+    wrong: '<p role="alert">Wrong token.</p>',
+    wait: '<p role="alert">Too many wrong tokens. Try again in a minute.</p>',
+  }
+
+  const html = `<!doctype html>
+<html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">
+<title>Tsunagi</title><style>${LOGIN_PAGE_STYLE}</style></head>
+<body><main><h1>Tsunagi</h1>${hints[hint]}
+<form method="post" action="login"><label for="token">Dashboard token</label>
+<input id="token" name="token" type="password" autocomplete="current-password" required autofocus><button>Log in</button>
+</form></main></body></html>
+`
+
+  return page(hint === 'wait' ? 429 : 401, html, headers)
+}
+
+/**
+ * Makes the browser reload the page. After a click on another site's link it omits strict cookies; the second request
+ * comes from the dashboard's own page and includes them.
+ */
+function reloadPage(): Response {
+  const html = `<!doctype html>
+<html lang="en"><head><meta charset="utf-8"><meta http-equiv="refresh" content="0"><title>Tsunagi</title></head>
+<body><p><a href=".//">Continue to the dashboard</a></p></body></html>
+`
+  return page(200, html, {})
+}
+
+function page(status: number, html: string, headers: Readonly<Record<string, string>>): Response {
+  const hash = createHash('sha256').update(LOGIN_PAGE_STYLE).digest('base64')
+  const policy = `default-src 'none'; style-src 'sha256-${hash}'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'`
+  return new Response(html, {
+    status,
+    headers: {
+      'content-type': 'text/html; charset=utf-8',
+      'cache-control': 'no-store',
+      'content-security-policy': policy,
+      // A stricter policy would make browsers send the form without its origin.
+      'referrer-policy': 'same-origin',
+      ...headers,
+    },
+  })
+}

@@ -1,0 +1,167 @@
+import type { Clock } from '../../base/clock.ts'
+import type { Logger } from '../../base/logger.ts'
+
+/** The reason a request was rejected, as used in responses and metrics. */
+export type Refusal =
+  | 'bad_request'
+  | 'foreign_origin'
+  | 'forbidden'
+  | 'method_not_allowed'
+  | 'not_found'
+  | 'too_many_attempts'
+  | 'too_many_viewers'
+  | 'unauthorized'
+  | 'unknown_host'
+
+const STATUS_BY_REFUSAL: Readonly<Record<Refusal, number>> = {
+  bad_request: 400,
+  unauthorized: 401,
+  forbidden: 403,
+  foreign_origin: 403,
+  unknown_host: 403,
+  not_found: 404,
+  method_not_allowed: 405,
+  too_many_attempts: 429,
+  too_many_viewers: 503,
+}
+
+/** A JSON response that must not be cached. */
+export function jsonResponse(data: unknown, status = 200, headers: Readonly<Record<string, string>> = {}): Response {
+  return Response.json(data, { status, headers: { 'cache-control': 'no-store', ...headers } })
+}
+
+/** Creates a JSON error response of the form `{ error: { code, message } }`. */
+export function errorResponse(status: number, code: string, message: string, headers = {}): Response {
+  return jsonResponse({ error: { code, message } }, status, headers)
+}
+
+export function rejectionResponse(
+  code: Refusal,
+  message: string,
+  headers: Readonly<Record<string, string>> = {},
+): Response {
+  return errorResponse(STATUS_BY_REFUSAL[code], code, message, headers)
+}
+
+/**
+ * Allows only the page's own scripts and styles, and requests to this server. `require-trusted-types-for` keeps scripts
+ * from turning text from the cluster into HTML.
+ */
+const CONTENT_SECURITY_POLICY = [
+  "default-src 'none'",
+  "script-src 'self'",
+  "style-src 'self'",
+  "img-src 'self' data:",
+  "font-src 'self'",
+  "connect-src 'self'",
+  "manifest-src 'self'",
+  "base-uri 'none'",
+  "form-action 'self'",
+  "frame-ancestors 'none'",
+  "require-trusted-types-for 'script'",
+].join('; ')
+
+const SECURITY_HEADERS: Readonly<Record<string, string>> = {
+  'content-security-policy': CONTENT_SECURITY_POLICY,
+  'cross-origin-opener-policy': 'same-origin',
+  'cross-origin-resource-policy': 'same-origin',
+  'referrer-policy': 'no-referrer',
+  'x-content-type-options': 'nosniff',
+  'x-frame-options': 'DENY',
+}
+
+/** Adds the security headers that a response does not set itself. */
+export function addSecurityHeaders(response: Response): Response {
+  for (const [name, value] of Object.entries(SECURITY_HEADERS)) {
+    if (!response.headers.has(name)) response.headers.set(name, value)
+  }
+  return response
+}
+
+/** The minimum interval between log lines about the same kind of rejection. */
+const LOG_INTERVAL_MS = 60_000
+
+/** Counts rejected requests, and logs each kind at most once a minute. */
+export class RejectionCounter {
+  readonly counts = new Map<Refusal, number>()
+  readonly #clock: Clock
+  readonly #logger: Logger
+  readonly #loggedAt = new Map<Refusal, number>()
+
+  constructor(clock: Clock, logger: Logger) {
+    this.#clock = clock
+    this.#logger = logger
+  }
+
+  /** Counts a refusal without logging it. */
+  count(kind: Refusal): number {
+    const count = (this.counts.get(kind) ?? 0) + 1
+    this.counts.set(kind, count)
+    return count
+  }
+
+  /** @param detail what was wrong with the request, for the log. May contain untrusted text. */
+  add(kind: Refusal, address: string, detail: string): void {
+    const count = this.count(kind)
+    const now = this.#clock.now()
+    if (now < (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) + LOG_INTERVAL_MS) return
+    this.#loggedAt.set(kind, now)
+    const text = JSON.stringify(detail.slice(0, 200))
+    this.#logger.warn(
+      { address, refusal: kind, count },
+      `dashboard: refused a request from ${address} (${kind}): ${text}`,
+    )
+  }
+}
+
+const MAX_BODY_BYTES = 16 * 1024
+
+/** Reads the request body as a string. Returns undefined if it is too long or not valid UTF-8. */
+export async function readBody(request: Request): Promise<string | undefined> {
+  if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY_BYTES) return undefined
+
+  const chunks: Uint8Array[] = []
+  let size = 0
+  const reader = request.body?.getReader()
+  for (;;) {
+    const part = await reader?.read()
+    if (part === undefined || part.done) break
+    size += part.value.byteLength
+    if (size > MAX_BODY_BYTES) {
+      await reader?.cancel()
+      return undefined
+    }
+    chunks.push(part.value)
+  }
+
+  try {
+    return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks))
+  } catch {
+    return undefined
+  }
+}
+
+/** Compares a `Content-Type` header without its parameters. */
+export function hasContentType(header: string | null, type: string): boolean {
+  return header?.split(';')[0]?.trim().toLowerCase() === type
+}
+
+/**
+ * Extracts the path below `prefix` from a request target, such as `/api/nodes`. Returns undefined if it cannot be a
+ * path of the dashboard.
+ *
+ * No path of the dashboard contains escapes, empty segments or segments that start with a dot. Rejecting them blocks
+ * path tricks: `..`, `%2e%2e`, `%2f`, `%5c`, `%00`, `%252e`, `\`, `//host`, and the absolute form used for proxies.
+ */
+export function parsePath(target: string, prefix = ''): string | undefined {
+  const query = target.indexOf('?')
+  const path = query === -1 ? target : target.slice(0, query)
+  if (path.length > 1024 || !path.startsWith(prefix)) return undefined
+  const rest = path.slice(prefix.length)
+  return rest === '' || /^\/$|^(\/[\w~-][\w.~-]*)+\/?$/.test(rest) ? rest : undefined
+}
+
+export function parseQuery(target: string): URLSearchParams {
+  const query = target.indexOf('?')
+  return new URLSearchParams(query === -1 ? '' : target.slice(query + 1))
+}

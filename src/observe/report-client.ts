@@ -1,0 +1,118 @@
+import { errorMessage } from '../base/errors.ts'
+import type { LocalNode } from '../kernel/local-node.ts'
+import { RpcError } from '../kernel/rpc/outcome.ts'
+import { CallError } from '../process/call-error.ts'
+import { atom, isTuple, print, type Term, tuple } from '../term/index.ts'
+import { MAX_RESPONSE_LENGTH, REPORT_VERSION, type Report, reportOrigin, reportShape } from './report/report.ts'
+import { REPORTER } from './report/report-service.ts'
+import type { ReportRequest } from './report/requests.ts'
+import { type Shape, type Shaped, truncate } from './shape.ts'
+import type { NodeAnswer } from './view.ts'
+
+/** A failed request to another node. Internal: callers of the observatory get a TsunagiError instead. */
+export class ObserveRequestError extends Error {
+  /** `absent`: the node has no report service, or no such function. Otherwise see {@link NodeAnswer}. */
+  readonly state: Exclude<NodeAnswer['state'], 'answers' | 'waiting'> | 'absent'
+
+  constructor(state: ObserveRequestError['state'], message: string) {
+    super(message)
+    this.state = state
+  }
+
+  static {
+    ObserveRequestError.prototype.name = 'AskError'
+  }
+}
+
+export interface ObserveRequestOptions {
+  /** In milliseconds. */
+  readonly timeout: number
+  readonly signal: AbortSignal
+}
+
+/**
+ * Sends a request to a Tsunagi node's report service, and resolves with the parsed but unvalidated response. It never
+ * opens a connection, because observing a cluster must not change it.
+ *
+ * @throws ObserveRequestError
+ */
+export async function sendRequest(
+  node: LocalNode,
+  name: string,
+  kind: 'report' | 'page' | 'act',
+  question: object,
+  options: ObserveRequestOptions,
+): Promise<unknown> {
+  if (!node.serviceHost.isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
+
+  const request = tuple(atom(kind), REPORT_VERSION, JSON.stringify(question))
+  let reply: Term
+  try {
+    reply = await node.call({ name: REPORTER, node: name }, request, { ...options, terms: { binaries: 'auto' } })
+  } catch (error) {
+    throw toRequestError(error)
+  }
+
+  if (!isTuple(reply) || reply.length !== 2) throw new ObserveRequestError('invalid', 'its response is malformed')
+
+  const [status, answer] = reply
+  if (status === atom('error')) throw errorFromReply(answer)
+  if (status !== atom('ok') || typeof answer !== 'string')
+    throw new ObserveRequestError('invalid', 'its response is malformed')
+  if (answer.length > MAX_RESPONSE_LENGTH) throw new ObserveRequestError('invalid', 'its response is too long')
+
+  try {
+    return JSON.parse(answer)
+  } catch (error) {
+    throw new ObserveRequestError('invalid', `its response is not valid JSON: ${errorMessage(error)}`)
+  }
+}
+
+/**
+ * Requests and validates a node's report.
+ *
+ * @param getClockOffset returns how far the sender's clock is ahead of the local clock, in milliseconds
+ * @throws ObserveRequestError
+ */
+export async function requestReport(
+  node: LocalNode,
+  name: string,
+  question: ReportRequest,
+  options: ObserveRequestOptions,
+  getClockOffset = (_report: Shaped<typeof reportOrigin>): number => 0,
+): Promise<Report> {
+  const answer = await sendRequest(node, name, 'report', question, options)
+  const report = parseResponse(answer, reportShape, getClockOffset(parseResponse(answer, reportOrigin)))
+  if (report.node.name !== name) throw new ObserveRequestError('invalid', 'its report is about another node')
+  return report
+}
+
+/** Validates a response against its schema. @throws ObserveRequestError */
+export function parseResponse<T>(answer: unknown, shape: Shape<T>, ahead?: number): T {
+  try {
+    return shape(answer, '', ahead)
+  } catch (error) {
+    throw new ObserveRequestError('invalid', `its response is invalid: ${errorMessage(error)}`)
+  }
+}
+
+function errorFromReply(reason: Term): ObserveRequestError {
+  if (reason === atom('refused'))
+    return new ObserveRequestError('refused', 'it does not allow actions from other nodes')
+  if (reason === atom('busy')) return new ObserveRequestError('late', 'it received too many requests')
+  if (reason === atom('version'))
+    return new ObserveRequestError('refused', 'it uses a different version of the report format')
+  const [tag, text] = isTuple(reason) && reason.length === 2 ? (reason as unknown as [Term, Term]) : []
+  if (tag === atom('failed') && typeof text === 'string') return new ObserveRequestError('refused', truncate(text, 300))
+  return new ObserveRequestError('refused', `it answered ${truncate(print(reason), 100)}`)
+}
+
+/** Converts the error from a failed call or `rpc`. */
+export function toRequestError(error: unknown): ObserveRequestError {
+  if (error instanceof CallError || error instanceof RpcError) {
+    if (error.code === 'ERR_NOPROC') return new ObserveRequestError('absent', 'it has no report service')
+    if (error.code === 'ERR_TIMEOUT') return new ObserveRequestError('late', 'it did not respond in time')
+    if (error.code === 'ERR_NOCONNECTION') return new ObserveRequestError('none', 'the connection to it was lost')
+  }
+  return new ObserveRequestError('refused', truncate(errorMessage(error), 300))
+}

@@ -1,0 +1,206 @@
+// The failure scenarios. Each starts the shop, calls `startUsers` once it can take traffic, and then injects faults.
+import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { now, until } from './clock.mjs'
+import { connectMachines, first, second } from './machines.mjs'
+
+/** Starts three processes. The first is the oldest, and therefore the loader. */
+async function open(shop, options = () => ({})) {
+  for (let n = 1; n <= 3; n++) await shop.start(options(n))
+}
+
+/** Starts three processes of the last release. */
+const openOld = (shop) => open(shop, () => ({ build: shop.old }))
+
+/** Replaces processes one at a time. */
+async function deploy(shop, servers = shop.up) {
+  for (const old of servers) {
+    await shop.start()
+    await shop.stop(old)
+  }
+}
+
+const BLOCK_MS = 8000
+const block = (child) => child.send({ block: BLOCK_MS })
+const freeze = async (child) => {
+  child.kill('SIGSTOP')
+  await sleep(20_000)
+  child.kill('SIGCONT')
+}
+
+/** Gives each shop process a separate data directory for its sessions and orders. */
+const withDisk = (shop) => (n) => ({ env: { DATA: join(shop.env.HOME, `disk-${n}`) } })
+
+/** One-off scripts that broadcast a message to all customers. */
+const announcements = {
+  'Socket.IO': `
+    import { Server } from 'socket.io'
+    import { startNode } from 'tsunagi'
+    import { createAdapter } from 'tsunagi/socket.io'
+    const node = await startNode({ cluster: 'shop' })
+    new Server({ adapter: createAdapter(node) }).emit('said', 'Socket.IO')
+    await node.leave()`,
+  'pub/sub': `
+    import { startNode } from 'tsunagi'
+    const node = await startNode({ cluster: 'shop' })
+    node.pubsub('shop').broadcast('news', 'pub/sub')
+    await node.leave()`,
+}
+
+/** A script that reports its startup errors, as most applications do. */
+const prices = (loader) => `
+  import { startNode } from 'tsunagi'
+  startNode({ name: 'prices', cluster: 'shop', store: { name: 'prices', members: ['prices@127.0.0.1'], loader: '${loader}@127.0.0.1' } }).then(
+    (node) => node.close(),
+    (error) => {
+      console.error(error.message)
+      process.exitCode = 1
+    },
+  )`
+
+/** A library that fakes the clock of a single process. */
+export const libfaketime = existsSync('/usr/lib')
+  ? readdirSync('/usr/lib')
+      .map((folder) => `/usr/lib/${folder}/faketime/libfaketime.so.1`)
+      .find(existsSync)
+  : undefined
+
+export const failures = {
+  async quiet(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    await sleep(15_000)
+  },
+
+  async deploy(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    await deploy(shop)
+  },
+
+  async 'kill-9'(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    for (const server of shop.up) {
+      await shop.crash(server)
+      await shop.start()
+    }
+  },
+
+  async 'blocked-loader'(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    await shop.disturb(shop.up[0], block)
+  },
+
+  async 'blocked-other'(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    await shop.disturb(shop.up[1], block)
+  },
+
+  async 'frozen-loader'(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    await shop.disturb(shop.up[0], freeze)
+  },
+
+  async 'frozen-machine'(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    await Promise.all(shop.up.slice(0, 2).map((server) => shop.disturb(server, freeze)))
+  },
+
+  async 'cut-link'(shop, startUsers) {
+    const { cut, heal, there } = await connectMachines()
+    Object.assign(shop.env, { TSUNAGI_COOKIE: 'correct-horse-battery', TSUNAGI_PEERS: `${first},${second}` })
+    await shop.start({ host: first })
+    await shop.start({ host: first })
+    const far = await shop.start({ host: second, within: there })
+    await startUsers()
+    for (const server of shop.servers) server.isTouched = true
+    shop.apart = [now(), Infinity]
+    cut(far.port)
+    await sleep(12_000)
+    heal()
+    const isReconnected = async () => {
+      const response = await fetch(`${far.url}/tills`)
+      return response.ok && (await response.json()).length === 3
+    }
+    if (!(await until(isReconnected))) shop.notice('machine stayed isolated', '30 s after the link was healed')
+    // Each lock has a holder on both sides until the stores have merged.
+    const fetchLoaders = async ({ url }) =>
+      JSON.stringify((await (await fetch(`${url}/stores`)).json()).map(({ loader }) => loader))
+    const haveMerged = async () => new Set(await Promise.all(shop.up.map(fetchLoaders))).size === 1
+    if (!(await until(haveMerged))) shop.notice('stores did not merge', '30 s after the link was healed')
+    shop.apart[1] = now()
+  },
+
+  async 'restart-all'(shop, startUsers) {
+    await open(shop, withDisk(shop))
+    await startUsers()
+    await Promise.all(shop.up.map((server) => shop.stop(server)))
+    await Promise.all([1, 2, 3].map((n) => shop.start(withDisk(shop)(n))))
+  },
+
+  async 'new-container'(shop, startUsers) {
+    const withHost = (name) => ['unshare', '--uts', 'sh', '-c', 'hostname "$0"; exec "$@"', name]
+    await open(shop, (n) => ({ ...withDisk(shop)(n), within: withHost(`monday-${n}`) }))
+    await startUsers()
+    await shop.crash(shop.up[2])
+    await shop.start({ ...withDisk(shop)(3), within: withHost('tuesday-3') })
+  },
+
+  async 'clock-set'(shop, startUsers) {
+    const clock = join(shop.env.HOME, 'clock')
+    writeFileSync(clock, '+0')
+    const env = {
+      LD_PRELOAD: libfaketime,
+      FAKETIME_TIMESTAMP_FILE: clock,
+      FAKETIME_CACHE_DURATION: '1',
+      DONT_FAKE_MONOTONIC: '1',
+    }
+    await open(shop, (n) => (n === 1 ? { env } : {}))
+    await startUsers()
+    shop.up[0].isTouched = true // node-cron logs many warnings about the clock change
+    writeFileSync(clock, '+1h')
+    await sleep(15_000)
+    // `tsunagi status` warns until the clock is corrected.
+    writeFileSync(clock, '+0')
+  },
+
+  async 'first-broadcast'(shop, startUsers) {
+    await open(shop)
+    const users = await startUsers()
+    for (const [text, program] of Object.entries(announcements)) {
+      users.expect(text)
+      const { code } = await shop.run(['--input-type=module', '-e', program], 10_000)
+      if (code === null) shop.notice('script did not exit', `the one that uses ${text}`)
+    }
+  },
+
+  async 'wrong-setting'(shop, startUsers) {
+    await open(shop)
+    await startUsers()
+    const wrong = await shop.run(['--input-type=module', '-e', prices('price')], 10_000)
+    if (wrong.code === null) shop.notice('script did not exit', 'the one with a mistake')
+    if (!wrong.text.includes('price@127.0.0.1')) shop.notice('message did not name the mistake', wrong.text)
+    const right = await shop.run(['--input-type=module', '-e', prices('prices')])
+    if (right.code !== 0) shop.notice('corrected start failed', right.text)
+  },
+
+  async upgrade(shop, startUsers) {
+    await openOld(shop)
+    await startUsers()
+    await deploy(shop)
+  },
+
+  async 'busy-upgrade'(shop, startUsers) {
+    await openOld(shop)
+    await startUsers()
+    const [loader, ...others] = shop.up
+    await Promise.all([shop.disturb(loader, block), deploy(shop, others)])
+    await deploy(shop, [loader])
+  },
+}

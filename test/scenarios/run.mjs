@@ -1,0 +1,133 @@
+// Runs application scenarios with real processes. See README.md.
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { parseArgs } from 'node:util'
+import { programs } from '../kubernetes/control-plane.mjs'
+import { rollouts } from '../kubernetes/rollouts.mjs'
+import { deploys } from './deploys.mjs'
+import { failures, libfaketime } from './failures.mjs'
+import { cache, install, installDependencies } from './install.mjs'
+
+const PORTS_PER_LANE = 50
+const scenariosByScript = {
+  'run-failure.mjs': failures,
+  'run-deploy.mjs': deploys,
+  '../kubernetes/run-rollout.mjs': rollouts,
+}
+const names = Object.values(scenariosByScript).flatMap(Object.keys)
+
+function exitWithUsage(problem) {
+  console.error(`${problem}
+
+Usage: node test/scenarios/run.mjs PACKAGE [SCENARIO ...] [OPTIONS]
+
+  PACKAGE        a packed .tgz or a built checkout
+  SCENARIO       a name, in which * matches anything (default: all)
+  --sessions N   sessions to seed (default: 100000)
+  --jobs N       jobs to seed (default: 20000)
+  --repeat N     runs of each scenario (default: 1)
+  --at-once N    concurrent runs (default: 1)
+  --old PACKAGE  the build to upgrade from (default: the last release)
+
+Scenarios:
+  ${names.join('\n  ')}`)
+  process.exit(2)
+}
+
+function parseCommandLine() {
+  const defaults = { sessions: 100_000, jobs: 20_000, repeat: 1, 'at-once': 1 }
+  const options = Object.fromEntries([...Object.keys(defaults), 'old'].map((option) => [option, { type: 'string' }]))
+  const { positionals, values } = parseArgs({ allowPositionals: true, options })
+
+  const [path, ...patterns] = positionals
+  if (path === undefined) throw new Error('PACKAGE is missing')
+
+  const [sessions, jobs, repeat, atOnce] = Object.entries(defaults).map(([option, fallback]) => {
+    const value = Number(values[option] ?? fallback)
+    if (!Number.isInteger(value) || value < 1) throw new Error(`--${option} must be a positive integer`)
+    return value
+  })
+
+  const selected = (patterns.length > 0 ? patterns : ['*']).flatMap((pattern) => {
+    const expression = new RegExp(`^${pattern.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}$`)
+    const matches = names.filter((name) => expression.test(name))
+    if (matches.length === 0) throw new Error(`No scenario matches ${pattern}`)
+    return matches
+  })
+  return { path, oldPath: values.old, selected: [...new Set(selected)], size: { sessions, jobs }, repeat, atOnce }
+}
+
+let commandLine
+try {
+  commandLine = parseCommandLine()
+} catch (error) {
+  exitWithUsage(error.message)
+}
+const released = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'
+const { path, oldPath = existsSync(released) ? released : undefined, selected, size, repeat, atOnce } = commandLine
+
+const isUpgrade = (name) => name.includes('upgrade')
+installDependencies()
+const build = install(path)
+const old = oldPath !== undefined && selected.some(isUpgrade) ? install(oldPath) : undefined
+
+/** Returns what a scenario needs and this machine lacks, if anything. */
+function missingFor(name) {
+  const has = (...tools) => process.getuid() === 0 && tools.every((tool) => spawnSync('which', [tool]).status === 0)
+  if (isUpgrade(name) && old === undefined) return 'scripts/released-setup.sh, or --old PACKAGE'
+  if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
+  if (name === 'cut-link' && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
+  if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
+  if (name in rollouts && !has('ip', 'nsenter', 'openssl', 'unshare')) return 'root, iproute2, OpenSSL and util-linux'
+  if (name in rollouts && !existsSync(programs)) return 'test/kubernetes/setup.sh'
+}
+
+/** Runs a scenario in its own process, which kills its children when it exits. Resolves with whether it passed. */
+async function run(name, title, lane) {
+  const logFile = join(cache, `${title.replace(/[^\w+]+/g, '-')}.log`)
+  const script = Object.keys(scenariosByScript).find((file) => name in scenariosByScript[file])
+  const isolation = name === 'cut-link' || name in rollouts ? ['unshare', '--net'] : []
+  const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
+
+  const child = spawn(command, [...args, JSON.stringify({ name, title, build, old, size, logFile })], {
+    env: { ...process.env, SCENARIO_PORT: String(Number(process.env.SCENARIO_PORT ?? 28_000) + PORTS_PER_LANE * lane) },
+    stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
+  })
+  const [code] = await once(child, 'exit')
+  return code === 0
+}
+
+const counts = { numPassedTests: 0, numFailedTests: 0 }
+const pending = Array.from({ length: repeat }, (_, round) =>
+  selected.map((name) => ({ name, title: repeat === 1 ? name : `${name} #${round + 1}` })),
+)
+  .flat()
+  .values()
+
+async function runLane(lane) {
+  for (const { name, title } of pending) {
+    const missing = missingFor(name)
+    if (missing !== undefined) {
+      console.log(`${title}: skipped, because it needs ${missing}`)
+      if (process.env.TSUNAGI_REQUIRE_INTEROP === '1') counts.numFailedTests++
+      continue
+    }
+
+    // CI retries a failure scenario once, because its latency limits depend on the machine. A deploy gets no second chance.
+    const mayRetry = process.env.CI === 'true' && name in failures
+    const hasPassed = (await run(name, title, lane)) || (mayRetry && (await run(name, `${title} retry`, lane)))
+    counts[hasPassed ? 'numPassedTests' : 'numFailedTests']++
+  }
+}
+
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(130))
+await Promise.all(Array.from({ length: atOnce }, (_, lane) => runLane(lane)))
+console.log(`${counts.numPassedTests} passed, ${counts.numFailedTests} failed`)
+
+// .ci/steps reads this subset of Vitest's JSON report.
+const report = process.env.TSUNAGI_TEST_REPORT
+if (report !== undefined) writeFileSync(report, JSON.stringify(counts))
+if (counts.numFailedTests > 0) process.exitCode = 1
