@@ -309,7 +309,7 @@ export class StoredEntry implements Entry {
     this.staleAt = owner === undefined ? staleAt : expiresAt
     this.expiresAt = expiresAt
 
-    // Comparing by identity is enough: an equal copy of the version only costs a little memory.
+    // Identity: an equal copy of the version only costs a little memory.
     if (owner !== undefined || origin !== version) this.#rare = { origin, owner, reportedIn: 0 }
     if (typeof this.#bytes === 'number') this.#value = undefined
     else if (this.#bytes.length > SMALL_VALUE_BYTES) reader.loaded?.(this)

@@ -36,21 +36,21 @@ describeOtp('tsunagi doctor', (release) => {
 /** The tests that cover the diagnosis: by file and title, the steps and error codes they check. */
 const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   'interop/diagnose': {
-    'tells long and short names apart': ['names ERR_CONNECT_SPLIT_NAMES'],
-    'tells that there is no EPMD, or that it does not know the name': [
+    'reports a mix of long and short names': ['names ERR_CONNECT_SPLIT_NAMES'],
+    'reports that there is no EPMD, or that EPMD does not know the name': [
       'epmd ERR_CONNECT_EPMD',
       'registered ERR_CONNECT_NOT_REGISTERED',
     ],
-    'tells a node whose port is closed, while EPMD still knows it': ['port ERR_CONNECT_REFUSED'],
-    'tells a node that is stopped, connected or not': ['protocol ERR_CONNECT_TIMEOUT', 'answers'],
-    'tells a node that wants TLS': ['protocol ERR_CONNECT_CLOSED', 'protocol ERR_CONNECT_PROTOCOL'],
-    'tells what is no node': ['protocol ERR_CONNECT_PROTOCOL'],
+    'reports a closed port for a node that EPMD still lists': ['port ERR_CONNECT_REFUSED'],
+    'reports a suspended node, whether or not it is connected': ['protocol ERR_CONNECT_TIMEOUT', 'answers'],
+    'reports a node that requires TLS': ['protocol ERR_CONNECT_CLOSED', 'protocol ERR_CONNECT_PROTOCOL'],
+    'reports a server that is not an Erlang node': ['protocol ERR_CONNECT_PROTOCOL'],
     'tells a node that dials this one at the same moment': ['protocol ERR_CONNECT_SIMULTANEOUS'],
-    'tells a node that still holds a link to another of the same name, which it takes over': ['protocol'],
-    'tells that the node does not allow it': ['allowed ERR_CONNECT_NOT_ALLOWED'],
+    'reports a peer that is still connected to another node of the same name, and takes over': ['protocol'],
+    'reports that the peer does not allow this node': ['allowed ERR_CONNECT_NOT_ALLOWED'],
     'tells a node that says it does not allow what lacks capabilities': ['allowed ERR_CONNECT_NOT_ALLOWED'],
-    'tells the real name of a node that was dialled by another': ['name ERR_CONNECT_NAME'],
-    'tells another cookie, on either side': ['cookie ERR_CONNECT_COOKIE'],
+    'reports the real name of a node that was reached under another name': ['name ERR_CONNECT_NAME'],
+    'reports a cookie mismatch, on either side': ['cookie ERR_CONNECT_COOKIE'],
     'compares tick times': ['ticks'],
     'warns a visible node that reaches only a part of the cluster': ['mesh'],
   },
@@ -74,7 +74,7 @@ const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[
     ],
   },
   'interop/tls-diagnose': {
-    'tells each thing that can be wrong, and what to do': [
+    'reports each possible problem, and how to fix it': [
       'protocol ERR_CONNECT_TLS_PLAIN',
       'protocol ERR_CONNECT_TLS',
       'protocol ERR_CONNECT_TLS_EXPIRED',
@@ -85,7 +85,7 @@ const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[
       'protocol ERR_CONNECT_TLS_UNTRUSTED',
       'protocol ERR_CONNECT_TLS_VERSION',
     ],
-    'tells version, cipher and when certificates expire, with a warning if it is soon': ['protocol'],
+    'reports the version, cipher and certificate expiry, and warns if expiry is near': ['protocol'],
   },
 }
 

@@ -87,10 +87,10 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'store/watches',
     'other processes can have 10,000 watches of a store, and the next one gets an error',
   ],
-  Viewers: ['observe/http/security', 'accept a maximum of viewers, and ask the others to retry later'],
+  Viewers: ['observe/http/security', 'cap the number of viewers, and ask additional viewers to retry later'],
   'Buffer per viewer': [
     'observe/http/streams',
-    'has a bounded buffer and gets only the end of what it missed, while others get everything',
+    'has a bounded buffer and gets only the latest of what it missed, while other viewers get everything',
   ],
   'Other connections': ['observe/http/security', 'reject long headers, and connections above the maximum'],
   'Request headers, body': ['observe/http/security', 'reject long headers, and connections above the maximum'],
@@ -100,7 +100,10 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'observe/http/security',
     'can be wrong ten times a minute per address, and each time is logged',
   ],
-  'Peers with separate metrics': ['observe/http/metrics', 'are at most two hundred, and the rest are added up'],
+  'Peers with separate metrics': [
+    'observe/http/metrics',
+    'cover at most two hundred peers, and the rest are aggregated',
+  ],
 }
 
 const page = readFileSync(new URL('../../docs/limits.md', import.meta.url), 'utf8')

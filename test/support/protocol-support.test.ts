@@ -109,7 +109,7 @@ describe('the protocol coverage table', () => {
 
   it('has a row for every message of global, and for every request to global_name_server, and no other', () => {
     const kinds = kindsIn('src/kernel/global/messages.ts')
-    const [, plain = ''] = /^ {2}#answerPlain(.*?)^ {2}}/ms.exec(read('src/kernel/global/name-server.ts')) ?? []
+    const [, plain = ''] = /^ {2}#handleAtomRequest(.*?)^ {2}}/ms.exec(read('src/kernel/global/name-server.ts')) ?? []
     const bare = Array.from(plain.matchAll(/case '(\w+)'/g), ([, name]) => name as string)
     expect([kinds.length, bare.length]).toEqual([16, 8])
     const all = [...labels('Messages of global'), ...labels('Requests to global_name_server')]

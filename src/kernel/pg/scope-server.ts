@@ -358,7 +358,7 @@ export class GroupMonitors {
 
   /** Picks a peer to monitor `groups`, unless there is one. Call whenever a peer's scope appears or goes down. */
   async choose(groups: () => Iterable<{ readonly key: unknown; readonly name: Term }>): Promise<void> {
-    // Compare by identity: a scope rediscovered after a reconnect has lost its monitors, even if its pid is the same.
+    // Identity: a scope rediscovered after a reconnect has lost its monitors, even if its pid is the same.
     if (this.#observer !== undefined && this.#observer.peer.scope !== this.#observer.scope) this.#observer = undefined
     if (this.#observer !== undefined || this.#choosing || this.#closed) return
 

@@ -384,15 +384,15 @@ export class StoreHistory {
       const id = `${client}/${request}`
       if (request < floor || done.has(id)) continue
 
+      const isLive = (key: string): boolean => table.has(key) && (table.get(key)?.expiresAt ?? Infinity) > entry.at
       const refused = operation.writes.find(({ key, expected }) => {
-        const current = table.get(key)
-        if (expected === 'absent') return current !== undefined && !((current.expiresAt ?? Infinity) <= entry.at)
-        return expected !== undefined && !expected.equals(current?.version)
+        if (expected === 'absent') return isLive(key)
+        return expected !== undefined && !expected.equals(table.get(key)?.version)
       })
       const changed: boolean[] = []
 
       for (const { key, bytes, ttl, stale } of refused === undefined ? operation.writes : []) {
-        changed.push(bytes !== undefined || table.has(key))
+        changed.push(bytes !== undefined || isLive(key))
         if (bytes === undefined) table.delete(key)
         else table.set(key, { version, expiresAt: ttl === undefined ? undefined : entry.at + ttl + stale })
       }
