@@ -16,7 +16,7 @@ function markdownFiles(path) {
   if (statSync(path).isFile()) return [path]
 
   return readdirSync(path, { withFileTypes: true })
-    .filter((entry) => (entry.isDirectory() ? !IGNORED_DIRECTORY.test(entry.name) : entry.name.endsWith('.md')))
+    .filter((entry) => (entry.isDirectory() ? !IGNORED_DIRECTORY.test(entry.name) : /(?<!\.api)\.md$/.test(entry.name)))
     .map((entry) => join(path, entry.name))
     .filter((child) => child !== API_REFERENCE)
     .flatMap(markdownFiles)
