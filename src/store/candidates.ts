@@ -118,7 +118,7 @@ export class Candidates {
     this.#options = options
   }
 
-  /** The number of keys that candidates have in the table. */
+  /** The number of candidate keys in the table. */
   get size(): number {
     return this.#keys.size
   }

@@ -124,7 +124,7 @@ function describeToken(token: Token): string {
 
 const MAP_HINT = 'a map is written #{key => Value}'
 
-/** Suggests a correction if a term should begin at `token`. */
+/** Suggests a fix when the parser expected a term but found `token`. */
 function hintBefore(text: string, token: Token, last: Token | undefined): string | undefined {
   const rest = text.slice(token.start, token.start + 300)
   const word = /^:("?)(\w+)\1/.exec(rest)?.[2]

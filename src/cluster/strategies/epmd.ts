@@ -52,7 +52,7 @@ function parseHost(value: unknown, option: string): EpmdHost {
  * await startNode({ name: 'a@127.0.0.1', topologies: { local: { strategy: localEpmd() } } })
  */
 export function localEpmd(): PullStrategy {
-  const names = new EpmdNames()
+  const names = new EpmdNodeFinder()
   return {
     name: 'localEpmd',
     async discover(context): Promise<FoundNode[]> {
@@ -153,7 +153,7 @@ const HOST_TIMEOUT_MS = 4000
 export class EpmdHosts {
   readonly #accepts: (entry: EpmdEntry) => boolean
   /** Cached results of earlier lookups, by host. */
-  #hosts = new Map<string, EpmdNames>()
+  #hosts = new Map<string, EpmdNodeFinder>()
 
   /** @param accepts filters nodes by their EPMD entry. Default: accept all */
   constructor(accepts: (entry: EpmdEntry) => boolean = () => true) {
@@ -169,18 +169,18 @@ export class EpmdHosts {
     this.#hosts = new Map()
     const known = hosts.map(({ host, port }) => {
       const key = `${host} ${port}`
-      const names = before.get(key) ?? new EpmdNames(this.#accepts)
+      const names = before.get(key) ?? new EpmdNodeFinder(this.#accepts)
       this.#hosts.set(key, names)
       return names
     })
 
-    const asked = hosts.map((host, i) => queryHost(context, host, known[i] as EpmdNames))
+    const asked = hosts.map((host, i) => queryHost(context, host, known[i] as EpmdNodeFinder))
     const nodes: FoundNode[] = []
     const errors: unknown[] = []
     let whole = true
 
     for (const [i, outcome] of (await Promise.allSettled(asked)).entries()) {
-      const host = known[i] as EpmdNames
+      const host = known[i] as EpmdNodeFinder
       if (outcome.status === 'fulfilled') host.last = outcome.value
       else errors.push(outcome.reason)
       if (host.last === undefined) whole = false
@@ -193,7 +193,11 @@ export class EpmdHosts {
   }
 }
 
-async function queryHost(context: StrategyContext, { host, port }: EpmdHost, names: EpmdNames): Promise<FoundNode[]> {
+async function queryHost(
+  context: StrategyContext,
+  { host, port }: EpmdHost,
+  names: EpmdNodeFinder,
+): Promise<FoundNode[]> {
   const { clock, signal, self } = context
   const limits = { clock, timeout: HOST_TIMEOUT_MS, signal }
   const own = host === 'localhost'
@@ -214,7 +218,7 @@ export interface EpmdSource {
 const MAX_CONCURRENT_LOOKUPS = 16
 
 /** Discovers the nodes registered with one EPMD. Each node's entry is fetched once and then cached. */
-export class EpmdNames {
+export class EpmdNodeFinder {
   /** Keyed by name and port, because the same name on a different port is a different node. */
   readonly #entries = new Map<string, EpmdEntry>()
   readonly #accepts: (entry: EpmdEntry) => boolean

@@ -362,7 +362,10 @@ export interface PgMonitor extends AsyncQueue<PgEvent> {
 
 /** The changes in all groups of a scope, as an async iterator. See {@link PgMonitor}. */
 export interface PgScopeMonitor extends AsyncQueue<PgEvent> {
-  /** All groups with members when the monitor was created. `mapGet` finds names that are tuples or lists. */
+  /**
+   * The groups that had members when the monitor was created. Use `mapGet` to look up a group whose name is a tuple or
+   * a list.
+   */
   readonly groups: ReadonlyMap<Term, readonly Pid[]>
 }
 

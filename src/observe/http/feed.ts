@@ -159,7 +159,7 @@ export class Feed {
 }
 
 /**
- * Opens a stream of the messages of a topic. Returns undefined if the limit of viewers is reached. A viewer that reads
+ * Streams a topic's messages to a viewer. Returns undefined if the viewer limit has been reached. A viewer that reads
  * too slowly misses messages; `skipped` counts them.
  *
  * @throws the errors of `Observatory.tail`

@@ -94,19 +94,19 @@ export class Owners {
 
 /** Converts the keys and metadata passed to `track` to the form that is stored and sent. */
 export class TermNormalizer {
-  readonly #anyTerms: boolean
+  readonly #allowsAnyTerm: boolean
   readonly #options: EncodeOptions
 
   /** @param options the encode options of the pub/sub */
   constructor(anyTerms: boolean, options: EncodeOptions) {
-    this.#anyTerms = anyTerms
+    this.#allowsAnyTerm = anyTerms
     this.#options = options
   }
 
   /** @throws OptionError; EncodeError for a value that Erlang cannot represent */
   key(key: Term): Term {
     if (key === undefined) throw new OptionError('key', key, 'a key')
-    if (!this.#anyTerms) checkKey(key)
+    if (!this.#allowsAnyTerm) checkKey(key)
     return exactCopy(key, this.#options)
   }
 
@@ -118,7 +118,7 @@ export class TermNormalizer {
   meta(meta: Meta, previous: string | undefined): Term {
     instance(meta, 'meta', 'a plain object or a Map', isMapLike)
     const term = exactCopy(meta, this.#options) as Map<Term, Term>
-    if (!this.#anyTerms) checkMeta(term)
+    if (!this.#allowsAnyTerm) checkMeta(term)
     for (const name of [PHX_REF, PHX_REF_PREV]) {
       term.delete(name)
       term.delete(name.name)

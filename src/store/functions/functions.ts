@@ -180,7 +180,7 @@ export class Functions {
   }
 
   /**
-   * Called on the loader before it orders a definition.
+   * Validates a function definition on the loader before the write is sequenced.
    *
    * @param peer the node that sent the definition over its connection, or this node
    * @throws FunctionError `ERR_FUNCTION_REFUSED`, `ERR_FUNCTION_SOURCE`

@@ -26,16 +26,16 @@ const COMPACTION_THRESHOLD_BYTES = 64 * 1024 * 1024
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
 
 /**
- * The files of a store: a table, as it was after one log entry, and the log since. Both consist of {@link frameRecord |
- * records}.
+ * A store's files: a snapshot of the table as of some log entry, and the log of later entries. Both consist of {@link
+ * frameRecord | records}.
  *
- * Files have numbers. `5.table` is written under another name, and renamed when it is complete. `5.log` is started when
- * the writing of `5.table` starts. So the store consists of the highest table and all logs from its number on, in
- * order. Older files are deleted when the table is complete. A crash can cut off the last record of a log, but nothing
- * in it was acknowledged.
+ * Files are numbered. `5.table` is written under a temporary name and renamed once complete. `5.log` is opened when
+ * that snapshot begins. The current state is therefore the highest-numbered table plus every log with the same or a
+ * higher number, replayed in order. Older files are deleted when the table is complete. A crash can truncate a log's
+ * last record, but that record was never acknowledged.
  *
- * A `position` record in a log is a commit mark: the entries up to that version will never be replaced, so a member
- * can apply them while it reads the log. Versions up to 0.3.0 ignore these records.
+ * A `position` record in a log is a commit mark: the entries up to that version will never be replaced, so a member can
+ * apply them while it reads the log. Versions up to 0.3.0 ignore these records.
  */
 export class Disk {
   readonly #directory: string

@@ -85,7 +85,7 @@ const packer = new Packer()
 /** A process is idle if it uses less than this fraction of one core. */
 const IDLE_CPU_FRACTION = 0.1
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
-/** A node with `keep: 'used'` never leads, so it needs no applied entries for followers. */
+/** A node with `keep: 'used'` never leads, so it does not retain applied entries for followers to catch up from. */
 const NO_LOG = { entries: 0, bytes: 0 }
 
 /**

@@ -42,9 +42,10 @@ export class Tombstones {
 const MAX_VECTORS = 16
 
 /**
- * The version vectors that the sides of past partitions had when they were merged. They show whether a value was
- * written after a deletion or concurrently with it. A node needs them even if its own state was never merged: once
- * another node from its side has been merged, the leader covers the deletion and accepts the node without a merge.
+ * The version vector of each side of a past partition, recorded at merge time. They show whether a value was written
+ * after a deletion or concurrently with it. A node needs them even if its own state was never merged: once another node
+ * from the same side has been merged, the leader's version vector covers the deletion, so the leader accepts this node
+ * without a merge.
  */
 export class MergeHistory {
   readonly #vectors: VersionVector[] = []

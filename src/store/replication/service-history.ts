@@ -35,7 +35,10 @@ interface Range extends TermProgress {
   readonly after: number
 }
 
-/** The value of `BRANCHES`: a set of versions, as ranges. Immutable. */
+/**
+ * The versions of writes that the store has seen but that are not part of this service state's history. An immutable
+ * set of ranges, stored under the `BRANCHES` key.
+ */
 export class Branches {
   readonly #ranges: readonly Range[]
 

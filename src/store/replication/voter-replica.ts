@@ -54,7 +54,7 @@ export class VoterReplica extends Voter {
   #matchIndex: number | undefined
   /** This replica has applied entries that the leader never had. */
   #diverged = false
-  /** The current term is on disk, so that replies may be sent in it. */
+  /** Whether the current term has been persisted. Appends are not acknowledged until it has. */
   #isTermSaved = true
   /** {@link Append.sentAt} of the last append. */
   #lastSentAt = 0
