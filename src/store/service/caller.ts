@@ -19,7 +19,7 @@ interface PendingCall extends SizedCall {
 
 /**
  * Tracks one node's pending calls to a service. Calls are queued while there is no instance, and resent after a
- * failover. The {@link Desk} deduplicates them by call number.
+ * failover. The {@link CallProcessor} deduplicates them by call number.
  */
 export class Caller<Address> {
   readonly #host: CallerHost<Address>

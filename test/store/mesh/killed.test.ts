@@ -12,7 +12,7 @@ import { Stage } from './stage.ts'
 const WRITER = fileURLToPath(new URL('./writer.ts', import.meta.url))
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
 const ROUNDS = 6
-const PATIENCE = 60_000
+const TIMEOUT_MS = 60_000
 
 it('no acknowledged write is lost when processes are killed while they write', {
   timeout: 300_000,
@@ -34,7 +34,7 @@ it('no acknowledged write is lost when processes are killed while they write', {
         await writer.waitUntil(
           () => writer.output.length > 200 || undefined,
           `to write, in round ${round} (${name})`,
-          PATIENCE,
+          TIMEOUT_MS,
         )
       }
       // Every third round kills both, so that there is no majority until one restarts.
@@ -48,8 +48,8 @@ it('no acknowledged write is lost when processes are killed while they write', {
       }
     }
     for (const writer of writers.values())
-      await writer.waitUntil(() => writer.output.length > 0 || undefined, 'to write', PATIENCE)
-    await own.engine.submit({ kind: 'put', key: 'last', value: 1 }, { timeout: PATIENCE })
+      await writer.waitUntil(() => writer.output.length > 0 || undefined, 'to write', TIMEOUT_MS)
+    await own.engine.submit({ kind: 'put', key: 'last', value: 1 }, { timeout: TIMEOUT_MS })
     expect(acknowledged.size).toBeGreaterThan(1000)
     const lost = [...acknowledged].filter((key) => own.engine.read(key) === undefined)
     expect(lost).toEqual([])
@@ -74,14 +74,14 @@ it('no acknowledged write is lost when processes with the same directory are kil
         return startNodeProcess(['--import', 'tsx', WRITER, name, stage.cookie, port, directory, ...others])
       })
       for (const writer of writers)
-        await writer.waitUntil(() => writer.output.length > 200 || undefined, 'to write', PATIENCE)
+        await writer.waitUntil(() => writer.output.length > 200 || undefined, 'to write', TIMEOUT_MS)
       for (const writer of writers) writer.kill('SIGKILL')
       for (const writer of writers) await writer.exited
       for (const writer of writers) for (const line of writer.output) acknowledged.add(line)
     }
     await using stage = new Stage()
     const { engine } = stage.open(await stage.node('a'), { directory })
-    await engine.ready({ timeout: PATIENCE })
+    await engine.ready({ timeout: TIMEOUT_MS })
     expect(acknowledged.size).toBeGreaterThan(1000)
     expect([...acknowledged].filter((key) => engine.read(key) === undefined)).toEqual([])
   } finally {

@@ -8,7 +8,7 @@ import { ScheduleError } from '../simulation/store-checker.ts'
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 10)
 /** A broken protocol must be detected within this number of schedules. */
-const PATIENCE = 100
+const DETECTION_RUNS = 100
 
 describe.each([
   { title: 'with members', voters: true },
@@ -196,7 +196,7 @@ const mutations: [string, Mutation][] = [
 describe('a broken protocol', () => {
   it.each(mutations)('is noticed, with the timeline: %s', { timeout: 300_000 }, (_name, mutation) => {
     let found: unknown
-    for (let run = 0; run < PATIENCE && found === undefined; run++) {
+    for (let run = 0; run < DETECTION_RUNS && found === undefined; run++) {
       try {
         checkRoles({ voters: true, mutation, seed: seed + run })
       } catch (error) {

@@ -7,7 +7,7 @@ import { checkSchedule, ScheduleError, type ScheduleOptions } from '../simulatio
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 60)
 /** A broken protocol must be detected within this number of schedules. */
-const PATIENCE = 400
+const DETECTION_RUNS = 400
 
 const kinds: [string, Omit<ScheduleOptions, 'seed'>][] = [
   ['fixed voters without disks', { voters: true, durable: false }],
@@ -119,7 +119,7 @@ const mutations: [string, Omit<ScheduleOptions, 'seed' | 'mutation'>, Mutation][
 describe('a broken protocol', () => {
   it.each(mutations)('is noticed: %s', { timeout: 300_000 }, (_name, options, mutation) => {
     let found: unknown
-    for (let run = 0; run < PATIENCE && found === undefined; run++) {
+    for (let run = 0; run < DETECTION_RUNS && found === undefined; run++) {
       try {
         checkSchedule({ ...options, mutation, seed: seed + run })
       } catch (error) {
