@@ -24,7 +24,7 @@ function faults(value: unknown, type: string, path: string): string[] {
   if (type === 'IntOrString')
     return ['number', 'string'].includes(typeof value) ? [] : [`${path} is not a number or string`]
   const model = (client as Document)[type]
-  if (model === undefined) return typeof value === type ? [] : [`${path} is no ${type}`]
+  if (model === undefined) return typeof value === type ? [] : [`${path} is not a ${type}`]
   const known: Document[] = model.getAttributeTypeMap()
   return Object.entries(value as object).flatMap(([key, it]) => {
     const attribute = known.find((it) => it.baseName === key || it.name === key)

@@ -202,25 +202,27 @@ describe('the read barrier', () => {
 })
 
 describeTools('a consistent read on NATS', ['nats-server'], () => {
-  it('returns earlier writes, and falls back while the server is frozen', async () => {
+  it('returns earlier writes, and falls back while the server does not respond', async () => {
     await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
-    await using network = await SlowPort.to(Number(server.address.split(':').at(-1)), () => LATENCY_MS)
+    await using network = await SlowPort.to(server.port, () => LATENCY_MS)
+    await using nearNetwork = await SlowPort.to(server.port, () => 0)
     await using cluster = await Cluster.create()
     const open = async (name: string, servers: string, options: StoreOptions): Promise<Store> => {
       const store = (await cluster.start(name)).store({ engine: nats({ servers, storage: 'memory' }), ...options })
       await store.ready({ timeout: 30_000 })
       return store
     }
-    const near = await open('near', server.address, {})
+    const near = await open('near', `127.0.0.1:${nearNetwork.port}`, {})
     const far = await open('far', `127.0.0.1:${network.port}`, LONG_READ_TIMEOUT)
 
     await expectEarlierWrites([near], far)
     await expectOwnPendingWrites(far)
 
     await near.put('user', 'Ada')
-    server.freeze()
+    // SIGSTOP would take effect too late: the server's other threads can still reply.
+    nearNetwork.pause()
     expect(await near.get('user', CONSISTENT)).toBe('Ada')
     expect(near.stats.fallbackReads).toBe(1)
-    await server.stop()
+    nearNetwork.resume()
   })
 })
