@@ -21,7 +21,7 @@ interface Client {
 }
 
 /** The process through which a service instance receives calls and sends replies. */
-export class Endpoint {
+export class ServiceEndpoint {
   readonly process: ServiceProcess
   readonly #host: ServiceHost
   readonly #clients = new Map<string, Client>()
