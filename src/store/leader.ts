@@ -16,7 +16,18 @@ export interface LeaderEvents {
   change: [node: string | undefined]
 }
 
+// These signatures also accept a generic event name, unlike the inherited signatures.
+export interface Leader {
+  /** Adds a listener. If the listener throws, the error becomes an uncaught exception. */
+  on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** Adds a listener for the next event only. */
+  once<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** Removes a listener. */
+  off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+}
+
 /** This node's view of a leader election. Returned by `store.leader`. */
+// biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the interface only retypes inherited methods.
 export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposable {
   readonly name: string
   readonly #self: string

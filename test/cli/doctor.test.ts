@@ -45,14 +45,14 @@ const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[
     'reports a suspended node, whether or not it is connected': ['protocol ERR_CONNECT_TIMEOUT', 'answers'],
     'reports a node that requires TLS': ['protocol ERR_CONNECT_CLOSED', 'protocol ERR_CONNECT_PROTOCOL'],
     'reports a server that is not an Erlang node': ['protocol ERR_CONNECT_PROTOCOL'],
-    'tells a node that dials this one at the same moment': ['protocol ERR_CONNECT_SIMULTANEOUS'],
+    'reports a simultaneous connection attempt from the peer': ['protocol ERR_CONNECT_SIMULTANEOUS'],
     'reports a peer that is still connected to another node of the same name, and takes over': ['protocol'],
     'reports that the peer does not allow this node': ['allowed ERR_CONNECT_NOT_ALLOWED'],
-    'tells a node that says it does not allow what lacks capabilities': ['allowed ERR_CONNECT_NOT_ALLOWED'],
+    'reports a peer that rejects missing capabilities': ['allowed ERR_CONNECT_NOT_ALLOWED'],
     'reports the real name of a node that was reached under another name': ['name ERR_CONNECT_NAME'],
     'reports a cookie mismatch, on either side': ['cookie ERR_CONNECT_COOKIE'],
     'compares tick times': ['ticks'],
-    'warns a visible node that reaches only a part of the cluster': ['mesh'],
+    'warns a visible node that reaches only part of the cluster': ['mesh'],
   },
   'cluster/diagnose': {
     'detects an unknown host, and the node itself': ['names ERR_CONNECT_SELF', 'host ERR_CONNECT_HOST'],
@@ -66,7 +66,7 @@ const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[
     'reports who can list the names in the local EPMD, and warns about unnecessary exposure': ['exposure'],
   },
   'fault/unreachable': {
-    'whether a firewall drops what is sent there or there is no way to it': [
+    'whether a firewall drops its packets or there is no route to it': [
       'epmd ERR_CONNECT_EPMD',
       'port ERR_CONNECT_TIMEOUT',
       'port ERR_CONNECT_HOST',

@@ -86,6 +86,9 @@ export class Compatibility {
           kind !== undefined && alike === -1 && others.some((other) => this.#kindOf(other) !== undefined)
         if (way === 'given' || !isNewKind) yield* tried[alike] ?? [changed]
       }
+    } else if (way === 'got' && now.isIntersectionType() && !then.isIntersectionType() && !isOurs(then)) {
+      // An intersection can be used wherever one of its members can.
+      if (now.getTypes().every((part) => this.problems(then, part, way, where).size > 0)) yield changed
     } else if (!isStructured(then) || !isStructured(now)) {
       const [from, to] = way === 'got' ? [now, then] : [then, now]
       const same = this.#checker.typeToString(then) === this.#checker.typeToString(now)

@@ -77,7 +77,7 @@ export class VoterReplica extends Voter {
     const recovered = this.members.names.filter((name) => this.peers.get(name)?.hasData).length
     const isNew = this.isRecovering && recovered < this.members.quorum
     const why = isNew ? 'a store without data starts when all its members are connected' : this.refusal()?.message
-    return why && `it is waiting for ${absent.join(', ')}: ${why}`
+    return why && `waiting for ${absent.join(', ')}: ${why}`
   }
 
   get role(): 'loader' | 'follower' | 'recovering' | 'joining' {

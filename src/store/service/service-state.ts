@@ -6,14 +6,10 @@ import { isInternal } from '../replication/service-keys.ts'
 import { FrozenValues } from '../stored-entry.ts'
 import type { Draft } from './draft.ts'
 
-/** The dependencies of a {@link ServiceState}. */
-interface StateHost {
+/** What the store imposes on a {@link ServiceState}. */
+interface StateLimits {
   /** Precedes each key in the store, and counts toward its length. */
   readonly prefix: string
-  /** How the store converts values. */
-  readonly terms: TermOptions
-  /** Called for each change. */
-  changed(): void
   /** Returns the reason if the store is too full to add a key. */
   full(): string | undefined
 }
@@ -26,19 +22,23 @@ interface StateHost {
  */
 export class ServiceState {
   readonly #draft: Draft
-  readonly #host: StateHost
+  readonly #terms: TermOptions
+  readonly #changed: () => void
+  readonly #limits: StateLimits | undefined
   readonly #values: FrozenValues
   /** Whether strings survive encoding and decoding unchanged. */
   readonly #keepsText: boolean
   readonly #maxKeyBytes: number
 
   /** Use `store.service`. */
-  constructor(draft: Draft, host: StateHost) {
+  constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits) {
     this.#draft = draft
-    this.#host = host
-    this.#values = new FrozenValues(host.terms)
+    this.#terms = terms
+    this.#changed = changed
+    this.#limits = limits
+    this.#values = new FrozenValues(terms)
     this.#keepsText = this.#values.read(encode('a')).value === 'a'
-    this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(host.prefix)
+    this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(limits?.prefix ?? '')
   }
 
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
@@ -66,7 +66,7 @@ export class ServiceState {
       throw new OptionError('key', key, `a key of at most ${this.#maxKeyBytes} bytes in this service`)
     }
 
-    const full = value === undefined ? undefined : this.#host.full()
+    const full = value === undefined ? undefined : this.#limits?.full()
     if (full !== undefined && !this.has(text)) throw new TsunagiError('ERR_LIMIT', full)
 
     if (value === undefined) this.#draft.set(text, undefined)
@@ -74,10 +74,10 @@ export class ServiceState {
       this.#draft.set(text, value, Buffer.byteLength(value))
     } else {
       // Round-trip the value, so that it reads the same before and after it is committed.
-      const bytes = encode(toOutgoingTerm(value, this.#host.terms))
+      const bytes = encode(toOutgoingTerm(value, this.#terms))
       this.#draft.set(text, this.#values.read(bytes).value, bytes.length)
     }
-    this.#host.changed()
+    this.#changed()
     return this
   }
 

@@ -42,7 +42,7 @@ it('an invalid definition removes the function, and is logged', async () => {
 it('changes of other keys are not handled', async () => {
   const { cluster, a } = two()
   await using _ = cluster
-  expect(() => a.apply('f', undefined, 'a@host')).toThrow(/no function's/)
+  expect(() => a.apply('f', undefined, 'a@host')).toThrow(/does not belong to a function/)
 })
 
 it('functions that the engine already has are installed, if their submitter is listed', async () => {

@@ -90,7 +90,7 @@ describe('a store with members', () => {
   it('names the members that are missing when it starts', () => {
     const scene = new Scene({ members: three, absent: ['b'] })
     const { replica } = scene.process('a')
-    expect(replica.missing).toBe('it is waiting for b: a store without data starts when all its members are connected')
+    expect(replica.missing).toBe('waiting for b: a store without data starts when all its members are connected')
     scene.simulation.start('b')
     scene.run(20_000)
     expect(replica.missing).toBeUndefined()

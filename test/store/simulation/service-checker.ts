@@ -212,10 +212,8 @@ class ServiceSchedule extends ScheduledCluster {
       lost: () => this.#stop(process, key),
     }
     const desk = new CallProcessor(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
-    const state = new ServiceState(desk.draft, {
+    const state = new ServiceState(desk.draft, {}, () => desk.changed(), {
       prefix: PREFIX,
-      terms: {},
-      changed: () => desk.changed(),
       full: () => undefined,
     })
     const service: ServiceInstance = this.#ledger.start(state, this.random.chance(0.5))
