@@ -249,6 +249,12 @@ export class Candidates {
     return this.#findHolder(queueId(kind, name))
   }
 
+  /** Whether a local candidate is at the head of its queue. Its grant may still be postponed. */
+  isFirst(key: string): boolean {
+    const own = this.#localCandidates.get(key)
+    return own !== undefined && this.#queues.get(own.queue)?.[0]?.key === key
+  }
+
   /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
     const [, ...waiting] = this.#queues.get(queueId(kind, name)) ?? []

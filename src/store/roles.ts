@@ -26,6 +26,7 @@ import type { Change, Durability, SubmitOptions } from './engine.ts'
 import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from './replication/role-rules.ts'
 import type { StoreCore } from './store-core.ts'
 import { StoreError } from './store-error.ts'
+import { defaultTimeout } from './timeout.ts'
 
 /** How long a closing store waits for its lock holders, leaders and singletons to stop. */
 const CLOSE_TIMEOUT_MS = 5000
@@ -294,8 +295,11 @@ export class Roles {
         `${request.description} was not acquired within ${timeout} ms: ${node} holds it`,
       )
     }
-    if (timeout === 0) throw timeoutError()
-    await withTimeout({ clock, timeout: Math.max(0, timeout - (clock.now() - since)) }, timeoutError, request.granted)
+    if (timeout === 0 && !this.#candidates.isFirst(key)) throw timeoutError()
+
+    // A free role can still need a lease renewal before it is granted, for example after a failover.
+    const leftMs = timeout === 0 ? defaultTimeout(this.#core.options.engineOptions) : timeout - (clock.now() - since)
+    await withTimeout({ clock, timeout: Math.max(0, leftMs) }, timeoutError, request.granted)
   }
 
   async #put(key: string, options: SubmitOptions): Promise<void> {

@@ -4,7 +4,7 @@
  */
 export const DIFFERENCES = {
   'sessions-and-caches.md': {
-    hashedKeys: 'are listed by their hash',
+    hashedKeys: 'listings then show a hash instead of the key',
     sessionExpires: '`cookie.expires` is a `Date` that reflects the last request',
     sessionCookieChange: 'A request that changes only the cookie is saved too',
     sessionSlowRequest: 'A slow request cannot shorten a lifetime that another request extended',
@@ -15,7 +15,7 @@ export const DIFFERENCES = {
   'rate-limiting.md': {
     limitUnknownClient: '`get` returns `undefined` for an unknown client',
     limitNeverNegative: '`decrement` stops at zero',
-    flexiblePermanentKeys: 'A key without an expiry, as after `block(key, 0)`, never gets one',
+    flexiblePermanentKeys: 'A key that has no expiry, for example after `block(key, 0)`, is never given one',
     flexibleNumericStrings: 'Numeric strings behave exactly like numbers',
     flexibleExactDurations: 'Durations are not rounded to seconds',
     throttlerBlock: 'Blocked requests are not counted, and a new window starts after the block',
