@@ -1,6 +1,7 @@
 /** @module-tag long */
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
+import { mesh } from '../../src/store/index.ts'
 import { MemoryCluster } from '../store/memory-engine.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
@@ -44,7 +45,8 @@ describeOtp(
 
     it('sets, keeps and removes an expiry', async () => {
       await using scene = await Scene.open(release)
-      const { elixir, store, there } = await open(scene)
+      // The in-memory test engine keeps an expiry only approximately.
+      const { elixir, store, there } = await open(scene, { engine: mesh() })
       const call = (request: string) => elixir.eval(`GenServer.call({:tsunagi_store, ${there}}, ${request})`)
       await store.put('k', 1)
 
