@@ -36,7 +36,7 @@ type Role = WorkerSettings | 'reader' | undefined
 const CONNECTION_CLOSED = 'Connection is closed.'
 
 /**
- * With explicit job types, as in `new Queue<Mail>(…)`, TypeScript infers no other type arguments and BullMQ assumes its
+ * With explicit job types, as in `new Queue<Email>(…)`, TypeScript infers no other type arguments and BullMQ assumes its
  * Redis backend. The first signature accepts that. Only the result of `getBackend()` is then mistyped.
  */
 type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<TsunagiBackend, TsunagiConnection>
@@ -47,7 +47,7 @@ type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<
  *
  * @throws OptionError
  * @example
- * const mails = new Queue<Mail>('mails', { connection: { cluster: 'shop' } }, createTsunagiBackend)
+ * const emails = new Queue<Email>('emails', { connection: { cluster: 'shop' } }, createTsunagiBackend)
  */
 export const createTsunagiBackend = ((name, opts, kind = {}) => {
   const given = opts as FactoryOptions

@@ -16,7 +16,7 @@ export interface LeaderEvents {
   change: [node: string | undefined]
 }
 
-// These signatures also accept a generic event name, unlike the inherited signatures.
+/** Listener methods that also accept a generic event name, unlike the inherited ones. */
 export interface Leader {
   /** Adds a listener. If the listener throws, the error becomes an uncaught exception. */
   on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
