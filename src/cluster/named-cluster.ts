@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
@@ -6,9 +7,10 @@ import { networkInterfaces } from 'node:os'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { redactUrl } from '../base/redact.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
-import type { PullStrategy } from './strategy.ts'
+import type { PushStrategy, Strategy } from './strategy.ts'
 import { clusterTag, isBuildStep, isTestRun, tagsMatch } from './test-run.ts'
 
 /** The object form of `startNode`'s `cluster` option. */
@@ -17,8 +19,8 @@ export interface ClusterOptions {
   readonly name: string
   /**
    * Host names or addresses to search for other nodes, such as a Docker Compose service, a headless Kubernetes Service,
-   * or `app.internal` on Fly.io. Default: the comma-separated list in `TSUNAGI_PEERS`, or only this machine if that is
-   * unset.
+   * or `app.internal` on Fly.io. Alternatively, the `postgres://` URL of a database through which the nodes announce
+   * themselves. Default: the comma-separated list or the URL in `TSUNAGI_PEERS`, or only this machine if that is unset.
    */
   readonly peers?: string | readonly string[]
   /**
@@ -31,7 +33,10 @@ export interface ClusterOptions {
 /** {@link ClusterOptions} after validation. */
 export interface NamedCluster {
   readonly name: string
+  /** Where to look for other nodes: host names, or the redacted form of `database`. Safe to log. */
   readonly peers: readonly string[]
+  /** The URL of the PostgreSQL database that is used for discovery. It may contain a password. */
+  readonly database?: string
   readonly apart: boolean
   /** See {@link clusterTag}. */
   readonly mark: string
@@ -47,20 +52,31 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
     const option = typeof cluster === 'string' ? 'cluster' : 'cluster.name'
     throw new OptionError(option, name, 'a name of 1 to 64 letters, digits, ".", "_" and "-"')
   }
-  const peers = resolvePeers(options.peers)
-  const apart = isApart(options.apart) ?? (isTestRun(peers.length === 0) || isBuildStep())
-  return { name, peers, apart, mark: clusterTag(name, apart) }
+  const location = resolvePeers(options.peers)
+  const apart = isApart(options.apart) ?? (isTestRun(location.peers.length === 0) || isBuildStep())
+  return { name, ...location, apart, mark: clusterTag(name, apart) }
 }
 
-function resolvePeers(given: ClusterOptions['peers']): readonly string[] {
-  if (given === undefined) return split(process.env.TSUNAGI_PEERS ?? '')
-  const peers: unknown[] = typeof given === 'string' ? split(given) : [...given]
-  for (const peer of peers) {
+function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers' | 'database'> {
+  const setting = given === undefined ? (process.env.TSUNAGI_PEERS ?? '') : given
+  const items: unknown[] = typeof setting === 'string' ? [setting] : [...setting]
+
+  // A URL is recognized before the list is split, because its password or its list of hosts can contain commas.
+  const url = items.find((item): item is string => typeof item === 'string' && item.includes('://'))
+  if (url !== undefined) {
+    const database = url.trim().replace(/^(["'])(.*)\1$/, '$2')
+    if (items.length === 1 && /^postgres(ql)?:\/\//.test(database)) return { peers: [redactUrl(database)], database }
+    const option = given === undefined ? 'TSUNAGI_PEERS' : 'cluster.peers'
+    throw new OptionError(option, redactUrl(url), 'host names or addresses, or a single postgres:// URL')
+  }
+
+  const peers = typeof setting === 'string' ? split(setting) : items
+  for (const peer of given === undefined ? [] : peers) {
     if (typeof peer !== 'string' || !/^[^\s@,]+$/.test(peer)) {
       throw new OptionError('cluster.peers', peer, 'host names or addresses')
     }
   }
-  return peers as string[]
+  return { peers: peers as string[] }
 }
 
 function isApart(given: boolean | undefined): boolean | undefined {
@@ -85,11 +101,18 @@ function split(text: string): string[] {
  */
 export async function defaultNodeName(
   { name }: NodeOptions,
-  { peers }: NamedCluster,
+  { peers, database }: NamedCluster,
   attempt: number,
 ): Promise<string> {
-  const host = peers.length === 0 ? '127.0.0.1' : await ownAddress(peers)
+  const hosts = database === undefined ? peers : await databaseHosts(database)
+  const host = hosts.length === 0 ? '127.0.0.1' : await ownAddress(hosts)
   return `${name ?? `${programName()}-${process.pid}${attempt === 1 ? '' : `-${attempt}`}`}@${host}`
+}
+
+/** The nodes share a network with their database, so the route to it reveals this node's address in that network. */
+async function databaseHosts(url: string): Promise<string[]> {
+  const { readDatabase } = await import('./strategies/postgres-database.ts')
+  return (await readDatabase(url)).hosts.map(({ address, host }) => address ?? host)
 }
 
 /** Returns `api` for `api.js`, `api/index.js` and `api/dist/main.js`. */
@@ -154,11 +177,14 @@ async function resolveAddresses(peers: readonly string[]): Promise<string[]> {
 }
 
 /**
- * Discovers nodes that were started with the same `cluster`, using the cluster name that each registers with EPMD.
+ * Discovers nodes that were started with the same `cluster`, using the cluster name that each registers with EPMD,
+ * or a channel of the database.
  *
  * @param neighbors collects the names of other clusters seen on the same hosts
  */
-export function namedCluster({ name, mark, peers }: NamedCluster, neighbors: Set<string>): PullStrategy {
+export function namedCluster({ name, mark, peers, database }: NamedCluster, neighbors: Set<string>): Strategy {
+  if (database !== undefined) return clusterInDatabase(database, mark)
+
   const hosts = new EpmdHosts(({ cluster }) => {
     if (cluster === undefined) return false
     const [other = ''] = cluster.split('/')
@@ -176,6 +202,19 @@ export function namedCluster({ name, mark, peers }: NamedCluster, neighbors: Set
         context,
         at.map((host) => ({ host, port: undefined })),
       )
+    },
+  }
+}
+
+function clusterInDatabase(url: string, tag: string): PushStrategy {
+  // A tag can be longer than a channel's name. The cookie is left out, because other database users see the channel.
+  const channel = `tsunagi_${createHash('sha256').update(tag).digest('hex').slice(0, 32)}`
+  let strategy: PushStrategy | undefined
+  return {
+    name: 'cluster',
+    async *watch(context) {
+      strategy ??= (await import('./strategies/postgres.ts')).postgresWithRollCall({ connection: url, channel })
+      yield* strategy.watch(context)
     },
   }
 }

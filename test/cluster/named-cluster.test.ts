@@ -2,8 +2,10 @@ import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { inspect } from 'node:util'
 import { afterAll, afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { type Clock, systemClock } from '../../src/base/clock.ts'
+import { createLogger } from '../../src/base/logger.ts'
 import type { ClusterOptions } from '../../src/cluster/named-cluster.ts'
 import { startNode } from '../../src/index.ts'
 import { getAbsenceTracker } from '../../src/observe/report/absences.ts'
@@ -143,6 +145,30 @@ it.each<[unknown, RegExp]>([
   [{ name: 'shop', host: 'x' }, /^cluster\.host/],
 ])('rejects %j', async (cluster, message) => {
   await expect(start({ cluster } as StartOptions)).rejects.toThrow(message)
+})
+
+it.each([
+  'redis://:hunter2@127.0.0.1:1',
+  'localhost,postgres://shop:hunter2@127.0.0.1:1/shop',
+  'postgre://shop:one, hunter2@127.0.0.1:1/shop',
+])('TSUNAGI_PEERS=%s is rejected without showing the password', async (peers) => {
+  vi.stubEnv('TSUNAGI_PEERS', peers)
+  const error = await start({ cluster: 'shop' }).catch((error: unknown) => error)
+  expect(error).toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'TSUNAGI_PEERS' })
+  expect(inspect(error)).not.toContain('hunter2')
+})
+
+it('a node whose database is down starts, and never logs the password', async () => {
+  const address = `127.0.0.1:${await freePort()}`
+  vi.stubEnv('TSUNAGI_PEERS', `postgres://shop:one,hunter2@${address}/shop`)
+  const clock: Clock = { ...systemClock, after: (ms, run, how) => systemClock.after(ms === 15_000 ? 0 : ms, run, how) }
+  const lines: string[] = []
+  const logger = createLogger((_level, data, message) => lines.push(`${message} ${inspect(data, { depth: 8 })}`))
+
+  const node = await start({ cluster: { name: 'shop', apart: false }, logger, clock })
+  await vi.waitFor(() => expect(lines.join()).toContain(`postgres://***@${address}/shop`))
+  await vi.waitFor(() => expect(lines.join()).toContain('ECONNREFUSED'))
+  expect(lines.join() + inspect(node.topologies(), { depth: 8 })).not.toContain('hunter2')
 })
 
 it('requires an EPMD', async () => {
