@@ -1,55 +1,85 @@
 /** @module-tag long */
-import { expect, it } from 'vitest'
+import { execFileSync } from 'node:child_process'
+import { Kvm } from '@nats-io/kv'
+import { connect } from '@nats-io/transport-node'
+import { expect, it, vi } from 'vitest'
 import { nats } from '../../src/nats/store/index.ts'
 import { Cluster } from '../node/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { freePort } from '../support/otp.ts'
-import { describeTools } from '../support/tools.ts'
+import { describeTools, hasTool } from '../support/tools.ts'
 
 const wait = { timeout: 90_000 }
 
+const version = hasTool('nats-server') ? execFileSync('nats-server', ['-v'], { encoding: 'utf8' }) : ''
+/** Debian 12 ships 2.9.10. */
+const losesWrites = /v2\.9\.(1?\d|20)\b/.test(version)
+
+async function startServers(): Promise<NatsServer[]> {
+  const ports = await Promise.all([freePort(), freePort(), freePort()])
+  const routes = ports.map((port) => `nats://127.0.0.1:${port}`).join(', ')
+  const launch = (port: number): Promise<NatsServer> =>
+    NatsServer.start(`
+      server_name: "server${port}"
+      jetstream: { store_dir: "js" }
+      cluster: { name: "tests", listen: "127.0.0.1:${port}", routes: [${routes}] }`)
+  return await Promise.all(ports.map(launch))
+}
+
 describeTools('a store on a cluster of three NATS servers', ['nats-server'], () => {
-  it('loses nothing acknowledged when the server it is connected to is killed', { timeout: 240_000 }, async () => {
-    const ports = await Promise.all([freePort(), freePort(), freePort()])
-    const routes = ports.map((port) => `nats://127.0.0.1:${port}`).join(', ')
-    const launch = (port: number): Promise<NatsServer> =>
-      NatsServer.start(`
-        server_name: "server${port}"
-        jetstream: { store_dir: "js" }
-        cluster: { name: "tests", listen: "127.0.0.1:${port}", routes: [${routes}] }`)
-    const servers = await Promise.all(ports.map(launch))
-    const cluster = await Cluster.create()
+  it.runIf(losesWrites)('rejects an existing replicated bucket before 2.9.21', { timeout: 240_000 }, async () => {
+    const servers = await startServers()
+    await using cluster = await Cluster.create()
+    const connection = await connect({ servers: servers.map(({ address }) => address) })
     try {
-      const engine = nats({ servers: servers.map(({ address }) => address), noRandomize: true, replicas: 3 })
-      const store = (await cluster.start('a')).store({ engine })
-      await store.ready(wait)
-      const acknowledged: string[] = []
-      let enough = Number.POSITIVE_INFINITY
-      let reached = (): void => {}
-      const write = async (writer: number): Promise<void> => {
-        for (let i = 0; acknowledged.length < enough; i++) {
-          await store.put(`${writer} ${i}`, i, wait).then(
-            () => acknowledged.push(`${writer} ${i}`),
-            // The outcome of this write is unknown.
-            (error) => expect(error.code).toBe('ERR_TIMEOUT'),
-          )
-          if (acknowledged.length >= 50) reached()
-        }
-      }
-      const begun = new Promise<void>((resolve) => {
-        reached = resolve
-      })
-      const writers = Promise.all([0, 1, 2, 3].map(write))
-      await begun
-      await servers[0]?.stop()
-      enough = acknowledged.length + 100
-      await writers
-      const late = (await cluster.start('b')).store({ engine })
-      await late.ready(wait)
-      expect(acknowledged.filter((key) => !late.has(key))).toEqual([])
+      // The request fails until JetStream has elected a leader.
+      await vi.waitFor(() => new Kvm(connection).create('tsunagi_store', { history: 1, replicas: 3 }), wait)
+      const store = (await cluster.start('a')).store({ engine: nats({ servers: connection.getServer() }) })
+      await expect(store.ready(wait)).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
     } finally {
-      await cluster[Symbol.asyncDispose]()
+      await connection.close()
       await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
     }
   })
+
+  it.skipIf(losesWrites)(
+    'loses no acknowledged write when its server is killed (needs 2.9.21)',
+    { timeout: 240_000 },
+    async () => {
+      const servers = await startServers()
+      const cluster = await Cluster.create()
+      try {
+        const engine = nats({ servers: servers.map(({ address }) => address), noRandomize: true, replicas: 3 })
+        const store = (await cluster.start('a')).store({ engine })
+        await store.ready(wait)
+        const acknowledged: string[] = []
+        let enough = Number.POSITIVE_INFINITY
+        let reached = (): void => {}
+        const write = async (writer: number): Promise<void> => {
+          for (let i = 0; acknowledged.length < enough; i++) {
+            await store.put(`${writer} ${i}`, i, wait).then(
+              () => acknowledged.push(`${writer} ${i}`),
+              // The outcome of this write is unknown.
+              (error) => expect(error.code).toBe('ERR_TIMEOUT'),
+            )
+            if (acknowledged.length >= 50) reached()
+          }
+        }
+        const begun = new Promise<void>((resolve) => {
+          reached = resolve
+        })
+        const writers = Promise.all([0, 1, 2, 3].map(write))
+        await begun
+        await servers[0]?.stop()
+        enough = acknowledged.length + 100
+        await writers
+        const late = (await cluster.start('b')).store({ engine })
+        await late.ready(wait)
+        expect(acknowledged.filter((key) => !late.has(key))).toEqual([])
+      } finally {
+        await cluster[Symbol.asyncDispose]()
+        await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
+      }
+    },
+  )
 })

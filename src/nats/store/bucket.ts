@@ -486,9 +486,10 @@ export class Bucket {
     this.#changes.call()
   }
 
-  /** Whether reconnecting cannot help: a package is missing, or the caller-supplied connection was closed. */
+  /** Whether retrying cannot help: a package is missing, the server is too old, or the caller's connection is closed. */
   #hasFailedPermanently(): boolean {
-    return this.#session.failure !== undefined || this.#reason?.code === 'ERR_PACKAGE_MISSING'
+    const code = this.#reason?.code
+    return this.#session.failure !== undefined || code === 'ERR_PACKAGE_MISSING' || code === 'ERR_UNSUPPORTED'
   }
 
   async #until(test: () => boolean, signal: AbortSignal): Promise<void> {

@@ -46,7 +46,7 @@ const capabilities: StoreCapabilities = Object.freeze({
  * were never sent, and with `ERR_TIMEOUT` if they can still take effect.
  *
  * Requires version 3 of the `@nats-io/kv`, `@nats-io/jetstream` and `@nats-io/transport-node` packages, and NATS server
- * 2.9 or later with JetStream.
+ * 2.9 or later with JetStream. A replicated bucket requires 2.9.21, because earlier servers lose writes.
  *
  * @throws OptionError. If a package is missing, `store.ready()` rejects with `ERR_PACKAGE_MISSING`
  *

@@ -30,25 +30,29 @@ export interface OpenBucket {
 
 const FEATURE_NAME = 'A store on NATS'
 /** The oldest supported server version. Earlier versions have a different API for creating consumers. */
-const MIN_SERVER_VERSION = [2, 9] as const
+const MIN_SERVER_VERSION = '2.9'
+/** Earlier servers can accept two conditional writes for the same revision of a replicated bucket, and lose one. */
+const MIN_REPLICATED_VERSION = '2.9.21'
 
 /**
  * Opens a bucket, and creates it if it does not exist.
  *
- * @throws TsunagiError `ERR_PACKAGE_MISSING`; nats.js errors
+ * @throws TsunagiError `ERR_PACKAGE_MISSING`, `ERR_UNSUPPORTED`; nats.js errors
  */
 export async function openBucket(connection: NatsConnection, options: BucketOptions): Promise<OpenBucket> {
   const { jetstream, jetstreamManager } = await loadOptional('@nats-io/jetstream', FEATURE_NAME, () => {
     return import('@nats-io/jetstream')
   })
   const { Kvm } = await loadOptional('@nats-io/kv', FEATURE_NAME, () => import('@nats-io/kv'))
-  checkVersion(connection)
-
   const { name, replicas, storage } = options
+  checkVersion(connection, replicas)
+
   // `storage` is cast because its enum type comes from a package that is loaded lazily.
   const bucket = await new Kvm(connection).create(name, { history: 1, replicas, storage: storage as never })
   const { streamInfo } = await bucket.status()
   const { config, created, state } = streamInfo
+  // An existing bucket keeps the number of replicas that it was created with.
+  checkVersion(connection, config.num_replicas)
   if (config.max_msgs_per_subject !== 1) {
     const text = `the bucket ${name} has a history of ${config.max_msgs_per_subject}: a store needs its own bucket, with a history of 1`
     throw new StoreError('ERR_STORE_REFUSED', text)
@@ -66,14 +70,20 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
   }
 }
 
-function checkVersion({ info }: NatsConnection): void {
+function checkVersion({ info }: NatsConnection, replicas: number): void {
   const version = info?.version ?? ''
-  const [major = 0, minor = 0] = version.split('.').map(Number)
-  if (major > MIN_SERVER_VERSION[0] || (major === MIN_SERVER_VERSION[0] && minor >= MIN_SERVER_VERSION[1])) return
-  throw new StoreError(
-    'ERR_NO_LOADER',
-    `a store needs nats-server ${MIN_SERVER_VERSION.join('.')} or newer; this one is ${version}`,
-  )
+  if (isOlder(version, MIN_SERVER_VERSION)) {
+    const text = `a store needs nats-server ${MIN_SERVER_VERSION} or newer; this one is ${version}`
+    throw new StoreError('ERR_NO_LOADER', text)
+  }
+  if (replicas > 1 && isOlder(version, MIN_REPLICATED_VERSION)) {
+    const problem = `nats-server ${version} can lose acknowledged writes to a bucket with ${replicas} replicas`
+    throw new TsunagiError('ERR_UNSUPPORTED', `${problem}: upgrade every server to ${MIN_REPLICATED_VERSION} or newer`)
+  }
+}
+
+function isOlder(version: string, minimum: string): boolean {
+  return version.localeCompare(minimum, 'en', { numeric: true }) < 0
 }
 
 /** JetStream: "wrong last sequence". Only the first of these errors includes the current sequence. */
