@@ -23,6 +23,7 @@ export class Endpoint {
   readonly creation: number
   readonly #tcp: TcpListener | undefined
   readonly #registration: Registration | undefined
+  #leaveNetwork: (() => void) | undefined
 
   /**
    * Listens and registers. `handler` may get connections before this resolves.
@@ -30,6 +31,12 @@ export class Endpoint {
    * @throws TsunagiError `ERR_LISTEN`, `ERR_NAME_TAKEN`, `ERR_EPMD_…`, after releasing the port and the name
    */
   static async open(options: ResolvedNodeOptions, handler: ConnectionHandler, tls?: TlsTransport): Promise<Endpoint> {
+    if (options.network !== undefined) {
+      const endpoint = new Endpoint(randomCreation(), undefined, undefined)
+      endpoint.#leaveNetwork = options.network.listen((carrier) => handler.accept(carrier))
+      return endpoint
+    }
+
     const tcp = await listen(options, handler, tls)
     try {
       const registration = tcp === undefined ? undefined : createRegistration(options, tcp.port)
@@ -59,6 +66,7 @@ export class Endpoint {
 
   /** Releases the port and the name. Idempotent. */
   async close(): Promise<void> {
+    this.#leaveNetwork?.()
     await Promise.all([this.#tcp?.close(), this.#registration?.close()])
   }
 }

@@ -21,6 +21,7 @@ import type {
 import { type ExcludeFilter, LocalDelivery, Subscribers, type TopicCount } from './local-delivery.ts'
 import { type Presence, Presences } from './presence/presence.ts'
 import type { PresenceOptions } from './presence/presence-options.ts'
+import type { Meta } from './presence/present.ts'
 import {
   type BroadcastOptions,
   type CallbackOptions,
@@ -314,11 +315,12 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   /**
    * Returns a presence: a replicated list of the users on each topic, with metadata. It shares its entries with a
    * `Phoenix.Presence` or `Phoenix.Tracker` of the same name on BEAM nodes. Another call with the same name returns the
-   * same object.
+   * same object. `M` is the type of the metadata, which is not checked at run time.
    *
    * @throws OptionError, including when the options differ from the first call; TsunagiError `ERR_CLOSED`,
    *   `ERR_UNSUPPORTED`
    */
+  presence<M extends object = Meta>(options: PresenceOptions): Presence<M>
   presence(options: PresenceOptions): Presence {
     return this.#presences.get(options)
   }

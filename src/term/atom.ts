@@ -10,9 +10,9 @@ export const MAX_ATOM_CHARACTERS = 255
  * An Erlang atom, created by {@link atom}. Each name has exactly one object per process, even if several copies of this
  * package are loaded, so atoms can be compared with `===`. Unused atoms are garbage-collected.
  */
-export interface Atom {
+export interface Atom<Name extends string = string> {
   /** The atom's text, without quotes. */
-  readonly name: string
+  readonly name: Name
   /** A small number, unique while the atom exists. The atom cache uses it to choose a slot. */
   readonly id: number
   /** The decoded value: the atom itself, except for `true`, `false`, `nil` and `undefined`. */
@@ -101,8 +101,11 @@ function sharedTable(): Table {
  * `atom('true')`, `'false'`, `'nil'` and `'undefined'` are encoded as those atoms. They are decoded as `true`, `false`,
  * `null` and `undefined`.
  *
+ * The type is `Atom` unless a narrower one is given or expected: `const role: Atom<'admin' | 'member'> = atom('admin')`.
+ *
  * @throws TsunagiError `ERR_ENCODE` if the text is longer than 255 characters or has lone surrogates.
  */
+export function atom<Name extends string = string>(name: NoInfer<Name>): Atom<Name>
 export function atom(name: string): Atom {
   return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? createAtom(name))
 }

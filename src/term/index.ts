@@ -25,5 +25,6 @@ export {
   type Term,
   type TermOptions,
   Tuple,
+  type TupleOf,
   tuple,
 } from './term.ts'

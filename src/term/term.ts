@@ -163,8 +163,14 @@ export class Tuple extends Array<Term> implements Printable {
   }
 }
 
+/** A {@link Tuple} with a known length and element types: `TupleOf<[Atom<'ok'>, User]>`. */
+export type TupleOf<Elements extends readonly Sendable[]> = Elements & Tuple
+
 /** Creates a tuple: `tuple(atom('ok'), 42)` is `{ok, 42}`. */
-export function tuple(...elements: Term[]): Tuple {
+export function tuple(...elements: Sendable[]): Tuple
+/** Creates a tuple whose elements keep their types: `tuple<[Atom<'ok'>, User]>(atom('ok'), user)`. */
+export function tuple<Elements extends readonly Sendable[]>(...elements: Elements): TupleOf<Elements>
+export function tuple(...elements: Sendable[]): Tuple {
   const result = new Tuple(elements.length)
   for (let i = 0; i < elements.length; i++) result[i] = elements[i] as Term
   return result

@@ -140,7 +140,7 @@ export interface HandleOwner {
  * A local entry, returned by `presence.track`. The entry is removed by `untrack`, when its process exits, or when the
  * presence closes.
  */
-export class PresenceHandle implements AsyncDisposable {
+export class PresenceHandle<M extends object = Meta> implements AsyncDisposable {
   readonly topic: string
   readonly key: Term
   /** The process that the entry belongs to. If `track` was called without `pid`, the handle has its own process. */
@@ -164,8 +164,8 @@ export class PresenceHandle implements AsyncDisposable {
   }
 
   /** The current metadata with `phx_ref`; undefined once the handle is closed. */
-  get meta(): Meta | undefined {
-    return this.entry === undefined ? undefined : this.#owner.metaOf(this.entry)
+  get meta(): M | undefined {
+    return this.entry === undefined ? undefined : (this.#owner.metaOf(this.entry) as M)
   }
 
   /** The current `phx_ref`, which changes with each update; undefined once the handle is closed. */
@@ -180,13 +180,13 @@ export class PresenceHandle implements AsyncDisposable {
    *
    * @throws EncodeError, OptionError
    */
-  update(meta: Meta | ((meta: Meta) => Meta)): boolean {
-    return this.#owner.update(this, meta)
+  update(meta: M | ((meta: M) => M)): boolean {
+    return this.#owner.update(this.#untyped, meta as Meta)
   }
 
   /** Removes the entry. Idempotent. */
   untrack(): void {
-    this.#owner.untrack(this)
+    this.#owner.untrack(this.#untyped)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -196,5 +196,10 @@ export class PresenceHandle implements AsyncDisposable {
   [inspect.custom](): string {
     const { topic, key, closed } = this
     return `PresenceHandle<${topic}, ${inspect(key)}${closed ? ', closed' : ''}>`
+  }
+
+  /** `M` exists only for the application. The tracker handles all metadata as terms. */
+  get #untyped(): PresenceHandle {
+    return this as unknown as PresenceHandle
   }
 }

@@ -5,7 +5,7 @@ import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
 import { INTERNAL_PROTOCOL } from '../pubsub-options.ts'
 import type { Diff, Entry } from './entry.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
-import { byTopic, type PresenceDiff, type Present, presenceDiffBroadcast, type Views } from './present.ts'
+import { byTopic, type Meta, type PresenceDiff, type Present, presenceDiffBroadcast, type Views } from './present.ts'
 import { replicaName } from './replicas.ts'
 import { type PresenceHost, type RefusalCause, type ShardEvents, shardNumber } from './tracker.ts'
 
@@ -185,16 +185,16 @@ export interface PresenceRefusal {
 }
 
 /** Events of a presence with their arguments. */
-export interface PresenceEvents {
+export interface PresenceEvents<M extends object = Meta> {
   /** An entry was added to a topic. */
-  join: [present: Present]
+  join: [present: Present<M>]
   /**
    * An entry was removed from a topic. After an update, `join` follows; its meta has the old `phx_ref` as
    * `phx_ref_prev`.
    */
-  leave: [present: Present]
+  leave: [present: Present<M>]
   /** All changes to a topic from one operation or merge. Emitted after the `leave` and `join` events. */
-  diff: [diff: PresenceDiff]
+  diff: [diff: PresenceDiff<M>]
   /** Another node's tracker has sent a message for the first time, or again after `nodedown`. */
   nodeup: [node: string]
   /** Another node's tracker has been silent for `downPeriod`. Its entries are hidden. */
@@ -223,11 +223,11 @@ export interface PresenceEvents {
  * An async iterator over the changes of a topic, returned by `presence.watch`. Buffers up to `capacity` diffs for a
  * slow reader. If `dropped` is not 0, use `presence.list` for the current entries.
  */
-export class PresenceWatch extends AsyncQueue<PresenceDiff> {
+export class PresenceWatch<M extends object = Meta> extends AsyncQueue<PresenceDiff<M>> {
   /** The entries of the topic when the iterator was created. */
-  readonly present: readonly Present[]
+  readonly present: readonly Present<M>[]
 
-  constructor(present: readonly Present[], options: QueueOptions) {
+  constructor(present: readonly Present<M>[], options: QueueOptions) {
     super(options)
     this.present = present
   }

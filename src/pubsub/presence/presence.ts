@@ -41,7 +41,7 @@ import { type PresenceHost, type RefusalCause, Shard, shardNumber } from './trac
  * handle.untrack()
  * ```
  */
-export class Presence extends EventEmitter<PresenceEvents> implements AsyncDisposable {
+export class Presence<M extends object = Meta> extends EventEmitter<PresenceEvents<M>> implements AsyncDisposable {
   /** The name of the tracker on all nodes, as an atom: `Elixir.MyApp.Presence`. */
   readonly name: string
   readonly #host: PresenceHost
@@ -65,7 +65,12 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     this.#onClose = onClose
     this.#terms = new TermNormalizer(options.anyTerms, host.terms)
     this.#views = new Views(options.terms)
-    this.#reports = new PresenceReports(this, options, host, this.#views)
+    this.#reports = new PresenceReports(
+      this as EventEmitter as EventEmitter<PresenceEvents>,
+      options,
+      host,
+      this.#views,
+    )
 
     this.#handles = {
       update: (handle, meta) => this.#update(handle, meta),
@@ -142,7 +147,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
     }
 
     const changes = (changed: () => void): (() => void) =>
-      addListeners<PresenceEvents>(this, { synced: changed, nodeup: changed, closed: changed })
+      addListeners<PresenceEvents<M>>(this, { synced: changed, nodeup: changed, closed: changed })
     const { clock } = this.#host.node.serviceHost
     const what = `fewer than ${wanted} other nodes with the presence ${this.name} were synced`
     await withTimeout({ clock, ...options }, what, (signal) => until(enough, changes, signal))
@@ -158,7 +163,7 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
    * @throws OptionError, including when the process given as `pid` already has this key on the topic; EncodeError for
    *   values that JSON or Erlang cannot represent; TsunagiError `ERR_CLOSED`, and `ERR_LIMIT` above `maxEntries`
    */
-  track(topic: string, key: Term, meta: Meta = {}, options: TrackOptions = {}): PresenceHandle {
+  track(topic: string, key: Term, meta: M = {} as M, options: TrackOptions = {}): PresenceHandle<M> {
     this.#assertOpen()
     rejectUnknownOptions(options, ['pid'])
     checkTopic(topic)
@@ -177,12 +182,12 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
       )
     }
 
-    const tracked = { topic, key: ownKey, meta: this.#terms.meta(meta, undefined) }
+    const tracked = { topic, key: ownKey, meta: this.#terms.meta(meta as Meta, undefined) }
     return this.#reports.change(() => {
       const entry = tracker.track({ ...tracked, pid: given ?? this.#owners.create() })
       const handle = new PresenceHandle(entry, key, this.#handles)
       this.#owners.add(handle)
-      return handle
+      return handle as unknown as PresenceHandle<M>
     })
   }
 
@@ -194,27 +199,30 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
   }
 
   /** Returns the metadata of all entries on a topic by key: one item for each process that has the key. */
-  list(topic: string): Map<Term, Meta[]> {
+  list(topic: string): Map<Term, M[]> {
     checkTopic(topic)
-    const keys = new Map<unknown, { readonly key: Term; readonly metas: Meta[] }>()
+    const keys = new Map<unknown, { readonly key: Term; readonly metas: M[] }>()
     for (const entry of this.#shardFor(topic).tracker.state.ofTopic(topic)) {
       const existing = getOrAdd(keys, entry.keyId, () => ({ key: this.#views.of(entry.key), metas: [] }))
-      existing.metas.push(this.#views.meta(entry))
+      existing.metas.push(this.#views.meta(entry) as M)
     }
     return new Map(Array.from(keys.values(), ({ key, metas }) => [key, metas]))
   }
 
   /** Returns the metadata of a key on a topic: one item for each process that has the key. */
-  get(topic: string, key: Term): Meta[] {
+  get(topic: string, key: Term): M[] {
     checkTopic(topic)
     const entries = this.#shardFor(topic).tracker.state.ofKey(topic, termKey(key))
-    return Array.from(entries, (entry) => this.#views.meta(entry))
+    return Array.from(entries, (entry) => this.#views.meta(entry) as M)
   }
 
   /** Returns the entries of a topic, with their processes and nodes. */
-  present(topic: string): Present[] {
+  present(topic: string): Present<M>[] {
     checkTopic(topic)
-    return Array.from(this.#shardFor(topic).tracker.state.ofTopic(topic), (entry) => this.#views.present(entry))
+    return Array.from(
+      this.#shardFor(topic).tracker.state.ofTopic(topic),
+      (entry) => this.#views.present(entry) as Present<M>,
+    )
   }
 
   /** Returns the topics that have entries. */
@@ -229,12 +237,12 @@ export class Presence extends EventEmitter<PresenceEvents> implements AsyncDispo
    *
    * @throws OptionError; TsunagiError `ERR_CLOSED`
    */
-  watch(topic: string, options: WatchOptions = {}): PresenceWatch {
+  watch(topic: string, options: WatchOptions = {}): PresenceWatch<M> {
     this.#assertOpen()
     checkTopic(topic)
     rejectUnknownOptions(options, ['capacity', 'signal'])
     if (options.capacity !== undefined) integer(1, Number.MAX_SAFE_INTEGER)(options.capacity, 'capacity')
-    return this.#reports.watch(topic, this.present(topic), options)
+    return this.#reports.watch(topic, this.present(topic) as Present[], options) as unknown as PresenceWatch<M>
   }
 
   /**

@@ -29,10 +29,10 @@ import { replicaName } from './replicas.ts'
 export type Meta = { readonly [key: string]: Term } | ReadonlyMap<Term, Term>
 
 /** An entry of a presence: a user on a topic. */
-export interface Present {
+export interface Present<M extends object = Meta> {
   readonly topic: string
   readonly key: Term
-  readonly meta: Meta
+  readonly meta: M
   /** The process that the entry belongs to. */
   readonly pid: Pid
   /** The node that tracks the entry. */
@@ -153,10 +153,10 @@ function throwNotJson(why: string, path: string): never {
 }
 
 /** The entries that were added to a topic and removed from it. An update is both. */
-export interface PresenceDiff {
+export interface PresenceDiff<M extends object = Meta> {
   readonly topic: string
-  readonly joins: readonly Present[]
-  readonly leaves: readonly Present[]
+  readonly joins: readonly Present<M>[]
+  readonly leaves: readonly Present<M>[]
 }
 
 /** The part of a {@link Diff} that belongs to one topic. */

@@ -1,0 +1,53 @@
+import { expectTypeOf, it } from 'vitest'
+import { type Atom, atom, type Term, type TsunagiNode, type Tuple, type TupleOf, tuple } from '../src/index.ts'
+
+declare const node: TsunagiNode
+interface User {
+  id: number
+  email: string
+}
+declare const user: User
+
+it('keeps atoms and tuples wide unless a type is asked for', () => {
+  expectTypeOf(atom('ok')).toEqualTypeOf<Atom>()
+  expectTypeOf(tuple(atom('ok'), user)).toEqualTypeOf<Tuple>()
+  expectTypeOf(['a', 'b'].map(atom)).toEqualTypeOf<Atom[]>()
+})
+
+it('checks the name of a typed atom', () => {
+  const role: Atom<'admin' | 'member'> = atom('admin')
+  expectTypeOf(role.name).toEqualTypeOf<'admin' | 'member'>()
+  // @ts-expect-error not one of the names
+  atom<'admin' | 'member'>('amdin')
+})
+
+it('checks the elements of a typed tuple', () => {
+  const reply = tuple<[Atom<'ok'>, User]>(atom('ok'), user)
+  expectTypeOf(reply).toEqualTypeOf<TupleOf<[Atom<'ok'>, User]>>()
+  expectTypeOf(reply[1].email).toEqualTypeOf<string>()
+  expectTypeOf(reply).toExtend<Term>()
+  // @ts-expect-error an element is missing
+  tuple<[Atom<'ok'>, User]>(atom('ok'))
+})
+
+it('checks both sides of a typed service', async () => {
+  node.store().service<User, number>('users', () => ({ handleCall: async ({ id }) => id }))
+  node.store().service('inferred', () => ({ handleCall: (request: User) => request.id }))
+  node.store().service('untyped', () => ({ handleCall: (request) => expectTypeOf(request).toEqualTypeOf<Term>() }))
+  // @ts-expect-error the reply is not a number
+  node.store().service<User, number>('users', () => ({ handleCall: ({ email }) => email }))
+
+  const users = node.service<User, number>('users')
+  expectTypeOf(await users.call(user)).toEqualTypeOf<number>()
+  // @ts-expect-error the request is not a user
+  await users.call('ada')
+})
+
+it('checks the metadata of a typed presence', () => {
+  const presence = node.pubsub('Shop').presence<User>({ name: 'Online' })
+  presence.track('lobby', 'ada', user).update((meta) => ({ ...meta, id: meta.id + 1 }))
+  presence.on('join', ({ meta }) => expectTypeOf(meta).toEqualTypeOf<User>())
+  expectTypeOf(presence.get('lobby', 'ada')).toEqualTypeOf<User[]>()
+  // @ts-expect-error `email` is missing
+  presence.track('lobby', 'ada', { id: 1 })
+})
