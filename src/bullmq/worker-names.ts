@@ -27,14 +27,14 @@ export class WorkerNames {
     this.#scope.leave(name, this.pid)
   }
 
-  /** Whether this process runs a worker for a queue. BullMQ names workers `<prefix>:<name in base64>[:w:<worker>]`. */
-  hasLocalWorker(queueKey: string): boolean {
+  /** The nodes that run a worker for a queue. BullMQ names workers `<prefix>:<name in base64>[:w:<worker>]`. */
+  workerNodes(queueKey: string): string[] {
     const start = queueKey.lastIndexOf(':') + 1
     const unnamed = queueKey.slice(0, start) + Buffer.from(queueKey.slice(start)).toString('base64')
     return this.#scope
       .groups()
       .filter((name) => name === unnamed || String(name).startsWith(`${unnamed}:w:`))
-      .some((name) => this.#scope.members(name).some(({ node }) => node === this.pid.node))
+      .flatMap((name) => this.#scope.members(name).map(({ node }) => node))
   }
 
   /** The names in the format of Redis's `CLIENT LIST`, which BullMQ parses. */

@@ -1,5 +1,6 @@
 import { systemClock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
+import { formatLocalTime } from '../base/local-time.ts'
 import { openObservatory } from '../observe/index.ts'
 import type { Observatory } from '../observe/observatory.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
@@ -85,7 +86,7 @@ function asText(seen: Sample, { sort, all = false }: TopOptions): string {
   const width = process.stdout.isTTY === true ? process.stdout.columns : Number.POSITIVE_INFINITY
   const lines = table(seen.links, { sort, reverse: false, marked: false, from: all, width, now: seen.at, paint })
   const busiest = busiestLines(seen.busiest, width)
-  return [`${new Date(seen.at).toISOString()}  ${summary(seen)}`, ...lines, ...busiest, ''].join('\n')
+  return [`${formatLocalTime(seen.at)}  ${summary(seen)}`, ...lines, ...busiest, ''].join('\n')
 }
 
 interface ScreenOptions {

@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import type { Clock } from '../base/clock.ts'
+import type { Conditions } from '../base/conditions.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { checkNodeName, inDialOrder } from '../base/node-name.ts'
@@ -278,6 +279,11 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   /** The node's monotonic clock and timers. An application's fake timers do not affect them. */
   get clock(): Clock {
     return this.#core.options.clock
+  }
+
+  /** Reports stalled work to `tsunagi status` and the dashboard; see {@link Conditions}. */
+  get conditions(): Conditions {
+    return this.#core.processes.conditions
   }
 
   /**

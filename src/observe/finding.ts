@@ -11,6 +11,8 @@ export interface Finding {
   readonly reason: string | null
   readonly nodes: readonly string[]
   readonly item?: string
+  /** Many problems of one kind are collapsed into a single entry only if they also have the same group. */
+  readonly group?: string
   /** When the problem started, or undefined if that is unknown. */
   readonly since?: number | undefined
   /**

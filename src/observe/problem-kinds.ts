@@ -100,6 +100,14 @@ const ALL = {
     clears: 'when the node has read the new file',
     steady: 0,
   },
+  stalled: {
+    level: 'alarm',
+    one: (message) => message,
+    many: (count) => `work has stalled in ${count} places`,
+    advice: 'Check the node log.',
+    clears: 'when the work resumes',
+    steady: 0,
+  },
   missing: {
     level: 'warning',
     one: (node) => `${node} is not connected`,
@@ -140,6 +148,14 @@ const ALL = {
     many: (count) => `${count} disks are almost full`,
     advice: 'Free up disk space before store writes start failing.',
     clears: 'when disk space is available again',
+    steady: 0,
+  },
+  'at-risk': {
+    level: 'warning',
+    one: (message) => message,
+    many: (count) => `data or work is at risk in ${count} places`,
+    advice: 'Check the node log.',
+    clears: 'when its cause is fixed',
     steady: 0,
   },
   drops: {
@@ -250,6 +266,7 @@ const ALL = {
  * - `cut`: two running nodes are not connected to each other.
  * - `silent`: a node is connected but not responding.
  * - `expired`: a certificate has expired.
+ * - `stalled`: work has stopped, such as a queue without a worker. Raised with `node.conditions`.
  *
  * Warnings:
  * - `missing`: an expected node has not connected.
@@ -257,6 +274,7 @@ const ALL = {
  * - `crashes`: a supervised process keeps crashing.
  * - `memory`: a process or its host is about to run out of memory.
  * - `disk`: a disk is almost full.
+ * - `at-risk`: data or work is at risk, such as a store with a single copy. Raised with `node.conditions`.
  * - `drops`: messages are being dropped.
  * - `mailbox`: a process has many unread messages.
  * - `full`: a connection's send queue is full.

@@ -2,6 +2,7 @@ import { findAbsentNodes } from './absent-nodes.ts'
 import { findClockSkew } from './clock-skew.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { createNameFormatter, type Finding } from './finding.ts'
+import { findRaisedConditions } from './raised-conditions.ts'
 import { findSelfReportedProblems } from './self-reported-problems.ts'
 import { findStoreProblems } from './store-problems.ts'
 import type { OddPair } from './view.ts'
@@ -25,5 +26,6 @@ export function findProblems(
     const isDisk = kind === 'disk-full' || kind === 'disk'
     return !isDisk || !full.some((it) => it.nodes[0] === node && it.item?.startsWith(item))
   })
-  return [...findAbsentNodes(model, pairs, now, alarmed, nameOf), ...stores, ...findClockSkew(model, nameOf), ...own]
+  const absent = findAbsentNodes(model, pairs, now, alarmed, nameOf)
+  return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...findRaisedConditions(model)]
 }

@@ -1,3 +1,4 @@
+import { formatLocalDate } from '../base/local-time.ts'
 import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatSize, isCurrent, type NodeNameFormatter, nodeFinding } from './finding.ts'
@@ -140,7 +141,7 @@ function describeExpiry({ expires }: CertificateView): { readonly reason: string
 }
 
 function formatDay(at: number): string {
-  return `on ${new Date(at).toISOString().slice(0, 10)}`
+  return `on ${formatLocalDate(at)}`
 }
 
 type Shortage = VitalsReport['shortages'][number]

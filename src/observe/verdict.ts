@@ -1,3 +1,5 @@
+import { formatLocalTime } from '../base/local-time.ts'
+import { getOrAdd } from '../base/maps.ts'
 import { compareNames, isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatList, isShellSafe, liveMembers } from './finding.ts'
@@ -7,7 +9,6 @@ import { findProblems } from './problems.ts'
 import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 
 const MAX_PROBLEMS = 20
-const DAY_MS = 86_400_000
 /** If more problems than this have the same kind, they are collapsed into a single entry. */
 const MAX_LISTED_PER_KIND = 2
 /** A sampled problem is resolved once it has not been seen for this long. */
@@ -15,7 +16,14 @@ const RESOLVE_AFTER_MS = 5000
 
 const SEVERITY_ORDER = Object.keys(PROBLEM_DEFINITIONS)
 /** Problem kinds whose identity does not depend on the affected nodes, because that set can vary between reports. */
-const CLUSTER_WIDE_KINDS: ReadonlySet<ProblemKind> = new Set(['split', 'divided', 'store', 'restarts'])
+const CLUSTER_WIDE_KINDS: ReadonlySet<ProblemKind> = new Set([
+  'split',
+  'divided',
+  'store',
+  'restarts',
+  'stalled',
+  'at-risk',
+])
 
 interface TrackedFinding {
   found: Finding
@@ -127,17 +135,17 @@ function findingId({ item, kind, nodes }: Finding): string {
 
 /** Sorts problems by severity, then newest first, and collapses many similar problems into a single entry. */
 function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
-  const kinds = new Map<ProblemKind, TrackedFinding[]>()
-  for (const tracked of confirmed) {
-    const { kind } = tracked.found
-    kinds.set(kind, [...(kinds.get(kind) ?? []), tracked])
-  }
-  return [...kinds]
-    .sort(([a], [b]) => SEVERITY_ORDER.indexOf(a) - SEVERITY_ORDER.indexOf(b))
-    .flatMap(([, group]) => {
-      if (group.length > MAX_LISTED_PER_KIND) return [toProblem(group)]
-      return group.map((tracked) => toProblem([tracked])).sort((a, b) => b.since - a.since)
-    })
+  const groups = new Map<string, TrackedFinding[]>()
+  for (const tracked of confirmed) getOrAdd(groups, groupId(tracked.found), () => []).push(tracked)
+
+  return [...groups.values()]
+    .flatMap((group) => (group.length > MAX_LISTED_PER_KIND ? [group] : group.map((tracked) => [tracked])))
+    .map(toProblem)
+    .sort((a, b) => SEVERITY_ORDER.indexOf(a.kind) - SEVERITY_ORDER.indexOf(b.kind) || b.since - a.since)
+}
+
+function groupId({ group = '*', kind }: Finding): string {
+  return `${kind} ${group}`
 }
 
 function toProblem(group: readonly TrackedFinding[]): Problem {
@@ -151,7 +159,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
 
   return {
-    id: isSingle ? findingId(found) : `${kind} *`,
+    id: isSingle ? findingId(found) : groupId(found),
     kind,
     level,
     text: reason === null ? what : `${what}: ${reason}`,
@@ -200,9 +208,7 @@ function linkTimes(nodes: readonly KnownNode[]): number[] {
 
 function formatSentence(level: Verdict['level'], text: string, since: number, now: number): string {
   if (level === 'good') return `${text}, stable for ${formatElapsed(now - since)}`
-  const at = new Date(since)
-  const day = now - since > DAY_MS ? `${at.toISOString().slice(0, 10)} ` : ''
-  return `${text} since ${day}${at.toTimeString().slice(0, 8)}`
+  return `${text} since ${formatLocalTime(since, now)}`
 }
 
 /** Formats a duration with a single unit, such as `3 h`. */

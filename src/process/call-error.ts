@@ -76,7 +76,8 @@ export function timeoutError(target: Address, timeout: number): CallError {
   )
 }
 
-function formatTarget(target: Address): string {
+/** Describes the target of a call in messages. */
+export function formatTarget(target: Address): string {
   if (target instanceof Pid || target instanceof Reference) return target.toString()
   return `${target.name.name} on ${target.node.name}`
 }

@@ -15,7 +15,7 @@ import {
   toAddress,
   toSignalTarget,
 } from './address.ts'
-import { CallError, callErrorFromExit, timeoutError } from './call-error.ts'
+import { CallError, callErrorFromExit, formatTarget, timeoutError } from './call-error.ts'
 import { attachCarrier, OutgoingCall } from './call-trace.ts'
 import { type ExitSource, NOPROC } from './exit-reason.ts'
 import { callMessage, castMessage, GEN_CALL, isReply } from './gen.ts'
@@ -23,6 +23,7 @@ import type { ProcessTable } from './process-table.ts'
 import type { ReferenceUse } from './references.ts'
 import type { MessageReceiver } from './router.ts'
 import { type Sender, sendMessage } from './send.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
 import type { Watchable, Watcher, Watchers } from './watchers.ts'
 
 const CALL_OPTIONS = ['timeout', 'signal', 'terms']
@@ -58,7 +59,7 @@ export function call(
     if (target instanceof Reference) throw new OptionError('to', to, 'a pid or a name: an alias cannot be monitored')
 
     const pending = new PendingCall(table, caller, target, options.terms ?? caller.terms)
-    pending.expireAfter(timeout, table.clock, () => pending.fail(timeoutError(target, timeout)))
+    pending.expireAfter(timeout, table.clock, () => pending.timeOut(timeout))
     pending.abortOn(signal)
     pending.send(label, request)
     return pending.reply
@@ -179,7 +180,14 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     if (!isReply(message)) return
     if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
     this.#outgoing?.end()
+    const { conditions } = this.#table
+    if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(this.#to))
     this.resolve(message[1])
+  }
+
+  timeOut(timeoutMs: number): void {
+    recordCallTimeout(this.#table.conditions, formatTarget(this.#to), timeoutMs, nodeOf(this.#to).name)
+    this.fail(timeoutError(this.#to, timeoutMs))
   }
 
   /** An exit signal to the reference goes to the caller, since the reference is its alias. */

@@ -51,7 +51,11 @@ export interface HoldOptions extends WaitOptions {
   readonly durability?: Durability | undefined
 }
 
-type HoldLimits = HoldOptions & { readonly timeout: number }
+interface HoldLimits extends HoldOptions {
+  readonly timeout: number
+  /** Called when the wait times out while a node holds the role. */
+  readonly onTimeout?: (holder: string) => void
+}
 
 const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   taken: 'the loader lost its connection to this node',
@@ -280,7 +284,7 @@ export class Roles {
   }
 
   /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
-  async #wait(key: string, request: RoleRequest, { timeout, durability }: HoldLimits): Promise<void> {
+  async #wait(key: string, request: RoleRequest, { timeout, durability, onTimeout }: HoldLimits): Promise<void> {
     const { clock } = this.#core
     const since = clock.now()
     const written = this.#put(key, timeout === 0 ? { durability } : { durability, timeout })
@@ -289,10 +293,11 @@ export class Roles {
     if (request.fence > 0) return
 
     const timeoutError = (): Error => {
-      const { node = 'no node' } = this.holder(request.kind, request.name) ?? {}
+      const node = this.holder(request.kind, request.name)?.node
+      if (node !== undefined && timeout > 0) onTimeout?.(node)
       return new TsunagiError(
         'ERR_TIMEOUT',
-        `${request.description} was not acquired within ${timeout} ms: ${node} holds it`,
+        `${request.description} was not acquired within ${timeout} ms: ${node ?? 'no node'} holds it`,
       )
     }
     if (timeout === 0 && !this.#candidates.isFirst(key)) throw timeoutError()

@@ -5,7 +5,7 @@ import type { LinkOverrides } from './fake-report.ts'
 
 /** Creates healthy vitals with the given overrides. */
 const vitals = (more: Partial<VitalsReport>): VitalsReport => {
-  return { clockSetAt: 0, onsets: {}, supplies: [], shortages: [], losses: [], relapses: [], ...more }
+  return { clockSetAt: 0, onsets: {}, supplies: [], shortages: [], losses: [], relapses: [], conditions: [], ...more }
 }
 
 describe('the list of problems', () => {

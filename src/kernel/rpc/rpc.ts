@@ -12,6 +12,7 @@ import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import { OutgoingCall } from '../../process/call-trace.ts'
 import { NOCONNECTION } from '../../process/exit-reason.ts'
 import type { RemoteSpawn, SpawnListener } from '../../process/remote-spawn.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import {
   type Atom,
   atom,
@@ -194,8 +195,19 @@ export class Rpc implements NodeService {
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
     this.#pending.add(pending)
-    pending.onSettled = () => this.#pending.delete(pending)
-    pending.expireAfter(timeout, this.#core.options.clock, () => pending.giveUp(timedOut(pending.target, timeout)))
+
+    const { target } = pending
+    const { conditions } = this.#core.processes
+    let isTimedOut = false
+    pending.onSettled = () => {
+      this.#pending.delete(pending)
+      if (!isTimedOut && conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(target))
+    }
+    pending.expireAfter(timeout, this.#core.options.clock, () => {
+      isTimedOut = true
+      recordCallTimeout(conditions, formatTarget(target), timeout, target.node)
+      pending.giveUp(timedOut(target, timeout))
+    })
     pending.abortOn(signal)
   }
 
@@ -306,6 +318,10 @@ function checkRequest(node: string, module: string, name: string, args: readonly
   const [moduleAtom, nameAtom] = [atom(checkAtom(module, 'module')), atom(checkAtom(name, 'function'))]
   if (!Array.isArray(args) || isTuple(args)) throw new OptionError('args', args, 'an array of arguments')
   return { node, peer, module: moduleAtom, name: nameAtom, arity: args.length, args }
+}
+
+function formatTarget({ arity, module, name, node }: RpcTarget): string {
+  return `${module.name}:${name.name}/${arity} on ${node}`
 }
 
 /** Whether the peer accepts spawn requests. */

@@ -45,6 +45,7 @@ export const REPORT_LIMITS = {
   supplies: 20,
   losses: 20,
   relapses: 50,
+  conditions: 50,
   supervisors: 200,
   children: 100,
   /** The number of processes or topics scanned to find the top entries. */
@@ -392,6 +393,22 @@ const vitals = fields({
       until: time,
     }),
   ),
+  /** See `node.conditions`. Null in reports from version 0.3.0. */
+  conditions: maybe(
+    list(
+      REPORT_LIMITS.conditions,
+      fields({
+        kind: reason,
+        subject: reason,
+        message: reason,
+        reason: maybe(reason),
+        advice: reason,
+        level: text(30),
+        peer: maybe(reason),
+        since: time,
+      }),
+    ),
+  ),
 })
 
 /** The metrics of the last few seconds before `at`. */
@@ -451,3 +468,4 @@ export type MailboxReport = Shaped<typeof mailbox>
 export type ServerReport = Shaped<typeof server>
 export type VitalsReport = Shaped<typeof vitals>
 export type TopicRateReport = Shaped<typeof topicRate>
+export type ConditionReport = NonNullable<VitalsReport['conditions']>[number]

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { arch, availableParallelism, hostname, platform, release } from 'node:os'
 import { cpuUsage, memoryUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
+import type { ActiveCondition } from '../../base/conditions.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
@@ -28,6 +29,7 @@ import {
 } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import {
+  type ConditionReport,
   type FailureReport,
   type LinkReport,
   type MailboxReport,
@@ -317,6 +319,24 @@ function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
     relapses: relapses.slice(0, REPORT_LIMITS.relapses).map((it) => {
       return { ...it, ...period(it), subject: truncate(it.subject, 300), until: times.at(it.until) }
     }),
+    conditions: node.conditions
+      .list()
+      .slice(0, REPORT_LIMITS.conditions)
+      .map((it) => conditionReport(it, times)),
+  }
+}
+
+function conditionReport(condition: ActiveCondition, times: WallTime): ConditionReport {
+  const { advice, kind, level, message, peer, reason, since, subject } = condition
+  return {
+    kind: truncateReason(kind),
+    subject: truncateReason(subject),
+    message: truncateReason(message),
+    reason: reason === undefined ? null : truncateReason(reason),
+    advice: truncateReason(advice),
+    level,
+    peer: peer === undefined ? null : truncateReason(peer),
+    since: times.at(since),
   }
 }
 
@@ -465,8 +485,7 @@ function storeReport(store: Store): StoreReport {
     loader: loader ?? null,
     epoch,
     sequence,
-    // The store keeps functions as values, but they are reported separately.
-    size: Math.max(0, size - functions.length),
+    size,
     members: store.members.slice(0, REPORT_LIMITS.names),
     counts: store.stats,
     functions: functions.slice(0, REPORT_LIMITS.functions).map(({ name, version, hash, state, error }) => ({

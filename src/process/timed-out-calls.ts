@@ -1,0 +1,23 @@
+import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
+
+/** The kind of condition for a target whose calls time out. Clear it, with the target as its subject, on a reply. */
+export const TIMED_OUT_CALLS = 'timed-out-calls'
+
+/**
+ * Records that a call timed out. The target is reported if its calls keep timing out with no reply in between.
+ *
+ * @param target describes what was called, such as `billing on b@host`
+ * @param peer the node that was called, if it is known
+ */
+export function recordCallTimeout(conditions: Conditions, target: string, timeoutMs: number, peer?: string): void {
+  conditions.raise({
+    kind: TIMED_OUT_CALLS,
+    subject: target,
+    message: `calls to ${target} keep timing out`,
+    reason: `no reply within ${timeoutMs} ms`,
+    advice: 'Check that the handler is running and replies. If it needs more time, raise the `timeout` of the calls.',
+    // A caller that retries sequentially cannot fail more often than once per timeout.
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    peer,
+  })
+}
