@@ -1,3 +1,5 @@
+import { redactUrl } from './redact.ts'
+
 /** The codes of all errors that Tsunagi throws. Each has an entry in `docs/errors.md`. */
 export type ErrorCode =
   | 'ERR_ATOM_LIMIT'
@@ -121,13 +123,13 @@ export function withStackOfCaller(kind: abstract new (...args: never[]) => Error
 export class OptionError extends TsunagiError {
   /** The option's name as in the caller's code, such as `netTickTime`. */
   readonly option: string
-  /** The invalid value. Undefined for secrets and for unknown options. */
+  /** The invalid value. Undefined for secrets and for unknown options. A URL's credentials are masked. */
   readonly value: unknown
 
   constructor(option: string, value: unknown, expected: string, message?: string) {
     super('ERR_INVALID_OPTION', message ?? `${option}: expected ${expected}, got ${describe(value)}`)
     this.option = option
-    this.value = value
+    this.value = typeof value === 'string' ? redactUrl(value) : value
   }
 
   static {
@@ -165,8 +167,10 @@ export function hasCode(error: unknown, code: ErrorCode): boolean {
 /** A short description of any value for an error message. Don't pass secrets to it. */
 export function describe(value: unknown): string {
   switch (typeof value) {
-    case 'string':
-      return JSON.stringify(value.length > 60 ? `${value.slice(0, 57)}...` : value)
+    case 'string': {
+      const text = redactUrl(value)
+      return JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)
+    }
     case 'bigint':
       return `${value}n`
     case 'function':

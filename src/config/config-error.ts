@@ -1,4 +1,5 @@
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { redactUrl, redactUrlsIn } from '../base/redact.ts'
 
 /** An invalid configuration, with the code `ERR_CONFIG`. The message names the source, the option and the value. */
 export class ConfigError extends TsunagiError {
@@ -10,10 +11,10 @@ export class ConfigError extends TsunagiError {
   readonly value: unknown
 
   constructor(source: string, message: string, init: { option?: string; value?: unknown; cause?: unknown } = {}) {
-    super('ERR_CONFIG', `${source}: ${message}`, init)
+    super('ERR_CONFIG', `${source}: ${redactUrlsIn(message)}`, init)
     this.source = source
     this.option = init.option
-    this.value = init.value
+    this.value = typeof init.value === 'string' ? redactUrl(init.value) : init.value
   }
 
   static {

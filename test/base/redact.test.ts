@@ -1,5 +1,9 @@
+import { inspect } from 'node:util'
 import { describe, expect, test } from 'vitest'
+import { OptionError } from '../../src/base/errors.ts'
 import { redactUrl, redactUrlsIn } from '../../src/base/redact.ts'
+import { environmentOptions } from '../../src/config/environment.ts'
+import { runHere } from '../cli/support.ts'
 
 describe('redactUrl', () => {
   test.each([
@@ -24,4 +28,22 @@ test('redactUrlsIn masks every URL in a message, and leaves node names alone', (
   expect(redactUrlsIn('a@host uses redis://:one@cache, but b@host uses postgres://u:two@db/shop')).toBe(
     'a@host uses redis://***@cache, but b@host uses postgres://***@db/shop',
   )
+})
+
+describe('a URL in the wrong place is shown without its password', () => {
+  // The password is long enough to be cut off before the `@` that identifies it.
+  const url = `postgres://shop:hunter2${'x'.repeat(60)}@127.0.0.1:1/shop`
+
+  test('as an option', () => {
+    expect(inspect(new OptionError('engine', url, 'an engine'))).not.toContain('hunter2')
+  })
+
+  test('as an environment variable', () => {
+    expect(() => environmentOptions({ TSUNAGI_LISTEN: url })).toThrow(/postgres:\/\/\*\*\*@/)
+  })
+
+  test.each([[url], ['ping', url], ['store', url], ['start', '--listen', url]])('as an argument', async (...args) => {
+    const { code, text } = await runHere(args)
+    expect([code, text]).toEqual([2, expect.not.stringContaining('hunter2')])
+  })
 })
