@@ -19,6 +19,8 @@ export type LossReason =
   | 'no-loader'
   /** Only with `members`: no lease renewal was committed in time. */
   | 'unconfirmed'
+  /** Only on an external server: this node's session was not renewed in time. */
+  | 'expired'
 
 /** A side effect that the owner of {@link Candidates} must perform. */
 export type CandidateAction =
@@ -81,6 +83,8 @@ export interface CandidateOptions {
   readonly hasMembers: boolean
   /** Whether every change to the table has been delivered. A snapshot's changes are delivered in several steps. */
   readonly isCurrent: () => boolean
+  /** Whether an external server may be about to expire this node's session, and with it all local candidates. */
+  readonly isSessionExpiring?: () => boolean
 }
 
 /**
@@ -218,6 +222,7 @@ export class Candidates {
 
       const hasExpired = hasMembers ? this.#age(own) >= tenureMs(this.#options) : wasFrozen && !own.isStarting
       if (hasExpired) this.#lose(key, own, wasFrozen ? 'frozen' : 'unconfirmed')
+      else if (this.#options.isSessionExpiring?.()) this.#lose(key, own, 'expired')
       else if (hasNoLoader) this.#lose(key, own, 'no-loader')
       else if (hasMembers && this.#age(own) >= heartbeat) this.#renew()
     }
@@ -312,7 +317,7 @@ export class Candidates {
     const own = first && this.#localCandidates.get(first.key)
     if (first === undefined || own?.state !== 'waiting' || this.#noLoaderSince !== undefined) return false
 
-    if (!this.#options.isCurrent()) {
+    if (!this.#options.isCurrent() || this.#options.isSessionExpiring?.()) {
       this.#isGrantDue = true
       return false
     }

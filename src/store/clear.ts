@@ -1,4 +1,4 @@
-import type { Delete, SubmitOptions } from './engine.ts'
+import type { Delete, Entry, SubmitOptions } from './engine.ts'
 import { keyWithin } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 import { isConflict } from './store-error.ts'
@@ -8,11 +8,27 @@ const BATCH_SIZE = 1000
 
 /**
  * Deletes the values that this node holds in a namespace at the time of the call. A value that is written concurrently
- * has a different version and is kept. Returns the number of deleted values.
+ * has a different version and is kept. With `keep: 'none'`, that applies to each page of the server's keys.
+ * Returns the number of deleted values.
  */
 export async function clear(core: StoreCore, prefix: string, options: SubmitOptions): Promise<number> {
+  const { engine } = core
+  if (engine.remote === undefined) return deleteEntries(core, prefix, engine.entries(), options)
+
+  let deleted = 0
+  for await (const page of engine.remote.scan(prefix, false))
+    deleted += await deleteEntries(core, prefix, page, options)
+  return deleted
+}
+
+async function deleteEntries(
+  core: StoreCore,
+  prefix: string,
+  entries: Iterable<readonly [string, Entry]>,
+  options: SubmitOptions,
+): Promise<number> {
   const deletes: Delete[] = []
-  for (const [key, { version }] of core.engine.entries()) {
+  for (const [key, { version }] of entries) {
     if (keyWithin(prefix, key) !== undefined) deletes.push({ kind: 'delete', key, expected: version })
   }
 

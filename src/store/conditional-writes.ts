@@ -1,7 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import { duration } from '../base/options.ts'
 import { until, withTimeout } from '../base/wait.ts'
-import type { Delete, Put, SubmitOptions } from './engine.ts'
+import type { Delete, Entry, Put, SubmitOptions } from './engine.ts'
 import { lifetimeAfter } from './increment.ts'
 import type { StoreCore } from './store-core.ts'
 import { isConflict, type StoreError } from './store-error.ts'
@@ -29,7 +29,13 @@ export async function submitKeepingExpiry(
 
   const submit = async (batch: readonly (Put | Delete)[]): Promise<Version> => {
     for (;;) {
-      const attempt = batch.map((write) => withCurrentExpiry(core, write))
+      const { remote } = core.engine
+      const limits = { signal: options.signal, timeout: Math.max(0, deadline - core.clock.now()) }
+      const read = (write: Put | Delete) => (keepsExpiry(write) ? remote?.get(write.key, limits) : undefined)
+      const fetched = remote && (await Promise.all(batch.map(read)))
+      const attempt = batch.map((write, i) =>
+        keepsExpiry(write) ? withCurrentExpiry(core, write, fetched?.[i] ?? core.engine.read(write.key)) : write,
+      )
       try {
         const timeLeft = Math.max(0, deadline - core.clock.now())
         return (await core.engine.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
@@ -54,10 +60,11 @@ export async function submitKeepingExpiry(
   return version as Version
 }
 
-function withCurrentExpiry(core: StoreCore, write: Put | Delete): Put | Delete {
-  if (write.kind !== 'put' || write.keep === undefined) return write
+function keepsExpiry(write: Put | Delete): write is Put {
+  return write.kind === 'put' && write.keep !== undefined
+}
 
-  const current = core.engine.read(write.key)
+function withCurrentExpiry(core: StoreCore, write: Put, current: Entry | undefined): Put {
   const expected = write.expected ?? current?.version ?? 'absent'
   const isLive = current !== undefined && !core.isExpired(current)
   // The caller may expect a version that has not reached this node yet. Only the engine knows its expiry.
@@ -80,7 +87,8 @@ export async function awaitConflictingWrite(
   expected: Version | undefined,
 ): Promise<void> {
   const { key, current: winner } = conflict
-  if (key === undefined) return
+  // With `keep: 'none'`, the retry reads from the server.
+  if (key === undefined || core.remote !== undefined) return
 
   const hasCaughtUp = (): boolean => {
     if (core.closed) return true

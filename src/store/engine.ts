@@ -52,6 +52,8 @@ export interface Entry {
    * undefined and `bytes` is empty.
    */
   readonly missingBytes?: number | undefined
+  /** Identifies the owner of an ephemeral value. Undefined for other values. */
+  readonly owner?: number | string | undefined
 }
 
 /** How long a value lives. */
@@ -112,6 +114,13 @@ export interface Applied {
   readonly version: Version
   /** For each write, in order, whether it changed something. A delete changes nothing if there is no value. */
   readonly changed: readonly boolean[]
+}
+
+/** The result of an increment. */
+export interface Counter {
+  readonly value: number
+  /** When the counter expires, as a Unix timestamp in milliseconds. Undefined means never. */
+  readonly expiresAt: number | undefined
 }
 
 /** The timeout, durability and fencing token for a write. */
@@ -228,7 +237,7 @@ export interface EngineStatus {
   readonly sequence: number
   /** The nodes that participate in the store, including this node. */
   readonly nodes: readonly string[]
-  /** The number of keys that have a value, including keys in namespaces. */
+  /** The number of keys that have a value, including keys in namespaces. Always 0 with `keep: 'none'`. */
   readonly size: number
   /** The total size of all keys and values in bytes, or undefined if the engine does not track it. */
   readonly bytes?: number | undefined
@@ -238,6 +247,11 @@ export interface EngineStatus {
   readonly full?: string | undefined
   /** Connected nodes that have opened a store with this name but cannot share it, each with the reason. */
   readonly excluded?: readonly { readonly node: string; readonly reason: string }[] | undefined
+  /**
+   * The external server that holds the values. `address` has no credentials. `id` is a random ID stored with the
+   * values, and is undefined until the first connection.
+   */
+  readonly server?: { readonly address: string; readonly id: string | undefined } | undefined
 }
 
 /** The dependencies and settings that a store passes to its engine. */
@@ -291,7 +305,7 @@ export interface EngineOptions {
   readonly maxEntries?: number | undefined
   readonly maxBytes?: number | undefined
   /** Which values this node keeps in memory. Default `'all'`. */
-  readonly keep?: 'all' | 'used' | undefined
+  readonly keep?: 'all' | 'used' | 'none' | undefined
 }
 
 /** Options of {@link StoreEngine.ready}. */
@@ -303,6 +317,43 @@ export interface ReadyOptions extends WaitOptions {
   readonly timeout?: number
   /** The minimum number of other nodes that must have joined the store. Default 0. */
   readonly nodes?: number | undefined
+}
+
+/** One page of a scan. */
+export type EntryPage = readonly (readonly [key: string, entry: Entry])[]
+
+/** Options of {@link RemoteValues.watch}. */
+export interface RemoteWatchOptions {
+  /** Ends the subscription. */
+  readonly signal: AbortSignal
+  /** Called if changes were lost, because this node was disconnected for too long. */
+  readonly onGap: (error: Error) => void
+}
+
+/**
+ * How a store with `keep: 'none'` reads from its server. In that mode, the engine's `read` and `entries` cover only the
+ * keys of roles and functions, and the prefixes passed to {@link RemoteValues.mirror}.
+ */
+export interface RemoteValues {
+  /** Reads a key's live entry, after this node's pending writes to the key. Throws the same errors as `submit`. */
+  get(key: string, options?: WaitOptions): Promise<Entry | undefined>
+  /** Pages through the live entries with a prefix. Without `withValues`, they have `missingBytes` instead of a value. */
+  scan(prefix: string, withValues: boolean): AsyncIterable<EntryPage>
+  /**
+   * Starts reporting changes under a prefix to the observer, and returns a lazy scan of the existing entries. A page is
+   * yielded only after the changes that it reflects have been reported.
+   */
+  watch(prefix: string, options: RemoteWatchOptions): AsyncIterator<EntryPage>
+  /** Keeps a local copy of the entries with a prefix until the signal aborts. Resolves once the copy is loaded. */
+  mirror(prefix: string, signal: AbortSignal): Promise<void>
+}
+
+/** The lease under which a server keeps this node's ephemeral values. */
+export interface SessionLease {
+  /** Turns false at least a quarter of a heartbeat before the server can expire the lease. */
+  readonly isValid: boolean
+  /** Lengthens the lease to at least `leaseMs` while `work` runs, so that it may block the event loop. */
+  extendDuring(leaseMs: number, work: () => Promise<void>): Promise<void>
 }
 
 /** Holds a store's values on this node and synchronizes them with other nodes. */
@@ -346,21 +397,29 @@ export interface StoreEngine {
    */
   submit(command: Command, options?: SubmitOptions): Promise<Applied>
   /**
-   * Adds `by` to a key's value and returns the sum. A missing key is treated as 0. `ttl` and `stale` apply only if the
-   * key has no expiry yet.
+   * Adds `by` to a key's value and returns the sum, as a {@link Counter} with `keep: 'none'`. A missing key is treated
+   * as 0. `ttl` and `stale` apply only if the key has no expiry yet.
    *
    * Returns undefined and leaves the value unchanged if the engine cannot increment right now, or if the value or the
    * sum is not a safe integer. The store then falls back to `submit`, as it does for engines without this method.
    *
    * @throws the same errors as `submit`
    */
-  increment?(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined>
+  increment?(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | Counter | undefined>
   /**
    * Returns a value, or the lease to compute it.
    *
    * @throws StoreError `ERR_COMPUTE`, `ERR_NO_LOADER`; TsunagiError as for `submit`
    */
   lease(key: string, options?: LeaseOptions): Promise<LeaseOutcome>
+  /** Defined with `keep: 'none'`. */
+  readonly remote?: RemoteValues | undefined
+  /** Defined if an external server expires this node's ephemeral values and roles. */
+  readonly session?: SessionLease | undefined
+  /** Estimates the Unix time in milliseconds on the clock that expires values. Default: this node's clock. */
+  wallClock?(): number
+  /** Makes all later fencing tokens higher than `floor`. Throws the same errors as `submit`. */
+  raiseFence?(floor: number): Promise<void>
   /** Whether the observer has been notified of all changes of the table. Default true. */
   readonly isCurrent?: boolean
   status(): EngineStatus
@@ -368,7 +427,7 @@ export interface StoreEngine {
   close(): Promise<void>
 }
 
-/** Creates the engine of a store. `mesh()` and `nats()` return one. */
+/** Creates the engine of a store. `mesh()`, `postgres()`, `redis()` and `nats()` return one. */
 export interface EngineFactory {
   /** For logs and `inspect`, such as `mesh`. */
   readonly name: string
@@ -380,8 +439,12 @@ export interface EngineFactory {
   readonly ephemeral?: boolean
   /** Whether the `maxEntries` and `maxBytes` options are supported. Default false. */
   readonly limits?: boolean
-  /** Whether the `keep` option is supported, which requires {@link StoreEngine.fetch}. Default false. */
+  /** Whether `keep: 'used'` is supported, which requires {@link StoreEngine.fetch}. Default false. */
   readonly keep?: boolean
+  /** Whether `keep: 'none'` is supported, which requires {@link StoreEngine.remote}. Default false. */
+  readonly keepNone?: boolean
+  /** Whether {@link EngineStatus.nodes} lists the other nodes, which `ownerOf` requires. Default true. */
+  readonly listsNodes?: boolean
   /** @throws OptionError, TsunagiError `ERR_UNSUPPORTED`, `ERR_NAME_TAKEN` */
   open(context: EngineContext): StoreEngine
   /** Whether another factory creates an equivalent engine. By default, factories are compared by identity. */

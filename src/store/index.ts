@@ -3,6 +3,7 @@ export type { Compute, ComputeContext, ComputeOptions } from './computations.ts'
 export type {
   Change,
   Conflict,
+  Counter,
   Durability,
   EngineContext,
   EngineFactory,
@@ -15,7 +16,8 @@ export type {
 export { FunctionError } from './functions/definition.ts'
 export type { FunctionInfo, FunctionOptions, RunOptions } from './functions/function-library.ts'
 export type { DefineOptions, Distributable, Functions, VersionedSource } from './functions/functions.ts'
-export type { Key, KeyFilter, KeyInfo, KeyPage, KeyPageOptions } from './keys.ts'
+export type { KeyInfo, KeyPage, KeyPageOptions } from './key-search.ts'
+export type { Key, KeyFilter } from './keys.ts'
 export { Leader, type LeaderEvents, type LeaderOptions } from './leader.ts'
 export { mesh } from './mesh/mesh-engine.ts'
 export type { HoldOptions, LockHandle, Tenure } from './roles.ts'
@@ -33,6 +35,7 @@ export { type ReadOptions, Values } from './values.ts'
 export { Version } from './version.ts'
 export type {
   Changes,
+  CounterOptions,
   DeleteOptions,
   ExpireOptions,
   IncrementOptions,

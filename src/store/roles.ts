@@ -62,6 +62,7 @@ const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
   unconfirmed: 'this node could not reach a majority of the members in time',
+  expired: 'this node could not renew its lease on the server in time',
 }
 
 /** A local request for a role. It lasts from joining the role's queue until leaving it. */
@@ -132,10 +133,11 @@ export class Roles {
     const { heartbeat, lease, members } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
     const isCurrent = (): boolean => core.engine.isCurrent !== false
+    const isSessionExpiring = (): boolean => core.engine.session?.isValid === false
     const now = (): number => core.clock.now()
     const client = `${self}#${randomUUID()}`
     const hasMembers = members !== undefined
-    this.#candidates = new Candidates({ client, heartbeat, lease, hasMembers, now, read, isCurrent })
+    this.#candidates = new Candidates({ client, heartbeat, lease, hasMembers, now, read, isCurrent, isSessionExpiring })
   }
 
   /** The number of keys that candidates have in the store. */
@@ -253,7 +255,7 @@ export class Roles {
     try {
       await engine.submit({ kind: 'put', key, value: null, ephemeral: true, ttl: STARTUP_GRACE_MS }, options)
       this.#candidates.setStarting(holder, true)
-      await start()
+      await (engine.session?.extendDuring(STARTUP_GRACE_MS, start) ?? start())
       // This fenced write fails if the role was lost during startup.
       await engine.submit({ kind: 'delete', key }, options)
     } finally {

@@ -1,8 +1,10 @@
 import type { Clock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
+import { yieldToEventLoop } from '../base/timers.ts'
+import { takeTurn } from '../base/turn.ts'
 import type { Sendable, Term } from '../term/index.ts'
-import type { Change, Conflict, Entry, ReadyOptions, StoreEngine } from './engine.ts'
+import type { Change, Conflict, Entry, ReadyOptions, RemoteValues, StoreEngine } from './engine.ts'
 import { ReadBarrier } from './read-barrier.ts'
 import type { StoreError } from './store-error.ts'
 import { type ResolvedStoreOptions, unsupported } from './store-options.ts'
@@ -32,7 +34,7 @@ export interface StoreEvents {
   conflict: [conflict: Conflict]
   /** The loader has changed. `name` is undefined if there is no loader. */
   loader: [name: string | undefined]
-  /** The store cannot acknowledge writes, because its disk or its NATS server failed. Values can still be read. */
+  /** The store cannot acknowledge writes, because its disk or its server failed. Values can still be read. */
   failed: [error: StoreError]
   /** The store can acknowledge writes again. */
   recovered: []
@@ -79,7 +81,7 @@ export interface StoreStats {
 export class StoreCore {
   readonly options: ResolvedStoreOptions
   readonly clock: Clock
-  /** Returns the Unix time in milliseconds. */
+  /** Returns the Unix time in milliseconds, on the server's clock if the engine has one. */
   readonly wallClock: () => number
   readonly counts: { -readonly [K in keyof StoreStats]: number } = {
     hits: 0,
@@ -103,7 +105,7 @@ export class StoreCore {
   constructor(options: ResolvedStoreOptions, clock: Clock, wallClock: () => number) {
     this.options = options
     this.clock = clock
-    this.wallClock = wallClock
+    this.wallClock = () => this.#engine?.wallClock?.() ?? wallClock()
   }
 
   get closed(): boolean {
@@ -125,6 +127,11 @@ export class StoreCore {
   /** See {@link StoreEngine.opening}. */
   get opening(): StoreEngine['opening'] {
     return this.#engine?.opening
+  }
+
+  /** Defined with `keep: 'none'`. */
+  get remote(): RemoteValues | undefined {
+    return this.#engine?.remote
   }
 
   /** Resolves when the initial sync with the other nodes has completed or timed out. Undefined after that. */
@@ -149,6 +156,7 @@ export class StoreCore {
 
   /** See `Values.catchUp`. */
   async catchUp(): Promise<boolean> {
+    if (this.engine.remote !== undefined) return true
     this.#barrier ??= new ReadBarrier(this.engine, this.clock, this.options.readTimeout)
     const isCurrent = await this.#barrier.wait()
     if (this.#closed) throw this.closedError()
@@ -165,6 +173,44 @@ export class StoreCore {
   /** Like {@link StoreCore.live}, for synchronous reads, which cannot wait until a directory has been loaded. */
   liveNow(key: string): Entry | undefined {
     return this.live(key) ?? (this.finishLoading() ? this.live(key) : undefined)
+  }
+
+  /** Reads a key's live entry with its value, from the server or another node if necessary. */
+  async read(key: string): Promise<Entry | undefined> {
+    // Throws if the store is closed.
+    void this.table
+    if (this.remote !== undefined) return this.remote.get(key)
+
+    if (this.live(key) === undefined) await this.#loaded()
+    while (this.live(key)?.missingBytes !== undefined) await this.engine.fetch?.(key)
+    return this.live(key)
+  }
+
+  /**
+   * Iterates over the live entries whose engine keys have a prefix, from the server or other nodes if necessary.
+   *
+   * @param withValues if false, an entry may have `missingBytes` instead of a value
+   */
+  async *scan(prefix: string, withValues = true): AsyncGenerator<readonly [string, Entry], void, undefined> {
+    if (this.remote !== undefined) {
+      for await (const page of this.remote.scan(prefix, withValues)) yield* page
+      return
+    }
+
+    await this.#loaded()
+    for (const [key, local] of this.table.entries()) {
+      if (!takeTurn()) await yieldToEventLoop()
+      if (!key.startsWith(prefix) || this.isExpired(local)) continue
+      const entry = withValues && local.missingBytes !== undefined ? await this.read(key) : local
+      if (entry !== undefined) yield [key, entry]
+    }
+  }
+
+  /** @throws TsunagiError `ERR_UNSUPPORTED` with `keep: 'none'` */
+  checkLocalRead(method: string, alternative: string): void {
+    if (this.remote === undefined) return
+    const reason = `the store ${this.options.name} has keep: 'none', so its values are only on the server`
+    throw new TsunagiError('ERR_UNSUPPORTED', `${method}() is synchronous, but ${reason}: use ${alternative}()`)
   }
 
   /** See {@link StoreEngine.finishLoading}. */
@@ -217,5 +263,10 @@ export class StoreCore {
 
   closedError(): TsunagiError {
     return new TsunagiError('ERR_CLOSED', `the store ${this.options.name} is closed`)
+  }
+
+  async #loaded(): Promise<void> {
+    await this.opening?.({})
+    await this.synced
   }
 }

@@ -1,7 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import { addAbortCallback, type Deferred, removeAbortCallback } from '../base/wait.ts'
 import type { Sendable, Term } from '../term/index.ts'
-import type { Change, Entry } from './engine.ts'
+import type { Change, Entry, EntryPage } from './engine.ts'
 import { keyWithin } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 import type { Version } from './version.ts'
@@ -37,6 +37,8 @@ export interface WatchOptions {
 export interface WatchScope {
   /** The prefix of the namespace. */
   readonly prefix: string
+  /** The prefix that all watched keys have within the namespace. */
+  readonly keyPrefix: string
   /** Whether to watch a key of the namespace. */
   readonly matches: (key: string) => boolean
   readonly snapshot: boolean
@@ -54,12 +56,14 @@ export class StoreWatch<T extends Sendable = Term>
 {
   readonly #core: StoreCore
   readonly #scope: WatchScope
-  readonly #snapshot: Iterator<readonly [string, Entry]> | undefined
+  #snapshot: Iterator<readonly [string, Entry]> | undefined
+  /** With `keep: 'none'`: the rest of the snapshot, which is still on the server. */
+  #pages: AsyncIterator<EntryPage> | undefined
   /** The latest unread change of each key, in the order in which the keys first changed. */
   readonly #changes = new Map<string, Change>()
   readonly #stopListening: () => void
   readonly #pendingReads: Deferred<IteratorResult<WatchEvent<T>, undefined>>['resolve'][] = []
-  /** With `keep: 'used'`: the next value is not on this node, and is being fetched. */
+  /** The next value or page is not on this node, and is being fetched. */
   #fetching: AbortController | undefined
   /** An event whose value has just been fetched. It is delivered before any other event. */
   #fetched: WatchEvent<T> | undefined
@@ -73,13 +77,19 @@ export class StoreWatch<T extends Sendable = Term>
     this.#scope = scope
     this.#inSnapshot = scope.snapshot
     if (scope.snapshot) core.finishLoading()
-    this.#snapshot = scope.snapshot ? core.engine.entries()[Symbol.iterator]() : undefined
+
+    const subscription = core.remote && new AbortController()
+    if (subscription !== undefined) {
+      const options = { signal: subscription.signal, onGap: (error: Error) => this.#fail(error) }
+      this.#pages = core.engine.remote?.watch(scope.prefix + scope.keyPrefix, options)
+    } else if (scope.snapshot) this.#snapshot = core.engine.entries()[Symbol.iterator]()
 
     const removeListener = core.onChange((change) => this.#changed(change))
     const removeCloser = core.onClose(() => this.close())
     const onAbort = (): void => void this.return()
     addAbortCallback(scope.signal, onAbort)
     this.#stopListening = () => {
+      subscription?.abort()
       removeListener()
       removeCloser()
       removeAbortCallback(scope.signal, onAbort)
@@ -141,6 +151,7 @@ export class StoreWatch<T extends Sendable = Term>
     while (this.#inSnapshot) {
       const next = this.#snapshot?.next()
       if (next === undefined || next.done === true) {
+        if (this.#pages !== undefined) return void this.#fetchPage(this.#pages)
         this.#inSnapshot = false
         return { type: 'synced' }
       }
@@ -165,7 +176,12 @@ export class StoreWatch<T extends Sendable = Term>
 
     if (this.#changes.size <= this.#scope.capacity) return
     const message = `more than ${this.#scope.capacity} keys have changed since the watch was last read`
-    this.#error = new TsunagiError('ERR_LIMIT', message)
+    this.#fail(new TsunagiError('ERR_LIMIT', message))
+  }
+
+  #fail(error: unknown): void {
+    if (this.#closed) return
+    this.#error = error
     this.#inSnapshot = false
     this.#changes.clear()
     this.close()
@@ -205,6 +221,20 @@ export class StoreWatch<T extends Sendable = Term>
       }
     } catch {
       // The watch or the store was closed.
+    }
+    this.#fetching = undefined
+    this.#deliver()
+  }
+
+  async #fetchPage(pages: AsyncIterator<EntryPage>): Promise<void> {
+    if (this.#closed) return
+    this.#fetching = new AbortController()
+    try {
+      const page = await pages.next()
+      if (page.done === true) this.#pages = undefined
+      else this.#snapshot = page.value[Symbol.iterator]()
+    } catch (error) {
+      this.#fail(error)
     }
     this.#fetching = undefined
     this.#deliver()

@@ -153,7 +153,8 @@ export class Updates {
     try {
       if (first.isForLoader && (await this.#increment(key, updates))) return true
       current = this.#core.engine.read(key)
-      if (current?.missingBytes !== undefined) current = await this.#fetch(key, updates)
+      if (this.#core.remote !== undefined || current?.missingBytes !== undefined)
+        current = await this.#fetch(key, updates)
       const results = await this.#callAll(key, current, updates, queue)
       if (results.length > 0) await this.#submit(key, current, results)
       return true
@@ -184,12 +185,14 @@ export class Updates {
     }
 
     const options = { ...first.lifetime, ...first.options, timeout: first.timeLeft, signal: undefined }
-    const sum = Number.isSafeInteger(by) ? await this.#core.engine.increment?.(key, by, options) : undefined
+    const result = Number.isSafeInteger(by) ? await this.#core.engine.increment?.(key, by, options) : undefined
+    const { value: sum, expiresAt } =
+      typeof result === 'object' ? result : { value: result, expiresAt: this.#core.live(key)?.expiresAt }
 
     let value = (sum ?? 0) - by
     for (const update of waiting) {
       value += update.by as number
-      if (sum !== undefined) update.resolve({ value, version: NO_VERSION, ...NEVER_EXPIRES })
+      if (sum !== undefined) update.resolve({ value, version: NO_VERSION, staleAt: undefined, expiresAt })
       else {
         update.isForLoader = false
         update.isBeingWritten = false
@@ -198,15 +201,17 @@ export class Updates {
     return sum !== undefined
   }
 
-  /** Fetches a value that this node has dropped from memory. */
+  /** Fetches a value that is not in this node's memory. */
   async #fetch(key: string, updates: readonly Update[]): Promise<Entry | undefined> {
     const waiting = updates.filter(({ isSettled }) => !isSettled)
     // Mark the updates as in flight, so that they reject with the engine's error if the fetch fails.
     for (const update of waiting) update.isBeingWritten = true
     const timeout = Math.max(0, ...waiting.map(({ timeLeft }) => timeLeft))
-    await this.#core.engine.fetch?.(key, { timeout })
+    const { engine } = this.#core
+    const remoteEntry = await engine.remote?.get(key, { timeout })
+    await engine.fetch?.(key, { timeout })
     for (const update of waiting) update.isBeingWritten = false
-    return this.#core.engine.read(key)
+    return remoteEntry ?? engine.read(key)
   }
 
   /** Calls the `change` callbacks in order. Updates behind a slow callback are requeued for the next write. */

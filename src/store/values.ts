@@ -4,9 +4,9 @@ import { isAtom, type Sendable, type Term } from '../term/index.ts'
 import { clear, countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { submitKeepingExpiry } from './conditional-writes.ts'
-import type { Delete, Entry, Put, SubmitOptions } from './engine.ts'
+import type { Counter, Delete, Entry, Put, SubmitOptions } from './engine.ts'
 import { safeSum } from './increment.ts'
-import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys } from './keys.ts'
+import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
@@ -14,6 +14,7 @@ import type { Updates } from './updates.ts'
 import type { Version } from './version.ts'
 import {
   type Changes,
+  type CounterOptions,
   checkComputeOptions,
   checkVersion,
   type DeleteOptions,
@@ -58,14 +59,17 @@ export class Values {
    *
    * With `keep: 'used'`, this finds only values that are in this node's memory. {@link Values.get} fetches the rest.
    *
-   * @throws OptionError for an invalid key
+   * @throws OptionError for an invalid key; TsunagiError `ERR_UNSUPPORTED` with `keep: 'none'`, like all synchronous
+   *   reads
    */
   peek<T extends Sendable = Term>(key: Key): T | undefined {
+    this.#core.checkLocalRead('peek', 'get')
     return this.#core.liveNow(this.#engineKey(key))?.value as T | undefined
   }
 
   /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
   has(key: Key): boolean {
+    this.#core.checkLocalRead('has', 'getEntry')
     return this.#core.liveNow(this.#engineKey(key)) !== undefined
   }
 
@@ -76,6 +80,7 @@ export class Values {
    * @throws OptionError for an invalid key
    */
   entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined {
+    this.#core.checkLocalRead('entry', 'getEntry')
     const entry = this.#core.liveNow(this.#engineKey(key))
     return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)
   }
@@ -89,14 +94,45 @@ export class Values {
    * await store.deleteMany(store.keys({ prefix: 'cache:' }))
    */
   keys(filter: KeyFilter = {}): IterableIterator<string> {
+    this.#core.checkLocalRead('keys', 'scan')
     return scanKeys(this.#core, this.#prefix, filter, (key) => key)
   }
 
   /** Like {@link Values.keys}, but with each key's entry. Skips the values that {@link Values.entry} does not find. */
   entries<T extends Sendable = Term>(filter: KeyFilter = {}): IterableIterator<[string, StoreEntry<T>]> {
+    this.#core.checkLocalRead('entries', 'scan')
     return scanKeys<[string, StoreEntry<T>]>(this.#core, this.#prefix, filter, (key, entry) =>
       entry.missingBytes === undefined ? [key, toStoreEntry<T>(entry)] : undefined,
     )
+  }
+
+  /** The asynchronous version of {@link Values.entry}, which works with any `keep` setting. */
+  async getEntry<T extends Sendable = Term>(key: Key, options: ReadOptions = {}): Promise<StoreEntry<T> | undefined> {
+    rejectUnknownOptions(options, ['consistent'])
+    const text = this.#engineKey(key)
+    if (boolean(options.consistent ?? false, 'consistent')) await this.catchUp()
+    const entry = await this.#core.read(text)
+    return entry && toStoreEntry<T>(entry)
+  }
+
+  /**
+   * The asynchronous version of {@link Values.entries}, which works with any `keep` setting. It reads from a server in
+   * pages, in no particular order.
+   *
+   * @example
+   * for await (const [key, { value }] of store.scan({ prefix: 'cart:' })) console.log(key, value)
+   */
+  async *scan<T extends Sendable = Term>(filter: KeyFilter = {}): AsyncIterableIterator<[string, StoreEntry<T>]> {
+    for await (const [key, entry] of scanNamespace(this.#core, this.#prefix, filter, true)) {
+      yield [key, toStoreEntry<T>(entry)]
+    }
+  }
+
+  /** Counts the keys that {@link Values.scan} finds. It visits each key, but does not transfer the values. */
+  async count(filter: KeyFilter = {}): Promise<number> {
+    let count = 0
+    for await (const _ of scanNamespace(this.#core, this.#prefix, filter, false)) count++
+    return count
   }
 
   /**
@@ -142,17 +178,13 @@ export class Values {
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
 
       const text = this.#engineKey(key)
+      if (this.#core.remote !== undefined) return this.#getRemote(text, key, compute, options)
       const entry = this.#core.live(text)
       if (entry === undefined) return this.#miss(text, key, compute, options)
       const value = entry.value as T
       if (value === undefined && entry.missingBytes !== undefined) return this.#fetch(text, key, compute, options)
 
-      const { counts } = this.#core
-      counts.hits++
-      if (entry.staleAt !== undefined && this.#core.isStale(entry)) {
-        counts.stale++
-        if (compute !== undefined) this.#refresh(text, compute, entry, options)
-      }
+      this.#hit(text, entry, compute, options)
       return Promise.resolve(value)
     } catch (error) {
       return Promise.reject(error)
@@ -304,7 +336,7 @@ export class Values {
   }
 
   /**
-   * Deletes every value that this node has, except for values in nested namespaces. Values that are written
+   * Deletes every value, except for values in nested namespaces. Values that are written
    * concurrently are kept. Keys are deleted in batches, and `timeout` applies to each batch. Throws the same errors as
    * {@link Values.put}.
    *
@@ -356,9 +388,16 @@ export class Values {
    * @example
    * const requests = await store.increment(`requests.${user}`, 1, { ttl: 60_000 })
    */
-  async increment(key: Key, by = 1, options: IncrementOptions = {}): Promise<number> {
+  increment(key: Key, by: number, options: IncrementOptions & CounterOptions): Promise<Counter>
+  increment(key: Key, by?: number, options?: IncrementOptions): Promise<number>
+  async increment(
+    key: Key,
+    by = 1,
+    options: IncrementOptions & Partial<CounterOptions> = {},
+  ): Promise<number | Counter> {
     if (!Number.isSafeInteger(by)) throw new OptionError('by', by, 'an integer')
-    rejectUnknownOptions(options, ['ttl', 'stale', ...SUBMIT_OPTIONS])
+    rejectUnknownOptions(options, ['ttl', 'stale', 'withExpiry', ...SUBMIT_OPTIONS])
+    const withExpiry = boolean(options.withExpiry ?? false, 'withExpiry')
     if (options.ttl !== undefined) duration(options.ttl, 'ttl')
 
     const name = keyText('', key)
@@ -367,7 +406,8 @@ export class Values {
       if (sum !== undefined) return sum
       throw new TsunagiError('ERR_NOT_INTEGER', `${name} is ${describe(value)}, and cannot be incremented by ${by}`)
     }
-    return (await this.#modify(key, add, options, by)).value as number
+    const { value, expiresAt } = await this.#modify(key, add, options, by)
+    return withExpiry ? { value: value as number, expiresAt } : (value as number)
   }
 
   /**
@@ -390,6 +430,7 @@ export class Values {
     const only = key === undefined ? undefined : keyText('', key)
     return new StoreWatch<T>(this.#core, {
       prefix: this.#prefix,
+      keyPrefix: only ?? prefix,
       matches: only === undefined ? (name) => name.startsWith(prefix) : (name) => name === only,
       snapshot: boolean(snapshot, 'snapshot'),
       capacity: integer(1, 2 ** 31)(capacity, 'capacity'),
@@ -453,7 +494,23 @@ export class Values {
       await synced
       return this.get<T>(key)
     }
+    return this.#compute(text, key, compute, options)
+  }
 
+  async #getRemote<T extends Sendable>(
+    text: string,
+    key: Key,
+    compute: Compute<T> | undefined,
+    options: ComputeOptions,
+  ) {
+    const entry = await this.#core.remote?.get(text, options)
+    if (entry === undefined) return this.#compute(text, key, compute, options)
+    this.#hit(text, entry, compute, options)
+    return entry.value as T
+  }
+
+  /** Counts a miss, and computes the value if there is a function for it. */
+  async #compute<T extends Sendable>(text: string, key: Key, compute: Compute<T> | undefined, options: ComputeOptions) {
     this.#core.counts.misses++
     if (compute === undefined) return undefined
     fn(compute, 'compute')
@@ -475,7 +532,14 @@ export class Values {
     return this.get(key, compute as Compute<T>, options)
   }
 
-  #refresh<T extends Sendable>(text: string, compute: Compute<T>, entry: Entry, options: ComputeOptions): void {
+  /** Counts a hit, and recomputes the value in the background if it is stale. */
+  #hit<T extends Sendable>(text: string, entry: Entry, compute: Compute<T> | undefined, options: ComputeOptions): void {
+    const { counts } = this.#core
+    counts.hits++
+    if (entry.staleAt === undefined || !this.#core.isStale(entry)) return
+
+    counts.stale++
+    if (compute === undefined) return
     fn(compute, 'compute')
     checkComputeOptions(options)
     this.#computations.refresh(text, text.slice(this.#prefix.length), compute as Compute, entry, options)
