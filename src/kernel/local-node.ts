@@ -35,6 +35,10 @@ import type { SupervisorOptions } from '../process/supervisor/options.ts'
 import type { Supervisor } from '../process/supervisor/supervisor.ts'
 import { type Atom, atom, type Pid, type Sendable, type Term } from '../term/index.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
+import type { CheckedModules, ExposeModulesOptions, ModuleProxyOptions, ModulesExposure } from './calls/modules.ts'
+import { createNodeProxy, type ProxyOptions, type RemoteModule } from './calls/rpc-proxy.ts'
+import type { NodeSelector, SelectorProxyOptions } from './calls/selector.ts'
+import type { Remote, UntypedApi } from './calls/types.ts'
 import type { Global } from './global/global.ts'
 import { Kernel } from './net-kernel.ts'
 import type { PgScope } from './pg/pg-scope.ts'
@@ -42,7 +46,7 @@ import { type ReadinessOptions, unreadyReason } from './readiness.ts'
 import { HANDOVER_TIMEOUT_MS } from './replicated-data.ts'
 import type { ExposedFunctions, ExposeOptions, Exposure } from './rpc/exposed.ts'
 import { rethrowToCaller } from './rpc/outcome.ts'
-import { makeProxy, type ProxyOptions, type RemoteModule, type RpcOptions } from './rpc/rpc.ts'
+import type { RpcOptions } from './rpc/rpc.ts'
 import type { ServiceHost } from './service-host.ts'
 
 export type { NodeResources as Foundation } from '../node/node-core.ts'
@@ -526,6 +530,18 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
+   * Lets any node call the methods of these objects through `proxy(name)`, until the returned object is closed. They
+   * can also be called through `rpc` and `erpc`. Only `#name` hides a method: `private` does not.
+   *
+   * @throws TsunagiError `ERR_NAME_TAKEN` when one of the modules is already exposed, `ERR_CLOSED`; OptionError
+   * @example
+   * node.expose({ pricing, orders: new Orders(db) })
+   */
+  expose<Modules extends object>(
+    modules: Modules & NoInfer<CheckedModules<Modules>>,
+    options?: NoInfer<ExposeModulesOptions<Modules>>,
+  ): ModulesExposure
+  /**
    * Lets peers call these functions under a module name (`'Elixir.Math'` for an Elixir module), until the returned
    * object is closed. Peers cannot call any other functions. The arity of a function is its `length`; for functions
    * with default or rest parameters, see {@link ExposedWithArity}.
@@ -534,9 +550,11 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * @example
    * node.expose('Elixir.Math', { add: (a, b) => a + b })
    */
-  expose(module: string, functions: ExposedFunctions, options?: ExposeOptions): Exposure {
+  expose(module: string, functions: ExposedFunctions, options?: ExposeOptions): Exposure
+  expose(module: string | object, second?: object, options?: ExposeOptions): Exposure | ModulesExposure {
     this.#assertOpen()
-    return this.#kernel.exposed.expose(module, functions, options)
+    if (typeof module === 'object') return this.#kernel.modules.expose(module, second)
+    return this.#kernel.exposed.expose(module, second as ExposedFunctions, options)
   }
 
   /**
@@ -590,6 +608,30 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
   }
 
   /**
+   * Returns a proxy for a module that other nodes, or this one, have passed to `expose({ name: object })`. Each call
+   * goes to the least loaded of them, and waits until there is one.
+   *
+   * @throws OptionError; TsunagiError `ERR_CLOSED`. Calls reject with the method's error; RpcError `ERR_TIMEOUT`,
+   *   `ERR_NOCONNECTION`, `ERR_RPC_UNDEF`, `ERR_RPC_REFUSED`; SchemaError; or TsunagiError `ERR_ENCODE`, `ERR_CLOSED`
+   * @example
+   * const prices = node.proxy<typeof pricing>('pricing')
+   * await prices.quote('tea')
+   */
+  proxy<Api extends object = UntypedApi>(module: string, options?: ModuleProxyOptions<Api>): Remote<Api>
+  /**
+   * Returns a proxy for a module on any connected node that matches a pattern. Use it for BEAM nodes, which do not
+   * announce their modules.
+   *
+   * @throws OptionError; calls reject like {@link LocalNode.rpc}, or with SchemaError `ERR_SCHEMA`
+   * @example
+   * const accounts = node.proxy<Accounts>({ nodes: 'my_app@*' }, 'Elixir.MyApp.Accounts')
+   */
+  proxy<Api extends object = UntypedApi>(
+    selector: NodeSelector,
+    module: string,
+    options?: SelectorProxyOptions<Api>,
+  ): RemoteModule<Api>
+  /**
    * Returns a proxy for a module on a node, whose methods call the remote functions: `await math.add(1, 2)`. `Api`
    * declares the functions, and their names are used unchanged. With `schemas`, arguments and results are validated at
    * run time.
@@ -599,13 +641,11 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
    * const math = node.proxy<{ add(a: number, b: number): number }>('b@host', 'Elixir.Math')
    * await math.add(1, 2) // 3
    */
-  // biome-ignore lint/suspicious/noExplicitAny: without a type, any function can be called.
-  proxy<Api extends object = Record<string, (...args: any[]) => any>>(
-    name: string,
-    module: string,
-    options?: ProxyOptions<Api>,
-  ): RemoteModule<Api> {
-    return makeProxy((...call) => this.#rpc(...call), name, module, options)
+  proxy<Api extends object = UntypedApi>(name: string, module: string, options?: ProxyOptions<Api>): RemoteModule<Api>
+  proxy(first: string | NodeSelector, second?: string | object, options?: object): object {
+    if (typeof first === 'object') return this.#kernel.host.selectors.proxy(first, second as string, options)
+    if (typeof second !== 'string') return this.#kernel.modules.proxy(first, second)
+    return createNodeProxy((...call) => this.#rpc(...call), first, second, options)
   }
 
   /**

@@ -2,6 +2,10 @@ import { isLongHost } from '../base/node-name.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import type { ServerHandlers } from '../process/gen-server.ts'
 import { atom, isTuple, type Term, tuple } from '../term/index.ts'
+import { LoadBalancer } from './calls/balancer.ts'
+import { CallChannel } from './calls/channel.ts'
+import { ModuleDirectory } from './calls/modules.ts'
+import { SelectorCalls } from './calls/selector.ts'
 import { Global } from './global/global.ts'
 import { NameServer } from './global/name-server.ts'
 import type { ErlangCall } from './mesh/learned-names.ts'
@@ -23,6 +27,7 @@ export class Kernel {
   readonly rpc: Rpc
   readonly mesh: Mesh
   readonly pg: PgScopeRegistry
+  readonly modules: ModuleDirectory
   readonly host: ServiceHost
   readonly global: Global
 
@@ -51,7 +56,12 @@ export class Kernel {
     }
     this.pg = core.add(new PgScopeRegistry(core, visible ? undefined : finder))
 
-    this.host = core.add(new ServiceHost(core, this.mesh))
+    const calls = core.add(new CallChannel(core))
+    const balancer = core.add(new LoadBalancer(core))
+    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg)
+    const selectors = new SelectorCalls(core, balancer, this.rpc)
+
+    this.host = core.add(new ServiceHost(core, this.mesh, calls, selectors))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)
   }
 }

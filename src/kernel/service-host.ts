@@ -11,6 +11,8 @@ import type { NodeCore, NodeService } from '../node/node-core.ts'
 import type { ProcessSystem } from '../process/process-system.ts'
 import type { ServiceHandler, ServiceProcess } from '../process/service-process.ts'
 import { type Atom, atom, type DecodeOptions, type TermOptions } from '../term/index.ts'
+import type { CallChannel } from './calls/channel.ts'
+import type { SelectorCalls } from './calls/selector.ts'
 import { InitialDiscovery } from './initial-discovery.ts'
 import { MESH_INTEREST } from './mesh/learned-names.ts'
 import type { Mesh } from './mesh/mesh.ts'
@@ -74,6 +76,8 @@ export class ServiceHost implements NodeService {
   readonly processes: ProcessSystem
   readonly surroundings: InitialDiscovery
   readonly data: ReplicatedData
+  readonly calls: CallChannel
+  readonly selectors: SelectorCalls
   readonly #core: NodeCore
   readonly #mesh: Mesh
   readonly #observers = new Set<LinkObserver>()
@@ -81,7 +85,7 @@ export class ServiceHost implements NodeService {
   /** For each peer whose port was overridden: the owner that overrode it, and the previous port. */
   readonly #ports = new Map<string, { readonly owner: string; readonly before: number | undefined }>()
 
-  constructor(core: NodeCore, mesh: Mesh) {
+  constructor(core: NodeCore, mesh: Mesh, calls: CallChannel, selectors: SelectorCalls) {
     const { clock, limits, logger, name, netTickTime, resolvedEpmd, terms, visible } = core.options
     this.self = core.self
     this.name = name
@@ -97,6 +101,8 @@ export class ServiceHost implements NodeService {
     this.processes = core.processes
     this.surroundings = core.add(new InitialDiscovery(core))
     this.data = core.add(new ReplicatedData(core, mesh))
+    this.calls = calls
+    this.selectors = selectors
     this.#core = core
     this.#mesh = mesh
 

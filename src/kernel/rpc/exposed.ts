@@ -7,6 +7,7 @@ import { atomName } from '../../term/atom.ts'
 import { atom, isAtom, type OwnTermOptions, type Pid, type Term } from '../../term/index.ts'
 import { isList, TERM_OPTIONS } from '../../term/term.ts'
 import { isPlainObject } from '../../term/type-guards.ts'
+import { checkSchemas, type SchemaPair, validateArgs, validateResult } from './schema.ts'
 
 /** The `this` of an exposed function: its caller and the process it runs in. */
 export interface CallContext {
@@ -47,6 +48,11 @@ export type ExposedFunctions = Readonly<Record<string, ExposedFunction | Exposed
 export interface ExposeOptions {
   /** Overrides the node's term options for the arguments and results of these functions. */
   readonly terms?: OwnTermOptions
+  /**
+   * Standard Schemas by function name, for the list of arguments and for the result. They are checked on this node,
+   * whoever calls, and the values that they return replace the original ones.
+   */
+  readonly schemas?: Readonly<Record<string, SchemaPair>>
 }
 
 /** A handle to exposed functions. They stay exposed until it is closed. */
@@ -65,6 +71,9 @@ export interface ExposedEntry {
   readonly terms: OwnTermOptions | undefined
 }
 
+/** The key of a function that accepts any number of arguments. */
+const ANY_ARITY = -1
+
 /** The functions of a node that peers may call, by module, name and arity. Peers cannot call anything else. */
 export class ExposedRegistry {
   readonly #entries = new Map<string, Map<string, Map<number, ExposedEntry>>>()
@@ -77,7 +86,7 @@ export class ExposedRegistry {
    */
   expose(module: string, functions: ExposedFunctions, options: ExposeOptions = {}): Exposure {
     checkAtom(module, 'module')
-    rejectUnknownOptions(options, ['terms'])
+    rejectUnknownOptions(options, ['terms', 'schemas'])
     warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
     if (typeof functions !== 'object' || functions === null) {
       throw new OptionError('functions', functions, 'an object of functions')
@@ -87,15 +96,20 @@ export class ExposedRegistry {
     }
 
     const { terms } = options
+    const schemas = checkSchemas(options.schemas)
+    rejectUnknownOptions(options.schemas ?? {}, Object.keys(functions), 'schemas.')
+
     const added: [name: string, arity: number, entry: ExposedEntry][] = []
     for (const [name, given] of Object.entries(functions)) {
       checkAtom(name, 'functions')
       const { call, arities } = normalizeFunction(given, `functions.${name}`)
-      for (const arity of arities) added.push([name, arity, { call, terms }])
+      const entry = { call: withSchemas(call, schemas.get(name), module, name), terms }
+      for (const arity of arities) added.push([name, arity, entry])
     }
 
     for (const [name, arity] of added) {
-      if (this.#findArities(module, name)?.has(arity) === true) {
+      const taken = this.#findArities(module, name)
+      if (taken?.has(arity) === true || taken?.has(ANY_ARITY) === true) {
         throw new TsunagiError('ERR_NAME_TAKEN', `${module}:${name}/${arity} is already exposed`)
       }
     }
@@ -110,15 +124,36 @@ export class ExposedRegistry {
     return { module, close, [Symbol.asyncDispose]: close }
   }
 
-  /** The function that peers call by this name; undefined when there is none. */
-  find(module: Term, name: Term, arity: number): ExposedEntry | undefined {
-    const [moduleName, functionName] = [atomName(module), atomName(name)]
-    if (moduleName === undefined || functionName === undefined) return undefined
-    return this.#findArities(moduleName, functionName)?.get(arity)
+  /**
+   * Exposes functions that accept any number of arguments, until the returned function is called. The module must not
+   * be exposed yet.
+   */
+  exposeVariadic(module: string, functions: ReadonlyMap<string, ExposedFunction>): () => void {
+    for (const [name, call] of functions) this.#add(module, name, ANY_ARITY, { call, terms: undefined })
+    return () => {
+      for (const name of functions.keys()) this.#remove(module, name, ANY_ARITY)
+    }
   }
 
-  #findArities(module: string, name: string): Map<number, ExposedEntry> | undefined {
-    return this.#entries.get(module)?.get(name)
+  /** Whether any function is exposed under this module name. */
+  hasModule(module: Term): boolean {
+    const name = atomName(module)
+    return name !== undefined && this.#entries.has(name)
+  }
+
+  /** The function that peers call by this name; undefined when there is none. */
+  find(module: Term, name: Term, arity: number): ExposedEntry | undefined {
+    const arities = this.#findArities(atomName(module), atomName(name))
+    return arities?.get(arity) ?? arities?.get(ANY_ARITY)
+  }
+
+  /** The numbers of arguments with which a function is exposed. */
+  aritiesOf(module: Term, name: Term): number[] {
+    return [...(this.#findArities(atomName(module), atomName(name))?.keys() ?? [])]
+  }
+
+  #findArities(module: string | undefined, name: string | undefined): Map<number, ExposedEntry> | undefined {
+    return module === undefined || name === undefined ? undefined : this.#entries.get(module)?.get(name)
   }
 
   #add(module: string, name: string, arity: number, entry: ExposedEntry): void {
@@ -152,6 +187,20 @@ function normalizeFunction(given: unknown, option: string): { call: ExposedFunct
     throw new OptionError(`${option}.arity`, arity, 'a number of arguments, or a list of them')
   }
   return { call, arities: [...new Set(arities.map((each: unknown) => checkArity(each, `${option}.arity`)))] }
+}
+
+function withSchemas(
+  call: ExposedFunction,
+  schemas: SchemaPair | undefined,
+  module: string,
+  name: string,
+): ExposedFunction {
+  if (schemas === undefined) return call
+  const where = `${module}:${name}`
+  return async function (...given) {
+    const args = await validateArgs(schemas, given, where, name)
+    return await validateResult(schemas, await call.call(this, ...args), where)
+  }
 }
 
 /** Checks the name of a module or function. */

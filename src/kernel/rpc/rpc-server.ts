@@ -22,7 +22,7 @@ import {
 import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
 import { entries, isList, isMapLike } from '../../term/term.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
-import { type ExceptionClass, erpcReply, type Outcome, thrownOutcome, unencodable } from './outcome.ts'
+import { EXPOSED_ARITIES, type ExceptionClass, erpcReply, type Outcome, thrownOutcome, unencodable } from './outcome.ts'
 
 /** A requested function call. The module and name come from a peer, so they can be any terms. */
 export interface Invocation {
@@ -182,6 +182,12 @@ export class RpcRunner implements NodeService {
     return serveCall(processes.tracer, { kind: 'rpc', self: self.name, node: caller, target }, carrier, invoke)
   }
 
+  /** The stack frame of a function that is not exposed with this arity. Its location lists the other arities. */
+  #undefinedFrame(module: Term, name: Term, args: readonly Term[]): Term {
+    const arities = this.#exposed.aritiesOf(module, name)
+    return tuple(module, name, args, arities.length === 0 ? [] : [tuple(EXPOSED_ARITIES, arities)])
+  }
+
   #releaseSlot(peer: string): void {
     const running = (this.#running.get(peer) ?? 1) - 1
     if (running === 0) this.#running.delete(peer)
@@ -201,7 +207,7 @@ export class RpcRunner implements NodeService {
 
       const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
-      if (applied === undefined) return undef([tuple(module, name, args, []), ...applyFrames])
+      if (applied === undefined) return undef([this.#undefinedFrame(module, name, args), ...applyFrames])
       applyFrames = [tuple(application.module, application.name, application.args.length, [])]
       if (applied instanceof UnknownFun) return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
       ;({ module, name, args } = applied)

@@ -1,6 +1,4 @@
-import { inspect } from 'node:util'
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
-import { getOrAdd } from '../../base/maps.ts'
 import { checkNodeName } from '../../base/node-name.ts'
 import { duration, rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
@@ -34,12 +32,10 @@ import {
   readErpcReply,
   readRpcReply,
   refused,
-  rethrowToCaller,
   timedOut,
   unwrapOutcome,
 } from './outcome.ts'
 import type { Invocation, RpcRunner } from './rpc-server.ts'
-import { checkSchema, SchemaError, type StandardSchemaV1 } from './schema.ts'
 
 /** Options for `node.rpc`. */
 export interface RpcOptions extends WaitOptions {
@@ -406,91 +402,4 @@ export class PendingPid extends PendingRequest<Pid> {
   }
 
   protected ended(): void {}
-}
-
-// biome-ignore lint/suspicious/noExplicitAny: any function is meant.
-type AnyFunction = (...args: any[]) => unknown
-
-/** The functions of a remote module, as `Api` declares them. Each returns a promise. */
-export type RemoteModule<Api> = {
-  readonly [Name in keyof Api]: Api[Name] extends AnyFunction
-    ? (...args: Parameters<Api[Name]>) => Promise<Awaited<ReturnType<Api[Name]>>>
-    : never
-}
-
-/** Schemas for the arguments and the result of a function. The values that they return replace the original ones. */
-export interface FunctionSchemas<Function extends AnyFunction = AnyFunction> {
-  /** Checks the list of arguments before it is sent. */
-  readonly args?: StandardSchemaV1<Parameters<Function>, readonly unknown[]>
-  /** Checks the result after it was decoded. */
-  readonly result?: StandardSchemaV1<unknown, Awaited<ReturnType<Function>>>
-}
-
-/** Options for `node.proxy`. `timeout`, `signal` and `terms` apply to each call. */
-export interface ProxyOptions<Api = Record<string, AnyFunction>> extends RpcOptions {
-  readonly schemas?: {
-    readonly [Name in keyof Api]?: Api[Name] extends AnyFunction ? FunctionSchemas<Api[Name]> : never
-  }
-}
-
-/** Properties that are never remote functions: `await` and `JSON.stringify` read them. */
-const NOT_REMOTE = new Set(['then', 'toJSON'])
-
-/** Creates a proxy for a remote module. Each property is a function that calls the remote function of the same name. */
-export function makeProxy<Api extends object>(
-  rpc: Rpc['call'],
-  node: string,
-  module: string,
-  options: ProxyOptions<Api> = {},
-): RemoteModule<Api> {
-  checkNodeName(node, 'node')
-  checkAtom(module, 'module')
-  rejectUnknownOptions(options, ['timeout', 'signal', 'terms', 'schemas'])
-
-  const { schemas, ...callOptions } = options
-  const checked = checkSchemas(schemas)
-  const functions = new Map<string, (...args: Term[]) => Promise<unknown>>()
-  const createStub = (name: string): ((...args: Term[]) => Promise<unknown>) => {
-    const where = `rpc to ${node}: ${module}:${name}`
-    const { args: argsSchema, result: resultSchema } = checked.get(name) ?? {}
-    const call = async (given: readonly Term[]): Promise<unknown> => {
-      const args = argsSchema === undefined ? given : await validated(argsSchema, given, where, 'args')
-      if (!Array.isArray(args)) throw new OptionError(`schemas.${name}.args`, args, 'a schema that returns a list')
-      const result = await rpc(node, module, name, args, callOptions)
-      return resultSchema === undefined ? result : await validated(resultSchema, result, where, 'result')
-    }
-    return (...given) => call(given).catch(rethrowToCaller)
-  }
-
-  const target = Object.freeze({ [inspect.custom]: () => `RemoteModule<${module} on ${node}>` })
-  const get = (_: object, name: string | symbol): unknown => {
-    if (typeof name === 'symbol' || name in target) return Reflect.get(target, name)
-    if (NOT_REMOTE.has(name)) return undefined
-    return getOrAdd(functions, name, () => createStub(name))
-  }
-  return new Proxy(target, { get }) as unknown as RemoteModule<Api>
-}
-
-function checkSchemas(schemas: unknown = {}): ReadonlyMap<string, FunctionSchemas> {
-  if (typeof schemas !== 'object' || schemas === null) throw new OptionError('schemas', schemas, 'an object of schemas')
-  const checked = new Map<string, FunctionSchemas>()
-  for (const [name, given] of Object.entries(schemas)) {
-    const option = `schemas.${name}`
-    if (typeof given !== 'object' || given === null) throw new OptionError(option, given, '{ args, result }')
-    rejectUnknownOptions(given, ['args', 'result'], `${option}.`)
-    for (const [of, schema] of Object.entries(given)) checkSchema(schema, `${option}.${of}`)
-    checked.set(name, given)
-  }
-  return checked
-}
-
-async function validated(
-  schema: StandardSchemaV1,
-  value: unknown,
-  where: string,
-  of: 'args' | 'result',
-): Promise<unknown> {
-  const result = await schema['~standard'].validate(value)
-  if (result.issues !== undefined) throw new SchemaError(where, of, result.issues)
-  return result.value
 }

@@ -1,0 +1,107 @@
+import { TsunagiError } from '../../base/errors.ts'
+import type { NodeCore, NodeService } from '../../node/node-core.ts'
+import type { Atom, Term, Tuple } from '../../term/index.ts'
+import { type CallHandler, CallServer } from './incoming.ts'
+import { CallTransport } from './transport.ts'
+import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE } from './wire.ts'
+
+/** An outgoing call that is waiting for replies. */
+export interface TrackedCall {
+  /** The node that the replies must come from. */
+  readonly node: Atom | undefined
+  readonly isSettled: boolean
+  receive(kind: Term, value: Term, bytes: number): void
+  disconnected(): void
+  fail(error: unknown): void
+}
+
+/**
+ * A node's endpoint for typed calls, in both directions. It carries values, errors, cancellation and streams between
+ * two nodes. Choosing the node is up to the `CallRouter` of each call.
+ */
+export class CallChannel implements NodeService {
+  readonly core: NodeCore
+  readonly transport: CallTransport
+  readonly #server: CallServer
+  /** Outgoing attempts and open streams, by id, oldest first. */
+  readonly #attempts = new Map<number, TrackedCall>()
+  #lastId = 0
+  /** The latest attempt at the time when the node started leaving. */
+  #lastIdBeforeLeave = 0
+  #isClosed = false
+
+  constructor(core: NodeCore) {
+    this.core = core
+    this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
+    this.#server = new CallServer(core, this.transport)
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /**
+   * A leaving node also waits for the results of its own calls, but not of later ones: an application that keeps
+   * calling would never let it finish.
+   */
+  get busy(): boolean {
+    for (const [id, call] of this.#attempts) {
+      if (id > this.#lastIdBeforeLeave) break
+      if (!call.isSettled) return true
+    }
+    return this.#server.busy
+  }
+
+  /** Passes the calls for a service to `handler`, until the returned function is called. */
+  serve(service: Atom, handler: CallHandler): () => void {
+    return this.#server.serve(service, handler)
+  }
+
+  /** Routes the replies to a new attempt to `call`, and returns the attempt's id. */
+  track(call: TrackedCall): number {
+    this.#attempts.set(++this.#lastId, call)
+    return this.#lastId
+  }
+
+  untrack(id: number): void {
+    this.#attempts.delete(id)
+  }
+
+  down(peer: Atom): void {
+    this.#server.down(peer)
+    for (const call of [...this.#attempts.values()]) if (call.node === peer) call.disconnected()
+  }
+
+  leave(): void {
+    this.#lastIdBeforeLeave = this.#lastId
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#server.close()
+    for (const call of [...this.#attempts.values()]) {
+      call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.core.self.name} is closed`))
+    }
+  }
+
+  #receive(node: Atom, message: Tuple, bytes: number): void {
+    const kind = message[0]
+    const id = message[1]
+    if (typeof id !== 'number') return
+
+    if (kind === CALL) return this.#server.accept(node, id, message)
+    if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
+    if (kind === CANCEL) return this.#server.find(node, id)?.cancel()
+    if (kind === CLOSED) return this.#refuseAfter(node, id)
+
+    const call = this.#attempts.get(id)
+    if (call?.node === node) call.receive(kind, message[2], bytes)
+  }
+
+  /** Handles a `closed` message: the attempts after `lastId` did not run. */
+  #refuseAfter(node: Atom, lastId: number): void {
+    for (const [id, call] of [...this.#attempts]) {
+      if (id > lastId && call.node === node) call.receive(REFUSED, UNAVAILABLE, 0)
+    }
+  }
+}

@@ -1,0 +1,306 @@
+import { AsyncResource } from 'node:async_hooks'
+import { TsunagiError } from '../../base/errors.ts'
+import { duration, instance } from '../../base/options.ts'
+import { Pending } from '../../base/pending.ts'
+import { deferred, type WaitOptions } from '../../base/wait.ts'
+import { OutgoingCall } from '../../process/call-trace.ts'
+import { type Atom, atom, type Term, tuple } from '../../term/index.ts'
+import { noConnection, type RpcTarget, timedOut } from '../rpc/outcome.ts'
+import type { CallChannel, TrackedCall } from './channel.ts'
+import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
+import { isAsyncIterable, StreamConsumer } from './streams.ts'
+import {
+  ACK,
+  CALL,
+  CANCEL,
+  ERROR,
+  encodeValue,
+  ITEM,
+  onAnyAbort,
+  REFUSED,
+  RESULT,
+  STREAM,
+  splitSignals,
+} from './wire.ts'
+
+/** The options that all typed proxies have. They apply to each call. */
+export interface TypedCallOptions extends WaitOptions {
+  /** Error classes that thrown errors keep, so that `instanceof` works. They are matched by name. */
+  readonly errors?: readonly ErrorClass[]
+}
+
+/** Validated {@link TypedCallOptions}. */
+export interface CallSettings {
+  readonly timeout: number
+  readonly signals: readonly AbortSignal[]
+  readonly errors: readonly ErrorClass[]
+}
+
+/** Ignores other options. @throws OptionError */
+export function resolveCallSettings({ timeout = 5000, signal, errors = [] }: TypedCallOptions): CallSettings {
+  if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
+  return {
+    timeout: duration(timeout, 'timeout'),
+    signals: signal === undefined ? [] : [signal],
+    errors: checkErrorClasses(errors, 'errors'),
+  }
+}
+
+/** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
+export interface CallRouter<Call> {
+  /** Sends a new call to a node, now or later. */
+  dispatch(call: Call): void
+  /** The call did not run on `node`. */
+  refused(call: Call, node: Atom, reason: Term): void
+  /** The connection to `node` was lost, so the call may have run. */
+  lost(call: Call, node: Atom): void
+  /** An attempt has ended, for any reason. `isAnswered`: the node has replied. */
+  released?(call: Call, node: Atom, isAnswered: boolean): void
+  /** The call has its outcome. */
+  settled?(call: Call): void
+  /** Returns a more specific error for a call that has timed out. */
+  timeoutError?(call: Call, timeout: number): Error | undefined
+}
+
+/** One call of a method, from the caller's side. A router may send it several times, to one node at a time. */
+export class TypedCall extends Pending<unknown> implements TrackedCall {
+  /** The node that is handling the current attempt. */
+  node: Atom | undefined = undefined
+  /** The node of the latest attempt, even if that attempt has ended. */
+  lastNode: Atom | undefined = undefined
+  readonly #channel: CallChannel
+  readonly #router: CallRouter<TypedCall>
+  readonly #name: string
+  readonly #method: string
+  readonly #arity: number
+  /** A snapshot, because the application may change the arguments before the call is sent or sent again. */
+  readonly #args: Term
+  readonly #signalPositions: Term
+  readonly #signals: readonly AbortSignal[]
+  readonly #settings: CallSettings
+  readonly #promise: Promise<unknown>
+  /** The caller's async context, which holds the parent span. */
+  readonly #traceScope: AsyncResource | undefined
+  #trace: OutgoingCall | undefined
+  #stopWatchingSignals: (() => void) | undefined
+  #consumer: StreamConsumer | undefined
+  #id = 0
+
+  /** @param name the module or class, for errors and traces @throws EncodeError */
+  constructor(
+    channel: CallChannel,
+    router: CallRouter<never>,
+    name: string,
+    method: string,
+    given: readonly unknown[],
+    settings: CallSettings,
+  ) {
+    const { promise, resolve, reject } = deferred<unknown>()
+    super(resolve, reject)
+    this.#promise = promise
+    this.#channel = channel
+    this.#router = router as CallRouter<TypedCall>
+    this.#name = name
+    this.#method = method
+    this.#settings = settings
+    this.#traceScope = channel.core.processes.tracer === undefined ? undefined : new AsyncResource('TsunagiCall')
+
+    const isImmutable = given.every(isImmutableValue)
+    const split = isImmutable ? undefined : splitSignals(given)
+    const args = split?.args ?? given
+    this.#args = (isImmutable ? args : encodeValue(args)) as Term
+    this.#arity = args.length
+    this.#signalPositions = split?.positions
+    this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
+  }
+
+  /** Describes the call for an `RpcError`. */
+  get target(): RpcTarget {
+    const node = this.lastNode?.name ?? 'any node'
+    return { node, module: atom(this.#name), name: atom(this.#method), arity: this.#arity }
+  }
+
+  /**
+   * Dispatches the call. The caller cannot know yet whether the method streams, so the promise is also an async
+   * iterable.
+   */
+  start(): Promise<unknown> {
+    const { core, isClosed } = this.#channel
+    const aborted = this.#signals.length === 0 ? undefined : this.#signals.find((signal) => signal.aborted)
+
+    if (aborted !== undefined) this.reject(aborted.reason)
+    else if (isClosed) this.reject(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
+    else {
+      if (this.#signals.length > 0) this.#stopWatchingSignals = onAnyAbort(this.#signals, (why) => this.giveUp(why))
+      this.expireAfter(this.#settings.timeout, core.options.clock, () => this.#timeOut())
+      this.#router.dispatch(this)
+    }
+    return asIterable(this.#promise)
+  }
+
+  /** Starts an attempt, and cancels the previous one. Returns false if the node is not connected. */
+  sendTo(node: Atom, service: Atom, target: Term): boolean {
+    const { transport } = this.#channel
+    if (!transport.isConnected(node)) return false
+    if (this.isSettled) return true
+
+    this.#cancelAttempt()
+    if (this.lastNode === undefined) this.#startTrace(node)
+    this.node = node
+    this.lastNode = node
+    this.#id = this.#channel.track(this)
+
+    try {
+      const token = this.#trace?.token
+      transport.send(
+        node,
+        tuple(CALL, this.#id, service, target, this.#method, this.#args, this.#signalPositions, token),
+      )
+    } catch (error) {
+      this.#endAttempt(false)
+      this.fail(error)
+    }
+    return true
+  }
+
+  /** Handles a message from the node of the current attempt. */
+  receive(kind: Term, value: Term, bytes: number): void {
+    const node = this.node as Atom
+    if (kind === RESULT) {
+      this.#endAttempt(true)
+      this.#end(undefined)
+      if (this.#consumer === undefined) this.resolve(value)
+      else this.#consumer.end()
+    } else if (kind === ERROR) {
+      this.#endAttempt(true)
+      this.fail(restoreError(value, this.#settings.errors))
+    } else if (this.#consumer !== undefined) {
+      if (kind !== ITEM || this.#consumer.push(value, bytes)) return
+      this.fail(new TsunagiError('ERR_PROTOCOL', `${node.name} sent more stream items than were requested`))
+    } else if (kind === REFUSED) {
+      this.#endAttempt(true)
+      this.#router.refused(this, node, value)
+    } else if (kind === STREAM) {
+      this.#openStream(node)
+    }
+  }
+
+  /** Called when the connection to the node of the current attempt is lost. */
+  disconnected(): void {
+    const node = this.node as Atom
+    this.#endAttempt(false)
+    // A stream that has started cannot be resumed.
+    if (this.#consumer === undefined) this.#router.lost(this, node)
+    else this.fail(noConnection(this.target, undefined))
+  }
+
+  /** Fails the call or its stream, and cancels the current attempt. */
+  fail(error: unknown): void {
+    if (this.isSettled && this.#consumer === undefined) return
+    this.#cancelAttempt()
+    this.#end({ error })
+
+    if (this.#consumer !== undefined) this.#consumer.end({ error })
+    else if (error instanceof Error) this.resolve(rejectWithCallerStack(error))
+    else this.reject(error)
+  }
+
+  /** Fails the call with a signal's reason, which belongs to the application and is passed on unchanged. */
+  override giveUp(reason: unknown): void {
+    this.#cancelAttempt()
+    this.#end({ error: reason })
+    this.#consumer?.abort({ error: reason })
+    this.reject(reason)
+  }
+
+  protected override settled(): void {
+    this.#router.settled?.(this)
+  }
+
+  #timeOut(): void {
+    const { timeout } = this.#settings
+    this.fail(this.#router.timeoutError?.(this, timeout) ?? timedOut(this.target, timeout))
+  }
+
+  #openStream(node: Atom): void {
+    this.#router.released?.(this, node, true)
+    this.#consumer = new StreamConsumer({
+      acknowledge: (count) => this.#channel.transport.notify(node, tuple(ACK, this.#id, count)),
+      cancel: () => {
+        this.#cancelAttempt()
+        this.#end(undefined)
+      },
+    })
+    this.resolve(this.#consumer.createIterator())
+  }
+
+  #cancelAttempt(): void {
+    if (this.node === undefined) return
+    this.#channel.transport.notify(this.node, tuple(CANCEL, this.#id))
+    this.#endAttempt(false)
+  }
+
+  #endAttempt(isAnswered: boolean): void {
+    const node = this.node as Atom
+    this.node = undefined
+    this.#channel.untrack(this.#id)
+    if (this.#consumer === undefined) this.#router.released?.(this, node, isAnswered)
+  }
+
+  /** Releases what the call holds until its result has arrived or its stream has ended. */
+  #end(failure: { readonly error: unknown } | undefined): void {
+    this.#stopWatchingSignals?.()
+    // A call that never found a node is reported too.
+    if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
+    this.#trace?.end(failure)
+    this.#trace = undefined
+  }
+
+  #startTrace(node: Atom): void {
+    const { processes, self } = this.#channel.core
+    const begin = (): OutgoingCall | undefined =>
+      OutgoingCall.begin(processes.tracer, () => ({
+        kind: 'rpc',
+        self: self.name,
+        node: node.name,
+        target: `${this.#name}:${this.#method}/${this.#arity}`,
+      }))
+    this.#trace = this.#traceScope === undefined ? begin() : this.#traceScope.runInAsyncScope(begin)
+  }
+}
+
+function isImmutableValue(value: unknown): boolean {
+  const type = typeof value
+  return type === 'string' || type === 'number' || type === 'boolean' || value === null || value === undefined
+}
+
+/**
+ * Returns a promise that rejects two microtasks later. By then the call's promise has adopted it, so V8 can find the
+ * functions that await the call. Unlike a `catch` handler on every call, this costs nothing when calls succeed.
+ */
+function rejectWithCallerStack(error: Error): Promise<never> {
+  return Promise.resolve(error).then().then(throwWithCallerStack)
+}
+
+/** Lets `for await` iterate over the promise of a stream. */
+export function asIterable(promise: Promise<unknown>): Promise<unknown> {
+  ;(promise as Promise<unknown> & AsyncIterable<unknown>)[Symbol.asyncIterator] = iterateResult
+  return promise
+}
+
+function iterateResult(this: Promise<unknown>): AsyncIterableIterator<unknown> {
+  const opened = this.then((result) => {
+    if (isAsyncIterable(result)) return result as AsyncIterableIterator<unknown>
+    throw new TypeError('the remote method did not return an async iterable')
+  })
+  // The error is reported by `next()`, which may be called later.
+  opened.catch(() => {})
+
+  return {
+    next: () => opened.then((stream) => stream.next()),
+    return: async () => (await opened).return?.() ?? { done: true, value: undefined },
+    [Symbol.asyncIterator]() {
+      return this
+    },
+  }
+}

@@ -1,0 +1,94 @@
+import { AsyncResource } from 'node:async_hooks'
+import { hasCode } from '../../base/errors.ts'
+import { nextTurn, soon, takeTurn } from '../../base/turn.ts'
+import type { NodeCore } from '../../node/node-core.ts'
+import { type Atom, atom, isTuple, type Pid, type Term, type Tuple } from '../../term/index.ts'
+import { decodeValue, encodeValue, VALUE_TERMS } from './wire.ts'
+
+const PROCESS_NAME = atom('tsunagi_calls')
+
+/** Receives a message from `node`. `bytes` is its encoded size. */
+type Receiver = (node: Atom, message: Tuple, bytes: number) => void
+
+/**
+ * Carries the messages of typed calls. Messages to the local node are encoded and delivered later, like all others, so
+ * that a test with one node behaves like production.
+ */
+export class CallTransport {
+  readonly #core: NodeCore
+  readonly #receive: Receiver
+  /** A local callee must not inherit the `AsyncLocalStorage` context of its caller, or of another caller. */
+  readonly #localScope = new AsyncResource('TsunagiCalls')
+  #localQueue: Buffer[] = []
+  #pid: Pid | undefined
+
+  constructor(core: NodeCore, receive: Receiver) {
+    this.#core = core
+    this.#receive = receive
+  }
+
+  /** Starts the node's process for typed calls on first use. @throws TsunagiError `ERR_CLOSED` */
+  open(): Pid {
+    this.#pid ??= this.#core.processes.serve(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
+      if (peer !== undefined && isTuple(message)) this.#receive(peer, message, bytes)
+    }).pid
+    return this.#pid
+  }
+
+  isConnected(node: Atom): boolean {
+    return node === this.#core.self || this.#core.peers.linkTo(node) !== undefined
+  }
+
+  /**
+   * Sends a message, or drops it if the node is not connected.
+   *
+   * @throws TsunagiError `ERR_ENCODE`, `ERR_LIMIT`, `ERR_LINK_FULL`
+   */
+  send(node: Atom, message: Term): void {
+    if (node !== this.#core.self) {
+      this.#core.peers.linkTo(node)?.send.sendToName(this.open(), PROCESS_NAME, message, false)
+    } else if (this.#localQueue.push(encodeValue(message).bytes) === 1) {
+      // A loop of local calls must not keep the event loop from reading sockets.
+      if (takeTurn()) soon(this.#deliverLocal)
+      else nextTurn(this.#deliverLocal)
+    }
+  }
+
+  /** Sends a small message that has no failure path. It is dropped if the peer has stopped reading. */
+  notify(node: Atom, message: Term): void {
+    try {
+      this.send(node, message)
+    } catch (error) {
+      if (!hasCode(error, 'ERR_LINK_FULL')) throw error
+    }
+  }
+
+  /** Returns a promise if the connection is over its high-water mark. It resolves when that is no longer the case. */
+  whenWritable(node: Atom): Promise<void> | undefined {
+    const { drained, peers } = this.#core
+    const isFull = (): boolean => peers.linkTo(node)?.send.full === true
+    if (!isFull()) return undefined
+
+    return new Promise((resolve) => {
+      const stop = drained.add(() => {
+        if (isFull()) return
+        stop()
+        resolve()
+      })
+    })
+  }
+
+  readonly #deliverLocal = (): void => {
+    const queue = this.#localQueue
+    this.#localQueue = []
+    this.#localScope.runInAsyncScope(() => {
+      for (const bytes of queue) {
+        try {
+          this.#receive(this.#core.self, decodeValue(bytes) as Tuple, bytes.length)
+        } catch (error) {
+          this.#core.options.logger.error({ err: error }, 'failed to handle a local call')
+        }
+      }
+    })
+  }
+}
