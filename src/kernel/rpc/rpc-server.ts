@@ -182,9 +182,13 @@ export class RpcRunner implements NodeService {
     return serveCall(processes.tracer, { kind: 'rpc', self: self.name, node: caller, target }, carrier, invoke)
   }
 
-  /** The stack frame of a function that is not exposed with this arity. Its location lists the other arities. */
-  #undefinedFrame(module: Term, name: Term, args: readonly Term[]): Term {
-    const arities = this.#exposed.aritiesOf(module, name)
+  /**
+   * The stack frame of a function that is not exposed with this arity. For Tsunagi callers, its location lists the
+   * other arities. BEAM callers get the frame that OTP would return, because they may match on it.
+   */
+  #undefinedFrame({ caller, module, name, args }: Omit<Invocation, 'from'>): Term {
+    const isTsunagi = caller === this.#core.self.name || this.#core.peers.find(atom(caller))?.ours === true
+    const arities = isTsunagi ? this.#exposed.aritiesOf(module, name) : []
     return tuple(module, name, args, arities.length === 0 ? [] : [tuple(EXPOSED_ARITIES, arities)])
   }
 
@@ -207,7 +211,8 @@ export class RpcRunner implements NodeService {
 
       const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
-      if (applied === undefined) return undef([this.#undefinedFrame(module, name, args), ...applyFrames])
+      if (applied === undefined)
+        return undef([this.#undefinedFrame({ ...application, module, name, args }), ...applyFrames])
       applyFrames = [tuple(application.module, application.name, application.args.length, [])]
       if (applied instanceof UnknownFun) return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
       ;({ module, name, args } = applied)
