@@ -9,7 +9,7 @@ import { Writer } from '../term/writer.ts'
 import { type AtomBudget, NoAtomCache, OutgoingAtomCache } from './atom-cache.ts'
 import type { Carrier } from './carrier.ts'
 import * as op from './control.ts'
-import { DFLAG } from './flags.ts'
+import { BEAM_NODE_FLAGS, DFLAG } from './flags.ts'
 import { FRAGMENT_THRESHOLD_BYTES, FragmentScheduler, messageTooLarge, type Source, type Target } from './fragments.ts'
 import { Outbox } from './outbox.ts'
 
@@ -357,6 +357,7 @@ export class LinkSender {
       nativeRecords,
     })
     writer.maxMessageBytes = this.#maxMessageBytes
+    if ((this.#flags & BEAM_NODE_FLAGS) !== BEAM_NODE_FLAGS) writer.marks = 'none'
     return writer
   }
 

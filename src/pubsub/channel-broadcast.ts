@@ -115,6 +115,7 @@ function checkJson(value: Term, path: string, depth = 0): void {
 /** Returns a term that a BEAM node converts to the same JSON as `JSON.stringify` does here. */
 function payloadTerm(value: unknown, path: string, depth = 0): Term {
   if (depth > MAX_DEPTH) throw tooDeepError()
+  if (typeof value === 'number' && !Number.isFinite(value)) throw notJsonError(path)
   if (value === null || typeof value === 'boolean' || typeof value === 'number' || typeof value === 'bigint')
     return value
   if (typeof value === 'string' || isAtom(value) || value instanceof Float) return value

@@ -1,8 +1,10 @@
 import { isUtf8 } from 'node:buffer'
+import { asBuffer } from '../base/layout.ts'
 import { defaultLimits, type Limits } from '../base/limits.ts'
-import { type Atom, AtomClass, atom, atomFromUtf8 } from './atom.ts'
+import { type Atom, AtomClass, atom, atomFromUtf8, atomName } from './atom.ts'
 import { DecodeError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
+import { fromStruct, MARK_KEY, MARK_VALUE, nonFiniteNumber, unmarkedEmptyMaps } from './js-values.ts'
 import * as tag from './tags.ts'
 import {
   Bitstring,
@@ -24,6 +26,10 @@ const LARGE_BINARY_BYTES = 4096
 
 /** V8 limits a bigint to 2^30 bits. */
 const MAX_BIG_BYTES = 2 ** 27 - 1
+
+/** Fields of marked maps that are decoded the same way whatever the options. */
+const SET_MEMBERS_FIELD = atom('map')
+const BYTES_FIELD = atom('bytes')
 
 /** Reads terms from a buffer. Each link has one. Every method leaves `position` after the bytes it read. */
 export class Decoder {
@@ -246,6 +252,7 @@ export class Decoder {
   }
 
   #list(length: number, depth: number): Term {
+    if (length === 0) return this.#marked(depth)
     this.#checkCount(length, 1, depth)
     const list: Term[] = []
     for (let i = 0; i < length; i++) list.push(this.#term(depth + 1))
@@ -254,6 +261,74 @@ export class Decoder {
       return list
     }
     return this.#tail(list, depth)
+  }
+
+  /** Reads the term after a wire mark; see `js-values.ts`. */
+  #marked(depth: number): Term {
+    const { bytes, position } = this
+    const isTwice = bytes[position] === tag.LIST && position + 5 < this.end && bytes.readUInt32BE(position + 1) === 0
+    if (isTwice) this.position += 5
+
+    const kind = this.u8()
+    if (kind === tag.MAP) {
+      const pairs = this.u32()
+      if (isTwice && this.#maps === 'object') return this.#map(pairs, depth)
+      this.#checkCount(pairs, 2, depth)
+      return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth)
+    }
+    if (kind === tag.BINARY && this.#binaries !== 'string') {
+      const length = this.u32()
+      const value = this.#bytes(this.#consume(length), length)
+      return isTwice ? asBuffer(value) : value
+    }
+
+    this.position--
+    if (isIntegerTag(kind)) return BigInt(this.#term(depth) as number | bigint)
+    if (!isAtomTag(kind)) return this.#tail([], depth)
+    const found = this.atom()
+    return nonFiniteNumber(found) ?? found.value
+  }
+
+  /**
+   * Reads the remaining pairs of a marked map, and returns the value that the map represents. A malformed map is
+   * returned as an ordinary one, so that no data is lost.
+   */
+  #struct(fields: Map<Term, Term>, pairs: number, depth: number): Term {
+    for (let i = 0; i < pairs; i++) {
+      const key = this.#term(depth + 1)
+      if (fields.has(key)) throw this.fail('a map has the same key twice')
+      fields.set(key, this.#structField(key, depth + 1))
+    }
+
+    const struct: Record<string, Term> = {}
+    for (const [key, value] of fields) {
+      const name = atomName(key)
+      if (name === undefined) return fields
+      setProperty(struct, name, value)
+    }
+    const value = fromStruct(struct, (parts) => this.#countParts(parts)) as Term
+    return value ?? (this.#maps === 'map' ? fields : struct)
+  }
+
+  #structField(key: Term, depth: number): Term {
+    const kind = this.bytes[this.position]
+    if (key === SET_MEMBERS_FIELD && kind === tag.MAP) {
+      this.u8()
+      const size = this.u32()
+      this.#checkCount(size, 2, depth)
+      const members = new Map<Term, Term>()
+      for (let i = 0; i < size; i++) members.set(this.#term(depth + 1), this.#term(depth + 1))
+      return members
+    }
+    if (key !== BYTES_FIELD) return this.#term(depth)
+
+    const binaries = this.#binaries
+    this.#binaries = 'bytes'
+    try {
+      return this.#term(depth)
+    } finally {
+      this.#binaries = binaries
+    }
   }
 
   /**
@@ -439,7 +514,12 @@ export class Decoder {
   /** MAP_EXT: a plain object if all keys are atoms, otherwise a `Map`. */
   #map(pairs: number, depth: number): Term {
     this.#checkCount(pairs, 2, depth)
-    if (this.#maps === 'map') return this.#fillMap(new Map(), pairs, depth)
+    if (pairs > 1 && this.#skipKeyMark()) return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth)
+    if (this.#maps === 'map') {
+      const map = this.#fillMap(new Map(), pairs, depth)
+      if (pairs === 0) unmarkedEmptyMaps.add(map)
+      return map
+    }
 
     const keys: Atom[] = []
     const result: Record<string, Term> = {}
@@ -466,6 +546,18 @@ export class Decoder {
     }
 
     return result
+  }
+
+  /** Consumes the next pair if it is the key mark; see `js-values.ts`. */
+  #skipKeyMark(): boolean {
+    const { bytes, position } = this
+    const isMark =
+      isAtomTag(bytes[position] as number) &&
+      this.atom() === MARK_KEY &&
+      isAtomTag(bytes[this.position] as number) &&
+      this.atom() === MARK_VALUE
+    if (!isMark) this.position = position
+    return isMark
   }
 
   /**
@@ -521,6 +613,10 @@ function isAtomTag(kind: number): boolean {
     kind === tag.ATOM ||
     kind === tag.SMALL_ATOM
   )
+}
+
+function isIntegerTag(kind: number): boolean {
+  return kind === tag.SMALL_INTEGER || kind === tag.INTEGER || kind === tag.SMALL_BIG || kind === tag.LARGE_BIG
 }
 
 /** Sets an own property. An assignment to `__proto__` would change the object's prototype. */

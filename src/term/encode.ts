@@ -1,7 +1,8 @@
+import { types } from 'node:util'
 import { TsunagiError } from '../base/errors.ts'
 import { warnAboutUnknownOptions } from '../base/options.ts'
 import type { Atom } from './atom.ts'
-import { type AtomRefs, EncodedTerm, Encoder } from './encoder.ts'
+import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
 import { EncodeError } from './errors.ts'
 import { toOutgoingTerm } from './json-values.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
@@ -50,6 +51,10 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   const bytes = Buffer.allocUnsafe(writer.position)
   writer.bytes.copy(bytes, 0, 0, writer.position)
   writer.reset()
+  encoder.refs = undefined
+  encoder.marks = 'all'
+  encoder.markBytes = false
+  encoder.forBeam = false
   cachedContext = context
   return bytes
 }
@@ -68,9 +73,23 @@ export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer
   const compressed = options?.compressed ?? false
   const context = acquireContext()
   context.encoder.stringKeys = options?.keys === 'strings'
+  context.encoder.marks = 'non-terms'
   context.writer.u8(VERSION)
   const bytes = writeTerm(term, context)
   return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed)
+}
+
+/**
+ * Like {@link encode}, for bytes that only Tsunagi will decode: an empty `Map` stays a `Map`, and bytes stay bytes
+ * unless `markBytes` is false.
+ */
+export function encodeMarked(value: Sendable, options: EncodeOptions = {}, markBytes = true): Buffer {
+  const term = toOutgoingTerm(value, options)
+  const context = acquireContext()
+  context.encoder.stringKeys = options.keys === 'strings'
+  context.encoder.markBytes = markBytes
+  context.writer.u8(VERSION)
+  return writeTerm(term, context)
 }
 
 /** Options of {@link encodeTerm}. */
@@ -104,10 +123,6 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}): Encod
   encoder.nativeRecords = options.nativeRecords === true
 
   const bytes = writeTerm(term, context)
-
-  encoder.refs = undefined
-  encoder.markBytes = false
-  encoder.forBeam = false
   return new EncodedTerm(bytes, [...(refs?.atoms ?? [])], [...(refs?.keys ?? [])])
 }
 
@@ -161,7 +176,8 @@ function locate(value: unknown, path: string, depth: number, probe: EncodeContex
     return undefined
   } catch {
     // Nothing was written, so the value itself is invalid. Don't search its elements: there could be millions.
-    if (probe.writer.position === 0 || typeof value !== 'object' || value === null) return path
+    if (typeof value !== 'object' || value === null) return path
+    if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path
   }
 
   for (const [step, child] of children(value)) {
@@ -184,6 +200,13 @@ function* children(value: object): Iterable<[string, unknown]> {
       yield [typeof key === 'string' ? `.get(${JSON.stringify(key)})` : ` (value ${i})`, element]
       i++
     }
+  } else if (value instanceof ExactValue) {
+    yield ['', value.value]
+  } else if (types.isSet(value)) {
+    let i = 0
+    for (const member of value) yield [` (member ${i++})`, member]
+  } else if (value instanceof Error) {
+    yield ['.cause', value.cause]
   } else {
     for (const [key, element] of Object.entries(value)) {
       yield [/^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`, element]

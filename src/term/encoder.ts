@@ -1,10 +1,21 @@
-import { type Atom, AtomClass, atom, isAtom } from './atom.ts'
+import { types } from 'node:util'
+import { hasCode } from '../base/errors.ts'
+import { type Atom, AtomClass, atom, atomName, isAtom } from './atom.ts'
 import { beamKey } from './equal.ts'
 import { EncodeError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
+import {
+  MARK_KEY,
+  MARK_VALUE,
+  nonFiniteAtom,
+  type Struct,
+  setStruct,
+  toStruct,
+  unmarkedEmptyMaps,
+} from './js-values.ts'
 import * as tag from './tags.ts'
 import { Bitstring, ExternalFun, Float, Fun, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
-import { isBytes, isMap, isPlainObject } from './type-guards.ts'
+import { brandClass, isBytes, isMap, isPlainObject } from './type-guards.ts'
 import type { Writer } from './writer.ts'
 
 /** The atom references of a message, which let a term contain an index instead of the atom's text. */
@@ -44,10 +55,18 @@ export class Encoder {
    * Encode bytes as BIT_BINARY_EXT with 8 bits in the last byte. Tsunagi's decoder then doesn't mistake them for text.
    */
   markBytes = false
+  /**
+   * Which values get a wire mark; see `js-values.ts`. `'non-terms'` keeps the standard encoding of every value that
+   * has an Erlang equivalent. `'none'` is for C and Java nodes, which would read the mark as an empty list.
+   */
+  marks: 'all' | 'non-terms' | 'none' = 'all'
   /** The receiver is a BEAM node, so reject terms that any supported OTP release cannot represent. */
   forBeam = false
   /** The receiver supports native records, as OTP 29 does. Only relevant with `forBeam`. */
   nativeRecords = false
+  /** Set while the contents of an {@link ExactValue} are written. */
+  #isExact = false
+  #marksWritten = 0
 
   constructor(out: Writer) {
     this.out = out
@@ -86,6 +105,7 @@ export class Encoder {
       case 'undefined':
         return this.atom(UNDEFINED)
       case 'bigint':
+        if (this.#isExact) this.#mark()
         return this.#bigint(value)
       default:
         throw new EncodeError(`a ${typeof value} has no Erlang form`)
@@ -129,13 +149,24 @@ export class Encoder {
       }
     } else if (Number.isSafeInteger(value) && value !== 0) {
       this.#bigint(BigInt(value))
-    } else {
+    } else if (Number.isFinite(value)) {
       this.#float(value)
+    } else if (this.markBytes) {
+      this.#struct({ type: 'Number', value: nonFiniteAtom(value) }, 0)
+    } else {
+      this.#mark()
+      this.atom(nonFiniteAtom(value))
     }
   }
 
+  /** Writes the wire mark, a list with no elements whose tail is the next term. */
+  #mark(count = 1): void {
+    if (this.marks === 'none') return
+    for (let i = 0; i < count; i++) this.out.tag32(tag.LIST, 0)
+    this.#marksWritten++
+  }
+
   #float(value: number): void {
-    if (!Number.isFinite(value)) throw new EncodeError(`${value} has no Erlang form`)
     const out = this.out
     out.ensure(9)
     const { bytes, position } = out
@@ -238,7 +269,7 @@ export class Encoder {
     const { length } = list
     if (length === 0) return out.u8(tag.NIL)
 
-    if (length <= 65535 && isByteList(list)) {
+    if (length <= 65535 && isByteList(list, this.#isExact)) {
       out.ensure(3 + length)
       out.u8(tag.STRING)
       out.u16(length)
@@ -253,17 +284,9 @@ export class Encoder {
 
   #object(value: object, depth: number): void {
     const out = this.out
-    if (isBytes(value)) {
-      if (this.markBytes && value.length > 0) {
-        out.tag32(tag.BIT_BINARY, value.length)
-        out.u8(8)
-      } else {
-        out.tag32(tag.BINARY, value.length)
-      }
-      return out.raw(value)
-    }
-
+    if (isBytes(value)) return this.#bytes(value)
     if (value instanceof Pid) return this.pid(value)
+    if (value instanceof ExactValue) return this.#exact(value, depth)
     if (value instanceof EncodedTerm) return this.#encoded(value)
     if (value instanceof Reference) return this.reference(value)
     if (isMap(value)) return this.#map(value, depth)
@@ -296,9 +319,51 @@ export class Encoder {
     if (value instanceof NativeRecord) return this.#record(value, depth)
     if (isAtom(value)) return this.atom(atom(value.name))
 
-    const name = value.constructor?.name ?? 'an unknown class'
-    const hint = value instanceof Date ? ' (send getTime() or toISOString())' : ''
-    throw new EncodeError(`an instance of ${name} has no Erlang form${hint}`)
+    const struct = types.isSet(value) ? distinctSetStruct(value) : toStruct(value)
+    if (struct !== undefined) return this.#struct(struct, depth)
+    throw new EncodeError(`an instance of ${value.constructor?.name ?? 'an unknown class'} has no Erlang form`)
+  }
+
+  #bytes(value: Uint8Array): void {
+    const out = this.out
+    const keepsBuffer = this.#isExact && Buffer.isBuffer(value)
+    if (this.markBytes && value.length > 0 && !keepsBuffer) {
+      out.tag32(tag.BIT_BINARY, value.length)
+      out.u8(8)
+    } else {
+      // A peer counts as a BEAM node until it has identified itself, so it may well run Tsunagi.
+      if (this.#isExact || this.markBytes || this.forBeam) this.#mark(keepsBuffer ? 2 : 1)
+      out.tag32(tag.BINARY, value.length)
+    }
+    out.raw(value)
+  }
+
+  #exact({ value }: ExactValue, depth: number): void {
+    const { stringKeys } = this
+    const wasExact = this.#isExact
+    this.stringKeys = false
+    this.#isExact = true
+    try {
+      this.#term(value, depth)
+    } finally {
+      this.stringKeys = stringKeys
+      this.#isExact = wasExact
+    }
+  }
+
+  /** A marked MAP_EXT. Its keys are atoms even with `keys: 'strings'`. */
+  #struct(struct: Struct, depth: number): void {
+    if (depth >= MAX_DEPTH) throw tooDeep()
+    const fields = Object.entries(struct)
+    if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE])
+    else this.#mark()
+
+    this.out.tag32(tag.MAP, fields.length)
+    for (const [name, value] of fields) {
+      this.atom(atom(name), true)
+      if (name === 'map') this.#pairs(value as ReadonlyMap<unknown, unknown>, depth + 1)
+      else this.#term(value, depth + 1)
+    }
   }
 
   #encoded({ atoms, keys, bytes }: EncodedTerm): void {
@@ -310,19 +375,20 @@ export class Encoder {
     this.out.raw(bytes)
   }
 
-  /** MAP_EXT with atom keys (or binaries with `keys: 'strings'`). */
+  /** MAP_EXT with atom keys (or binaries with `keys: 'strings'`, unless the object is an Elixir struct). */
   #plain(value: object, depth: number): void {
     if (depth >= MAX_DEPTH) throw tooDeep()
     const out = this.out
     const at = out.position - out.start
     out.tag32(tag.MAP, 0)
 
+    const stringKeys = this.stringKeys && !isAtom((value as Struct).__struct__)
     let pairs = 0
     let keysWellFormed = true
     for (const key in value) {
       if (!Object.hasOwn(value, key)) continue
       pairs++
-      if (this.stringKeys) keysWellFormed = this.#string(key) && keysWellFormed
+      if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed
       else this.atom(atom(key), true)
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
@@ -339,25 +405,37 @@ export class Encoder {
     bytes[position + 4] = pairs
   }
 
+  /** A map whose keys are all atoms is decoded as an object, unless it is marked. */
   #map(value: ReadonlyMap<unknown, unknown>, depth: number): void {
+    const needsMark = this.#isExact
+      ? hasOnlyAtomKeys(value)
+      : value.size === 0 && this.marks === 'all' && !unmarkedEmptyMaps.has(value)
+    if (needsMark) this.#mark(2)
+    this.#pairs(value, depth)
+  }
+
+  #pairs(value: ReadonlyMap<unknown, unknown>, depth: number): void {
     if (depth >= MAX_DEPTH) throw tooDeep()
     const out = this.out
     out.tag32(tag.MAP, value.size)
     const seen = value.size > 1 ? new Set<unknown>() : undefined
+    let hasMarkedKey = false
     for (const [key, element] of value) {
       const from = out.position - out.start
+      const marksWritten = this.#marksWritten
       this.#term(key, depth + 1)
+      hasMarkedKey ||= this.#marksWritten !== marksWritten
       if (seen !== undefined) {
         const asWritten = !this.forBeam || (Array.isArray(key) && !hasOtherEncoding(key))
         const same = asWritten ? out.bytes.toString('latin1', out.start + from, out.position) : beamKey(key as Term)
-        if (seen.has(same)) {
-          const hint = this.forBeam ? ' (0.0 and -0.0 are the same key until OTP 26)' : ''
-          throw new EncodeError(`two keys of a Map are the same Erlang term${hint}`)
-        }
+        if (seen.has(same)) throw duplicateKey(this.forBeam)
         seen.add(same)
       }
       this.#term(element, depth + 1)
     }
+
+    // Keys that differ only in a wire mark are equal for nodes that ignore the mark.
+    if (hasMarkedKey && distinct(value.keys()).length < value.size) throw duplicateKey(this.forBeam)
   }
 
   /** NEW_PID_EXT: node, id u32, serial u32, creation u32. */
@@ -414,12 +492,14 @@ export class Encoder {
     this.#term(oldUniq, depth + 1)
     this.pid(pid)
 
-    const mark = this.markBytes
+    const { markBytes, marks } = this
     this.markBytes = false
+    this.marks = 'none'
     try {
       this.#elements(free, depth)
     } finally {
-      this.markBytes = mark
+      this.markBytes = markBytes
+      this.marks = marks
     }
 
     out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at)
@@ -439,9 +519,31 @@ export class Encoder {
   }
 }
 
-function isByteList(list: readonly unknown[]): boolean {
+/** Removes the values that are the same Erlang term as another one. */
+function distinct(values: Iterable<unknown>): unknown[] {
+  const byKey = new Map<unknown, unknown>()
+  try {
+    for (const value of values) byKey.set(beamKey(value as Term), value)
+  } catch (error) {
+    throw hasCode(error, 'ERR_LIMIT') ? tooDeep() : error
+  }
+  return [...byKey.values()]
+}
+
+/** A `Set` can hold several equal objects, but a `MapSet` cannot. Such a set also lists all of its members. */
+function distinctSetStruct(set: ReadonlySet<unknown>): Struct {
+  const members = distinct(set)
+  return members.length === set.size ? setStruct(set) : { ...setStruct(members), members: [...set] }
+}
+
+function hasOnlyAtomKeys(map: ReadonlyMap<unknown, unknown>): boolean {
+  for (const key of map.keys()) if (atomName(key) === undefined) return false
+  return true
+}
+
+function isByteList(list: readonly unknown[], keepsBigints: boolean): boolean {
   for (const item of list) {
-    if (typeof item === 'bigint' ? item < 0n || item > 255n : !isByte(item)) return false
+    if (typeof item === 'bigint' ? keepsBigints || item < 0n || item > 255n : !isByte(item)) return false
   }
   return true
 }
@@ -461,8 +563,26 @@ function tooLarge(what: string, size: number, limit: number, unit: string): Enco
   return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`)
 }
 
+function duplicateKey(forBeam: boolean): EncodeError {
+  const hint = forBeam ? ' (0.0 and -0.0 are the same key until OTP 26)' : ''
+  return new EncodeError(`two keys of a Map are the same Erlang term${hint}`)
+}
+
 function tooDeep(): EncodeError {
   return new EncodeError(`a value is nested deeper than ${MAX_DEPTH} levels, or contains itself`)
+}
+
+/** A value whose JavaScript types are all marked. Created by `exact`. */
+export class ExactValue {
+  static {
+    brandClass(ExactValue, 'ExactValue')
+  }
+
+  readonly value: unknown
+
+  constructor(value: unknown) {
+    this.value = value
+  }
 }
 
 /**

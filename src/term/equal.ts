@@ -4,6 +4,7 @@ import { asBuffer } from '../base/layout.ts'
 import { defaultLimits } from '../base/limits.ts'
 import { atomName, isAtom } from './atom.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
+import { beamTerm } from './js-values.ts'
 import {
   Bitstring,
   ExternalFun,
@@ -84,7 +85,7 @@ class PairStack {
     for (let depth = this.#depths.pop(); depth !== undefined; depth = this.#depths.pop()) {
       const b = this.#terms.pop()
       const a = this.#terms.pop()
-      if (!shallowEqual(a, b, depth, this)) return false
+      if (!Object.is(a, b) && !shallowEqual(beamTerm(a), beamTerm(b), depth, this)) return false
     }
     return true
   }
@@ -92,7 +93,6 @@ class PairStack {
 
 /** Compares two terms shallowly, and pushes their children onto `pairs` to be compared later. */
 function shallowEqual(a: Term, b: Term, depth: number, pairs: PairStack): boolean {
-  if (a === b) return a !== 0 || Object.is(a, b)
   if (typeof a === 'string') return typeof b === 'string' ? sameText(a, b) : isBytes(b) && sameBytes(b, a)
   if (isSimple(a)) return isSimple(b) && termKey(a) === termKey(b)
   if (isBytes(a)) return sameBytes(a, b)
@@ -195,7 +195,8 @@ export function beamKey(term: Term): unknown {
   return computeKey(term, true)
 }
 
-function computeKey(term: Term, loose: boolean): unknown {
+function computeKey(value: Term, loose: boolean): unknown {
+  const term = beamTerm(value)
   if (typeof term === 'number' && floatValue(term) === undefined) return term
   if (typeof term === 'bigint') return Number.isSafeInteger(Number(term)) ? Number(term) : term
   const name = atomName(term)
@@ -219,9 +220,10 @@ export function checkDepth(depth: number): void {
 }
 
 /** Serializes a term to a string that is unique to it. Each part is length-prefixed, so the result is unambiguous. */
-function keyText(term: Term, depth: number, loose: boolean): string {
+function keyText(value: Term, depth: number, loose: boolean): string {
   checkDepth(depth)
 
+  const term = beamTerm(value)
   const name = atomName(term)
   if (name !== undefined) return stringKey('a', name)
   const float = floatValue(term)

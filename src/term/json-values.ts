@@ -112,7 +112,7 @@ export function fromCallResult(call: () => Promise<Term>, options: Pick<DecodeOp
   }
 }
 
-/** Applies `replace` to the objects inside lists, tuples and maps. Only containers that change are copied. */
+/** Applies `replace` to the objects inside lists, tuples, maps and sets. Only containers that change are copied. */
 function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
 
@@ -132,6 +132,12 @@ function replaceDeep(value: unknown, replace: (part: object) => unknown): unknow
     const pairs = [...value]
     const result = replaceDeep(pairs, replace)
     return result === pairs ? value : new Map(result as typeof pairs)
+  }
+
+  if (value instanceof Set) {
+    const members = [...value]
+    const result = replaceDeep(members, replace)
+    return result === members ? value : new Set(result as unknown[])
   }
 
   if (!isPlainObject(value)) return replace(value)

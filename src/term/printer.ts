@@ -1,4 +1,4 @@
-import { inspect } from 'node:util'
+import { inspect, types } from 'node:util'
 import { describe } from '../base/errors.ts'
 import { defaultLimits } from '../base/limits.ts'
 import { atomName, escapeText, quoteAtom } from './atom.ts'
@@ -120,7 +120,7 @@ class Printer {
     if (name !== undefined) return quoteAtom(name)
     switch (typeof value) {
       case 'number':
-        if (!Number.isFinite(value)) return notATerm(value)
+        if (!Number.isFinite(value)) return `#Number<${value}>`
         return Number.isSafeInteger(value) && !Object.is(value, -0) ? String(value) : floatText(value)
       case 'bigint':
         return String(value)
@@ -138,7 +138,7 @@ class Printer {
     if (isBytes(value)) return this.#bytes(value)
     if (Array.isArray(value)) return { open: '[', close: ']', parts: commaSeparated(value) }
     if (isMap(value)) return { open: '#{', close: '}', parts: paired(value, ' => ') }
-    if (!isPlainObject(value)) return notATerm(value)
+    if (!isPlainObject(value)) return builtInShape(value) ?? notATerm(value)
     return { open: '#{', close: '}', parts: paired(properties(value), ' => ') }
   }
 
@@ -175,6 +175,17 @@ class Printer {
 
 function* properties(value: object): Iterable<[Verbatim, unknown]> {
   for (const name of Object.keys(value)) yield [new Verbatim(quoteAtom(name)), (value as Record<string, unknown>)[name]]
+}
+
+/** The JavaScript built-ins that can be sent. Like pids, they have no syntax in Erlang. */
+function builtInShape(value: object): string | Shape | undefined {
+  if (types.isSet(value)) return { open: '#Set<[', close: ']>', parts: commaSeparated(value) }
+  if (types.isDate(value)) return `#Date<${value.toJSON() ?? 'invalid'}>`
+  if (types.isRegExp(value)) return `#RegExp<${String(value)}>`
+  if (value instanceof URL) return `#URL<${value.href}>`
+  if (value instanceof Error) return `#Error<${escapeText(String(value), '>')}>`
+  if (!ArrayBuffer.isView(value) && !types.isArrayBuffer(value)) return undefined
+  return `#${value.constructor.name}<${value.byteLength} bytes>`
 }
 
 /** A placeholder for values that `encode` rejects. It is deliberately not valid Erlang. */

@@ -68,11 +68,11 @@ export interface DecodeOptions {
 /** How JavaScript values are converted to terms. */
 export interface EncodeOptions {
   /**
-   * `'terms'` (default): a value with no Erlang equivalent, such as a `Date`, is rejected; `'json'`: every value is
+   * `'terms'` (default): a value that cannot be sent, such as a class instance, is rejected; `'json'`: every value is
    * first converted with `jsonTerm` from `tsunagi/term`.
    */
   readonly values?: 'terms' | 'json'
-  /** The keys of plain objects become `'atoms'` (default) or `'strings'` (binaries). */
+  /** The keys of plain objects become `'atoms'` (default) or `'strings'` (binaries). Elixir structs keep atoms. */
   readonly keys?: 'atoms' | 'strings'
 }
 
@@ -116,7 +116,8 @@ export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {
  * - Text is printed as `<<"hi">>` or `<<"été"/utf8>>`. A `Uint8Array` is printed as `<<1,2>>` even if it holds text.
  *   Lists of numbers stay lists.
  * - Pids, ports and references show their node, numbers and creation: `#Pid<a@host.85.0/1699>`.
- * - A local function, `#Fun<erl_eval.43.3316493>`, cannot be read back.
+ * - A local function, `#Fun<erl_eval.43.3316493>`, cannot be read back. Neither can a JavaScript built-in, such as
+ *   `#Date<2026-01-02T03:04:05.678Z>`.
  *
  * A value that `encode` rejects is printed as `#NotATerm<a function (f)>`. Where a value contains itself, `#Circular`
  * is printed.
@@ -130,9 +131,9 @@ export function print(term: Term, options: PrintOptions = {}): string {
 }
 
 /**
- * A value that can be sent or stored: a {@link Term}, or an object typed by an `interface`, which TypeScript does not
- * consider assignable to a map of terms. A value that contains anything else, such as a `Date`, is rejected with
- * `ERR_ENCODE`.
+ * A value that can be sent or stored: a {@link Term}, a built-in such as a `Date`, `Set` or `Error`, or an object
+ * typed by an `interface`, which TypeScript does not consider assignable to a map of terms. A value that contains a
+ * function or an instance of another class is rejected with `ERR_ENCODE`.
  */
 export type Sendable = Term | object
 

@@ -238,10 +238,10 @@ describeOtp(
       const { pubsub, unharmed } = await open()
       const subscription = pubsub.subscribe(TOPIC)
       await subscribe()
-      for (const bad of [Number.NaN, { deep: [1, Number.POSITIVE_INFINITY] }, () => 1]) {
+      for (const bad of [Symbol('s'), { deep: [1, new WeakSet()] }, () => 1]) {
         expect(() => pubsub.broadcast(TOPIC, bad as Term)).toThrow(expect.objectContaining({ code: 'ERR_ENCODE' }))
       }
-      expect(() => pubsub.broadcast(TOPIC, { deep: [1, Number.NaN] })).toThrow(
+      expect(() => pubsub.broadcast(TOPIC, { deep: [1, new WeakSet()] })).toThrow(
         expect.objectContaining({ path: '.deep[1]' }),
       )
       pubsub.broadcast(TOPIC, END)

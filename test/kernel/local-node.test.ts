@@ -373,7 +373,7 @@ describe('sending to a node that is not connected', () => {
     const b = await cluster.start('b')
     const to = { name: 'server', node: b.name }
     const pid = b.spawn((self) => self.receive())
-    const value = { at: new Date() } as unknown as Term
+    const value = { at: new WeakSet() } as unknown as Term
     const refusals = async () => {
       const call = await a.call(to, value).catch((error) => error)
       const rpc = await a.rpc(b.name, 'm', 'f', [value]).catch((error) => error)
@@ -406,12 +406,15 @@ describe('sending to a node that is not connected', () => {
   it('reports the path to a value that is not a term', async () => {
     const a = await cluster.start('a')
     const b = await cluster.start('b')
-    await b.start({ handleCall: () => ({ at: new Date() }) as never }, { name: 'clock' })
+    await b.start({ handleCall: () => ({ at: new WeakSet() }) as never }, { name: 'clock' })
     const clock = { name: 'clock', node: b.name }
     await a.connect(b.name)
-    await expect(a.call(clock, { rows: [new Date()] })).rejects.toMatchObject({ code: 'ERR_ENCODE', path: '.rows[0]' })
+    await expect(a.call(clock, { rows: [new WeakSet()] })).rejects.toMatchObject({
+      code: 'ERR_ENCODE',
+      path: '.rows[0]',
+    })
     expect(() => a.cast(clock, { now: Symbol('x') })).toThrow(/has no Erlang form, at \.now$/)
-    await expect(a.call(clock, 'now')).rejects.toThrow(/has no Erlang form .*, at \.at$/)
+    await expect(a.call(clock, 'now')).rejects.toThrow(/has no Erlang form.*, at \.at$/)
   })
 
   it('is limited by limits.dialQueue', async () => {

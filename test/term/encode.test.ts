@@ -28,19 +28,12 @@ class Point {
 }
 
 it.for<[string, unknown, RegExp]>([
-  ['NaN', Number.NaN, /NaN/],
-  ['infinity', Number.POSITIVE_INFINITY, /Infinity/],
-  ['minus infinity', Number.NEGATIVE_INFINITY, /-Infinity/],
   ['a function', () => 1, /function/],
   ['a symbol', Symbol('s'), /symbol/],
-  ['a Date, with advice', new Date(), /Date.*getTime/],
   ['an instance of a class', new Point(), /Point/],
-  ['a Set', new Set([1]), /Set/],
-  ['a regular expression', /x/, /RegExp/],
-  ['an Error', new Error('x'), /Error/],
+  ['a WeakSet', new WeakSet(), /WeakSet/],
   ['a promise', Promise.resolve(1), /Promise/],
-  ['an ArrayBuffer', new ArrayBuffer(1), /ArrayBuffer/],
-  ['another typed array', new Uint16Array(1), /Uint16Array/],
+  ['shared memory', new SharedArrayBuffer(1), /SharedArrayBuffer/],
   ['a boxed number', new Object(1), /Number/],
   ['an atom with a lone surrogate', { '\ud800': 1 }, /well-formed/],
   ['a key of 256 characters', { ['x'.repeat(256)]: 1 }, /255/],

@@ -18,7 +18,7 @@ describe('an encoded term', () => {
   it('keeps the key and byte-marking options it was created with', () => {
     const bytes = new Uint8Array([104, 105])
     expect(decode(encode(encodeTerm({ a: 1 }, { keys: 'strings' }) as unknown as Term))).toEqual(new Map([['a', 1]]))
-    expect(decode(encode(encodeTerm(bytes) as unknown as Term))).toBe('hi')
+    expect(decode(encode(encodeTerm(bytes) as unknown as Term))).toEqual(bytes)
     expect(decode(encode(encodeTerm(bytes, { forTsunagi: true }) as unknown as Term))).toEqual(bytes)
   })
 

@@ -123,10 +123,9 @@ it('prints terms of every type so that parse reads them', () => {
 it.for<[unknown, string]>([
   [() => 1, '#NotATerm<a function>'],
   [Symbol('s'), '#NotATerm<Symbol(s)>'],
-  [new Date(0), '#NotATerm<an instance of Date>'],
-  [Number.NaN, '#NotATerm<NaN>'],
+  [new WeakSet(), '#NotATerm<an instance of WeakSet>'],
   ['\ud800', '#NotATerm<"\\ud800">'],
-  [[Number.POSITIVE_INFINITY], '[#NotATerm<Infinity>]'],
+  [[Symbol('s')], '[#NotATerm<Symbol(s)>]'],
 ])('prints a non-term as invalid Erlang: $1', ([value, text]) => {
   expect(print(value as Term)).toBe(text)
   expect(() => parse(text)).toThrow(/no Erlang form/)

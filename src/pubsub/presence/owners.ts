@@ -117,7 +117,7 @@ export class TermNormalizer {
    */
   meta(meta: Meta, previous: string | undefined): Term {
     instance(meta, 'meta', 'a plain object or a Map', isMapLike)
-    const term = exactCopy(meta, this.#options) as Map<Term, Term>
+    const term = exactCopy(meta, this.#options, this.#allowsAnyTerm) as Map<Term, Term>
     if (!this.#allowsAnyTerm) checkMeta(term)
     for (const name of [PHX_REF, PHX_REF_PREV]) {
       term.delete(name)

@@ -1,6 +1,7 @@
+import { types } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { encodeTerm } from '../../term/encode.ts'
+import { encodeMarked, encodeTerm } from '../../term/encode.ts'
 import {
   type Atom,
   atom,
@@ -9,7 +10,6 @@ import {
   decode,
   EncodeError,
   type EncodeOptions,
-  encode,
   Float,
   isAtom,
   type Pid,
@@ -45,12 +45,13 @@ export const PHX_REF_PREV: Atom = atom('phx_ref_prev')
 /**
  * Returns a deep copy of `term` that encodes the same way regardless of the encode options.
  *
+ * @param keepsBytes false: bytes that are valid UTF-8 become a string, which JSON can represent
  * @throws EncodeError if a BEAM node could not represent it. Such a node may join later, and receives all entries in
  *   one message.
  */
-export function exactCopy(term: Term, options: EncodeOptions): Term {
+export function exactCopy(term: Term, options: EncodeOptions, keepsBytes = false): Term {
   encodeTerm(term, options)
-  const bytes = encode(term, options)
+  const bytes = encodeMarked(term, options, keepsBytes)
   return typeof term === 'object' && term !== null ? decode(bytes, LOSSLESS) : term
 }
 
@@ -76,7 +77,7 @@ export class Views {
   of(term: Term): Term {
     if (typeof term !== 'object' || term === null) return term
     try {
-      return decode(encode(term), this.#terms)
+      return decode(encodeMarked(term), this.#terms)
     } catch (error) {
       if (error instanceof DecodeError) return term
       throw error
@@ -137,6 +138,8 @@ export function checkMeta(meta: ReadonlyMap<Term, Term>): void {
 
 function checkJson(term: Term, path: string): void {
   if (typeof term !== 'object' || term === null || isAtom(term) || term instanceof Float) return
+  // Elixir's JSON libraries support `DateTime`, but none of the other structs that JavaScript values become.
+  if (types.isDate(term)) return
   if (term instanceof Map) {
     for (const [key, value] of term as ReadonlyMap<Term, Term>) {
       if (typeof key !== 'string' && typeof key !== 'number' && !isAtom(key))

@@ -164,7 +164,7 @@ describe('a scope', () => {
       expect(() => scope.join(group, pid)).toThrow('-0.0')
     }
     scope.join(['f-0;', 0.5], pid)
-    for (const group of [Number.NaN, (() => {}) as unknown as Term]) {
+    for (const group of [Symbol('s'), () => {}] as unknown as Term[]) {
       expect(() => scope.join(group, pid)).toThrowError(expect.objectContaining({ code: 'ERR_ENCODE' }))
     }
     const other = new Pid(B, 1, 0, 1)

@@ -283,7 +283,7 @@ describe('a call', () => {
   })
 
   it("reports which part of the function's result is not a term", async () => {
-    b.expose('m', { f: () => [1, { when: new Date(0) }] })
+    b.expose('m', { f: () => [1, { when: new WeakSet() }] })
     const error = await failure(a.rpc(b.name, 'm', 'f'))
     expect(error).toMatchObject({ code: 'ERR_RPC_EXCEPTION', class: 'error' })
     expect(String(error.reason)).toMatch(/^\{unencodable,<<".*, at result\[1\]\.when">>\}$/)

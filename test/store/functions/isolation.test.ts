@@ -50,7 +50,7 @@ describe('functions in a worker', () => {
 
   it('reject arguments and results that are not terms, with their path', async () => {
     expect(await errorOf(() => run('(a) => a', { f: () => 1 }))).toMatchObject({ code: 'ERR_ENCODE', path: '[0].f' })
-    expect(await errorOf(() => run('() => ({ rows: [1, new Date()] })'))).toMatchObject({
+    expect(await errorOf(() => run('() => ({ rows: [1, new WeakSet()] })'))).toMatchObject({
       name: 'EncodeError',
       code: 'ERR_ENCODE',
       path: '.rows[1]',

@@ -1,0 +1,34 @@
+import { expect, it } from 'vitest'
+import { atom, type Term } from '../../src/index.ts'
+import { exact } from '../../src/term/exact.ts'
+import { Cluster } from '../node/cluster.ts'
+import { jsValues } from '../support/js-values.ts'
+import { describeReleased } from './build.ts'
+
+describeReleased('JavaScript values on a released node', (released) => {
+  it('are read as structs, and survive when that node sends or stores them again', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    const oldStore = old.store()
+    await oldStore.ready()
+    const current = await cluster.join('current')
+    const store = current.store()
+    await current.ready({ nodes: 1 })
+    await store.ready()
+
+    const requests: Term[] = []
+    await old.start({ handleCall: (request) => requests[requests.push(request) - 1] }, { name: 'echo' })
+    const echo = { name: 'echo', node: old.name }
+
+    await store.put('values', jsValues())
+    await oldStore.update<object>('values', (value) => ({ ...value, updated: true }))
+    expect(await store.get('values', { consistent: true })).toStrictEqual({ ...jsValues(), updated: true })
+
+    expect(await current.call(echo, jsValues())).toStrictEqual(jsValues())
+    expect(requests[0]).toMatchObject({ date: { __struct__: atom('Elixir.DateTime'), year: 2026 } })
+
+    // These have always been accepted, so the released node must read them as before.
+    await current.call(echo, [new Map(), new Uint8Array(), exact([7n, new Map([[atom('a'), 1]])])])
+    expect(requests[1]).toStrictEqual([{}, '', [7, { a: 1 }]])
+  })
+})
