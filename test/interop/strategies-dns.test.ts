@@ -36,6 +36,24 @@ describeTools('with a real DNS server', ['dnsmasq'], () => {
       await sees(second, 'nodes(hidden)', `['${ts.name}']`)
     })
 
+    it('dns follows an Erlang node whose name changes with each deploy, as on Fly.io', async () => {
+      await using scene = await Scene.open(release)
+      await using server = await Dnsmasq.open({ hosts: { 'my-app.test': ['127.0.0.1'] } })
+      const first = await scene.erl({ name: 'my-app-01JD8Z3K7Q@127.0.0.1' })
+      await scene.node({ name: 'other-app-01JD8Z9XYZ@127.0.0.1' })
+      const ts = await scene.node()
+      const strategy = dns({ query: 'my-app.test.', basename: 'my-app-*', servers: [server.address] })
+      const app = ts.topology('app', { strategy, interval: 200 })
+      expect((await app.refresh()).connected).toEqual([first.name])
+
+      const name = 'my-app-01JD9A0B2C@127.0.0.1'
+      const replaced = Promise.all([event(ts, 'nodedown', first.name), event(ts, 'nodeup', name)])
+      first.kill()
+      await scene.erl({ name })
+      await replaced
+      expect(ts.nodes()).toEqual([name])
+    })
+
     it('dnsSrv connects an Erlang node that no EPMD knows, by the port of its record', async () => {
       await using scene = await Scene.open(release)
       const port = await freePort()

@@ -2,9 +2,11 @@ import { Resolver, type SrvRecord } from 'node:dns'
 import { isIP } from 'node:net'
 import { OptionError } from '../../base/errors.ts'
 import { boolean, integer, oneOf, type Resolved, required, resolveOptions, string } from '../../base/options.ts'
+import { hasWildcard } from '../../base/wildcard.ts'
 import type { FoundNode, PartialAnswer, PullStrategy, StrategyContext } from '../strategy.ts'
 import { A, AAAA, DnsLookup, type DnsSettings, type Records, type RecordType } from './dns-lookup.ts'
-import { nodeNameHost } from './epmd.ts'
+import { HOST_TIMEOUT_MS, nodeNameHost } from './epmd.ts'
+import { BasenamePatterns } from './epmd-patterns.ts'
 import { combinedError } from './staggered-race.ts'
 
 /** Options for {@link dns}. */
@@ -36,27 +38,49 @@ export interface DnsOptions extends CommonDnsOptions {
  *
  * @example
  * dns({ query: 'app.internal', basename: 'app' })
+ * dns({ query: 'my-app.internal', basename: 'my-app-*' })
  */
 export function dns(options: DnsOptions): PullStrategy {
   const { queries, addresses, settings } = checkDnsOptions(options, ['names'])
   const names = oneOf('ip', 'hostname')(options.names ?? 'ip', 'names')
-  return {
-    name: 'dns',
-    discover: async (context) =>
-      await DnsLookup.run(settings, context, async (lookup) => {
-        return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
-          const found = await lookup.find(query, addresses)
-          const { alive, host } = context.self
-          if (queries.length === 1 && basename === alive && isIP(host) !== 0) {
-            context.reportSelf?.(found.records.includes(host))
-          }
+  return dnsStrategy('dns', settings, async (lookup, context) => {
+    return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
+      const found = await lookup.find(query, addresses)
+      const { alive, host } = context.self
+      if (queries.length === 1 && basename === alive && isIP(host) !== 0) {
+        context.reportSelf?.(found.records.includes(host))
+      }
 
-          const nodes = found.records.map((address) => ({ name: `${basename}@${address}` }))
-          if (names === 'ip') return { records: nodes, errors: found.errors }
-          const named = await queryAll(found.records, (address) => reverse(lookup, address, basename, context))
-          return { records: named.records, errors: [...found.errors, ...named.errors] }
-        })
-      }),
+      const nodes = found.records.map((address) => ({ name: `${basename}@${address}` }))
+      if (names === 'ip') return { records: nodes, errors: found.errors }
+      const named = await queryAll(found.records, (address) => reverse(lookup, address, basename, context))
+      return { records: named.records, errors: [...found.errors, ...named.errors] }
+    })
+  })
+}
+
+/** The time that EPMDs get even after a slow DNS lookup. Together, both stay within a topology's default `timeout`. */
+const MIN_EPMD_TIMEOUT_MS = 750
+
+/** Creates a strategy that runs a DNS lookup, and then resolves any `basename` patterns in the names that it found. */
+function dnsStrategy(
+  name: string,
+  settings: DnsSettings,
+  find: (lookup: DnsLookup, context: StrategyContext) => Promise<PartialAnswer & Records<FoundNode>>,
+): PullStrategy {
+  const patterns = new BasenamePatterns()
+  return {
+    name,
+    async discover(context) {
+      const startedAt = context.clock.now()
+      const found = await DnsLookup.run(settings, context, (lookup) => find(lookup, context))
+      if (!found.records.some((node) => hasWildcard(node.name))) return found
+
+      const timeoutMs = Math.max(HOST_TIMEOUT_MS - Math.round(context.clock.now() - startedAt), MIN_EPMD_TIMEOUT_MS)
+      const { nodes, errors, whole } = await patterns.expand(context, found.records, timeoutMs)
+      if (errors.length === found.records.length) throw combinedError(errors)
+      return { nodes, errors: [...found.errors, ...errors], whole: whole === true && found.errors.length === 0 }
+    },
   }
 }
 
@@ -98,35 +122,35 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
   const { queries, addresses, settings } = checkDnsOptions(options, ['names', 'ports'])
   const names = oneOf('hostname', 'ip')(options.names ?? 'hostname', 'names')
   const ports = boolean(options.ports ?? false, 'ports')
-  return {
-    name: 'dnsSrv',
-    discover: async (context) =>
-      await DnsLookup.run(settings, context, async (lookup) => {
-        return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
-          const { records, errors } = await lookup.find(query, [SRV])
-          const node = (host: string, port: number): FoundNode => {
-            const name = `${basename}@${host}`
-            return ports && port !== 0 ? { name, port } : { name }
-          }
-
-          // A target of "." means that the service is not available (RFC 2782).
-          const targets = records
-            .map(({ name, port }) => ({ host: name.replace(/\.$/, ''), port }))
-            .filter(({ host }) => host !== '')
-
-          if (names === 'hostname') {
-            const nodes = targets.map(({ host, port }) => node(nodeNameHost(host, context.self.host), port))
-            return { records: nodes, errors }
-          }
-
-          const located = await queryAll(targets, async ({ host, port }) => {
-            const found = await lookup.find(`${host}.`, addresses)
-            return { records: found.records.map((address) => node(address, port)), errors: found.errors }
-          })
-          return { records: located.records, errors: [...errors, ...located.errors] }
-        })
-      }),
+  for (const { basename = '' } of ports ? queries : []) {
+    if (hasWildcard(basename)) throw new OptionError('basename', basename, 'no pattern, because `ports` bypasses EPMD')
   }
+
+  return dnsStrategy('dnsSrv', settings, async (lookup, context) => {
+    return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
+      const { records, errors } = await lookup.find(query, [SRV])
+      const node = (host: string, port: number): FoundNode => {
+        const name = `${basename}@${host}`
+        return ports && port !== 0 ? { name, port } : { name }
+      }
+
+      // A target of "." means that the service is not available (RFC 2782).
+      const targets = records
+        .map(({ name, port }) => ({ host: name.replace(/\.$/, ''), port }))
+        .filter(({ host }) => host !== '')
+
+      if (names === 'hostname') {
+        const nodes = targets.map(({ host, port }) => node(nodeNameHost(host, context.self.host), port))
+        return { records: nodes, errors }
+      }
+
+      const located = await queryAll(targets, async ({ host, port }) => {
+        const found = await lookup.find(`${host}.`, addresses)
+        return { records: found.records.map((address) => node(address, port)), errors: found.errors }
+      })
+      return { records: located.records, errors: [...errors, ...located.errors] }
+    })
+  })
 }
 
 /** Maximum number of items that are queried concurrently. */
@@ -173,7 +197,10 @@ export interface DnsQuery {
 export interface CommonDnsOptions {
   /** One or several names to look up. The system's search domains apply, unless a name ends with a dot. */
   readonly query: string | DnsQuery | readonly (string | DnsQuery)[]
-  /** The part of node names before the `@`. Default: the same as this node's. */
+  /**
+   * The part of node names before the `@`. Default: the same as this node's. With a pattern such as `my-app-*`, the
+   * strategy asks the EPMD on each host for the names that match.
+   */
   readonly basename?: string
   /** Address record types to query. Default: both. */
   readonly types?: readonly ('A' | 'AAAA')[]

@@ -147,24 +147,37 @@ export interface EpmdHost {
 }
 
 /** Per-host timeout. It is below a topology's default `timeout`, so that one dead host cannot fail the whole lookup. */
-const HOST_TIMEOUT_MS = 4000
+export const HOST_TIMEOUT_MS = 4000
+
+/** Selects nodes by their EPMD entry and the part of their name before the `@`. */
+type EpmdFilter = (entry: EpmdEntry, alive: string) => boolean
 
 /** Discovers nodes through the EPMDs of several hosts. */
 export class EpmdHosts {
-  readonly #accepts: (entry: EpmdEntry) => boolean
+  readonly #accepts: EpmdFilter
   /** Cached results of earlier lookups, by host. */
   #hosts = new Map<string, EpmdNodeFinder>()
 
-  /** @param accepts filters nodes by their EPMD entry. Default: accept all */
-  constructor(accepts: (entry: EpmdEntry) => boolean = () => true) {
+  constructor(accepts: EpmdFilter = () => true) {
     this.#accepts = accepts
+  }
+
+  /** Like {@link EpmdHosts.query}, but rejects if no host responds. */
+  async find(context: StrategyContext, hosts: readonly EpmdHost[]): Promise<PartialAnswer> {
+    const answer = await this.query(context, hosts)
+    if (answer.errors.length === hosts.length && hosts.length > 0) throw combinedError(answer.errors)
+    return answer
   }
 
   /**
    * Queries all hosts. For a host that does not respond, the nodes from its last reply are used. The answer is partial
-   * if such a host was being queried for the first time. Rejects if no host responds.
+   * if such a host was being queried for the first time.
    */
-  async find(context: StrategyContext, hosts: readonly EpmdHost[]): Promise<PartialAnswer> {
+  async query(
+    context: StrategyContext,
+    hosts: readonly EpmdHost[],
+    timeoutMs = HOST_TIMEOUT_MS,
+  ): Promise<PartialAnswer> {
     const before = this.#hosts
     this.#hosts = new Map()
     const known = hosts.map(({ host, port }) => {
@@ -174,7 +187,7 @@ export class EpmdHosts {
       return names
     })
 
-    const asked = hosts.map((host, i) => queryHost(context, host, known[i] as EpmdNodeFinder))
+    const asked = hosts.map((host, i) => queryHost(context, host, known[i] as EpmdNodeFinder, timeoutMs))
     const nodes: FoundNode[] = []
     const errors: unknown[] = []
     let whole = true
@@ -188,7 +201,6 @@ export class EpmdHosts {
       host.last ??= []
     }
 
-    if (errors.length === hosts.length && errors.length > 0) throw combinedError(errors)
     return { nodes, errors, whole }
   }
 }
@@ -197,9 +209,10 @@ async function queryHost(
   context: StrategyContext,
   { host, port }: EpmdHost,
   names: EpmdNodeFinder,
+  timeoutMs: number,
 ): Promise<FoundNode[]> {
   const { clock, signal, self } = context
-  const limits = { clock, timeout: HOST_TIMEOUT_MS, signal }
+  const limits = { clock, timeout: timeoutMs, signal }
   const own = host === 'localhost'
   const source = { at: own ? undefined : host, port, host: own ? self.host : nodeNameHost(host, self.host) }
   return await withTimeout(limits, `the EPMD at ${host} did not reply`, names.find(context, source))
@@ -221,11 +234,11 @@ const MAX_CONCURRENT_LOOKUPS = 16
 export class EpmdNodeFinder {
   /** Keyed by name and port, because the same name on a different port is a different node. */
   readonly #entries = new Map<string, EpmdEntry>()
-  readonly #accepts: (entry: EpmdEntry) => boolean
+  readonly #accepts: EpmdFilter
   /** The nodes in the last reply, maintained by {@link EpmdHosts}. Undefined until the first query. */
   last: readonly FoundNode[] | undefined
 
-  constructor(accepts: (entry: EpmdEntry) => boolean = () => true) {
+  constructor(accepts: EpmdFilter = () => true) {
     this.#accepts = accepts
   }
 
@@ -245,7 +258,7 @@ export class EpmdNodeFinder {
         if (entry === undefined) continue
         // Cache each entry immediately, so that the next lookup keeps the progress if this one times out.
         known.set(key, entry)
-        const node = this.#accepts(entry) ? toFoundNode(next.name, entry, epmd, source) : undefined
+        const node = this.#accepts(entry, next.name) ? toFoundNode(next.name, entry, epmd, source) : undefined
         if (node !== undefined) found.push(node)
       }
     }

@@ -1,8 +1,7 @@
 import { expect, vi } from 'vitest'
-import type { Clock } from '../../../src/base/clock.ts'
 import type { Answer, FoundNode, PushStrategy } from '../../../src/cluster/strategy.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
-import { strategyContext } from '../../../src/testing/strategy-context.ts'
+import { type StrategyContextOptions, strategyContext } from '../../../src/testing/strategy-context.ts'
 import { LogBook } from '../../process/network.ts'
 
 /** Runs the watch of a strategy and keeps its last answer. */
@@ -18,7 +17,7 @@ export class Follower implements AsyncDisposable {
   readonly #abort = new AbortController()
 
   /** `clock` replaces the default clock, which does not advance. */
-  constructor(strategy: PushStrategy, more: { self?: string; cookie?: string; clock?: Clock } = {}) {
+  constructor(strategy: PushStrategy, more: Pick<StrategyContextOptions, 'self' | 'cookie' | 'clock' | 'epmd'> = {}) {
     const context = strategyContext({ clock: this.clock, ...more, logger: this.log, signal: this.#abort.signal })
     const follow = async (): Promise<void> => {
       for await (const answer of strategy.watch(context)) {
