@@ -20,7 +20,7 @@ function toTopology(topology: Setting): Topology {
   if (strategy === undefined) throw topology.invalid("a topology with {strategy, 'Elixir.Cluster.Strategy…'}")
 
   for (const [key, setting] of settings) {
-    if (key !== 'strategy' && key !== 'config' && setting.term !== null && !isDefault(key, setting.term)) {
+    if (Object.hasOwn(DEFAULTS, key) && setting.term !== null && !isDefault(key, setting.term)) {
       const message = `${setting.path}: only libcluster's default is supported: Tsunagi manages connections itself`
       throw new ConfigError(setting.source, message, { option: setting.path, value: setting.term })
     }
@@ -42,11 +42,23 @@ function toTopology(topology: Setting): Topology {
   const config = settings.get('config')?.properties() ?? new Settings()
   for (const [key, { term }] of config) if (term === null) config.delete(key)
   const made = withSource(topology.source, () => translate(config), `${topology.path}.config`)
-  for (const { path, source, term } of config.values()) {
+  for (const [key, { path, source, term }] of config) {
+    if (UNSUPPORTED_OPTIONS[name]?.includes(key) !== true) continue
     const message = `${path}: this option of ${name} is not supported`
     throw new ConfigError(source, message, { option: path, value: term })
   }
   return made
+}
+
+/**
+ * Options that libcluster reads and Tsunagi cannot apply. Any other leftover option is ignored, as libcluster ignores
+ * it. Source: libcluster 3.5 and libcluster_postgres 0.2.
+ */
+const UNSUPPORTED_OPTIONS: Readonly<Record<string, readonly string[]>> = {
+  'Elixir.Cluster.Strategy.DNSPoll': ['resolver'],
+  'Elixir.Cluster.Strategy.Kubernetes.DNS': ['resolver'],
+  'Elixir.Cluster.Strategy.Kubernetes.DNSSRV': ['resolver'],
+  'Elixir.LibclusterPostgres.Strategy': ['ssl', 'ssl_opts', 'socket', 'socket_dir', 'socket_options', 'parameters'],
 }
 
 /** libcluster's README spells out these defaults, and many configurations copy them. */
@@ -146,6 +158,9 @@ function kubernetesOptions(config: Settings) {
 }
 
 function postgresOptions(config: Settings) {
+  // Generated configurations spell out Postgrex's defaults, `ssl: false` and empty lists, which change nothing.
+  for (const [key, { term }] of config) if (term === false || equal(term, [])) config.delete(key)
+
   const connection = withoutUndefined({
     host: config.take('hostname')?.text(),
     port: config.take('port')?.integer(1, 65535),

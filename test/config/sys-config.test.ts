@@ -186,6 +186,20 @@ describe('libcluster topologies in a sys.config', () => {
   })
 
   it.each([
+    ["{strategy, 'Elixir.Cluster.Strategy.LocalEpmd'}, {config, [{hosts, ['a@h']}]}", 'localEpmd'],
+    ["{strategy, 'Elixir.Cluster.Strategy.Epmd'}, {config, [{polling_interval, 1}, {resolver, x}]}", 'staticNodes'],
+    ["{strategy, 'Elixir.Cluster.Strategy.Gossip'}, {child_spec, [{restart, transient}]}", 'gossip'],
+    [
+      `{strategy, 'Elixir.LibclusterPostgres.Strategy'},
+        {config, [{pool_size, 10}, {ssl, false}, {parameters, []}, {socket_options, []}]}`,
+      'postgres',
+    ],
+  ])('may have options that have no effect in libcluster: %s', async (topology, name) => {
+    const { options } = await libcluster(topology)
+    expect(options.topologies).toEqual({ app: { strategy: expect.objectContaining({ name }) } })
+  })
+
+  it.each([
     [
       "{strategy, 'Elixir.Cluster.Strategy.Rancher'}",
       'libcluster.topologies.app.strategy',
@@ -193,8 +207,13 @@ describe('libcluster topologies in a sys.config', () => {
     ],
     ["{strategy, 'Elixir.My.Strategy'}", 'libcluster.topologies.app.strategy', 'Cluster.Strategy.LocalEpmd'],
     [
-      "{strategy, 'Elixir.Cluster.Strategy.LocalEpmd'}, {config, [{x, 1}]}",
-      'libcluster.topologies.app.config.x',
+      `{strategy, 'Elixir.Cluster.Strategy.DNSPoll'}, {config, [{query, "app"}, {resolver, {m, f}}]}`,
+      'libcluster.topologies.app.config.resolver',
+      'not supported',
+    ],
+    [
+      "{strategy, 'Elixir.LibclusterPostgres.Strategy'}, {config, [{ssl, true}]}",
+      'libcluster.topologies.app.config.ssl',
       'not supported',
     ],
     [
