@@ -30,6 +30,18 @@ defmodule NodeJSTest do
     assert NodeJS.call!("inner/by_path") == "from common.js"
   end
 
+  test "finds the modules that elixir-nodejs finds" do
+    assert NodeJS.call!({"functions.mjs?q=#{System.unique_integer()}", :add}, [1, 2], esm: true) == 3
+    assert NodeJS.call!(Path.expand("test/modules/common.js")) == "from common.js"
+    assert NodeJS.call!({"path", :basename}, ["/a/b.txt"]) == "b.txt"
+  end
+
+  test "resolves modules in the same way when the pool has its own environment variables" do
+    options = [path: "test/modules", name: NodeJSTest.WithEnv, pool_size: 1, env: [TZ: "UTC"]]
+    start_supervised!({NodeJS.Supervisor, options}, id: :with_env)
+    assert NodeJS.call!("inner/by_path", [], name: NodeJSTest.WithEnv) == "from common.js"
+  end
+
   test "has pools with a name, and stops the one without" do
     {:ok, _} = NodeJS.start_link(path: "test/modules", name: NodeJSTest.Other, pool_size: 1)
     assert NodeJS.call!("common", [], name: NodeJSTest.Other) == "from common.js"

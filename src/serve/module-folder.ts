@@ -1,8 +1,9 @@
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { isAbsolute, join, relative, resolve, sep } from 'node:path'
+import { isAbsolute, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { OptionError } from '../base/errors.ts'
+import { ModuleResolver, type ResolutionScope } from './module-resolver.ts'
 
 /** The result of `import()`, or the exports of a CommonJS module. */
 export type ModuleNamespace = { readonly [name: string]: unknown }
@@ -10,20 +11,18 @@ export type ModuleNamespace = { readonly [name: string]: unknown }
 /** Matches an `import` or `require` of a relative path. */
 const RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g
 
-/** Loads modules and packages from one folder, and from nowhere else. */
+/** Loads modules and packages from a folder. */
 export class ModuleFolder {
-  readonly #root: string
-  readonly #require: NodeJS.Require
+  readonly #resolver: ModuleResolver
   readonly #loaded = new Map<string, ModuleNamespace>()
   /** Modification times of the loaded files, excluding packages. Not tracked in production. */
   readonly #modified = new Map<string, number>()
   readonly #isProduction = process.env.NODE_ENV === 'production'
 
   /** @throws OptionError if there is no such folder */
-  constructor(folder: string) {
+  constructor(folder: string, scope: ResolutionScope) {
     if (!existsSync(folder)) throw new OptionError('folder', folder, 'a folder that exists')
-    this.#root = realpathSync(folder)
-    this.#require = createRequire(join(this.#root, 'index.js'))
+    this.#resolver = new ModuleResolver(realpathSync(folder), scope)
   }
 
   /** Whether a file has changed since it was loaded. Node.js can't reload an ES module within the same process. */
@@ -37,11 +36,17 @@ export class ModuleFolder {
     const loaded = this.#loaded.get(name)
     if (loaded !== undefined) return loaded
 
-    const file = this.#find(name)
-    if (!this.#isProduction) this.#watch(file)
+    const found = this.#resolver.resolve(name)
+    if ('import' in found) return found.import().then((namespace) => this.#cache(name, namespace as ModuleNamespace))
+
+    const { file, query } = found
+    if (!this.#isProduction && isAbsolute(file)) this.#watch(file)
+    // Not cached here, because a caller may use a new query string for every call.
+    if (query !== '') return import(pathToFileURL(file).href + query)
+
     try {
       // Faster than `import()`, whose loader Node.js would have to start first.
-      return this.#cache(name, this.#require(file))
+      return this.#cache(name, this.#resolver.require(file))
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException
       if (code !== 'ERR_REQUIRE_ASYNC_MODULE' && code !== 'ERR_REQUIRE_ESM') throw withFile(error, file)
@@ -67,39 +72,6 @@ export class ModuleFolder {
       }
     }
   }
-
-  /** Resolves a name, which is either a path inside the folder or a package in its `node_modules`. */
-  #find(name: string): string {
-    const path = resolve(this.#root, name)
-    if (isInside(this.#root, path)) {
-      for (const request of [path, name]) {
-        // Without this check, Node.js built-ins and packages in parent folders would resolve too.
-        if (request === name && !this.#hasPackage(name)) continue
-        try {
-          const file = this.#require.resolve(request)
-          if (isAbsolute(file)) return file
-        } catch (error) {
-          if ((error as NodeJS.ErrnoException).code !== 'MODULE_NOT_FOUND') throw error
-        }
-      }
-    }
-
-    const extension = ['.mjs', '.ts', '.mts', '.cts'].find((it) => existsSync(path + it))
-    const hint = extension === undefined ? '' : `. Did you mean '${name}${extension}'?`
-    throw new Error(`Cannot find module '${name}' in ${this.#root}${hint}`)
-  }
-
-  #hasPackage(name: string): boolean {
-    const [scope = '', ...rest] = name.split('/')
-    return existsSync(join(this.#root, 'node_modules', scope, scope.startsWith('@') ? (rest[0] ?? '') : ''))
-  }
-}
-
-function isInside(folder: string, path: string): boolean {
-  const relativePath = relative(folder, path)
-  return (
-    relativePath !== '' && relativePath !== '..' && !relativePath.startsWith(`..${sep}`) && !isAbsolute(relativePath)
-  )
 }
 
 /** Adds the file name to a syntax error. For ES modules, Node.js prints the location but omits it from the error. */

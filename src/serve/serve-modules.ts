@@ -69,7 +69,12 @@ const EMPTY = Buffer.alloc(0)
  * process.exit()
  */
 export async function serveModules(modules: string | ServedModules): Promise<void> {
-  const folder = typeof modules === 'string' ? new ModuleFolder(modules) : undefined
+  await serve(typeof modules === 'string' ? new ModuleFolder(modules, 'folder') : modules)
+}
+
+/** {@link serveModules}, for a folder that is already open. */
+export async function serve(modules: ModuleFolder | ServedModules): Promise<void> {
+  const folder = modules instanceof ModuleFolder ? modules : undefined
   const calls = new Calls(
     (name) => {
       if (folder !== undefined) return folder.load(name)

@@ -28,10 +28,14 @@ defmodule NodeJS do
     @doc "Starts a pool. Options: `:path` (required), `:name`, `:pool_size` and the others of `Tsunagi.JS.start_link/1`."
     @spec start_link(keyword) :: GenServer.on_start()
     def start_link(options \\ []) do
-      path = Keyword.fetch!(options, :path)
-      # Modules can require others by their path below the folder.
-      env = %{"NODE_PATH" => "#{path}:#{path}/node_modules"}
-      [name: __MODULE__, env: env] |> Keyword.merge(options) |> JS.start_link()
+      path = options |> Keyword.fetch!(:path) |> Path.expand()
+      separator = if match?({:win32, _}, :os.type()), do: ";", else: ":"
+
+      # As in the original, modules can require each other by their path in the folder, and calls are not confined to it.
+      resolution = %{"NODE_PATH" => "#{path}#{separator}#{path}/node_modules", "TSUNAGI_RESOLVE" => "nodejs"}
+      env = Enum.into(Keyword.get(options, :env, []), resolution, fn {name, value} -> {to_string(name), value} end)
+
+      options |> Keyword.put_new(:name, __MODULE__) |> Keyword.put(:env, env) |> JS.start_link()
     end
 
     @doc "Stops the pool that was started without a name."
