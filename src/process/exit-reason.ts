@@ -61,15 +61,33 @@ export class ErlangError extends TsunagiError {
  * - An {@link ExitError} contains the reason.
  * - Any other error becomes `{Reason, Stack}`. Reason is `{Name, Message}`, such as `{'TypeError', <<"x is not a
  *   function">>}`. Stack is Erlang's list of `{Module, Function, Arity, [{file, File}, {line, Line}]}`. The arity is
- *   always 0, because JavaScript's stack trace doesn't contain it.
+ *   always 0, because JavaScript's stack trace doesn't contain it. For the error's `code`, see {@link withErrorCode}.
  * - Any other value becomes `{{nocatch, Value}, []}`, as in Erlang.
  */
 export function toExitReason(thrown: unknown): Term {
   if (thrown instanceof ExitError) return thrown.reason
   if (thrown instanceof TsunagiError && 'exitReason' in thrown) return thrown.exitReason as Term
-  if (thrown instanceof Error)
-    return tuple(tuple(errorNameAtom(thrown), wellFormed(thrown.message)), toErlangStack(thrown))
+  if (thrown instanceof Error) {
+    const reason = tuple(errorNameAtom(thrown), wellFormed(thrown.message))
+    return tuple(reason, withErrorCode(toErlangStack(thrown), thrown))
+  }
   return tuple(tuple(atom('nocatch'), toSafeTerm(thrown)), [])
+}
+
+/** Stands in for the top frame of an error that has none, such as a rejection from `node:fs/promises`. */
+const UNKNOWN_FRAME = tuple(atom('javascript'), atom('anonymous'), 0, [])
+
+/**
+ * Adds `{code, Code}` to the location of the top stack frame, if the error has a string or a number as its `code`. The
+ * location is an open-ended keyword list, so callers that match on `{Name, Message}` are not affected.
+ */
+export function withErrorCode(stack: readonly Term[], error: Error): readonly Term[] {
+  const { code } = error as { readonly code?: unknown }
+  if (typeof code !== 'string' && !Number.isFinite(code)) return stack
+
+  const [top = UNKNOWN_FRAME, ...callers] = stack
+  const [module, name, arity, location] = top as Tuple
+  return [tuple(module, name, arity, [...(location as Term[]), tuple(atom('code'), toSafeTerm(code))]), ...callers]
 }
 
 const MAX_STACK_FRAMES = 8

@@ -129,6 +129,37 @@ describeOtp(
       await node.rpc(elixir.name, 'Elixir.Logger', 'bare_log', [atom('info'), 'charged'])
       await vi.waitFor(() => expect(node.log.messages('info')).toContain(`${elixir.name}: charged`))
     })
+
+    it('keeps the level and metadata of its log lines, except for structs', async () => {
+      await using scene = await Scene.open(release)
+      const [elixir, node] = await scene.connected('elixir', { mesh: false })
+      await elixir.eval(`
+        {:ok, _} = Application.ensure_all_started(:logger)
+        Code.compile_string(~S'''
+        defmodule Billing do
+          require Logger
+          def charge do
+            Logger.metadata(request_id: "r1")
+            Logger.notice("charged", order: %{id: 42, total: 4.0, tags: [:new]}, url: URI.parse("http://a:secret@b"))
+          end
+        end
+        ''', "lib/billing.ex")
+        :ok`)
+      await node.rpc(elixir.name, 'Elixir.Billing', 'charge')
+      await vi.waitUntil(() => node.log.messages('info').includes(`${elixir.name}: charged`), { timeout: 20_000 })
+      expect(node.log.lines.at(-1)?.data).toEqual({
+        node: elixir.name,
+        severity: 'notice',
+        metadata: {
+          request_id: 'r1',
+          order: { id: 42, total: 4, tags: ['new'] },
+          mfa: 'Elixir.Billing:charge/0',
+          file: 'lib/billing.ex',
+          line: 5,
+          pid: expect.any(String),
+        },
+      })
+    })
   },
   { elixir: true },
 )

@@ -1,14 +1,14 @@
 import { asBuffer } from '../../base/layout.ts'
-import { stderrLogger } from '../../base/logger.ts'
 import { printableWithColors } from '../../base/terminal-text.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, decode, encode, ImproperList, isTuple, Pid, print, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
+import { writeLogEvent } from './log-event.ts'
 
-/** Calls a function on a peer. */
-type Call = (node: string, module: string, name: string, args: readonly Term[]) => Promise<Term>
+/** Calls a function on a peer, and decodes the result with {@link LOSSLESS}. */
+export type InternalCall = (node: string, module: string, name: string, args: readonly Term[]) => Promise<Term>
 
 const IO_REQUEST = atom('io_request')
 const IO_REPLY = atom('io_reply')
@@ -29,14 +29,6 @@ const UNKNOWN = tuple(ERROR, atom('request'))
 /** Lossless decoding, because data to be formatted is sent back to its node. */
 export const LOSSLESS = { binaries: 'bytes', maps: 'map', floats: 'exact' } as const
 
-/** Maps Erlang's log levels to ours. */
-const LEVELS: Readonly<Record<string, 'debug' | 'info' | 'warn' | 'error'>> = {
-  debug: 'debug',
-  info: 'info',
-  notice: 'info',
-  warning: 'warn',
-}
-
 /**
  * The group leader of the processes that this node spawns on other nodes. It implements "The Erlang I/O Protocol"
  * (STDLIB User's Guide) for standard output only. OTP forwards the log events of such processes to `logger_proxy` on
@@ -47,7 +39,7 @@ const LEVELS: Readonly<Record<string, 'debug' | 'info' | 'warn' | 'error'>> = {
  */
 export class GroupLeader {
   readonly #core: NodeCore
-  readonly #call: Call
+  readonly #call: InternalCall
   readonly #process: ServiceProcess
   /** The last line that each peer logged, while it is being formatted. Keeps the lines in order. */
   readonly #logging = new Map<string, Promise<void>>()
@@ -56,7 +48,7 @@ export class GroupLeader {
   #inFlightBytes = 0
   #isDropping = false
 
-  constructor(core: NodeCore, call: Call) {
+  constructor(core: NodeCore, call: InternalCall) {
     this.#core = core
     this.#call = call
     this.#process = core.processes.standIn('logger_proxy', LOSSLESS, (message, peer, bytes) => {
@@ -164,10 +156,7 @@ export class GroupLeader {
     const before = this.#logging.get(peer)
     const line = this.#format(event, peer).then(async (text) => {
       await before
-      const { logger } = this.#core.options
-      // The default logger drops levels below `warn`. These lines are always shown, because no other node logs them.
-      const level = logger === stderrLogger ? 'warn' : (LEVELS[atomName(event[1]) ?? ''] ?? 'error')
-      logger[level]({ node: peer }, `${peer}: ${text}`)
+      writeLogEvent(this.#core.options.logger, { node: peer, level: event[1], metadata: event.at(-1), text })
     })
 
     this.#logging.set(peer, line)

@@ -1,6 +1,6 @@
 import { type ErrorCode, TsunagiError, withStackOfCaller } from '../../base/errors.ts'
 import type { ConnectError } from '../../link/errors.ts'
-import { ErlangError, EXIT, ExitError, toExitReason } from '../../process/exit-reason.ts'
+import { ErlangError, EXIT, ExitError, toExitReason, withErrorCode } from '../../process/exit-reason.ts'
 import { reasonText } from '../../process/reason-text.ts'
 import { quoteAtom } from '../../term/atom.ts'
 import { type Atom, atom, isTuple, Reference, type Term, tuple } from '../../term/index.ts'
@@ -35,7 +35,7 @@ export function thrownOutcome(thrown: unknown, stack: readonly Term[]): Outcome 
   if (thrown instanceof TsunagiError && 'exitReason' in thrown) return { kind: 'exit', reason, stack: [] }
   // The reason is `{{Name, Message}, Stack}` for an Error, and `{{nocatch, Value}, []}` for anything else.
   const what = isTuple(reason) ? reason[0] : reason
-  if (thrown instanceof Error) return { kind: 'error', reason: what, stack }
+  if (thrown instanceof Error) return { kind: 'error', reason: what, stack: withErrorCode(stack, thrown) }
   return { kind: 'throw', reason: isTuple(what) ? what[1] : what, stack: [] }
 }
 

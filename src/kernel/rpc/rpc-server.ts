@@ -23,6 +23,8 @@ import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
 import { entries, isList, isMapLike } from '../../term/term.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
 import { EXPOSED_ARITIES, type ExceptionClass, erpcReply, type Outcome, thrownOutcome, unencodable } from './outcome.ts'
+import { processFunctions } from './process-functions.ts'
+import { UnexposedModules } from './unexposed-modules.ts'
 
 /** A requested function call. The module and name come from a peer, so they can be any terms. */
 export interface Invocation {
@@ -63,6 +65,8 @@ const ERROR_INFO: Term = [tuple(atom('error_info'), { module: atom('erl_erts_err
 export class RpcRunner implements NodeService {
   readonly #core: NodeCore
   readonly #exposed: ExposedRegistry
+  readonly #processFunctions: ExposedRegistry
+  readonly #unexposed: UnexposedModules
   /** The number of running functions per peer. */
   readonly #running = new Map<string, number>()
   /** The number of running functions whose result is awaited. */
@@ -71,6 +75,8 @@ export class RpcRunner implements NodeService {
   constructor(core: NodeCore, exposed: ExposedRegistry) {
     this.#core = core
     this.#exposed = exposed
+    this.#processFunctions = processFunctions(core)
+    this.#unexposed = new UnexposedModules(core.options.logger)
   }
 
   get busy(): boolean {
@@ -168,7 +174,7 @@ export class RpcRunner implements NodeService {
 
   /** The exposed function with this name. Does not unwrap `erlang:apply`. */
   findEntry({ module, name, args }: Pick<Invocation, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
-    return this.#exposed.find(module, name, args.length)
+    return this.#exposed.find(module, name, args.length) ?? this.#processFunctions.find(module, name, args.length)
   }
 
   #invoke({ caller, carrier }: Invocation, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
@@ -211,8 +217,12 @@ export class RpcRunner implements NodeService {
 
       const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
-      if (applied === undefined)
+      if (applied === undefined) {
+        const { caller } = application
+        const isFromPeer = caller !== this.#core.self.name
+        if (isFromPeer && !this.#exposed.hasModule(module)) this.#unexposed.report(caller, module, name, args.length)
         return undef([this.#undefinedFrame({ ...application, module, name, args }), ...applyFrames])
+      }
       applyFrames = [tuple(application.module, application.name, application.args.length, [])]
       if (applied instanceof UnknownFun) return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
       ;({ module, name, args } = applied)

@@ -1,4 +1,6 @@
 import { expect, it, vi } from 'vitest'
+import { stderrLogger } from '../../../src/base/logger.ts'
+import { writeLogEvent } from '../../../src/kernel/rpc/log-event.ts'
 import { atom, type Term, tuple } from '../../../src/term/index.ts'
 import { Cluster } from '../../node/cluster.ts'
 
@@ -21,4 +23,14 @@ it('log events of peers go to the logger, unless the program has a process for t
   log('for the logger again')
   await vi.waitFor(() => expect(cluster.lines('error', 'for the logger again')).toHaveLength(1))
   expect(cluster.lines('error', 'for the process')).toEqual([])
+})
+
+it("the default logger shows a peer's log event with its level and custom metadata", () => {
+  using write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  const metadata = new Map<Term, Term>([
+    [atom('line'), 5],
+    [atom('request_id'), Buffer.from('r1')],
+  ])
+  writeLogEvent(stderrLogger, { node: 'app@host', level: atom('info'), metadata, text: 'charged' })
+  expect(write.mock.calls).toEqual([['tsunagi: app@host: [info] charged request_id="r1"\n']])
 })
