@@ -3,7 +3,7 @@ import type { Limits } from '../base/limits.ts'
 import { withErrorPath } from '../term/encode.ts'
 import { type AtomRefs, Encoder } from '../term/encoder.ts'
 import { EncodeError } from '../term/errors.ts'
-import { type Atom, Pid, type Reference, type Term, tuple } from '../term/index.ts'
+import { type Atom, isTuple, Pid, type Reference, type Term, tuple } from '../term/index.ts'
 import * as tag from '../term/tags.ts'
 import { Writer } from '../term/writer.ts'
 import { type AtomBudget, NoAtomCache, OutgoingAtomCache } from './atom-cache.ts'
@@ -145,17 +145,18 @@ export class LinkSender {
     this.#outbox.close()
   }
 
-  /** REG_SEND; or REG_SEND_TT with a token, if the peer runs Tsunagi. */
+  /** REG_SEND; or REG_SEND_TT with a token that the peer accepts. */
   sendToName(from: Pid, name: Atom, message: Term, stringKeys?: boolean, token?: Term): boolean {
     this.#checkQueueLimit()
 
-    const traced = token !== undefined && this.#isForTsunagi
+    const trace = this.#acceptedToken(token)
+    const traced = trace !== undefined
     const writer = this.#begin(from, name, traced ? 5 : 4, traced ? op.REG_SEND_TT : op.REG_SEND)
     try {
       writer.pid(from)
       writer.unused()
       writer.atom(name)
-      if (traced) writer.write(token)
+      if (traced) writer.write(trace)
       writer.payload(message, stringKeys)
     } catch (error) {
       throw writer.fail(message, error)
@@ -182,12 +183,13 @@ export class LinkSender {
     return this.#end(writer, from, to)
   }
 
-  /** SEND_SENDER, or SEND if the peer does not support it; or SEND_SENDER_TT with a token, if the peer runs Tsunagi. */
+  /** SEND_SENDER, or SEND if the peer does not support it; or SEND_SENDER_TT with a token that the peer accepts. */
   sendToPid(from: Pid, to: Pid, message: Term, stringKeys?: boolean, token?: Term): boolean {
     this.#checkQueueLimit()
 
     const sender = this.#sendSender
-    const traced = token !== undefined && sender && this.#isForTsunagi
+    const trace = this.#acceptedToken(token)
+    const traced = trace !== undefined && sender
     const operation = traced ? op.SEND_SENDER_TT : sender ? op.SEND_SENDER : op.SEND
 
     const writer = this.#begin(from, to, traced ? 4 : 3, operation)
@@ -195,7 +197,7 @@ export class LinkSender {
       if (sender) writer.pid(from)
       else writer.unused()
       writer.pid(to)
-      if (traced) writer.write(token)
+      if (traced) writer.write(trace)
       writer.payload(message, stringKeys)
     } catch (error) {
       throw writer.fail(message, error)
@@ -305,8 +307,8 @@ export class LinkSender {
   }
 
   /**
-   * SPAWN_REQUEST, which the peer must support ({@link DFLAG.SPAWN}); or SPAWN_REQUEST_TT with a token, if the peer
-   * runs Tsunagi.
+   * SPAWN_REQUEST, which the peer must support ({@link DFLAG.SPAWN}); or SPAWN_REQUEST_TT with a token that the peer
+   * accepts.
    */
   spawnRequest(
     id: Reference,
@@ -318,9 +320,20 @@ export class LinkSender {
     token?: Term,
   ): boolean {
     const fields = [id, from, groupLeader, tuple(mfa[0], mfa[1], args.length), options]
-    return token !== undefined && this.#isForTsunagi
-      ? this.#control(id, id, op.SPAWN_REQUEST_TT, [...fields, token], [args])
+    const trace = this.#acceptedToken(token)
+    return trace !== undefined
+      ? this.#control(id, id, op.SPAWN_REQUEST_TT, [...fields, trace], [args])
       : this.#control(id, id, op.SPAWN_REQUEST, fields, [args])
+  }
+
+  /**
+   * A BEAM node accepts only a `seq_trace` token, which is a 5-tuple. A Tsunagi node gets just the label of such a
+   * token, because version 0.3.0 reads nothing else.
+   */
+  #acceptedToken(token: Term): Term {
+    if (token === undefined) return undefined
+    if (isTuple(token) && token.length === 5) return this.#isForTsunagi ? token[1] : token
+    return this.#isForTsunagi ? token : undefined
   }
 
   #control(from: Source, to: Target, operation: number, fields: readonly Term[], payload?: readonly [Term]): boolean {

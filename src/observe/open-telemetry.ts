@@ -2,7 +2,7 @@ import type { Attributes, Context, Span, SpanKind, TextMapPropagator, Tracer, Tr
 import { errorMessage } from '../base/errors.ts'
 import { hostOf } from '../base/node-name.ts'
 import { loadOptional } from '../base/optional-package.ts'
-import { rejectUnknownOptions } from '../base/options.ts'
+import { boolean, rejectUnknownOptions } from '../base/options.ts'
 import { onCompletion } from '../base/promise-like.ts'
 import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../process/call-trace.ts'
 
@@ -17,13 +17,19 @@ export interface OpenTelemetryOptions {
    * Context.
    */
   readonly propagator?: TextMapPropagator
+  /**
+   * Also sends the trace context to BEAM nodes, where `Tsunagi.Trace` from the Elixir package continues the trace. It
+   * travels as a `seq_trace` token, which OTP passes on with every message that the called process sends until it next
+   * receives one. Default false.
+   */
+  readonly beam?: boolean
 }
 
 /**
  * Traces calls with OpenTelemetry: `startNode({ tracing: openTelemetry() })`. Each `call` and `rpc` creates a CLIENT
  * span on the calling node and a SERVER span on the answering node, whose handler runs in the context of that span.
- * Tsunagi nodes pass the trace context along in the distribution protocol's field for sequential trace tokens; BEAM
- * nodes see an ordinary call.
+ * Tsunagi nodes pass the trace context along in the distribution protocol's field for sequential trace tokens. BEAM
+ * nodes see an ordinary call unless `beam` is set.
  *
  * Spans follow the stable semantic conventions for RPC: `rpc.system.name` is `erlang`, `rpc.method` is `shop/call` or
  * `math:double/1`, and `server.address` is the host of the answering node. They also have the earlier
@@ -34,7 +40,8 @@ export interface OpenTelemetryOptions {
  * missing.
  */
 export function openTelemetry(options: OpenTelemetryOptions = {}): Tracing {
-  rejectUnknownOptions(options, ['tracerProvider', 'propagator'])
+  rejectUnknownOptions(options, ['tracerProvider', 'propagator', 'beam'])
+  boolean(options.beam ?? false, 'beam')
   return {
     async open() {
       const load = () => import('@opentelemetry/api')
@@ -48,10 +55,12 @@ class OpenTelemetryTracer implements CallTracer {
   readonly #api: Api
   readonly #tracer: Tracer
   readonly #propagator: Pick<TextMapPropagator, 'inject' | 'extract'>
+  readonly #beam: boolean
   readonly #isStable = usesStableConventions()
 
-  constructor(api: Api, { tracerProvider, propagator }: OpenTelemetryOptions) {
+  constructor(api: Api, { tracerProvider, propagator, beam = false }: OpenTelemetryOptions) {
     this.#api = api
+    this.#beam = beam
     this.#tracer = (tracerProvider ?? api.trace).getTracer('tsunagi')
     this.#propagator = propagator ?? api.propagation
   }
@@ -62,7 +71,7 @@ class OpenTelemetryTracer implements CallTracer {
     const span = this.#start(call, SpanKind.CLIENT, { 'server.address': hostOf(call.node) }, active)
     const carrier: Record<string, string> = {}
     this.#propagator.inject(trace.setSpan(active, span), carrier, defaultTextMapSetter)
-    return { carrier, end: (failure) => this.#end(span, failure) }
+    return { carrier, beam: this.#beam, end: (failure) => this.#end(span, failure) }
   }
 
   serve<T>(call: TracedCall, carrier: TraceCarrier | undefined, run: () => T): T {

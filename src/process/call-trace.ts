@@ -2,6 +2,7 @@ import { channel, subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { onCompletion } from '../base/promise-like.ts'
 import { monotonicNow } from '../base/timers.ts'
 import { atom } from '../term/atom.ts'
+import type { Pid } from '../term/identifiers.ts'
 import { isTuple, type Term, tuple } from '../term/term.ts'
 
 /** A call, as reported by the caller's node or the server's node. */
@@ -20,6 +21,8 @@ export interface TracedCall {
 export interface CallSpan {
   /** The trace context that is sent with the call to another Tsunagi node. */
   readonly carrier: TraceCarrier | undefined
+  /** Whether the trace context is also sent to BEAM nodes. Default false. */
+  readonly beam?: boolean
   /** Called when the call completes, with the error if it failed. */
   end(failure?: { readonly error: unknown }): void
 }
@@ -87,9 +90,22 @@ export class OutgoingCall {
     return new OutgoingCall(call, tracer?.call(call))
   }
 
-  /** The trace token that is sent to the other node. */
+  /** The trace token for a Tsunagi node. */
   get token(): Term {
     return traceToken(this.#span?.carrier)
+  }
+
+  /** Whether the trace context is also sent to BEAM nodes. */
+  get reachesBeam(): boolean {
+    return this.#span?.beam === true && this.#span.carrier !== undefined
+  }
+
+  /**
+   * The trace token for a node of any kind. A BEAM node accepts only a `seq_trace` token, `{Flags, Label, Serial, From,
+   * LastSerial}`, so our token becomes its label. With no flags set, the BEAM passes it on but records nothing.
+   */
+  tokenFrom(sender: Pid): Term {
+    return this.reachesBeam ? tuple(0, this.token, 0, sender, 0) : this.token
   }
 
   /** The trace context for a local server, which gets the message without encoding. */
@@ -148,7 +164,7 @@ const CARRIER_LIMITS = { entries: 32, length: 16 * 1024 }
 
 /**
  * Encodes a trace context as a trace token, `{tsunagi_trace, [Name, Value, …]}`. It is sent with `SEND_TT` and similar
- * signals, where BEAM nodes put the token of Erlang's `seq_trace`. It is only sent to Tsunagi nodes.
+ * signals, where BEAM nodes put the token of Erlang's `seq_trace`.
  */
 export function traceToken(carrier: TraceCarrier | undefined): Term {
   if (carrier === undefined) return undefined
@@ -158,10 +174,11 @@ export function traceToken(carrier: TraceCarrier | undefined): Term {
 }
 
 /**
- * Decodes a trace token, dropping entries that exceed the limits. Returns undefined for any other kind of token, such
- * as a BEAM node's `seq_trace` token.
+ * Decodes a trace token, or a `seq_trace` token that has one as its label, dropping entries that exceed the limits.
+ * Returns undefined for any other token.
  */
-export function readTraceToken(token: Term): TraceCarrier | undefined {
+export function readTraceToken(received: Term): TraceCarrier | undefined {
+  const token = isTuple(received) && received.length === 5 ? received[1] : received
   if (!isTuple(token) || token.length !== 2 || token[0] !== TRACE_TAG) return undefined
   const fields = token[1]
   if (!Array.isArray(fields) || fields.length % 2 !== 0) return undefined

@@ -160,7 +160,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     peer.watch(this)
 
     const target = toSignalTarget(to)
-    const token = this.#outgoing?.token
+    const token = this.#outgoing?.tokenFrom(pid)
     if (token === undefined && router.call(pid, node, target, this.ref, message)) {
       this.#hasRemoteMonitor = true
       this.#piggybackNode = node

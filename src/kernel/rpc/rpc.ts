@@ -1,21 +1,18 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { checkNodeName } from '../../base/node-name.ts'
 import { duration, rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
-import { Pending } from '../../base/pending.ts'
-import { deferred, WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
-import type { ConnectError } from '../../link/errors.ts'
+import { WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
 import { DFLAG } from '../../link/flags.ts'
 import type { Link } from '../../link/link.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import { OutgoingCall } from '../../process/call-trace.ts'
 import { NOCONNECTION } from '../../process/exit-reason.ts'
-import type { RemoteSpawn, SpawnListener } from '../../process/remote-spawn.ts'
+import type { RemoteSpawn } from '../../process/remote-spawn.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import {
   type Atom,
   atom,
   type DecodeOptions,
-  EncodeError,
   isTuple,
   type Pid,
   type Reference,
@@ -23,18 +20,11 @@ import {
   tuple,
 } from '../../term/index.ts'
 import { TERM_OPTIONS } from '../../term/term.ts'
+import { ElixirTracing, TRACED_EXECUTE_CALL } from './elixir-tracing.ts'
 import { checkAtom } from './exposed.ts'
-import { GroupLeader, LOSSLESS } from './group-leader.ts'
-import {
-  noConnection,
-  type Outcome,
-  type RpcTarget,
-  readErpcReply,
-  readRpcReply,
-  refused,
-  timedOut,
-  unwrapOutcome,
-} from './outcome.ts'
+import { GroupLeader, type InternalCall, LOSSLESS } from './group-leader.ts'
+import { type RpcTarget, readRpcReply, timedOut } from './outcome.ts'
+import { PendingPid, type PendingRequest, PendingResult } from './pending-request.ts'
 import type { Invocation, RpcRunner } from './rpc-server.ts'
 
 /** Options for `node.rpc`. */
@@ -66,12 +56,17 @@ export class Rpc implements NodeService {
   readonly #core: NodeCore
   readonly #runner: RpcRunner
   readonly #leader: GroupLeader
+  readonly #elixirTracing: ElixirTracing
   readonly #pending = new Set<AnyPendingRequest>()
 
   constructor(core: NodeCore, runner: RpcRunner) {
     this.#core = core
     this.#runner = runner
-    this.#leader = new GroupLeader(core, (...call) => this.call(...call, { terms: LOSSLESS }))
+
+    // These calls only support the application's own calls, so they are not traced.
+    const call: InternalCall = (...request) => this.#call(checkRequest(...request), { terms: LOSSLESS }, false)
+    this.#leader = new GroupLeader(core, call)
+    this.#elixirTracing = new ElixirTracing(call)
   }
 
   /**
@@ -88,20 +83,23 @@ export class Rpc implements NodeService {
   ): Promise<Term> {
     rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
     warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
+    return await this.#call(checkRequest(node, module, name, args), options, true)
+  }
 
-    const rpcRequest = checkRequest(node, module, name, args)
+  async #call(rpcRequest: RpcRequest, options: RpcOptions, isTraced: boolean): Promise<Term> {
     const pending = new PendingResult(rpcRequest, options.terms)
     this.#track(pending, options)
-    const trace = this.#startTrace(rpcRequest)
+    const trace = isTraced ? this.#startTrace(rpcRequest) : undefined
 
     if (rpcRequest.peer === this.#core.self) {
       pending.try(() => {
         pending.abandon = this.#runner.call(this.#toLocalCall(rpcRequest, trace), (outcome) => pending.settle(outcome))
       })
     } else {
-      this.#request(pending, rpcRequest, [undefined, rpcRequest.module, rpcRequest.name, args], (link) => {
-        if (supportsSpawn(link)) this.#spawnCall(link, pending, rpcRequest, trace?.token)
-        else this.#callRex(pending, rpcRequest)
+      this.#request(pending, rpcRequest, [undefined, rpcRequest.module, rpcRequest.name, rpcRequest.args], (link) => {
+        if (!supportsSpawn(link)) this.#callRex(pending, rpcRequest)
+        else if (trace?.reachesBeam === true) this.#spawnTracedCall(link, pending, rpcRequest, trace)
+        else this.#spawnCall(link, pending, rpcRequest, trace?.token)
       })
     }
 
@@ -236,11 +234,24 @@ export class Rpc implements NodeService {
     return pending.spawn
   }
 
-  #spawnCall(link: Link, pending: PendingResult, rpcRequest: RpcRequest, token: Term): void {
+  /** Runs the function through `Tsunagi.Trace` if the peer has that module, so that the function joins the trace. */
+  #spawnTracedCall(link: Link, pending: PendingResult, rpcRequest: RpcRequest, trace: OutgoingCall): void {
+    const { peers, processes } = this.#core
+    if (peers.find(link.peer)?.ours === true) return this.#spawnCall(link, pending, rpcRequest, trace.token)
+
+    // Register the request first, so that it is rejected if the connection is lost during the check.
+    this.#remote(pending, rpcRequest)
+    this.#elixirTracing.check(link, (isInstalled) => {
+      const entry = isInstalled ? TRACED_EXECUTE_CALL : EXECUTE_CALL
+      pending.try(() => this.#spawnCall(link, pending, rpcRequest, trace.tokenFrom(processes.pid), entry))
+    })
+  }
+
+  #spawnCall(link: Link, pending: PendingResult, rpcRequest: RpcRequest, token: Term, entry = EXECUTE_CALL): void {
     this.#assertQueueSpace(link)
     const { ref } = this.#remote(pending, rpcRequest)
     const { module, name, args } = rpcRequest
-    this.#spawn(link, ref, EXECUTE_CALL, [ref, module, name, args], MONITORED, token)
+    this.#spawn(link, ref, entry, [ref, module, name, args], MONITORED, token)
   }
 
   #spawn(
@@ -323,83 +334,4 @@ function formatTarget({ arity, module, name, node }: RpcTarget): string {
 /** Whether the peer accepts spawn requests. */
 function supportsSpawn(link: Link): boolean {
   return (link.flags & DFLAG.SPAWN) !== 0n
-}
-
-/** A pending request to another node. It settles once; later events are ignored. */
-export abstract class PendingRequest<Result> extends Pending<Result> implements SpawnListener {
-  readonly result: Promise<Result>
-  readonly terms: DecodeOptions | undefined
-  readonly target: RpcTarget
-  /** Called once, when the request settles. */
-  onSettled: () => void = () => {}
-  /** Tells the other side that the result is no longer needed. */
-  abandon: (() => void) | undefined
-  /** Returns the last dial error for the node, if any. */
-  dialError: () => ConnectError | undefined = () => undefined
-  spawn: RemoteSpawn | undefined
-
-  constructor(target: RpcTarget, terms?: DecodeOptions) {
-    const { promise, reject, resolve } = deferred<Result>()
-    super(resolve, reject)
-    this.result = promise
-    this.target = target
-    this.terms = terms
-  }
-
-  /** Runs a step of the request, unless it has settled. If the step throws, the request fails with that error. */
-  try(step: () => void): void {
-    if (this.isSettled) return
-    try {
-      step()
-    } catch (error) {
-      // The arguments are the fourth element of what is sent.
-      this.giveUp(EncodeError.of(error, 3))
-    }
-  }
-
-  refused(reason: Term): void {
-    this.reject(refused(this.target, reason))
-  }
-
-  down(reason: Term): void {
-    if (reason === NOCONNECTION) this.reject(noConnection(this.target, this.dialError()))
-    else this.ended(reason)
-  }
-
-  /** Called when the spawned process exits. */
-  protected abstract ended(reason: Term): void
-
-  override giveUp(error: unknown): void {
-    if (!this.isSettled) this.abandon?.()
-    this.reject(error)
-  }
-
-  protected override settled(): void {
-    this.onSettled()
-  }
-}
-
-/** A call waiting for its result. */
-export class PendingResult extends PendingRequest<Term> {
-  protected ended(reason: Term): void {
-    if (this.spawn !== undefined) this.settle(readErpcReply(this.spawn.ref, reason))
-  }
-
-  settle(outcome: Outcome): void {
-    try {
-      this.resolve(unwrapOutcome(this.target, outcome))
-    } catch (error) {
-      this.reject(error)
-    }
-  }
-}
-
-/** A spawn request waiting for the pid. */
-export class PendingPid extends PendingRequest<Pid> {
-  spawned(pid: Pid): void {
-    this.abandon?.()
-    this.resolve(pid)
-  }
-
-  protected ended(): void {}
 }

@@ -9,7 +9,8 @@ defmodule Tsunagi.RealPhoenix do
       elixir: "~> 1.14",
       deps: [
         {:phoenix_pubsub, System.get_env("PHOENIX_PUBSUB", "~> 2.2")},
-        {:libcluster, "~> 3.5"}
+        {:libcluster, "~> 3.5"},
+        {:opentelemetry, "~> 1.5"}
       ]
     ]
   end
