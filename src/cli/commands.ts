@@ -21,6 +21,7 @@ export function createCommands(): Command[] {
       )
       .addOption(cookieOption)
       .option('--cluster <name>', 'find and join the nodes that were started with the same name')
+      .option('--stores <url>', 'where stores keep their data, such as file:./data (default: TSUNAGI_STORE, or memory)')
       .option('--connect <node...>', 'nodes to stay connected to', listArgument)
       .option('--visible', 'join the cluster as a visible node')
       .addOption(new Option('--hidden', 'join the cluster as a hidden node (default)').conflicts('visible'))

@@ -41,7 +41,7 @@ export interface Config {
 
 /**
  * Reads and validates node options from a file and from environment variables, which take precedence. `startNode`
- * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS` and `TSUNAGI_APART`.
+ * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS`, `TSUNAGI_STORE` and `TSUNAGI_APART`.
  *
  * @throws ConfigError (`ERR_CONFIG`) that names the file or variable, the option and the value; OptionError
  *

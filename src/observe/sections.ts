@@ -335,6 +335,7 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreVie
   return {
     name,
     engine: first?.engine ?? '',
+    server: first?.server ?? null,
     here: parts.some(({ node }) => node.isSelf),
     loader: mostReported?.[0] ?? null,
     split: loaders.size > 1,

@@ -67,10 +67,15 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
     since: problemStart(rest),
     // Only an explicit reason is conclusive. Otherwise, a loader may have been elected since the report was made.
     shownAt: withReason === undefined ? shownAt - LOADER_FAILOVER_MS : shownAt,
-    ...(/cannot write to its disk/.test(store.missing ?? '')
-      ? { advice: 'Repair the disk or fix its write permissions. The store then recovers automatically.' }
-      : {}),
+    ...adviceForBlocked(store),
   }
+}
+
+function adviceForBlocked({ engine, missing, server }: StoreReport): Pick<Finding, 'advice'> {
+  const recovery = 'The store then recovers automatically.'
+  if (engine !== 'mesh') return { advice: `Check ${server ?? `the ${engine} server`} and the network. ${recovery}` }
+  if (!missing?.includes('cannot write to its disk')) return {}
+  return { advice: `Repair the disk or fix its write permissions. ${recovery}` }
 }
 
 /** Returns the earliest time at which any of the nodes recorded a problem with the store. */
@@ -92,8 +97,8 @@ function groupByOption(
 /** Finds connected nodes that have a store with the same name open but do not share its data. */
 function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
   const options = [
-    ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
     ['engine', groupByOption(open, ({ engine }) => engine)],
+    ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
   ] as const
 
   const nodes = open.map(({ node }) => node.name)
@@ -102,7 +107,8 @@ function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   for (const [option, groups] of options) {
     if (groups.size < 2) continue
     const sides = Array.from(groups, ([value, side]) => {
-      return `${value === '' ? 'none' : value} on ${side.map(({ node }) => nameOf(node.name)).join(' and ')}`
+      const server = option === 'engine' ? side[0]?.store.server : null
+      return `${value || 'none'}${server ? ` (${server})` : ''} on ${side.map(({ node }) => nameOf(node.name)).join(' and ')}`
     })
     yield { ...base, reason: `the ${option} option is ${sides.join(', but ')}`, shownAt }
     return

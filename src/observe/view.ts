@@ -427,6 +427,8 @@ export interface StoresView {
 export interface StoreView {
   readonly name: string
   readonly engine: string
+  /** The address of the server that holds the data, without credentials. Null for the mesh. */
+  readonly server: string | null
   /** Whether the store is open on this node. */
   readonly here: boolean
   /** The loader that most nodes report; null if none is known. */

@@ -264,6 +264,8 @@ export const storeCountFields = {
 const store = fields({
   name: text(255),
   engine: text(60),
+  /** The server that holds the data, without credentials. Null for the mesh, and in reports from version 0.3.0. */
+  server: maybe(reason),
   ...storeStatusFields,
   members: list(REPORT_LIMITS.names, nodeName),
   counts: fields(storeCountFields),

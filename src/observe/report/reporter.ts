@@ -473,7 +473,7 @@ export function topTopics(pubsub: PubSub, limit: number, filter?: string): Omit<
 }
 
 function storeReport(store: Store): StoreReport {
-  const { role, loader, epoch, excluded = [], missing, sequence, size } = store.status
+  const { role, loader, epoch, excluded = [], missing, sequence, server, size } = store.status
   const functions = store.functions.list()
 
   // Locks last, because there can be many.
@@ -481,6 +481,7 @@ function storeReport(store: Store): StoreReport {
   return {
     name: store.name,
     engine: store.engine,
+    server: server === undefined ? null : truncateReason(server.address),
     role,
     loader: loader ?? null,
     epoch,

@@ -27,6 +27,7 @@ import type { Message, Request } from '../replication/messages.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
 import { VoterReplica } from '../replication/voter-replica.ts'
+import { ANNOUNCEMENT, describeMismatch, MESH_IDENTITY, unpackIdentity } from '../setup/engine-identity.ts'
 import { FrozenValues, type ValueReader } from '../stored-entry.ts'
 import { Admission } from './admission.ts'
 import { Capacity } from './capacity.ts'
@@ -490,6 +491,10 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     const link = this.#context.host.serviceHost.linkTo(atom(peer))
     if (!(bytes instanceof Uint8Array) || link === undefined) return
     if (message[1] === FULL) return this.#capacity.noticeReceived(peer, bytes)
+    if (message[1] === ANNOUNCEMENT) {
+      const mismatch = describeMismatch(MESH_IDENTITY, unpackIdentity(bytes) ?? MESH_IDENTITY)
+      if (mismatch !== undefined) this.#exclude(peer, mismatch, 'error')
+    }
     if (message[1] !== PROTOCOL_VERSION) return
     if (!link.supports(STORE_FEATURE)) {
       return this.#exclude(
@@ -613,11 +618,11 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   }
 
   /** Treats an incompatible node as disconnected, and logs the reason once per connection. */
-  #exclude(peer: string, reason: string): void {
+  #exclude(peer: string, reason: string, level: 'warn' | 'error' = 'warn'): void {
     const { logger, name } = this.#context
     if (!this.#incompatible.has(peer)) {
       this.#incompatible.set(peer, reason)
-      logger.warn({ node: peer }, `store ${name}: ${peer} cannot share this store: ${reason}`)
+      logger[level]({ node: peer }, `store ${name}: ${peer} cannot share this store: ${reason}`)
     }
     this.#handle((now) => this.#replica.peerDown(peer, now))
   }

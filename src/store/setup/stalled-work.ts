@@ -1,14 +1,22 @@
-// The conditions that a store raises for work that has stopped, so that `tsunagi status` reports it.
+// The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
+import { every } from '../../base/clock.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
 import { errorMessage } from '../../base/errors.ts'
+import type { LocalNode } from '../../kernel/local-node.ts'
+import type { EngineStatus } from '../engine.ts'
+import type { ResolvedStoreOptions } from '../store-options.ts'
 
 const FAILING_STARTS = 'failing-starts'
 const LOCK_TIMEOUTS = 'lock-timeouts'
+const SINGLE_COPY = 'single-copy'
 
 /** Long enough for several attempts, so that a dependency that starts a little late is not reported. */
 const FAILING_STARTS_DELAY_MS = 10_000
 /** Covers the longest backoff between two attempts, 30 s, plus an attempt that fails with a slow timeout. */
 const FAILING_STARTS_TTL_MS = 75_000
+const SINGLE_COPY_CHECK_INTERVAL_MS = 5000
+/** Leaves time to replace one of two nodes. */
+const SINGLE_COPY_DELAY_MS = 60_000
 
 /**
  * Calls the start function of a service or a singleton, which is reported if it fails every time.
@@ -64,4 +72,38 @@ export function recordLockTimeout(
 /** Records that this node has acquired a lock. */
 export function recordLockAcquired(conditions: Conditions, store: string, lock: string): void {
   if (conditions.has(LOCK_TIMEOUTS)) conditions.clear(LOCK_TIMEOUTS, `${store} ${lock}`)
+}
+
+/**
+ * Reports a store whose data exists only in this node's memory, until the returned function is called. Stores with `lag`
+ * or a size limit are exempt, because they hold data that the application can afford to lose.
+ */
+export function watchSingleCopy(
+  { clock, conditions, name: node }: LocalNode,
+  { engine, engineOptions, name }: ResolvedStoreOptions,
+  readStatus: () => EngineStatus,
+): () => void {
+  const { directory, lag, maxBytes, maxEntries } = engineOptions
+  const isDisposable = Boolean(lag) || (maxBytes ?? maxEntries) !== undefined
+  if (engine.name !== 'mesh' || directory !== undefined || isDisposable) return () => {}
+
+  const timer = every(SINGLE_COPY_CHECK_INTERVAL_MS, clock, () => {
+    const { nodes, size } = readStatus()
+    if (size <= 0 || nodes.length > 1) return conditions.clear(SINGLE_COPY, name)
+
+    conditions.raise({
+      kind: SINGLE_COPY,
+      subject: name,
+      level: 'warning',
+      message: `store ${name} has only one copy`,
+      reason: `in the memory of ${node}`,
+      advice: 'A restart loses its data. Start a second node, or set TSUNAGI_STORE to a file: or server URL.',
+      after: SINGLE_COPY_DELAY_MS,
+    })
+  })
+
+  return () => {
+    timer.cancel()
+    conditions.clear(SINGLE_COPY, name)
+  }
 }
