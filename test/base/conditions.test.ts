@@ -1,0 +1,64 @@
+import { describe, expect, it } from 'vitest'
+import { type Condition, Conditions } from '../../src/base/conditions.ts'
+import { FakeClock } from '../../src/testing/index.ts'
+
+const PAYMENTS: Condition = { kind: 'provider', subject: 'payments', message: 'payments fail', advice: 'Fix them.' }
+
+function setUp() {
+  const clock = new FakeClock()
+  const conditions = new Conditions(clock)
+  return { clock, conditions, subjects: () => conditions.list().map(({ subject }) => subject) }
+}
+
+describe('a condition', () => {
+  it('is reported once it recurs after the delay, with its first time and its latest reason', () => {
+    const { clock, conditions } = setUp()
+    const since = clock.now()
+    conditions.raise({ ...PAYMENTS, reason: 'first' })
+    clock.advance(20_000)
+    expect(conditions.list()).toEqual([])
+
+    conditions.raise({ ...PAYMENTS, reason: 'second' })
+    expect(conditions.list()).toEqual([{ ...PAYMENTS, level: 'alarm', reason: 'second', since }])
+  })
+
+  it.each([
+    ['a success', (it: ReturnType<typeof setUp>) => it.conditions.clear('provider', 'payments')],
+    ['a quiet period', (it: ReturnType<typeof setUp>) => it.clock.advance(60_000)],
+  ])('clears and starts over after %s', (_name, recover) => {
+    const scene = setUp()
+    scene.conditions.raise(PAYMENTS)
+    scene.clock.advance(20_000)
+    scene.conditions.raise(PAYMENTS)
+    expect(scene.subjects()).toEqual(['payments'])
+
+    recover(scene)
+    expect(scene.subjects()).toEqual([])
+    scene.conditions.raise(PAYMENTS)
+    expect(scene.subjects()).toEqual([])
+  })
+
+  it('stops slowing down hot paths once it has expired', () => {
+    const { clock, conditions } = setUp()
+    conditions.raise(PAYMENTS)
+    conditions.clear('provider', 'shipping')
+    expect(conditions.has('provider')).toBe(true)
+
+    clock.advance(60_000)
+    conditions.clear('provider', 'shipping')
+    expect(conditions.has('provider')).toBe(false)
+  })
+
+  it('is not displaced by a flood of another kind, which is capped', () => {
+    const { conditions, subjects } = setUp()
+    conditions.raise({ ...PAYMENTS, after: 0 })
+    for (let i = 0; i < 1000; i++) conditions.raise({ ...PAYMENTS, kind: 'flood', subject: `${i}`, after: 0 })
+    expect(subjects()).toHaveLength(101)
+    expect(subjects()).toContain('payments')
+  })
+
+  it('needs advice', () => {
+    const { advice, ...rest } = PAYMENTS
+    expect(() => setUp().conditions.raise(rest as Condition)).toThrow('advice: expected a non-empty string')
+  })
+})

@@ -1,0 +1,103 @@
+/** @module-tag long */
+import { describe, expect, it } from 'vitest'
+import type { startNode, TsunagiNode } from '../../src/index.ts'
+import { openObservatory } from '../../src/observe/index.ts'
+import { type EngineFactory, mesh, type Store } from '../../src/store/index.ts'
+import { Cluster } from '../node/cluster.ts'
+import { shows } from '../observe/watching.ts'
+import { describeReleased } from '../released/build.ts'
+
+const WAIT = { timeout: 30_000 }
+
+/** An engine that claims to keep its data in a server. It is a mesh store under a private name. */
+function serverEngine(address: string, id: string): EngineFactory {
+  return {
+    ...mesh(),
+    name: 'fake',
+    open(context) {
+      const engine = mesh().open({ ...context, name: `${context.name} ${id}` })
+      const status = engine.status.bind(engine)
+      return Object.assign(engine, { status: () => ({ ...status(), server: { address, id } }) })
+    },
+  }
+}
+
+const excluded = (store: Store): string[] => (store.status.excluded ?? []).map(({ node }) => node)
+
+/** Opens a mesh store on `old` and a server store on `next`, and connects the nodes, in the given order. */
+async function migrateHalf(cluster: Cluster, order: readonly string[], startOld?: typeof startNode) {
+  const old = await cluster.start('old', {}, startOld)
+  const next = await cluster.start('next', { stores: { engine: serverEngine('fake://one', '1') } })
+  const steps: Record<string, () => Promise<unknown>> = {
+    old: () => old.store().ready(),
+    next: () => next.store().ready(),
+    connect: () => next.connect(old.name),
+  }
+  for (const step of order) await steps[step]?.()
+  return { old, next }
+}
+
+const ORDERS = [
+  ['old', 'next', 'connect'],
+  ['connect', 'old', 'next'],
+  ['connect', 'next', 'old'],
+]
+
+async function dividedText(node: TsunagiNode): Promise<string> {
+  await using observatory = openObservatory(node)
+  const find = () => observatory.section('overview').verdict.problems.find(({ kind }) => kind === 'divided')
+  return (await shows(observatory, find, ['overview'])).text
+}
+
+describe('a store that connected nodes keep in different places', () => {
+  it.each(ORDERS)('is logged once on both nodes, in the order %s, %s, %s', async (...order) => {
+    await using cluster = await Cluster.create()
+    const { old, next } = await migrateHalf(cluster, order)
+
+    await expect.poll(() => [old.store(), next.store()].map(excluded), WAIT).toEqual([[next.name], [old.name]])
+    await next.ping(old.name)
+    expect(cluster.lines('error', '').sort()).toEqual([
+      expect.stringContaining(`${next.name} cannot share this store: it uses the fake engine at fake://one, and this`),
+      expect.stringContaining(`${old.name} cannot share this store: it uses the mesh engine, and this node the fake`),
+    ])
+
+    await old.store().close()
+    await expect.poll(() => excluded(next.store()), WAIT).toEqual([])
+  })
+
+  it("is detected by the servers' ids, not by their addresses", async () => {
+    await using cluster = await Cluster.create()
+    const join = (name: string, id: string) =>
+      cluster.join(name, { stores: { engine: serverEngine(`fake://${name}`, id) } })
+    const [direct, pooled, other] = [await join('direct', '1'), await join('pooled', '1'), await join('other', '2')]
+    const stores = [direct.store(), pooled.store(), other.store()]
+
+    const expected = [[other.name], [other.name], [direct.name, pooled.name]]
+    await expect.poll(() => stores.map((store) => excluded(store).sort()), WAIT).toEqual(expected)
+    expect(cluster.lines('error', 'holds different data')).toHaveLength(4)
+    expect(cluster.lines('error', '')).toHaveLength(4)
+    expect(await dividedText(direct)).toMatch(/^store tsunagi_store is divided: .*fake:\/\/other/)
+  })
+
+  it('is not reported for a node that does not open the store', async () => {
+    await using cluster = await Cluster.create()
+    const { old, next } = await migrateHalf(cluster, ['connect', 'next'])
+    await next.ping(old.name)
+    expect([excluded(next.store()), cluster.lines('error', '')]).toEqual([[], []])
+  })
+})
+
+describeReleased('a store that a node of the released version keeps on the mesh', (released) => {
+  it.each(ORDERS)('is logged by the new node, in the order %s, %s, %s', async (...order) => {
+    await using cluster = await Cluster.create()
+    const { old, next } = await migrateHalf(cluster, order, released.startNode)
+    await expect.poll(() => excluded(next.store()), WAIT).toEqual([old.name])
+    expect(cluster.lines('error', '')).toEqual([expect.stringContaining('it uses the mesh engine')])
+  })
+
+  it('is a problem that names the server', async () => {
+    await using cluster = await Cluster.create()
+    const { next } = await migrateHalf(cluster, ['old', 'next', 'connect'], released.startNode)
+    expect(await dividedText(next)).toContain('the engine option is fake (fake://one) on next, but mesh on old')
+  })
+})
