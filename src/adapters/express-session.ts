@@ -43,7 +43,7 @@ interface Baseline {
 }
 
 /**
- * An express-session store that is replicated to all nodes. By default, a request sees every login and logout that was
+ * An express-session store that all nodes share. By default, a request sees every login and logout that was
  * acknowledged before it, on any process.
  *
  * Errors reach the application's error handler. All methods also return a promise, for calls without a callback.
@@ -75,8 +75,8 @@ export class TsunagiSessionStore extends SessionStore {
 
   override get(id: string, done?: Callback<SessionData | null>): Promise<SessionData | null> {
     return this.#run(done, async (sessions) => {
-      const key = storeKey(sessions, id)
-      const entry = await this.#access.read(sessions, key, () => find(sessions, key))
+      const key = storeKey(id)
+      const entry = await this.#access.read(sessions, key, () => sessions.getEntry<string>(key))
       if (entry === undefined) return null
 
       const session = decodeSession(entry)
@@ -102,11 +102,13 @@ export class TsunagiSessionStore extends SessionStore {
     })
 
     return this.#run(done, async (sessions) => {
-      const key = storeKey(sessions, id)
+      const key = storeKey(id)
       const next = encoded()
       await this.#access.write(key, async () => {
         // With `resave`, express-session saves on every request, even if nothing has changed.
-        const isUnchanged = loaded?.version.equals(sessions.entry(key)?.version) && isUpToDate(loaded, next)
+        // Without a local copy, finding that out would cost a round trip, just like the write.
+        const current = sessions.keep === 'none' ? undefined : sessions.entry(key)
+        const isUnchanged = loaded?.version.equals(current?.version) && isUpToDate(loaded, next)
         if (!isUnchanged) await write(sessions, key, next)
       })
     })
@@ -120,12 +122,15 @@ export class TsunagiSessionStore extends SessionStore {
     const baseline = this.#baselines.get(session)
 
     return this.#run(done, async (sessions) => {
-      const key = storeKey(sessions, id)
+      const key = storeKey(id)
       const { cookie } = session
 
       if (baseline !== undefined && isSameCookie(baseline.cookie, cookieSettings(session))) {
         // The common case needs no round trip: any write that this node missed has already renewed the session.
-        const entry = await find(sessions, key)
+        const loaded = sessions.keep === 'none' ? baseline.entry : undefined
+        if (loaded !== undefined && isUpToDate(loaded, renewed(loaded, this.#ttlMs))) return
+
+        const entry = await sessions.getEntry<string>(key)
         return entry && replace(sessions, key, entry, renewed(entry, this.#ttlMs))
       }
 
@@ -137,7 +142,7 @@ export class TsunagiSessionStore extends SessionStore {
       await this.#access.update(
         sessions,
         key,
-        () => find(sessions, key),
+        () => sessions.getEntry<string>(key),
         async (entry) => entry && replace(sessions, key, entry, touched(entry)),
       )
     })
@@ -145,7 +150,7 @@ export class TsunagiSessionStore extends SessionStore {
 
   override destroy(id: string, done?: Callback<void>): Promise<void> {
     return this.#run(done, async (sessions) => {
-      const key = storeKey(sessions, id)
+      const key = storeKey(id)
       await this.#access.write(key, () => sessions.delete(key))
     })
   }
@@ -153,17 +158,24 @@ export class TsunagiSessionStore extends SessionStore {
   /** All sessions, each with its `id`. */
   override all(done?: Callback<(SessionData & { id: string })[]>): Promise<(SessionData & { id: string })[]> {
     return this.#scan(done, async (sessions) => {
-      const found = Array.from(sessions.keys(), async (id) => ({ id, entry: await find(sessions, id) }))
-      return (await Promise.all(found)).flatMap(({ id, entry }) => (entry ? [{ ...decodeSession(entry), id }] : []))
+      const found: (SessionData & { id: string })[] = []
+      for await (const [id, entry] of sessions.scan<string>()) found.push({ ...decodeSession(entry), id })
+      return found
     })
   }
 
   ids(done?: Callback<string[]>): Promise<string[]> {
-    return this.#scan(done, async (sessions) => [...sessions.keys()])
+    return this.#scan(done, async (sessions) => {
+      if (sessions.keep !== 'none') return [...sessions.keys()]
+
+      const ids: string[] = []
+      for await (const [id] of sessions.scan()) ids.push(id)
+      return ids
+    })
   }
 
   override length(done?: Callback<number>): Promise<number> {
-    return this.#scan(done, async (sessions) => [...sessions.keys()].length)
+    return this.#scan(done, (sessions) => sessions.count())
   }
 
   override clear(done?: Callback<void>): Promise<void> {
@@ -201,12 +213,6 @@ function attempt<T>(compute: () => T): () => T {
       throw error
     }
   }
-}
-
-/** Returns a session's entry, reloading it if a node with `keep: 'used'` has evicted it from memory. */
-async function find(sessions: Store, key: string): Promise<SessionEntry | undefined> {
-  await sessions.get(key)
-  return sessions.entry<string>(key)
 }
 
 /** Whether the entry has this content and lives long enough, so that writing it again is unnecessary. */

@@ -2,7 +2,9 @@
 // every argument as a string, so the adapters normalize them here in the same way.
 import { createHash } from 'node:crypto'
 import { OptionError } from '../base/errors.ts'
-import type { Values } from '../store/index.ts'
+
+/** The store's limit for a key together with its namespace. */
+const MAX_KEY_BYTES = 4096
 
 /** Converts to a string. Lone surrogates become U+FFFD, as they do on the wire. */
 export function text(given: unknown): string {
@@ -10,14 +12,11 @@ export function text(given: unknown): string {
 }
 
 /** Returns the key, or its hash if the store would reject it because it is empty, contains U+0000 or is too long. */
-export function storeKey(values: Values, given: unknown): string {
+export function storeKey(given: unknown, namespace = ''): string {
   const key = text(given)
-  try {
-    values.has(key)
-    return key
-  } catch {
-    return `sha256:${createHash('sha256').update(key).digest('base64url')}`
-  }
+  const prefixBytes = namespace === '' ? 0 : Buffer.byteLength(namespace) + 1
+  const isValid = key !== '' && !key.includes('\0') && prefixBytes + Buffer.byteLength(key) <= MAX_KEY_BYTES
+  return isValid ? key : `sha256:${createHash('sha256').update(key).digest('base64url')}`
 }
 
 /**

@@ -32,7 +32,7 @@ const MIN_TIMESTAMP_MS = 1e12
 const SEPARATOR = '::'
 
 /**
- * A storage adapter for Keyv 5 and 6 that is replicated to all nodes. By default, a read returns every write that was
+ * A storage adapter for Keyv 5 and 6 that all nodes share. By default, a read returns every write that was
  * acknowledged before it, on any process.
  *
  * When a read or a write fails, the adapter emits `error`, as Keyv expects: a read then finds no value, and a write
@@ -96,10 +96,9 @@ export class KeyvTsunagi extends EventEmitter {
   get(key: string, { raw = false }: { readonly raw?: boolean } = {}): Promise<unknown> {
     return this.#attempt('get', undefined, () =>
       this.#withKey('read', key, async (values, storedKey) => {
-        const value = await values.get(storedKey)
-        if (!raw || value === undefined) return value
-        const expiresAt = values.entry(storedKey)?.expiresAt
-        return { value, expires: expiresAt && toApplicationTime(expiresAt) }
+        if (!raw) return values.get(storedKey)
+        const entry = await values.getEntry(storedKey)
+        return entry && { value: entry.value, expires: entry.expiresAt && toApplicationTime(entry.expiresAt) }
       }),
     )
   }
@@ -183,10 +182,12 @@ export class KeyvTsunagi extends EventEmitter {
     })
     if (values === undefined) return
 
-    for (const key of values.keys()) {
-      const value = await this.#attempt('getMany', undefined, () => values.get(key))
-      // Skip keys that were deleted during the iteration.
-      if (value !== undefined) yield [isPrefix ? `${namespace}${SEPARATOR}${key}` : key, value]
+    const entries = values.scan()
+    for (;;) {
+      const next = await this.#attempt('getMany', undefined, () => entries.next())
+      if (next === undefined || next.done === true) return
+      const [key, { value }] = next.value
+      yield [isPrefix ? `${namespace}${SEPARATOR}${key}` : key, value]
     }
   }
 
@@ -221,7 +222,7 @@ export class KeyvTsunagi extends EventEmitter {
 
     const { store } = await this.#open()
     const values = this.#inNamespace(store, name)
-    const storedKey = storeKey(values, end > 0 ? key.slice(end + SEPARATOR.length) : key)
+    const storedKey = storeKey(end > 0 ? key.slice(end + SEPARATOR.length) : key, name ? text(name) : '')
     const run = (): Promise<T> => work(values, storedKey)
     return await (kind === 'read' ? this.#access.read(store, storedKey, run) : this.#access.write(storedKey, run))
   }

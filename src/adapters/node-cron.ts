@@ -32,7 +32,7 @@ export function createRunCoordinator(
       const { node, store } = await opened()
       try {
         const ttl = milliseconds(lease, 'distributedLease')
-        await store.put(storeKey(store, run), node.name, { expected: 'absent', ttl })
+        await store.put(storeKey(run), node.name, { expected: 'absent', ttl })
         return true
       } catch (error) {
         if (error instanceof StoreError && error.code === 'ERR_VERSION') return false

@@ -21,7 +21,7 @@ export interface OpenStore {
  * @throws like `node.store`
  */
 export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions): () => Promise<OpenStore> {
-  const opened = withNode(given, (node) => ({ node, store: node.store(options) }))
+  const opened = withNode(given, (node) => ({ node, store: node.store(withKeepDefault(node, options)) }))
 
   let ready = opened.then(async (it) => {
     await it.node.discovered()
@@ -42,4 +42,13 @@ export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: St
   // Each adapter call reports this rejection, so avoid an unhandled rejection here.
   ready.catch(() => {})
   return () => ready
+}
+
+/** On engines that can, adapters leave their values in the server, so that cost does not grow with the cluster. */
+function withKeepDefault(node: TsunagiNode, options: StoreOptions): StoreOptions {
+  if (node.withStoreDefaults(options).engine?.keepNone !== true) return options
+
+  // The application may have opened the store itself.
+  const open = node.stores().find(({ name }) => name === options.name)
+  return { ...options, keep: options.keep ?? open?.keep ?? 'none' }
 }

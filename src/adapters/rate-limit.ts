@@ -1,6 +1,6 @@
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
-import type { Store, StoreOptions, Values } from '../store/index.ts'
+import type { Counter, Store, StoreOptions, Values } from '../store/index.ts'
 import { toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
 import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
@@ -52,13 +52,13 @@ export class TsunagiRateLimitStore {
 
   async increment(client: string): Promise<RateLimitHits> {
     const { hits, key } = await this.#locateCounter(client)
-    return toHits(hits, key, await hits.increment(key, 1, { ttl: this.#windowMs }))
+    return toHits(await hits.increment(key, 1, { ttl: this.#windowMs, withExpiry: true }))
   }
 
   async get(client: string): Promise<RateLimitHits | undefined> {
     const { hits, key } = await this.#locateCounter(client)
-    const totalHits = hits.peek<number>(key)
-    return totalHits === undefined ? undefined : toHits(hits, key, totalHits)
+    const counter = await hits.getEntry<number>(key)
+    return counter && toHits(counter)
   }
 
   /**
@@ -71,8 +71,8 @@ export class TsunagiRateLimitStore {
     if (opened === undefined) return
 
     const { node, hits, key } = opened
-    if (!hits.peek(key)) return
     try {
+      if (!(await hits.getEntry(key))?.value) return
       const remaining = await hits.increment(key, -1, { ttl: this.#windowMs })
       // A concurrent request already decremented the counter to zero, so undo this decrement.
       if (remaining < 0) await hits.increment(key, 1, { ttl: this.#windowMs })
@@ -100,11 +100,10 @@ export class TsunagiRateLimitStore {
   async #locateCounter(client: string) {
     const { node, store } = await this.#open()
     const hits = this.#hits(store)
-    return { node, hits, key: storeKey(hits, client) }
+    return { node, hits, key: storeKey(client, this.prefix) }
   }
 }
 
-function toHits(hits: Values, key: string, totalHits: number): RateLimitHits {
-  const expiresAt = hits.entry(key)?.expiresAt
+function toHits({ value: totalHits, expiresAt }: Counter): RateLimitHits {
   return { totalHits, resetTime: expiresAt === undefined ? undefined : new Date(toApplicationTime(expiresAt)) }
 }

@@ -3,7 +3,7 @@ import type { RateLimiterAbstract, RateLimiterRes as Result } from 'rate-limiter
 import { OptionError } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
-import type { Store, StoreOptions } from '../store/index.ts'
+import type { StoreOptions } from '../store/index.ts'
 import { remainingMs } from './expiry.ts'
 import { numeric, storeKey } from './input.ts'
 import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
@@ -61,22 +61,26 @@ export class RateLimiterTsunagi extends RateLimiterStore {
     if (!Number.isSafeInteger(points)) throw new OptionError('points', givenPoints, 'an integer')
 
     const { store } = await this.#open()
-    const key = toStoreKey(store, given)
+    const key = toStoreKey(given)
     const ttl = duration > 0 ? duration : NO_EXPIRY_TTL_MS
-    if (!isSet) return [await store.increment(key, points, { ttl }), timeToExpiry(store.entry(key)?.expiresAt, ttl)]
+    if (!isSet) {
+      const { value, expiresAt } = await store.increment(key, points, { ttl, withExpiry: true })
+      return [value, timeToExpiry(expiresAt, ttl)]
+    }
+
     await store.put(key, points, { ttl })
     return [points, timeToExpiry(undefined, ttl)]
   }
 
   async _get(given: string): Promise<Consumed | null> {
     const { store } = await this.#open()
-    const entry = store.entry<number>(toStoreKey(store, given))
+    const entry = await store.getEntry<number>(toStoreKey(given))
     return entry === undefined ? null : [entry.value, timeToExpiry(entry.expiresAt)]
   }
 
   async _delete(given: string): Promise<boolean> {
     const { store } = await this.#open()
-    return await store.delete(toStoreKey(store, given))
+    return await store.delete(toStoreKey(given))
   }
 
   _getRateLimiterRes(_key: string, added: number, [points, left]: Consumed): Result {
@@ -85,8 +89,8 @@ export class RateLimiterTsunagi extends RateLimiterStore {
 }
 
 /** Without a `keyPrefix`, a missing key arrives unconverted. ioredis sends it as an empty string. */
-function toStoreKey(store: Store, given: unknown): string {
-  return storeKey(store, given ?? '')
+function toStoreKey(given: unknown): string {
+  return storeKey(given ?? '')
 }
 
 /** @param ttl the fallback for a counter that has already expired */

@@ -58,18 +58,24 @@ export class TsunagiThrottlerStorage {
     const maxHits = Number.isNaN(limit) ? Number.POSITIVE_INFINITY : numeric(limit, 'limit')
 
     const { store } = await this.#open()
-    const key = storeKey(store, `${text(throttler)}:${text(client)}`)
-    const leftMs = (): number => remainingMs(store.entry(key)?.expiresAt ?? 0)
+    const key = storeKey(`${text(throttler)}:${text(client)}`)
 
-    let counter = store.peek<number>(key) ?? 0
-    if (counter < BLOCKED_OFFSET) counter = await store.increment(key, 1, { ttl: windowMs })
+    const stored = await store.getEntry<number>(key)
+    const { value, expiresAt = 0 } =
+      stored !== undefined && stored.value >= BLOCKED_OFFSET
+        ? stored
+        : await store.increment(key, 1, { ttl: windowMs, withExpiry: true })
+
+    let counter = value
+    let leftMs = remainingMs(expiresAt)
     if (counter < BLOCKED_OFFSET && counter > maxHits) {
       counter += BLOCKED_OFFSET
-      await store.put(key, counter, { ttl: blockMs || leftMs() })
+      leftMs = blockMs || leftMs
+      await store.put(key, counter, { ttl: leftMs })
     }
 
     const isBlocked = counter >= BLOCKED_OFFSET
-    const timeToExpire = Math.ceil(leftMs() / 1000)
+    const timeToExpire = Math.ceil(leftMs / 1000)
     return {
       totalHits: counter % BLOCKED_OFFSET,
       timeToExpire,

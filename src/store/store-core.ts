@@ -57,9 +57,9 @@ export type StoreEvent =
 
 /** A store's counters on this node since it was opened. */
 export interface StoreStats {
-  /** `get` calls that found a value, fresh or stale. */
+  /** `get` and `getEntry` calls that found a value, fresh or stale. */
   readonly hits: number
-  /** `get` calls that found no value. */
+  /** `get` and `getEntry` calls that found no value. */
   readonly misses: number
   /** Hits that returned a stale value. */
   readonly stale: number

@@ -10,7 +10,7 @@ import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple 
 import { entries, isList, isMapLike } from '../term/term.ts'
 import type { Durability } from './engine.ts'
 import type { Functions } from './functions/functions.ts'
-import { type Key, keyText } from './keys.ts'
+import { type Key, keyText, scanNamespace } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 import type { StoreWatch, WatchEvent } from './store-watch.ts'
 import type { Values } from './values.ts'
@@ -130,12 +130,15 @@ export class StoreServer {
         arity: [1],
         call: (key: Key) => this.#entry(key, (value, version) => tuple(OK, value, version.toString())),
       },
-      has: { arity: [1], call: (key: Key) => values.has(key) },
+      has: {
+        arity: [1],
+        call: (key: Key) => (this.#isRemote ? values.getEntry(key).then(Boolean) : values.has(key)),
+      },
       keys: {
         arity: [0, 1],
         call: (prefix: Term = '') => {
           if (typeof prefix !== 'string') return BAD_REQUEST
-          return tuple(OK, [...values.keys({ prefix })])
+          return this.#isRemote ? this.#remoteKeys(prefix) : tuple(OK, [...values.keys({ prefix })])
         },
       },
       put: {
@@ -183,7 +186,23 @@ export class StoreServer {
     return opening === undefined ? answer() : opening({}).then(answer, errorReply)
   }
 
+  /** With `keep: 'none'`, reads are asynchronous. */
+  get #isRemote(): boolean {
+    return this.#core.remote !== undefined
+  }
+
+  async #remoteKeys(prefix: string): Promise<Term> {
+    const keys: string[] = []
+    for await (const [key] of scanNamespace(this.#core, '', { prefix }, false)) keys.push(key)
+    return tuple(OK, keys)
+  }
+
   #entry(key: Key, reply: (value: Term, version: Version) => Term): Reply {
+    if (this.#isRemote) {
+      const found = this.#core.read(keyText('', key))
+      return found.then((entry) => (entry ? reply(decode(entry.bytes, this.#terms), entry.version) : ERROR))
+    }
+
     const entry = this.#values.entry(key)
     if (entry !== undefined) return reply(this.#originalValue(key, entry.value), entry.version)
     // With `keep: 'used'`, this node may have to fetch the value.
@@ -227,7 +246,7 @@ export class StoreServer {
       const end = (): void => void events.return()
       void self.receive().then(end, end)
       try {
-        for await (const event of events) await this.#send(self, from.pid, this.#eventTerm(event))
+        for await (const event of events) await this.#send(self, from.pid, await this.#eventTerm(event))
       } finally {
         events.close()
         this.#watches.delete(self.pid.key)
@@ -248,11 +267,18 @@ export class StoreServer {
     await this.#host.drained(to.node, { signal: self.signal, timeout: Number.POSITIVE_INFINITY })
   }
 
-  #eventTerm(event: WatchEvent): Term {
+  async #eventTerm(event: WatchEvent): Promise<Term> {
     if (event.type === 'synced') return atom('synced')
     const { key, version } = event
     if (event.type === 'delete') return tuple(atom('delete'), key, version.toString())
-    return tuple(atom('put'), key, this.#originalValue(key, event.value), version.toString())
+    if (!this.#isRemote || this.#core.options.terms.atoms !== 'strings') {
+      return tuple(atom('put'), key, this.#originalValue(key, event.value), version.toString())
+    }
+
+    // The event's value has strings in place of atoms, and only the server has the original.
+    const entry = await this.#core.read(keyText('', key))
+    if (entry === undefined) return tuple(atom('put'), key, event.value, version.toString())
+    return tuple(atom('put'), key, decode(entry.bytes, this.#terms), entry.version.toString())
   }
 }
 

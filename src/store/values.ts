@@ -112,6 +112,7 @@ export class Values {
     const text = this.#engineKey(key)
     if (boolean(options.consistent ?? false, 'consistent')) await this.catchUp()
     const entry = await this.#core.read(text)
+    this.#core.counts[entry === undefined ? 'misses' : 'hits']++
     return entry && toStoreEntry<T>(entry)
   }
 

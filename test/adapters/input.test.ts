@@ -7,12 +7,22 @@ it('derives a distinct, valid key from any input', async () => {
   const store = (await cluster.start('a')).store()
   const long = 'x'.repeat(5000)
   const given = ['a key', 4711, undefined, null, '', '\0', `${long}1`, `${long}2`, { id: 1 }, 'x'.repeat(4096)]
-  const keys = given.map((it) => storeKey(store, it))
+  const keys = given.map((it) => storeKey(it))
   expect(keys.slice(0, 4)).toEqual(['a key', '4711', 'undefined', 'null'])
   expect(keys.at(-1)).toBe(given.at(-1))
   expect(new Set(keys).size).toBe(given.length)
   for (const [i, key] of keys.entries()) await store.put(key, i)
-  expect(await store.getMany(given.map((it) => storeKey(store, it)))).toEqual(given.map((_, i) => i))
+  expect(await store.getMany(given.map((it) => storeKey(it)))).toEqual(given.map((_, i) => i))
+})
+
+it('hashes exactly the keys that are too long for their namespace', async () => {
+  await using cluster = await Cluster.create()
+  const values = (await cluster.start('a')).store().namespace('é')
+  const longest = 'x'.repeat(4093)
+  expect(storeKey(longest, 'é')).toBe(longest)
+  expect(values.has(longest)).toBe(false)
+  expect(storeKey(`${longest}x`, 'é')).toMatch(/^sha256:/)
+  expect(() => values.has(`${longest}x`)).toThrow('at most 4096 bytes')
 })
 
 it('parses durations from strings, and rejects invalid ones', () => {
