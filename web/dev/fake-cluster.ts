@@ -331,6 +331,7 @@ export function fakeView(shown: Scene): View {
         {
           name: 'default',
           engine: 'mesh',
+          server: null,
           here: true,
           loader: SELF,
           split: false,

@@ -50,10 +50,11 @@ export function StorePanel() {
   )
 }
 
-function Facts({ store: { engine, loader, split, epoch, size, members } }: { readonly store: StoreView }) {
+function Facts({ store: { engine, server, loader, split, epoch, size, members } }: { readonly store: StoreView }) {
   return (
     <p class="badges">
       <Badge tone="indigo">engine: {engine}</Badge>
+      {server !== null && <Badge tone="indigo">{server}</Badge>}
       <Badge>{plural(size, 'key')}</Badge>
       <Badge tone={loader === null ? 'bad' : 'good'}>
         {loader === null ? 'no loader' : `loader: ${shortName(loader)}`}
