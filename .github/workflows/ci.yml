@@ -13,15 +13,18 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
+# The Ubuntu image is pinned, because setup-beam has no builds of older OTP releases for the newest image.
 jobs:
   everything:
-    name: Everything, on Debian 12
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
+    name: All checks on Debian 12
+    runs-on: ubuntu-24.04
+    # .ci/run stops itself after 59 minutes, and needs a moment to print its summary.
+    timeout-minutes: 70
     container:
       image: node:20-bookworm
-      # Needed for chroot and for the fault tests' network namespaces.
-      options: --privileged
+      # --init reaps orphaned processes, which tests would otherwise see as still running. --privileged is needed for
+      # chroot and for the fault tests' network namespaces.
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v4
         with:
@@ -37,7 +40,7 @@ jobs:
 
   node:
     name: Node.js ${{ matrix.node }}, OTP ${{ matrix.otp }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     strategy:
       fail-fast: false
@@ -61,7 +64,7 @@ jobs:
 
   phoenix:
     name: Phoenix.PubSub ${{ matrix.phoenix }}, OTP ${{ matrix.otp }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     strategy:
       fail-fast: false
@@ -80,7 +83,9 @@ jobs:
         with:
           otp-version: ${{ matrix.otp }}
           elixir-version: ${{ matrix.elixir }}
-      - run: mix do deps.get, compile
+      # OpenTelemetry is built with rebar3. Mix installs a version that supports the OTP release.
+      - run: mix local.rebar --force
+      - run: mix deps.get && mix compile
         working-directory: test/interop/phoenix
         env:
           PHOENIX_PUBSUB: ~> ${{ matrix.phoenix }}.0
@@ -93,7 +98,7 @@ jobs:
           ERL_LIBS: ${{ github.workspace }}/test/interop/phoenix/_build/dev/lib
 
   systems:
-    name: In short, on ${{ matrix.system }}
+    name: Core tests on ${{ matrix.system }}
     runs-on: ${{ matrix.system }}
     timeout-minutes: 20
     strategy:
@@ -115,7 +120,7 @@ jobs:
 
   docs:
     name: Documentation
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@v4
@@ -123,5 +128,9 @@ jobs:
         with:
           node-version: 20
           cache: npm
-          cache-dependency-path: docs/package-lock.json
+          cache-dependency-path: |
+            package-lock.json
+            docs/package-lock.json
+      # The site includes the dashboard's demo and the API reference, which are built from the source.
+      - run: npm ci
       - run: npm run docs

@@ -10,13 +10,14 @@ permissions:
 
 jobs:
   long:
-    name: What takes long, on Debian 12
-    runs-on: ubuntu-latest
+    name: Long checks on Debian 12
+    runs-on: ubuntu-24.04
     timeout-minutes: 310
     container:
       image: node:20-bookworm
-      # Needed for chroot and for the scenarios' network namespaces.
-      options: --privileged
+      # --init reaps orphaned processes, which tests would otherwise see as still running. --privileged is needed for
+      # chroot and for the scenarios' network namespaces.
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v4
         with:

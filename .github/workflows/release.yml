@@ -14,7 +14,7 @@ jobs:
   npm:
     name: npm
     needs: check
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
@@ -39,7 +39,7 @@ jobs:
   hex:
     name: Hex
     needs: npm
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
