@@ -333,6 +333,22 @@ describe('the NATS store engine', () => {
     await expect(store.put('k', 1, { timeout: 200 })).rejects.toMatchObject({ code: 'ERR_NO_LOADER', message })
   })
 
+  it.each(['2.9.0', '2.9.10', '2.9.20'])('rejects a replicated bucket on version %s immediately', async (version) => {
+    await using server = await fakeServer(version)
+    await using cluster = await Cluster.create()
+    const store = (await cluster.start('a')).store({ engine: nats({ servers: server.address, replicas: 3 }) })
+    const error = { code: 'ERR_UNSUPPORTED', message: expect.stringMatching(`nats-server ${version} can lose.*2.9.21`) }
+    await expect(store.ready({ timeout: Number.POSITIVE_INFINITY })).rejects.toMatchObject(error)
+    await expect(store.put('k', 1, { timeout: Number.POSITIVE_INFINITY })).rejects.toMatchObject(error)
+  })
+
+  it('does not support ownerOf, because it does not know the other nodes', async () => {
+    await using server = await fakeServer('2.12.0')
+    await using cluster = await Cluster.create()
+    const store = (await cluster.start('a')).store({ engine: nats({ servers: server.address }) })
+    expect(() => store.ownerOf('room.1')).toThrow(expect.objectContaining({ code: 'ERR_UNSUPPORTED' }))
+  })
+
   it.each(['@nats-io/transport-node', '@nats-io/jetstream', '@nats-io/kv'])(
     'reports that %s must be installed',
     async (lacking) => {

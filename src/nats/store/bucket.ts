@@ -149,6 +149,11 @@ export class Bucket {
     await this.#until(() => this.#synced, signal)
   }
 
+  /** The server addresses, without credentials. */
+  get servers(): string {
+    return this.#session.servers
+  }
+
   /** Resolves when writes can be sent. @throws like {@link Bucket.ready} */
   async writable(signal: AbortSignal): Promise<void> {
     if (this.#open === undefined) await this.#until(() => this.#open !== undefined, signal)

@@ -178,6 +178,7 @@ export class NatsStoreEngine implements StoreEngine {
       sequence: bucket.applied,
       nodes: [context.host.name],
       size: this.size,
+      server: { address: `nats://${bucket.servers}`, id: undefined },
     }
   }
 
