@@ -207,6 +207,24 @@ describe('leave()', () => {
     expect(cluster.lines('error', '')).toEqual([])
   })
 
+  it('does not rely on a node that starts leaving at the same instant', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old')
+    // Each node must make its decision before the other's next message arrives.
+    await using slow = await SlowPort.to(old.listening?.port as number, () => 100)
+    const follower = await cluster.start('follower', { connectTo: `${old.name}:${slow.port}` })
+    await Promise.all([old, follower].map((it) => it.store().ready({ nodes: 1, ...WAIT_FOR_STORE })))
+    await fill(old.store(), 'session', 2 * KEYS)
+    const { node } = await startSuccessor(cluster, old, { mesh: false })
+    const store = node.store()
+    await vi.waitFor(() => expect([store.status.role, old.store().status.nodes.length]).toEqual(['joining', 3]), WAIT)
+
+    await Promise.all([old.leave(), follower.leave()])
+
+    await store.ready(WAIT_FOR_STORE)
+    expect(store.status.size).toBe(2 * KEYS)
+  })
+
   it('waits for another process of the same program to open the store', async () => {
     await using cluster = await Cluster.create()
     const options = { name: undefined, cluster: 'shop' } as unknown as StartOptions
