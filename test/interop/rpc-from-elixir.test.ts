@@ -1,7 +1,6 @@
 /** What Elixir code can rely on when it calls into a Tsunagi node. */
 import { readFile } from 'node:fs/promises'
 import { beforeAll, expect, it } from 'vitest'
-import { atom } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
@@ -54,7 +53,7 @@ describeOtp(
       const found = `[pid, pid, pid] = ${whereis('Renderer')}; Process.put(:renderer, pid); {node(pid) == service, ${alive}}`
       expect(await run(found)).toBe('{true, [true, true]}')
 
-      node.exit(server, atom('kill'))
+      await server.close()
       expect(await run(`pid = Process.get(:renderer); ${alive}`)).toBe('[false, false]')
       expect(await run(whereis('Renderer'))).toBe('[nil, nil, :undefined]')
       const foreign =

@@ -37,19 +37,21 @@ describeTools('with a real DNS server', ['dnsmasq'], () => {
     })
 
     it('dns follows an Erlang node whose name changes with each deploy, as on Fly.io', async () => {
-      await using scene = await Scene.open(release)
-      await using server = await Dnsmasq.open({ hosts: { 'my-app.test': ['127.0.0.1'] } })
-      const first = await scene.erl({ name: 'my-app-01JD8Z3K7Q@127.0.0.1' })
-      await scene.node({ name: 'other-app-01JD8Z9XYZ@127.0.0.1' })
-      const ts = await scene.node()
+      await using scene = await Scene.open(release, { address: '127.0.0.1,::1' })
+      await using server = await Dnsmasq.open({ hosts: { 'my-app.test': ['::1'] } })
+      const args = ['-proto_dist', 'inet6_tcp']
+      const epmd = { port: scene.epmdPort, host: '::1' }
+      const first = await scene.erl({ name: 'my-app-01JD8Z3K7Q@::1', args })
+      await scene.node({ name: 'other-app-01JD8Z9XYZ@::1', epmd })
+      const ts = await scene.node({ name: 'service@::1', epmd })
       const strategy = dns({ query: 'my-app.test.', basename: 'my-app-*', servers: [server.address] })
       const app = ts.topology('app', { strategy, interval: 200 })
       expect((await app.refresh()).connected).toEqual([first.name])
 
-      const name = 'my-app-01JD9A0B2C@127.0.0.1'
+      const name = 'my-app-01JD9A0B2C@::1'
       const replaced = Promise.all([event(ts, 'nodedown', first.name), event(ts, 'nodeup', name)])
       first.kill()
-      await scene.erl({ name })
+      await scene.erl({ name, args })
       await replaced
       expect(ts.nodes()).toEqual([name])
     })
