@@ -1,0 +1,68 @@
+defmodule Tsunagi.RPC.Error do
+  @moduledoc """
+  A failed call to a Node.js service. `node` is the instance that was called, and `reason` is one of:
+
+    * `:thrown` - the function threw. A JavaScript error sets `name`, `message` and `code`; any other value is in `value`.
+    * `:timeout` - no result arrived in time. The function may still be running.
+    * `:exited` - the instance stopped or disconnected during the call. The function may have run.
+    * `:unavailable` - no instance appeared in time. The function did not run.
+    * `:undefined` - no instance has the function. The function did not run.
+    * `:overloaded` - every instance rejected the call. The function did not run.
+  """
+
+  defexception [:reason, :message, :name, :code, :value, :node]
+
+  @type t :: %__MODULE__{
+          reason: :thrown | :timeout | :exited | :unavailable | :undefined | :overloaded,
+          message: String.t(),
+          name: String.t() | nil,
+          code: String.t() | number | nil,
+          value: term,
+          node: node | nil
+        }
+
+  @doc false
+  @spec unavailable(atom) :: t
+  def unavailable(module), do: %__MODULE__{reason: :unavailable, message: "no node exposes #{inspect(module)}"}
+
+  # Converts an exception that `:erpc.call/5` raised.
+  @doc false
+  @spec from_erpc(:error | :exit | :throw, term, node, {atom, atom, [term]}) :: t
+  def from_erpc(kind, reason, node, {module, function, args}) do
+    target = "#{Exception.format_mfa(module, function, length(args))} on #{node}"
+
+    fields =
+      case {kind, reason} do
+        {:error, {:exception, :undef, [{^module, ^function, called_with, _} | _]}} when is_list(called_with) ->
+          [reason: :undefined, message: "#{target} is not exposed"]
+
+        {:error, {:exception, {name, message}, [{_, _, _, location} | _]}} when is_atom(name) and is_binary(message) ->
+          [reason: :thrown, name: Atom.to_string(name), message: message, code: location[:code]]
+
+        {:error, {:erpc, :timeout}} ->
+          [reason: :timeout, message: "#{target} timed out"]
+
+        {:error, {:erpc, :system_limit}} ->
+          [reason: :overloaded, message: "#{target} was rejected: the node is overloaded or shutting down"]
+
+        {:error, {:erpc, :noconnection}} ->
+          [reason: :exited, message: "#{target} failed: the connection was lost"]
+
+        {:exit, {:signal, signal}} ->
+          [reason: :exited, message: "#{target} was stopped: #{inspect(signal)}"]
+
+        {:error, {:exception, value, _stack}} ->
+          thrown(target, value)
+
+        {:exit, {:exception, value}} ->
+          thrown(target, value)
+
+        {_kind, value} ->
+          thrown(target, value)
+      end
+
+    struct!(__MODULE__, [node: node] ++ fields)
+  end
+
+  defp thrown(target, value), do: [reason: :thrown, value: value, message: "#{target} threw #{inspect(value)}"]
+end

@@ -1,0 +1,136 @@
+/** The Elixir package's `Tsunagi.RPC`, against instances that call `node.expose({ pricing })`. */
+import { afterEach, beforeAll, expect, it } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
+import { ErlangError } from '../../src/process/exit-reason.ts'
+import { atom } from '../../src/term/index.ts'
+import type { OtpNode } from '../support/otp.ts'
+import { describeOtp } from '../support/releases.ts'
+import { Scene, sees, type TestNode } from '../support/scene.ts'
+import { compileElixir, packageFile } from './support/elixir-package.ts'
+
+describeOtp(
+  'Tsunagi.RPC',
+  (release) => {
+    const scene = Scene.forAll(release)
+    const instances: TestNode[] = []
+    let elixir: OtpNode
+
+    beforeAll(async () => {
+      elixir = await scene.elixir()
+      await compileElixir(elixir, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
+      const notStarted = 'try do Tsunagi.RPC.call(:pricing, :quote) rescue error -> error.message end'
+      expect(await elixir.eval(notStarted)).toContain('add it to your supervision tree')
+      await elixir.eval('{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)')
+    })
+
+    afterEach(async () => {
+      await Promise.all(instances.splice(0).map((node) => node.close()))
+      await sees(elixir, 'Tsunagi.RPC.instances(:pricing)', '[]')
+    })
+
+    async function startInstance(methods: (node: TestNode) => Record<string, () => unknown>): Promise<TestNode> {
+      const node = await scene.node({ mesh: false })
+      instances.push(node)
+      node.expose({ pricing: methods(node) as Record<string, () => string> })
+      await node.connect(elixir.name)
+      await sees(elixir, `:"${node.name}" in Tsunagi.RPC.instances(:pricing)`, 'true')
+      return node
+    }
+
+    /** The result of a call, or some fields of its error. */
+    const call = (args: string, fields = 'error.reason') =>
+      elixir.eval(`with {:error, error} <- Tsunagi.RPC.call(:pricing, ${args}), do: ${fields}`, { apart: true })
+
+    it('spreads calls over the instances, and skips those that lack the function', async () => {
+      await startInstance(() => ({ quote: () => 'old' }))
+      await startInstance(() => ({ quote: () => 'new', discount: () => 'new' }))
+      const results = (name: string) =>
+        elixir.eval(`1..60 |> Enum.map(fn _ -> Tsunagi.RPC.call!(:pricing, :${name}) end) |> Enum.uniq() |> Enum.sort()`)
+      expect(await results('quote')).toBe('["new", "old"]')
+      expect(await results('discount')).toBe('["new"]')
+      expect(await call(':missing')).toBe(':undefined')
+    })
+
+    it('waits for an instance until the timeout', async () => {
+      expect(await call(':quote, [], timeout: 30')).toBe(':unavailable')
+      const waiting = call(':quote, [], timeout: :infinity')
+      await startInstance(() => ({ quote: () => 'late' }))
+      expect(await waiting).toBe('{:ok, "late"}')
+    })
+
+    it('reports errors and timeouts, and does not retry them', async () => {
+      let runs = 0
+      const methods = () => ({
+        quote() {
+          runs++
+          throw Object.assign(new RangeError('sold out'), { code: 'SOLD_OUT' })
+        },
+        reason() {
+          throw new ErlangError(atom('not_found'))
+        },
+        hang: () => new Promise(() => {}),
+      })
+      await startInstance(methods)
+      await startInstance(methods)
+      expect(await call(':quote, [], idempotent: true', '{error.reason, error.name, error.message, error.code}')).toBe(
+        '{:thrown, "RangeError", "sold out", "SOLD_OUT"}',
+      )
+      expect(runs).toBe(1)
+      expect(await call(':reason', '{error.reason, error.value}')).toBe('{:thrown, :not_found}')
+      expect(await call(':hang, [], timeout: 30')).toBe(':timeout')
+    })
+
+    it.each([
+      [false, ':exited', 1],
+      [true, '{:ok, "second"}', 2],
+    ])('with idempotent: %s, a call whose instance disconnects gives %s', async (idempotent, result, expectedRuns) => {
+      let runs = 0
+      const methods = (node: TestNode) => ({
+        async quote() {
+          if (++runs === 1) await node.disconnect(elixir.name)
+          return 'second'
+        },
+      })
+      await startInstance(methods)
+      await startInstance(methods)
+      expect(await call(`:quote, [], idempotent: ${idempotent}, timeout: 15_000`)).toBe(result)
+      expect(runs).toBe(expectedRuns)
+    })
+
+    it('fails no call during a rolling deploy', async () => {
+      let served = deferred()
+      const deploy = async (): Promise<TestNode> => {
+        const isServing = deferred()
+        served = isServing
+        return await startInstance(() => ({
+          async quote() {
+            isServing.resolve()
+            await new Promise(setImmediate)
+            return 'ok'
+          },
+        }))
+      }
+
+      let current = await deploy()
+      await elixir.eval(`
+        loop = fn loop, results ->
+          receive do
+            :stop -> results
+          after
+            0 -> loop.(loop, MapSet.put(results, Tsunagi.RPC.call(:pricing, :quote, [], timeout: 15_000)))
+          end
+        end
+        Process.put(:callers, for(_ <- 1..4, do: Task.async(fn -> loop.(loop, MapSet.new()) end)))`)
+      for (let i = 0; i < 3; i++) {
+        const previous = current
+        current = await deploy()
+        await served.promise
+        await previous.leave()
+      }
+
+      const results = `Process.get(:callers) |> Enum.flat_map(&(send(&1.pid, :stop) && Task.await(&1, 18_000))) |> Enum.uniq()`
+      expect(await elixir.eval(results)).toBe('[ok: "ok"]')
+    })
+  },
+  { elixir: true },
+)
