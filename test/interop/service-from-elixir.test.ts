@@ -20,7 +20,9 @@ describeOtp(
       await compileElixir(elixir, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
       const notStarted = 'try do Tsunagi.RPC.call(:pricing, :quote) rescue error -> error.message end'
       expect(await elixir.eval(notStarted)).toContain('add it to your supervision tree')
-      await elixir.eval('{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)')
+      await elixir.eval(
+        '{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)',
+      )
     })
 
     afterEach(async () => {
@@ -45,7 +47,9 @@ describeOtp(
       await startInstance(() => ({ quote: () => 'old' }))
       await startInstance(() => ({ quote: () => 'new', discount: () => 'new' }))
       const results = (name: string) =>
-        elixir.eval(`1..60 |> Enum.map(fn _ -> Tsunagi.RPC.call!(:pricing, :${name}) end) |> Enum.uniq() |> Enum.sort()`)
+        elixir.eval(
+          `1..60 |> Enum.map(fn _ -> Tsunagi.RPC.call!(:pricing, :${name}) end) |> Enum.uniq() |> Enum.sort()`,
+        )
       expect(await results('quote')).toBe('["new", "old"]')
       expect(await results('discount')).toBe('["new"]')
       expect(await call(':missing')).toBe(':undefined')

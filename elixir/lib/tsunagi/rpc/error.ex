@@ -2,7 +2,7 @@ defmodule Tsunagi.RPC.Error do
   @moduledoc """
   A failed call to a Node.js service. `node` is the instance that was called, and `reason` is one of:
 
-    * `:thrown` - the function threw. A JavaScript error sets `name`, `message` and `code`; any other value is in `value`.
+    * `:thrown` - the function threw. `value` is the thrown term, and a JavaScript error also sets `name` and `code`.
     * `:timeout` - no result arrived in time. The function may still be running.
     * `:exited` - the instance stopped or disconnected during the call. The function may have run.
     * `:unavailable` - no instance appeared in time. The function did not run.
@@ -36,8 +36,9 @@ defmodule Tsunagi.RPC.Error do
         {:error, {:exception, :undef, [{^module, ^function, called_with, _} | _]}} when is_list(called_with) ->
           [reason: :undefined, message: "#{target} is not exposed"]
 
-        {:error, {:exception, {name, message}, [{_, _, _, location} | _]}} when is_atom(name) and is_binary(message) ->
-          [reason: :thrown, name: Atom.to_string(name), message: message, code: location[:code]]
+        {:error, {:exception, {name, message} = value, [{_, _, _, location} | _]}}
+        when is_atom(name) and is_binary(message) ->
+          [reason: :thrown, name: Atom.to_string(name), message: message, code: location[:code], value: value]
 
         {:error, {:erpc, :timeout}} ->
           [reason: :timeout, message: "#{target} timed out"]
