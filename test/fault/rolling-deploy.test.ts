@@ -3,6 +3,7 @@ import { fileURLToPath } from 'node:url'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { Cluster } from '../node/cluster.ts'
 import { startNodeProcess } from '../support/child.ts'
+import type { OsProcess } from '../support/os-process.ts'
 
 const FIXTURE = fileURLToPath(new URL('fixtures/pricing-node.mjs', import.meta.url))
 const CALLERS = 64
@@ -50,14 +51,14 @@ async function startLoad(cluster: Cluster, idempotent: boolean) {
 it('a rolling deploy under load fails no call, and runs each call once', { timeout: 120_000 }, async () => {
   await using cluster = await Cluster.create()
   const { startProvider, stop } = await startLoad(cluster, false)
-  const terminate = async (child: Awaited<ReturnType<typeof startProvider>>): Promise<number> => {
+  const terminate = async (child: OsProcess): Promise<number> => {
     child.kill('SIGTERM')
     return Number((await child.waitForOutput(/^ran \d+$/, { timeout: 40_000 })).slice('ran '.length))
   }
 
   // First each new instance starts before an old one stops. Then all stop before their replacement starts.
   let runs = 0
-  const replacements = []
+  const replacements: OsProcess[] = []
   for (const [index, old] of [await startProvider('old0'), await startProvider('old1')].entries()) {
     replacements.push(await startProvider(`new${index}`))
     runs += await terminate(old)

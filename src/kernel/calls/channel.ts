@@ -9,6 +9,7 @@ import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE } from './wire.ts'
 export interface TrackedCall {
   /** The node that the replies must come from. */
   readonly node: Atom | undefined
+  /** Whether the application has its result. True for an open stream. */
   readonly isSettled: boolean
   receive(kind: Term, value: Term, bytes: number): void
   disconnected(): void
@@ -23,7 +24,7 @@ export class CallChannel implements NodeService {
   readonly core: NodeCore
   readonly transport: CallTransport
   readonly #server: CallServer
-  /** Outgoing attempts and open streams, by id, oldest first. */
+  /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new Map<number, TrackedCall>()
   #lastId = 0
   /** The latest attempt at the time when the node started leaving. */
@@ -45,10 +46,7 @@ export class CallChannel implements NodeService {
    * calling would never let it finish.
    */
   get busy(): boolean {
-    for (const [id, call] of this.#attempts) {
-      if (id > this.#lastIdBeforeLeave) break
-      if (!call.isSettled) return true
-    }
+    for (const [id, call] of this.#attempts) if (id <= this.#lastIdBeforeLeave && !call.isSettled) return true
     return this.#server.busy
   }
 
@@ -57,10 +55,10 @@ export class CallChannel implements NodeService {
     return this.#server.serve(service, handler)
   }
 
-  /** Routes the replies to a new attempt to `call`, and returns the attempt's id. */
-  track(call: TrackedCall): number {
-    this.#attempts.set(++this.#lastId, call)
-    return this.#lastId
+  /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
+  track(call: TrackedCall, id = ++this.#lastId): number {
+    this.#attempts.set(id, call)
+    return id
   }
 
   untrack(id: number): void {

@@ -205,7 +205,7 @@ export function throwWithCallerStack(error: Error): never {
   const local = { stack: '' }
   Error.captureStackTrace(local, throwWithCallerStack)
 
-  const frames = local.stack.match(/\n +at async [^\n]*/g) ?? []
+  const frames = String(local.stack).match(/\n +at (?![^\n]*node:internal)[^\n]*/g) ?? []
   error.stack = (remote ?? `${error.name}: ${error.message}`) + frames.join('')
   throw error
 }

@@ -2,6 +2,7 @@ import { getOrAdd } from '../../base/maps.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../../process/call-trace.ts'
+import { exact } from '../../term/exact.ts'
 import { type Atom, EncodeError, type Term, type Tuple, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
@@ -174,7 +175,7 @@ export class IncomingCall implements CurrentCall {
   reply(value: unknown, errors?: ErrorDetails): void {
     try {
       if (isAsyncIterable(value)) return this.#stream(value, errors)
-      this.#send(RESULT, value as Term)
+      this.#send(RESULT, exact(value))
       this.#finish()
     } catch (error) {
       this.fail(EncodeError.of(error, 2))
@@ -182,7 +183,12 @@ export class IncomingCall implements CurrentCall {
   }
 
   fail(error: unknown, errors?: ErrorDetails): void {
-    this.#conclude(ERROR, describeError(error, errors))
+    this.failAs(describeError(error, errors))
+  }
+
+  /** Sends an error that `describeError` has already converted. */
+  failAs(description: Term): void {
+    this.#conclude(ERROR, description)
   }
 
   /** Tells the caller that the method has not run and will not run, so that it is safe to send the call elsewhere. */

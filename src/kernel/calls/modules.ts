@@ -13,7 +13,7 @@ import { MethodTable } from './methods.ts'
 import { asIterable, resolveCallSettings, TypedCall, type TypedCallOptions } from './outgoing.ts'
 import { createProxy, resolveIdempotent } from './proxy.ts'
 import { collectStream, isAsyncIterable } from './streams.ts'
-import type { CheckedMethods, MethodSchemas, Remote } from './types.ts'
+import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
 import { UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
@@ -30,10 +30,8 @@ export interface ExposeModulesOptions<Modules> {
 
 /** Accepts modules only if they are objects, and the arguments and results of all their methods can be sent. */
 export type CheckedModules<Modules> = {
-  readonly [Name in keyof Modules]: Modules[Name] extends abstract new (
-    ...args: never[]
-  ) => unknown
-    ? 'expose an instance, not the class'
+  readonly [Name in keyof Modules]: Modules[Name] extends Callable
+    ? 'a module is an object or an instance, as in expose({ pricing })'
     : object & CheckedMethods<Modules[Name]>
 }
 

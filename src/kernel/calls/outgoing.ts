@@ -3,25 +3,15 @@ import { TsunagiError } from '../../base/errors.ts'
 import { duration, instance } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
-import { OutgoingCall } from '../../process/call-trace.ts'
+import { OutgoingCall, type TracedCall } from '../../process/call-trace.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import { type Atom, atom, type Term, tuple } from '../../term/index.ts'
-import { noConnection, type RpcTarget, timedOut } from '../rpc/outcome.ts'
+import { type RpcTarget, timedOut } from '../rpc/outcome.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
-import { isAsyncIterable, StreamConsumer } from './streams.ts'
-import {
-  ACK,
-  CALL,
-  CANCEL,
-  ERROR,
-  encodeValue,
-  ITEM,
-  onAnyAbort,
-  REFUSED,
-  RESULT,
-  STREAM,
-  splitSignals,
-} from './wire.ts'
+import { OpenStream } from './open-stream.ts'
+import { isAsyncIterable } from './streams.ts'
+import { CALL, CANCEL, ERROR, encodeValue, onAnyAbort, REFUSED, RESULT, STREAM, splitSignals } from './wire.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
@@ -83,7 +73,6 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
   readonly #traceScope: AsyncResource | undefined
   #trace: OutgoingCall | undefined
   #stopWatchingSignals: (() => void) | undefined
-  #consumer: StreamConsumer | undefined
   #id = 0
 
   /** @param name the module or class, for errors and traces @throws EncodeError */
@@ -164,74 +153,68 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
   }
 
   /** Handles a message from the node of the current attempt. */
-  receive(kind: Term, value: Term, bytes: number): void {
-    const node = this.node as Atom
-    if (kind === RESULT) {
-      this.#endAttempt(true)
-      this.#end(undefined)
-      if (this.#consumer === undefined) this.resolve(value)
-      else this.#consumer.end()
-    } else if (kind === ERROR) {
-      this.#endAttempt(true)
-      this.fail(restoreError(value, this.#settings.errors))
-    } else if (this.#consumer !== undefined) {
-      if (kind !== ITEM || this.#consumer.push(value, bytes)) return
-      this.fail(new TsunagiError('ERR_PROTOCOL', `${node.name} sent more stream items than were requested`))
-    } else if (kind === REFUSED) {
-      this.#endAttempt(true)
-      this.#router.refused(this, node, value)
-    } else if (kind === STREAM) {
-      this.#openStream(node)
-    }
+  receive(kind: Term, value: Term): void {
+    if (kind !== RESULT && kind !== ERROR && kind !== REFUSED && kind !== STREAM) return
+    const node = this.#endAttempt(true)
+    if (kind === REFUSED) return this.#router.refused(this, node, value)
+
+    const { conditions } = this.#channel.core.processes
+    if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, this.#label)
+
+    if (kind === ERROR) return this.fail(restoreError(value, this.#settings.errors))
+    if (kind === STREAM) return this.#openStream(node)
+    this.#trace?.end()
+    this.resolve(value)
   }
 
   /** Called when the connection to the node of the current attempt is lost. */
   disconnected(): void {
-    const node = this.node as Atom
-    this.#endAttempt(false)
-    // A stream that has started cannot be resumed.
-    if (this.#consumer === undefined) this.#router.lost(this, node)
-    else this.fail(noConnection(this.target, undefined))
+    this.#router.lost(this, this.#endAttempt(false))
   }
 
-  /** Fails the call or its stream, and cancels the current attempt. */
+  /** Fails the call, and cancels the current attempt. The error gets the caller's stack trace. */
   fail(error: unknown): void {
-    if (this.isSettled && this.#consumer === undefined) return
-    this.#cancelAttempt()
-    this.#end({ error })
-
-    if (this.#consumer !== undefined) this.#consumer.end({ error })
-    else if (error instanceof Error) this.resolve(rejectWithCallerStack(error))
+    if (this.isSettled) return
+    this.#abandon(error)
+    if (error instanceof Error) this.resolve(rejectWithCallerStack(error))
     else this.reject(error)
   }
 
   /** Fails the call with a signal's reason, which belongs to the application and is passed on unchanged. */
   override giveUp(reason: unknown): void {
-    this.#cancelAttempt()
-    this.#end({ error: reason })
-    this.#consumer?.abort({ error: reason })
+    if (this.isSettled) return
+    this.#abandon(reason)
     this.reject(reason)
   }
 
   protected override settled(): void {
+    this.#stopWatchingSignals?.()
     this.#router.settled?.(this)
+  }
+
+  get #label(): string {
+    return `${this.#name}:${this.#method}/${this.#arity}`
   }
 
   #timeOut(): void {
     const { timeout } = this.#settings
+    recordCallTimeout(this.#channel.core.processes.conditions, this.#label, timeout, this.node?.name)
     this.fail(this.#router.timeoutError?.(this, timeout) ?? timedOut(this.target, timeout))
   }
 
   #openStream(node: Atom): void {
-    this.#router.released?.(this, node, true)
-    this.#consumer = new StreamConsumer({
-      acknowledge: (count) => this.#channel.transport.notify(node, tuple(ACK, this.#id, count)),
-      cancel: () => {
-        this.#cancelAttempt()
-        this.#end(undefined)
-      },
-    })
-    this.resolve(this.#consumer.createIterator())
+    const { errors } = this.#settings
+    const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
+    const stream = new OpenStream(this.#channel, origin)
+    this.#channel.track(stream, this.#id)
+    this.resolve(stream.consumer.createIterator())
+  }
+
+  #abandon(error: unknown): void {
+    this.#cancelAttempt()
+    // A call that never found a node is reported too.
+    if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
+    this.#trace?.end({ error })
   }
 
   #cancelAttempt(): void {
@@ -240,32 +223,22 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
     this.#endAttempt(false)
   }
 
-  #endAttempt(isAnswered: boolean): void {
+  /** Returns the attempt's node. */
+  #endAttempt(isAnswered: boolean): Atom {
     const node = this.node as Atom
     this.node = undefined
     this.#channel.untrack(this.#id)
-    if (this.#consumer === undefined) this.#router.released?.(this, node, isAnswered)
-  }
-
-  /** Releases what the call holds until its result has arrived or its stream has ended. */
-  #end(failure: { readonly error: unknown } | undefined): void {
-    this.#stopWatchingSignals?.()
-    // A call that never found a node is reported too.
-    if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
-    this.#trace?.end(failure)
-    this.#trace = undefined
+    this.#router.released?.(this, node, isAnswered)
+    return node
   }
 
   #startTrace(node: Atom): void {
     const { processes, self } = this.#channel.core
-    const begin = (): OutgoingCall | undefined =>
-      OutgoingCall.begin(processes.tracer, () => ({
-        kind: 'rpc',
-        self: self.name,
-        node: node.name,
-        target: `${this.#name}:${this.#method}/${this.#arity}`,
-      }))
-    this.#trace = this.#traceScope === undefined ? begin() : this.#traceScope.runInAsyncScope(begin)
+    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
+    this.#trace =
+      this.#traceScope === undefined
+        ? OutgoingCall.begin(processes.tracer, describe)
+        : this.#traceScope.runInAsyncScope(OutgoingCall.begin, undefined, processes.tracer, describe)
   }
 }
 

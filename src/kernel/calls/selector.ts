@@ -7,6 +7,7 @@ import { Pending } from '../../base/pending.ts'
 import { deferred } from '../../base/wait.ts'
 import { hasWildcard, wildcardMatcher } from '../../base/wildcard.ts'
 import type { NodeCore } from '../../node/node-core.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import { encodeTerm } from '../../term/encode.ts'
 import { type Atom, atom, type EncodeOptions, type Term } from '../../term/index.ts'
 import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
@@ -183,8 +184,10 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     for (const signal of signals) signal.throwIfAborted()
 
     this.#stopWatchingSignals = onAnyAbort(signals, (reason) => this.fail(reason))
-    const timeOut = (): void => this.fail(balancer.timeoutError(this, timeout) ?? timedOut(this.target, timeout))
-    this.expireAfter(timeout, core.options.clock, timeOut)
+    this.expireAfter(timeout, core.options.clock, () => {
+      recordCallTimeout(core.processes.conditions, this.#label, timeout, this.node?.name)
+      this.fail(balancer.timeoutError(this, timeout) ?? timedOut(this.target, timeout))
+    })
 
     balancer.dispatch(this)
     return this.#result
@@ -224,6 +227,10 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     this.#calls.balancer.settled(this)
   }
 
+  get #label(): string {
+    return `${this.target.module.name}:${this.target.name.name} on ${this.pool.description}`
+  }
+
   #attemptFailed(node: Atom, error: unknown): void {
     const code = error instanceof RpcError ? error.code : undefined
     this.#endAttempt(code !== 'ERR_NOCONNECTION')
@@ -241,6 +248,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   }
 
   #endAttempt(isAnswered: boolean): void {
+    if (isAnswered) this.#calls.core.processes.conditions.clear(TIMED_OUT_CALLS, this.#label)
     this.#calls.balancer.released(this, this.node as Atom, isAnswered)
     this.node = undefined
   }

@@ -4,18 +4,21 @@ import type { StandardSchemaV1 } from '../rpc/schema.ts'
 
 type Method = (...args: never[]) => unknown
 
+/** A function or a class. */
+export type Callable = Method | (abstract new (...args: never[]) => unknown)
+
 /** The type of a proxy that was created without one. */
 // biome-ignore lint/suspicious/noExplicitAny: without a type, any function can be called.
 export type UntypedApi = Record<string, (...args: any[]) => any>
 
 /** The types that are sent as a whole. */
 // biome-ignore lint/suspicious/noConfusingVoidType: a method that returns nothing has a result that can be sent.
-type Leaf = Term | void | Date | RegExp | URL | Error | ArrayBufferView
+type Leaf = Term | void | Date | RegExp | URL | Error | ArrayBuffer | ArrayBufferView
 
 /** A supertype of `T` if values of that type arrive as they were sent. Any part that does not becomes `never`. */
 type Transferable<T> = T extends Leaf
   ? T
-  : T extends Method | symbol | (abstract new (...args: never[]) => unknown)
+  : T extends Callable | symbol
     ? never
     : T extends ReadonlyMap<infer Key, infer Value>
       ? ReadonlyMap<Transferable<Key>, Transferable<Value>>

@@ -19,6 +19,7 @@ import { addAbortCallback, removeAbortCallback } from '../../base/wait.ts'
 import { Decoder } from '../../term/decoder.ts'
 import { encodeTerm } from '../../term/encode.ts'
 import type { EncodedTerm } from '../../term/encoder.ts'
+import { exact } from '../../term/exact.ts'
 import { atom, type DecodeOptions, type Term } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 import { isPlainObject } from '../../term/type-guards.ts'
@@ -41,7 +42,7 @@ export const UNDEF = atom('undef')
 export const SYSTEM_LIMIT = atom('system_limit')
 
 /** Typed calls ignore the node's term options, because a value must arrive as it was sent. */
-export const VALUE_TERMS: DecodeOptions = { binaries: 'buffer' }
+export const VALUE_TERMS: DecodeOptions = {}
 
 const FOR_TSUNAGI = { forTsunagi: true }
 const EMPTY_BUFFER = Buffer.alloc(0)
@@ -49,7 +50,7 @@ const decoder = new Decoder(VALUE_TERMS)
 
 /** Takes a snapshot of a value, which can be sent in place of the value. @throws EncodeError */
 export function encodeValue(value: unknown): EncodedTerm {
-  return encodeTerm(value as Term, FOR_TSUNAGI)
+  return encodeTerm(exact(value), FOR_TSUNAGI)
 }
 
 /** Decodes the `bytes` of an {@link encodeValue} result. */

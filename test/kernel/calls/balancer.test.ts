@@ -78,22 +78,20 @@ describe.each([
     const { hold, remote } = await setup()
     const { idle } = await hold()
 
-    expect(await callTimes(4, remote.where)).toEqual(Array(4).fill(idle.name))
+    expect(await callTimes(4, remote.where)).toEqual(new Array(4).fill(idle.name))
   })
 
   it('waits for a provider, and sends the arguments as they were at the time of the call', async () => {
-    const cluster = await clusterOf(1)
-    const note = { items: [1] }
-    const call = connect(cluster.nodes[0]).hold(note)
-    note.items.length = 0
+    const cluster = await clusterOf(2)
+    const [caller, provider] = cluster.nodes
+    cluster.partition([provider])
+    await eventually(() => expect(caller.nodes()).toEqual([]))
+    provider.expose({ worker: { hold: (given: unknown) => given } })
 
-    // A selector calls a node as soon as it connects, so the node must expose the module first.
-    cluster.pause(cluster.nodes[0])
-    const added = cluster.add()
-    await eventually(() => expect(cluster.nodes).toHaveLength(2))
-    cluster.nodes[1]?.expose({ worker: { hold: (given: typeof note) => given } })
-    cluster.resume(cluster.nodes[0])
-    await added
+    const note = { items: [1] }
+    const call = connect(caller).hold(note)
+    note.items.length = 0
+    await cluster.heal()
 
     expect(await call).toEqual({ items: [1] })
   })
@@ -116,7 +114,7 @@ describe.each([
     exposeWorker(newer)
     await knowsProviders(caller)
 
-    expect(await callTimes(4, connect(caller).where)).toEqual(Array(4).fill(newer.name))
+    expect(await callTimes(4, connect(caller).where)).toEqual(new Array(4).fill(newer.name))
   })
 
   it('skips a provider that is leaving, which finishes its calls first', async () => {
@@ -125,7 +123,7 @@ describe.each([
     const left = busy.leave({ deadline: 30_000 })
     await eventually(() => expect(caller.nodes()).toEqual([idle.name]))
 
-    expect(await Promise.all([remote.where(), remote.where(), remote.where()])).toEqual(Array(3).fill(idle.name))
+    expect(await Promise.all([remote.where(), remote.where(), remote.where()])).toEqual(new Array(3).fill(idle.name))
     expect(busy.closed).toBe(false)
     release(busy)
     expect(await call).toBe(busy.name)
@@ -141,15 +139,18 @@ describe.each([
     expect(workers.get(idle)?.held).toEqual([])
   })
 
-  it.each(['stop', 'pause'] as const)('moves an idempotent call elsewhere after a %s of its provider', async (fault) => {
-    const { cluster, hold, release, workers } = await setup({ idempotent: ['hold'] })
-    const { busy, call, idle } = await hold()
-    await cluster[fault](busy)
+  it.each(['stop', 'pause'] as const)(
+    'moves an idempotent call elsewhere after a %s of its provider',
+    async (fault) => {
+      const { cluster, hold, release, workers } = await setup({ idempotent: ['hold'] })
+      const { busy, call, idle } = await hold()
+      await cluster[fault](busy)
 
-    await eventually(() => expect(workers.get(idle)?.held).toHaveLength(1))
-    release(idle)
-    expect(await call).toBe(idle.name)
-  })
+      await eventually(() => expect(workers.get(idle)?.held).toHaveLength(1))
+      release(idle)
+      expect(await call).toBe(idle.name)
+    },
+  )
 
   it('skips a frozen provider until it responds again', async () => {
     const { caller, cluster, providers, remote } = await setup()
@@ -160,7 +161,7 @@ describe.each([
     const outcomes = await Promise.allSettled([impatient.where(), impatient.where()])
     expect(outcomes.map(({ status }) => status)).toContain('rejected')
     await caller.ping(healthy.name)
-    expect(await callTimes(4, remote.where)).toEqual(Array(4).fill(healthy.name))
+    expect(await callTimes(4, remote.where)).toEqual(new Array(4).fill(healthy.name))
 
     cluster.resume(frozen)
     await eventually(async () => expect(await remote.where()).toBe(frozen.name))
@@ -272,8 +273,13 @@ describe('a selector', () => {
     expect(await call).toBe('enough')
   })
 
-  it.each([{}, { nodes: [] }, { nodes: 1 }, { nodes: 'my_app' }, { node: 'a@*' }, null])('rejects %o', async (given) => {
-    const [node] = (await clusterOf(1)).nodes
-    expect(() => node.proxy(given as never, 'worker')).toThrow(expect.objectContaining({ code: 'ERR_INVALID_OPTION' }))
-  })
+  it.each([{}, { nodes: [] }, { nodes: 1 }, { nodes: 'my_app' }, { node: 'a@*' }, null])(
+    'rejects %o',
+    async (given) => {
+      const [node] = (await clusterOf(1)).nodes
+      expect(() => node.proxy(given as never, 'worker')).toThrow(
+        expect.objectContaining({ code: 'ERR_INVALID_OPTION' }),
+      )
+    },
+  )
 })

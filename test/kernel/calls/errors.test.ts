@@ -2,7 +2,6 @@ import { describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { type ErrorClass, type ErrorDetails, restoreError } from '../../../src/kernel/calls/errors.ts'
 import { atom } from '../../../src/term/index.ts'
-import { failure } from '../rpc/failure.ts'
 import { clusterOf } from './support.ts'
 
 class PricingError extends Error {
@@ -28,7 +27,12 @@ async function caught(thrown: unknown, details: ErrorDetails = {}, errors: reado
   const [a, b] = (await clusterOf(2)).nodes
   const pricing = { quote: (): Promise<number> => Promise.reject(thrown) }
   b.expose({ pricing }, { errors: details })
-  return (await failure(a.proxy<typeof pricing>('pricing', { errors }).quote())) as Error & Record<string, unknown>
+  try {
+    await a.proxy<typeof pricing>('pricing', { errors }).quote()
+  } catch (error) {
+    return error as Error
+  }
+  throw new Error('the call succeeded')
 }
 
 describe('a thrown error', () => {
@@ -37,7 +41,11 @@ describe('a thrown error', () => {
     const error = await caught(new UnknownSku('tea', { cause }))
 
     expect(Object.getPrototypeOf(error)).toBe(Error.prototype)
-    expect([error.name, error.message, { ...error }]).toEqual(['UnknownSku', 'no price for tea', { code: 'UNKNOWN_SKU' }])
+    expect([error.name, error.message, { ...error }]).toEqual([
+      'UnknownSku',
+      'no price for tea',
+      { code: 'UNKNOWN_SKU' },
+    ])
     expect(error.cause).toBeInstanceOf(TypeError)
     expect(String(error.cause)).toBe('TypeError: bad row')
     expect({ ...(error.cause as Error) }).toEqual({ code: 23 })
@@ -67,9 +75,9 @@ describe('a thrown error', () => {
     const hidden = await caught(throwOnCallee())
     const shown = await caught(throwOnCallee(), { stack: true })
 
-    expect(hidden.stack).toMatch(/^Error: no\n.*at async caught/s)
+    expect(hidden.stack).toMatch(/^Error: no\n.*at (async )?caught/s)
     expect(hidden.stack).not.toContain('throwOnCallee')
-    expect(shown.stack).toMatch(/^Error: no\n +at throwOnCallee.*at async caught/s)
+    expect(shown.stack).toMatch(/^Error: no\n +at throwOnCallee.*at (async )?caught/s)
   })
 
   it('has the fields that the callee opts in to', async () => {
@@ -98,7 +106,7 @@ describe('a thrown error', () => {
   it('arrives even if its causes form a cycle or a getter throws', async () => {
     const cyclic = new Error('again')
     cyclic.cause = cyclic
-    const unreadable = Object.defineProperty(new Error(), 'code', { get: () => [].reduce(() => 0 as never) })
+    const unreadable = Object.defineProperty(new Error('no'), 'code', { get: () => [].reduce(() => 0 as never) })
 
     expect((await caught(cyclic)).cause).toMatchObject({ message: 'again' })
     expect((await caught(unreadable)).message).toBe('the method threw a value that cannot be read')

@@ -6,6 +6,7 @@ import { deferred } from '../../../src/base/wait.ts'
 import { currentCall } from '../../../src/kernel/calls/methods.ts'
 import { SchemaError } from '../../../src/kernel/rpc/schema.ts'
 import { type CallMessage, subscribeToCalls } from '../../../src/process/call-trace.ts'
+import { atom } from '../../../src/term/index.ts'
 import { failure } from '../rpc/failure.ts'
 import { clusterOf, roundTrip, schema, toArray } from './support.ts'
 
@@ -44,6 +45,29 @@ describe.each(['another node', 'the same node'])('a module on %s', (where) => {
     expect(await echoed).toEqual([1, 2])
     expect(await remote.stored()).not.toBe(stored)
   })
+
+  it.each([{}, { values: 'json', keys: 'strings', atoms: 'strings', binaries: 'bytes', maps: 'map' }])(
+    'gets and returns values unchanged, on nodes with the options %j',
+    async (options) => {
+      const { caller, callee } = await setup(options)
+      const mirror = {
+        echo: (value: unknown) => value,
+        async *each(values: unknown[]) {
+          yield* values
+        },
+      }
+      callee.expose({ mirror })
+      const remote = caller.proxy<typeof mirror>('mirror')
+      const values = [
+        ...[7n, -0, Number.NaN, 'text', undefined, null, atom('ok'), new Date(5), new URL('a:b'), /tea/g],
+        ...[new Set([1n]), new Map(), new Map([[true, 1]]), {}, { nested: [{ at: new Date(0) }] }, [1, 2]],
+        ...[Buffer.from('text'), new Uint8Array([65]), new Float32Array([1.5])],
+      ]
+
+      for (const value of values) expect(await remote.echo(value)).toStrictEqual(value)
+      expect(await toArray(remote.each(values))).toStrictEqual(values)
+    },
+  )
 
   it('rejects an argument or a result that cannot be sent, with its path', async () => {
     const { caller, callee } = await setup()

@@ -47,7 +47,7 @@ const pricing = {
   terms: (_json: Json, _term: Term, ..._pids: Pid[]) => new Set([new URL('a:b'), /a/, new Float32Array()]),
   nothing(): void {},
   fail(): never {
-    throw new Error()
+    throw new Error('no')
   },
 }
 
