@@ -15,7 +15,8 @@ import type { NodeFinder } from './pg/scope-server.ts'
 import { ExposedRegistry, exposeBuiltins } from './rpc/exposed.ts'
 import { Rex } from './rpc/rex.ts'
 import { Rpc } from './rpc/rpc.ts'
-import { RpcRunner, SpawnRequests } from './rpc/rpc-server.ts'
+import { RpcRunner } from './rpc/rpc-server.ts'
+import { SpawnRequests } from './rpc/spawn-requests.ts'
 import { ServiceHost } from './service-host.ts'
 
 /** Timeout for asking a BEAM node whether it has `pg:monitor/2`. */

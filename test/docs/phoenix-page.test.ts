@@ -3,6 +3,7 @@ import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { compileElixir, packageFile } from '../interop/support/elixir-package.ts'
 import { loadPhoenix, startPubSub } from '../interop/support/phoenix.ts'
 import { startNodeProcess } from '../support/child.ts'
 import { describeOtp } from '../support/releases.ts'
@@ -67,6 +68,14 @@ describeOtp(
         )
         const [erpc] = elixirBlock('service =').split('#=>')
         expect(await elixir.eval((erpc ?? '').replace(/:"service@127\.0\.0\.1"/, other))).toBe('4.5')
+
+        // The Elixir package's client for any instance.
+        await compileElixir(elixir, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
+        await elixir.eval(
+          '{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)',
+        )
+        await sees(elixir, 'length(Tsunagi.RPC.instances(:pricing))', '1')
+        expect(await elixir.eval(elixirBlock('Tsunagi.RPC.call'))).toBe('{:ok, 4.5}')
 
         // The calls that LiveDashboard makes for its Home page, and the fields that it reads from the replies.
         const home = `

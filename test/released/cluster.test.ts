@@ -87,12 +87,12 @@ describeReleased('a released node and a current node', (released) => {
       await expect(here.rpc(there.name, 'math', 'raise')).rejects.toMatchObject({ reason: atom('badarith') })
     })
 
-    it('trace context, including long baggage', async () => {
+    it.each([false, true])('trace context, including long baggage, with beam: %s', async (beam) => {
       await using cluster = await Cluster.create()
       const carrier = { traceparent: 'x', baggage: 'y'.repeat(8192) }
       const heard: (string | undefined)[] = []
       const tracer: CallTracer = {
-        call: () => ({ carrier, end() {} }),
+        call: () => ({ carrier, beam, end() {} }),
         serve(_, given, run) {
           heard.push(given?.traceparent)
           return run()
