@@ -83,7 +83,10 @@ function formatFunction(mfa: Term): string | undefined {
 
 /** A path is usually a charlist. */
 function formatPath(path: Term): unknown {
-  const isCodePoint = (code: Term): code is number => typeof code === 'number' && code >= 0 && code <= 0x10ffff
   if (!isList(path)) return toJson(path, 0)
   return Array.from(path, (code) => (isCodePoint(code) ? String.fromCodePoint(code) : '?')).join('')
+}
+
+function isCodePoint(code: Term): code is number {
+  return typeof code === 'number' && Number.isInteger(code) && code >= 0 && code <= 0x10ffff
 }

@@ -34,3 +34,13 @@ it("the default logger shows a peer's log event with its level and custom metada
   writeLogEvent(stderrLogger, { node: 'app@host', level: atom('info'), metadata, text: 'charged' })
   expect(write.mock.calls).toEqual([['tsunagi: app@host: [info] charged request_id="r1"\n']])
 })
+
+it('a log event with malformed metadata is still logged', async () => {
+  await using cluster = await Cluster.create()
+  const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+  const malformed: Term[] = [7, { file: [1.5, -1, 2 ** 40, 'x'], mfa: tuple() }, new Map([[tuple(), [[[[[[1]]]]]]]])]
+  for (const metadata of malformed) {
+    a.send({ name: 'logger_proxy', node: b.name }, tuple(atom('log'), atom('error'), 'odd metadata', metadata))
+  }
+  await vi.waitFor(() => expect(cluster.lines('error', 'odd metadata')).toHaveLength(malformed.length))
+})
