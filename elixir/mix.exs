@@ -5,7 +5,7 @@ defmodule Tsunagi.MixProject do
     [
       app: :tsunagi,
       version: "0.3.0",
-      description: "Calls JavaScript functions and npm packages from Elixir, many at once.",
+      description: "Calls JavaScript functions, npm packages and Node.js services from Elixir.",
       elixir: "~> 1.14",
       # Applications need none. Where they have `:telemetry` or `Jason`, these are used.
       deps: [],
