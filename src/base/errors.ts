@@ -3,6 +3,7 @@ import { redactUrl } from './redact.ts'
 /** The codes of all errors that Tsunagi throws. Each has an entry in `docs/errors.md`. */
 export type ErrorCode =
   | 'ERR_ATOM_LIMIT'
+  | 'ERR_BACKUP'
   | 'ERR_CALL_EXIT'
   | 'ERR_CHILD'
   | 'ERR_CLOSED'

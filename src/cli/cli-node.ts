@@ -59,13 +59,15 @@ interface ConnectivityOptions {
   readonly signal?: AbortSignal
   readonly mesh?: boolean
   readonly listen?: boolean
+  /** Overrides the random name. */
+  readonly name?: string | undefined
 }
 
-/** Starts a CLI node without connecting it. `name` overrides the random name. */
+/** Starts a CLI node without connecting it. */
 export async function startCliNode(
   target: string,
   options: CliNodeOptions,
-  { mesh = false, listen = false, name }: ConnectivityOptions & { readonly name?: string | undefined } = {},
+  { mesh = false, listen = false, name }: ConnectivityOptions = {},
 ): Promise<TsunagiNode> {
   const peer = parsePeer(target, 'node')
   const own = name ?? cliNodeName(peer.host)

@@ -112,7 +112,7 @@ export function createCommands(): Command[] {
       .action(lazily(async () => (await import('./pubsub.ts')).sub))
       .addHelpText('after', example('tsunagi sub app@127.0.0.1 MyApp.PubSub sensors --cookie secret')),
     new Command('store')
-      .description("Read, write and watch keys in a Tsunagi node's key-value store.")
+      .description("Read, write, watch, export and import a Tsunagi node's key-value store.")
       .helpCommand(false)
       .addCommand(
         remoteCommand('list', 'List the stores of the node.')
@@ -166,6 +166,19 @@ export function createCommands(): Command[] {
           .argument('<name>', 'name of the function')
           .argument('[args]', 'list of arguments in Erlang syntax', '[]')
           .action(lazily(async () => (await import('./store.ts')).call)),
+      )
+      .addCommand(
+        backupSubcommand('export', 'Write a store to a file, with its TTLs and service state.', '<source>')
+          .option('--store <name>', 'name of the store', 'tsunagi_store')
+          .action(lazily(async () => (await import('./backup/backup.ts')).exportStore)),
+      )
+      .addCommand(
+        backupSubcommand('import', 'Load an exported file into an empty store.', '<target>')
+          .option('--store <name>', 'name of the store (default: the name in the file)')
+          .option('--functions', 'also import distributed functions, which are code')
+          .option('--as <name>', "connect under this name, which --functions needs in the node's functions.from")
+          .option('--restart', 'discard an interrupted import and everything written since, instead of resuming it')
+          .action(lazily(async () => (await import('./backup/backup.ts')).importStore)),
       )
       .addHelpText('after', example(`tsunagi store put app@127.0.0.1 hello '<<"world">>' --cookie secret`)),
     remoteCommand('doctor', 'Find out why a node cannot be reached.', { timeout: 30_000 })
@@ -233,6 +246,15 @@ function storeSubcommand(
     .addHelpText('after', example(`tsunagi store ${name} app@127.0.0.1 ${args} --cookie secret`))
 }
 
+function backupSubcommand(name: string, description: string, location: string): Command {
+  const command = new Command(name)
+    .description(description)
+    .argument(location, 'name of a node that has the store open, or a postgres://, redis://, nats:// or file: URL')
+    .argument('<file>', 'backup file')
+    .addHelpText('after', example(`tsunagi store ${name} app@127.0.0.1 shop.jsonl --cookie secret`))
+  return withConnectionOptions(command, { timeout: 60_000 })
+}
+
 const TERMS_AS_TEXT = 'print JSON Lines, with terms in Erlang syntax'
 
 interface RemoteCommandOptions {
@@ -250,14 +272,19 @@ const STREAMING_OPTIONS: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 
 function remoteCommand(
   name: string,
   description: string,
-  { json, node = '<node>', timeout = 5000 }: RemoteCommandOptions = {},
+  { node = '<node>', ...options }: RemoteCommandOptions = {},
 ): Command {
-  return new Command(name)
+  const command = new Command(name)
     .description(description)
     .argument(
       node,
       `name of the node; app@host:port connects without EPMD${node === '[node]' ? ' (default: any on this host)' : ''}`,
     )
+  return withConnectionOptions(command, options)
+}
+
+function withConnectionOptions(command: Command, { json, timeout = 5000 }: RemoteCommandOptions): Command {
+  return command
     .addOption(cookieOption)
     .addOption(epmdPortOption)
     .addOption(sslDistOptfileOption)

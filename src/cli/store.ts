@@ -1,7 +1,8 @@
-import { type ErrorCode, TsunagiError } from '../base/errors.ts'
+import { TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../process/process.ts'
-import { atom, isAtom, isTuple, parse, print, type Term, tuple } from '../term/index.ts'
+import { unwrapReply } from '../store/backup/backup-server.ts'
+import { atom, parse, print, type Term, tuple } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
 import {
   type CliNodeOptions,
@@ -33,7 +34,6 @@ interface WatchOptions extends StreamingOptions {
   readonly once?: boolean
 }
 
-const OK = atom('ok')
 const ERROR = atom('error')
 const SYNCED = atom('synced')
 
@@ -57,7 +57,7 @@ export function get(target: string, key: string, options: StoreOptions): Promise
   return withStore(target, options, async (ask, node) => {
     const answer = await ask(tuple(atom('entry'), key))
     if (answer === ERROR) throw new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${options.store} on ${node}`)
-    const value = unwrapOk(answer)
+    const value = unwrapReply(answer)
     const [, , version] = answer as readonly Term[]
     report(options, { node, key, value: print(value), version }, pretty(value))
   })
@@ -72,7 +72,7 @@ export async function put(target: string, key: string, term: string, options: Pu
   ]
   const request = tuple(atom('put'), key, parse(term), pairs)
   await withStore(target, options, async (ask, node) => {
-    const version = unwrapOk(await ask(request))
+    const version = unwrapReply(await ask(request))
     report(options, { node, key, version }, String(version))
   })
 }
@@ -80,7 +80,7 @@ export async function put(target: string, key: string, term: string, options: Pu
 /** Implements `tsunagi store delete`. */
 export function remove(target: string, key: string, options: StoreOptions): Promise<void> {
   return withStore(target, options, async (ask, node) => {
-    const existed = unwrapOk(await ask(tuple(atom('delete'), key)))
+    const existed = unwrapReply(await ask(tuple(atom('delete'), key)))
     if (existed !== true) throw new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${options.store} on ${node}`)
     report(options, { node, key, deleted: true }, `deleted ${key}`)
   })
@@ -89,7 +89,7 @@ export function remove(target: string, key: string, options: StoreOptions): Prom
 /** Implements `tsunagi store keys`. */
 export function keys(target: string, prefix: string, options: StoreOptions): Promise<void> {
   return withStore(target, options, async (ask, node) => {
-    const all = (unwrapOk(await ask(tuple(atom('keys'), prefix))) as readonly string[]).toSorted()
+    const all = (unwrapReply(await ask(tuple(atom('keys'), prefix))) as readonly string[]).toSorted()
     if (options.json === true) report(options, { node, keys: all }, '')
     else for (const key of all) report(options, {}, printable(key))
   })
@@ -99,7 +99,7 @@ export function keys(target: string, prefix: string, options: StoreOptions): Pro
 export async function call(target: string, name: string, list: string, options: StoreOptions): Promise<void> {
   const args = parseArguments(list)
   await withStore(target, options, async (ask, node) => {
-    const result = unwrapOk(await ask(tuple(atom('call'), name, args)))
+    const result = unwrapReply(await ask(tuple(atom('call'), name, args)))
     report(options, { node, function: name, result: print(result) }, pretty(result))
   })
 }
@@ -127,7 +127,7 @@ async function follow(
   options: WatchOptions,
   signal: AbortSignal,
 ): Promise<void> {
-  const watcher = unwrapOk(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT_MS }))
+  const watcher = unwrapReply(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT_MS }))
   self.monitor(watcher as never)
 
   for (;;) {
@@ -161,18 +161,4 @@ function withStore(
     const { store: name, timeout } = options
     return action((request) => cliNode.call({ name, node }, request, { timeout }), node)
   })
-}
-
-/**
- * Unwraps an `{ok, Value}` reply.
- *
- * @throws TsunagiError with the code and message from an `{error, {Code, Message}}` reply
- */
-function unwrapOk(answer: Term): Term {
-  const [tag, value] = isTuple(answer) ? answer : []
-  if (tag === OK) return value
-  if (tag === ERROR && isTuple(value) && isAtom(value[0])) {
-    throw new TsunagiError(value[0].name as ErrorCode, String(value[1]))
-  }
-  throw new TsunagiError('ERR_PROTOCOL', `expected a store reply, got ${print(answer)}`)
 }

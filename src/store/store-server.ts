@@ -24,6 +24,7 @@ const OK = atom('ok')
 const ERROR = atom('error')
 const WATCH = atom('watch')
 const UNWATCH = atom('unwatch')
+const BACKUP = atom('backup')
 const BAD_REQUEST = tuple(ERROR, tuple(atom('ERR_INVALID_OPTION'), 'unknown request: see docs/store.md'))
 
 /** Requests that modify the store or run code. */
@@ -63,6 +64,7 @@ interface RequestHandler<Arguments extends readonly unknown[]> {
  */
 export class StoreServer {
   readonly #values: Values
+  readonly #functions: Functions
   readonly #host: LocalNode
   readonly #core: StoreCore
   /** Term options that pass remote clients' values through without conversion. */
@@ -78,6 +80,7 @@ export class StoreServer {
   constructor(values: Values, functions: Functions, host: LocalNode, core: StoreCore) {
     const { name, terms } = core.options
     this.#values = values
+    this.#functions = functions
     this.#host = host
     this.#core = core
     this.#terms = { ...terms, atoms: 'atoms', values: 'terms' }
@@ -112,6 +115,7 @@ export class StoreServer {
     const [name, ...args] = isTuple(request) ? request : [request]
     if (name === WATCH && args.length <= 1) return this.#watch(args[0], from)
     if (name === UNWATCH && args.length === 1) return this.#unwatch(args[0])
+    if (name === BACKUP && args.length === 0) return this.#backup(from)
 
     const known = isAtom(name) ? this.#handlers.get(name.name) : undefined
     if (!known?.arity.includes(args.length)) return BAD_REQUEST
@@ -255,6 +259,15 @@ export class StoreServer {
 
     this.#watches.add(watcher.key)
     return tuple(OK, watcher)
+  }
+
+  /** Starts a session for `tsunagi store export` or `import`. */
+  #backup(from: From): typeof noReply {
+    void import('./backup/backup-server.ts')
+      .then(({ serveBackup }) => serveBackup(this.#core, this.#functions, this.#host, from.pid))
+      .then((session) => tuple(OK, session), errorReply)
+      .then((reply) => from.reply(reply))
+    return noReply
   }
 
   #unwatch(watcher: Term): Term {

@@ -4,7 +4,7 @@ import { heapLimitBytes, heapUsedBytes } from '../base/heap.ts'
 import { asBuffer } from '../base/layout.ts'
 import { isAtom } from '../term/atom.ts'
 import { withErrorPath } from '../term/encode.ts'
-import { Encoder } from '../term/encoder.ts'
+import { EncodedTerm, Encoder } from '../term/encoder.ts'
 import { Pid, Port, Reference } from '../term/identifiers.ts'
 import { decode, type Term, type TermOptions } from '../term/index.ts'
 import { toOutgoingTerm } from '../term/json-values.ts'
@@ -29,7 +29,8 @@ let spareWriter: Writer | undefined
  * @throws EncodeError with the path to the field that cannot be encoded
  */
 export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Buffer<ArrayBuffer> {
-  const value = toOutgoingTerm(given, terms)
+  // An import passes stored bytes, which must not be converted again.
+  const value = given instanceof EncodedTerm ? given : toOutgoingTerm(given, terms)
   const writer = spareWriter ?? new Writer(INITIAL_BUFFER_BYTES)
   spareWriter = undefined
   const encoder = new Encoder(writer)

@@ -39,7 +39,7 @@ export interface DirectoryOptions {
 }
 
 /** The file that names the member whose voting state is in this directory. */
-const MEMBER_FILE = 'member'
+export const MEMBER_FILE = 'member'
 
 /**
  * Selects this process's data directory. Several processes can share one `directory` option, as `node:cluster` workers

@@ -22,6 +22,7 @@ import type {
   SubmitOptions,
 } from '../engine.ts'
 import type { Action, ReplicaOptions } from '../replication/actions.ts'
+import { toFencingToken } from '../replication/ephemeral.ts'
 import type { DataSources } from '../replication/leadership-guard.ts'
 import type { Message, Request } from '../replication/messages.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
@@ -277,6 +278,15 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     const options = this.#opening === undefined ? given : await this.#opening.wait(given)
     this.#checkOpen()
     return this.#calls.lease(key, options)
+  }
+
+  /** Tokens start with the epoch, which only the loader can raise. On other nodes, this method does nothing. */
+  async raiseFence(floor: number): Promise<void> {
+    await this.ready()
+    const replica = this.#replica
+    const epoch = Math.floor(floor / toFencingToken({ epoch: 1, sequence: 0 }))
+    if (replica.acceptsWrites && replica.leaderTerm.epoch <= epoch) this.#handle(() => replica.startTerm(epoch))
+    await this.ready()
   }
 
   status(): EngineStatus {

@@ -169,6 +169,12 @@ export abstract class Voter extends Replica {
     this.stepDown()
   }
 
+  /** Transfers leadership to this node itself, so that the voters do not wait for its lease to end. */
+  startTerm(above: number): void {
+    this.currentTerm = laterTerm(this.currentTerm, { epoch: above, loader: this.options.self })
+    this.startElection(false, this.leaderTerm)
+  }
+
   /** Abandons the steps that were waiting for a save, because pending saves will not reach the disk. */
   protected savesLost(): void {
     this.#election = undefined

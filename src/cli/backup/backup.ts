@@ -1,0 +1,141 @@
+import { randomUUID } from 'node:crypto'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import { printable } from '../../base/terminal-text.ts'
+import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../store/backup/backup-entry.ts'
+import type { BackupSession } from '../../store/backup/backup-session.ts'
+import { report } from '../output.ts'
+import { onInterrupt } from '../wait.ts'
+import { BackupFile, writeBackupFile } from './backup-file.ts'
+import { count, Progress } from './progress.ts'
+import { type TargetOptions, withTarget } from './target.ts'
+
+interface ImportOptions extends Omit<TargetOptions, 'store'> {
+  readonly store?: string
+  readonly functions?: boolean
+  readonly restart?: boolean
+}
+
+/** Called after each step. Shows the progress, and throws if the user has interrupted the command. */
+type Advance = Progress['update']
+
+/** Implements `tsunagi store export`. */
+export async function exportStore(source: string, file: string, options: TargetOptions): Promise<void> {
+  const { store } = options
+  const scratch = `${file}.${randomUUID()}.copy`
+
+  const { location, keys } = await withProgress((advance) =>
+    withTarget(source, { ...options, scratch }, async (session, location) => {
+      const { engine, fence, total } = await session.startExport()
+      const header = { store, engine, exportedAt: new Date().toISOString(), fence }
+      return { location, keys: await writeBackupFile(file, header, readPages(session, total, advance)) }
+    }),
+  )
+
+  const hint = keys === 0 ? '\nThe store is empty. Check its name with --store.' : ''
+  const text = printable(`exported ${count(keys, 'key')} of ${store} from ${location} to ${file}`)
+  report(options, { store, source: location, file, keys }, text + hint)
+}
+
+async function* readPages(
+  session: BackupSession,
+  total: number | undefined,
+  advance: Advance,
+): AsyncGenerator<readonly BackupEntry[]> {
+  for (let done = 0; ; ) {
+    advance('exporting', done, total)
+    const page = await session.readPage()
+    if (page.length === 0) return
+    yield page
+    done += page.length
+  }
+}
+
+/** Implements `tsunagi store import`. */
+export async function importStore(target: string, path: string, options: ImportOptions): Promise<void> {
+  const file = await BackupFile.open(path)
+  const store = options.store ?? file.header.store
+  const result = await withProgress((advance) => importFile(file, target, { ...options, store }, advance)).finally(() =>
+    file.close(),
+  )
+
+  const { keys, resumed, expired, skippedFunctions } = result
+  const lines = [
+    printable(`imported ${count(keys, 'key')} into ${store} at ${result.target}`),
+    resumed > 0 && `resumed an interrupted import after ${count(resumed, 'key')}`,
+    expired > 0 && `skipped ${count(expired, 'expired key')}`,
+    skippedFunctions > 0 && `skipped ${count(skippedFunctions, 'function')}, because --functions was not given`,
+  ]
+  report(options, { store, file: path, ...result }, lines.filter(Boolean).join('\n'))
+}
+
+async function importFile(file: BackupFile, target: string, options: ImportOptions & TargetOptions, advance: Advance) {
+  const { heads, functions, total } = await validate(file, advance)
+  const plan = {
+    checksum: file.checksum,
+    fence: file.header.fence,
+    heads,
+    functions: options.functions ? functions : [],
+    restart: options.restart === true,
+  }
+
+  return await withTarget(target, options, async (session, location) => {
+    const resumed = await session.startImport(plan)
+    let [done, expired] = [resumed, 0]
+    try {
+      for await (const page of paginate(pagedEntries(file, resumed))) {
+        advance('importing', done, total)
+        expired += await session.writePage(page)
+        done += page.length
+      }
+      await session.finishImport()
+    } catch (error) {
+      throw incompleteImportError(error)
+    }
+
+    const keys = total + heads.length + plan.functions.length - expired
+    return { target: location, keys, resumed, expired, skippedFunctions: functions.length - plan.functions.length }
+  })
+}
+
+/** Reads the whole file, and collects the entries that are written last. `total` counts the remaining entries. */
+async function validate(file: BackupFile, advance: Advance) {
+  const heads: BackupEntry[] = []
+  const functions: BackupEntry[] = []
+  let total = 0
+  for await (const entry of file.entries()) {
+    if (isHeadKey(entry.key)) heads.push(entry)
+    else if (isFunctionKey(entry.key)) functions.push(entry)
+    else advance('checking', ++total)
+  }
+  return { heads, functions, total }
+}
+
+/** Yields the entries that are written in pages, after the first `skipped` of them. */
+async function* pagedEntries(file: BackupFile, skipped: number): AsyncGenerator<BackupEntry> {
+  let position = 0
+  for await (const entry of file.entries()) {
+    if (!isHeadKey(entry.key) && !isFunctionKey(entry.key) && ++position > skipped) yield entry
+  }
+}
+
+function incompleteImportError(cause: unknown): Error {
+  const message = errorMessage(cause)
+  if (message.includes('--restart')) return cause as Error
+  const advice = 'The import is incomplete: run the same command again to resume it.'
+  return new TsunagiError('ERR_BACKUP', `${message}\n${advice}`, { cause })
+}
+
+/** Runs `work` so that an interrupt stops it between two steps, where it can still clean up. */
+async function withProgress<T>(work: (advance: Advance) => Promise<T>): Promise<T> {
+  const progress = new Progress()
+  const { signal, release } = onInterrupt()
+  try {
+    return await work((action, done, total) => {
+      if (signal.aborted) throw backupError(`interrupted by ${signal.reason}`)
+      progress.update(action, done, total)
+    })
+  } finally {
+    release()
+    progress.clear()
+  }
+}

@@ -1,0 +1,84 @@
+import { randomUUID } from 'node:crypto'
+import { rm } from 'node:fs/promises'
+import { visitorName } from '../../base/node-name.ts'
+import { redactUrl } from '../../base/redact.ts'
+import { remoteSession } from '../../store/backup/backup-server.ts'
+import { type BackupSession, localSession } from '../../store/backup/backup-session.ts'
+import type { EngineFactory } from '../../store/engine.ts'
+import { mesh } from '../../store/mesh/mesh-engine.ts'
+import { storeInternals } from '../../store/store.ts'
+import type { StoreOptions } from '../../store/store-options.ts'
+import { startNode } from '../../tsunagi.ts'
+import { readStoreUrl } from '../../tsunagi-store-url.ts'
+import { type CliNodeOptions, inProcess, withCliNode } from '../cli-node.ts'
+import { checkDirectoryIsFree, copyStoreFiles, findStoreDirectory } from './store-directory.ts'
+
+/** The store that a command exports or imports. */
+export interface TargetOptions extends CliNodeOptions {
+  readonly store: string
+  /** The name under which the command connects to a node. */
+  readonly as?: string | undefined
+  /** Set by an export: a path at which a copy of a store's directory can be kept temporarily. */
+  readonly scratch?: string
+}
+
+/** Receives the session, and the store's location without credentials. */
+type Action<T> = (session: BackupSession, location: string) => Promise<T>
+
+/** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
+export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
+  const { as: name, scratch, store, timeout } = options
+  // A node name has no colon before its `@`.
+  if (!/^[^@]*:/.test(target)) {
+    return await withCliNode(
+      target,
+      options,
+      (cliNode, node) =>
+        inProcess(cliNode, async (self) => action(await remoteSession(self, node, store, timeout), node)),
+      { name },
+    )
+  }
+
+  const { engine = mesh(), directory: path } = await readStoreUrl(target, 'the store URL')
+  const open = (location: string, directory?: string): Promise<T> =>
+    withOwnStore(engine, { name: store, ...(directory && { directory }) }, timeout, (it) => action(it, location))
+  if (path === undefined) return await open(redactUrl(target))
+
+  const directory = findStoreDirectory(path, store)
+  if (scratch === undefined) {
+    checkDirectoryIsFree(directory, store)
+    return await open(directory, directory)
+  }
+
+  try {
+    await copyStoreFiles(directory, scratch)
+    return await open(directory, scratch)
+  } finally {
+    await rm(scratch, { recursive: true, force: true })
+  }
+}
+
+/** Opens a store on a node that has no connections to other nodes. */
+async function withOwnStore<T>(
+  engine: EngineFactory,
+  options: StoreOptions,
+  timeout: number,
+  action: (session: BackupSession) => Promise<T>,
+): Promise<T> {
+  const node = await startNode({ name: `${visitorName()}@127.0.0.1`, cookie: randomUUID(), listen: false, epmd: false })
+  try {
+    const store = node.store({
+      ...options,
+      // Functions keep their original submitter, and each node decides whether to trust it when it loads them.
+      engine: { ...engine, open: (context) => engine.open({ ...context, admit: undefined }) },
+      ...(engine.keepNone && { keep: 'none' }),
+    })
+    const { core } = storeInternals(store)
+    // Loading a large directory can take longer than any sensible timeout.
+    core.finishLoading()
+    await store.ready({ timeout })
+    return await action(localSession(core, { raiseFence: async (floor) => core.engine.raiseFence?.(floor) }))
+  } finally {
+    await node.close()
+  }
+}
