@@ -32,6 +32,7 @@ import { GlobalState } from './global-state.ts'
 import { LockClient, type LockedNodes, type LockHolder } from './locks.ts'
 import {
   EXACT,
+  GLOBAL,
   isMethod,
   type LockId,
   NAME_SERVER,
@@ -268,7 +269,7 @@ export class NameServer implements NodeService {
     const { locks, names } = this.state
     switch (request.kind) {
       case 'set_lock':
-        return this.state.hasCapacity && locks.set(request.id, from.pid)
+        return this.state.hasCapacity && this.#mayLock(request.id, from) && locks.set(request.id, from.pid)
       case 'del_lock':
         locks.delete(request.id, from.pid)
         return true
@@ -305,6 +306,18 @@ export class NameServer implements NodeService {
       default:
         return NOT_SUPPORTED
     }
+  }
+
+  /**
+   * The lock that guards the names is granted only to our partition, and to a node that is joining this one. Any other
+   * requester counts us as a member of its partition, because the announcement of a merge never reached us. If it could
+   * proceed, it would introduce us to further nodes as if we had its names, and the rest of our partition would never
+   * get them. It must instead wait for the new join that `PartitionJoin` requests. OTP grants the lock.
+   */
+  #mayLock({ resource, requester }: LockId, { pid }: From): boolean {
+    const { connectAll, known, self } = this.state
+    if (resource !== GLOBAL || !connectAll || pid.nodeAtom === self || known.has(pid.nodeAtom)) return true
+    return Array.isArray(requester) && requester.some((locker) => this.join.locker.pid.equals(locker))
   }
 
   /**

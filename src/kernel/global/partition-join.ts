@@ -305,6 +305,8 @@ export class PartitionJoin {
   #restart(node: Atom): void {
     if (this.#sessions.get(node)?.ourTag === undefined) return
     this.nodeDown(node)
+    // A node that has meanwhile joined through another node keeps its names, because no new join would restore them.
+    if (this.#state.known.has(node)) return
     this.#state.watches.dropNode(node)
     this.nodeUp(node)
   }

@@ -121,11 +121,13 @@ export class NameExchange {
     for (const entry of names) {
       signal.throwIfAborted()
       const own = this.#state.names.find(entry.name)
-      if (own === undefined) {
+      // Unlike OTP, pass on names that we already have. They are left over from an incomplete merge, so the other nodes
+      // of our partition may lack them.
+      if (own === undefined || own.pid.equals(entry.pid)) {
         ours.push({ kind: 'insert', entry })
         continue
       }
-      if (own.pid.equals(entry.pid) || compareAtoms(this.#state.self, partner) > 0) continue
+      if (compareAtoms(this.#state.self, partner) > 0) continue
 
       const answer = await this.#resolveConflict(own, entry, signal)
       // `rpc:call` also treats this result as a crash. The partner's process then gets the name.

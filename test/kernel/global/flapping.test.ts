@@ -27,7 +27,7 @@ function claim(node: SimulatedNode, name: string): Claim {
 }
 
 /** Registers names for half a minute while links break, then lets the cluster heal. Returns the remaining problems. */
-async function flap(size: number, run: number): Promise<string[]> {
+async function flap(size: number, names: number, run: number): Promise<string[]> {
   const simulation = new GlobalSimulation(size, run)
   const { clock, links, nodes } = simulation
   random = () => simulation.random.next()
@@ -35,7 +35,7 @@ async function flap(size: number, run: number): Promise<string[]> {
   await clock.run(5000)
   for (let i = 0; i < 60; i++) {
     clock.after(simulation.random.below(30_000), () => {
-      claims.push(claim(simulation.random.pick(nodes), `name ${simulation.random.below(5)}`))
+      claims.push(claim(simulation.random.pick(nodes), `name ${simulation.random.below(names)}`))
     })
     clock.after(simulation.random.below(30_000), () => {
       const one = simulation.random.pick(nodes)
@@ -60,8 +60,14 @@ async function flap(size: number, run: number): Promise<string[]> {
   return wrong
 }
 
-test.each([2, 3, 5])('however links flap, no two live processes on %d nodes keep the same name', async (size) => {
+// Few names cause many conflicts. Many names expose lost names, which a later registration would otherwise replace.
+test.each([
+  [2, 5],
+  [3, 5],
+  [5, 5],
+  [6, 40],
+])('however links flap, %d nodes end up with one live process for each of %d names', async (size, names) => {
   for (let run = seed; run < seed + runs; run++) {
-    expect(await flap(size, run), `TSUNAGI_SEED=${run}`).toEqual([])
+    expect(await flap(size, names, run), `TSUNAGI_SEED=${run}`).toEqual([])
   }
 })

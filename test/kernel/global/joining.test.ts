@@ -150,6 +150,42 @@ describe('joining a partition', () => {
     expect(b.told).toEqual([])
   })
 
+  test('a node that considers us part of its partition cannot lock the names until we know it', async () => {
+    const ours = new GlobalNode('a@h')
+    const peer = ours.peer('b@h')
+    const lockNames = { kind: 'set_lock', id: { resource: atom('global'), requester: 'registrar' } } as const
+    ours.connect(peer)
+    expect(await peer.call(lockNames)).toBe(false)
+    expect(await peer.call({ kind: 'set_lock', id: { resource: 'invoices', requester: 'app' } })).toBe(true)
+
+    await peer.join()
+    expect(await peer.call(lockNames)).toBe(true)
+  })
+
+  test("the partner's names are forwarded even if this node already has them", async () => {
+    const [ours, member] = await joined()
+    const partner = ours.peer('c@h')
+    const entry = { name: 'left over', pid: pidOf(partner), method }
+    ours.connect(partner)
+    ours.service.state.insert(entry, undefined)
+
+    await partner.join('in_sync', { names: [entry] })
+    expect((await member?.hears('new_nodes'))?.operations).toEqual([{ kind: 'insert', entry }])
+  })
+
+  test('cancelling a join with a node that has joined through another node keeps its names', async () => {
+    const [ours, member] = await joined()
+    const other = ours.peer('c@h')
+    const pid = pidOf(other)
+    ours.connect(other)
+    const tag = await other.join('init_connect')
+    await member?.newNodes([[other.name, 8]], [{ kind: 'insert', entry: { name: 'theirs', pid, method } }])
+
+    other.say({ kind: 'cancel_connect', node: other.name, tag })
+    await settle()
+    expect(ours.global.whereisName('theirs')).toEqual(pid)
+  })
+
   test('a node that asks to join again is removed first, because it does not know us', async () => {
     const [ours, b] = (await joined()) as [GlobalNode, ScriptedPeer]
     b.told.length = 0

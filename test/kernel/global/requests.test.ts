@@ -159,7 +159,9 @@ test('a node that reconnects cannot change names before it has joined again', as
   ours.disconnect(peer)
   await ours.global.registerName('x', own)
   ours.connect(peer)
-  expect(await peer.call({ kind: 'set_lock', id: NAMES })).toBe(true)
+  // Only the lock of a join is granted to a node outside the partition.
+  const id = { ...NAMES, requester: [ours.service.join.locker.pid] }
+  expect(await peer.call({ kind: 'set_lock', id })).toBe(true)
   expect(await peer.call({ kind: 'register', name: 'x', pid: living(peer), method })).toEqual(atom('yes'))
   expect(ours.global.whereisName('x')).toEqual(own)
 })
