@@ -74,6 +74,7 @@ const sidebar = [
     text: 'Production',
     items: [
       { text: 'Deployment', link: '/deployment' },
+      { text: 'Backups and moving data', link: '/backups' },
       { text: 'Testing your code', link: '/testing' },
       { text: 'Upgrading and maturity', link: '/upgrading' },
       { text: 'Failure modes', link: '/failure-modes' },
