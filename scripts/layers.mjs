@@ -21,6 +21,11 @@ const LAYERS = {
   pubsub: { layers: ['base', 'term', 'process', 'kernel'], packages: [SCHEMA] },
   store: { layers: ['base', 'term', 'process', 'kernel'], packages: [SCHEMA, 'acorn', 'eslint-scope'] },
   nats: { layers: ['base', 'term', 'pubsub', 'store'], packages: ['@nats-io/*'] },
+  servers: {
+    layers: ['base', 'term', 'store'],
+    files: ['../../cluster/strategies/postgres-database.ts'],
+    packages: ['ioredis'],
+  },
   observe: { layers: UP_TO_NATS, packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'] },
   serve: { layers: ['base', 'term'] },
   adapters: {
@@ -76,7 +81,7 @@ const overrides = [
   override(
     'src/*.ts',
     {
-      group: [`./${layersExcept([...UP_TO_NATS, 'observe'])}/**`, '../**'],
+      group: [`./${layersExcept([...UP_TO_NATS, 'servers', 'observe'])}/**`, '../**'],
       message: 'The composition root may import the layers up to observe. See scripts/layers.mjs.',
     },
     onlyPackages('the composition root', []),

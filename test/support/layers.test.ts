@@ -21,6 +21,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   pubsub: ['base', 'term', 'process', 'kernel'],
   store: ['base', 'term', 'process', 'kernel'],
   nats: ['base', 'term', 'pubsub', 'store'],
+  servers: ['base', 'term', 'store'],
   observe: toNats,
   adapters: ['base', 'term', 'tsunagi'],
   bullmq: ['base', 'term', 'tsunagi'],

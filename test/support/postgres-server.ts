@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { chownSync, existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Certificates } from './certificates.ts'
@@ -18,28 +18,32 @@ export const missingForPostgres: readonly string[] = [
 
 const env = { PATH: process.env.PATH ?? '', LC_ALL: 'C.UTF-8' }
 
+type Settings = Readonly<Record<string, string>>
+
 /** A PostgreSQL server with a private, empty database. It can be stopped, killed and restarted. */
 export class PostgresServer implements AsyncDisposable {
   readonly port: number
   readonly #directory: string
+  readonly #settings: Settings
   #process: OsProcess | undefined
 
-  private constructor(port: number, directory: string) {
+  private constructor(port: number, directory: string, settings: Settings) {
+    this.#settings = settings
     this.port = port
     this.#directory = directory
   }
 
-  static async start(): Promise<PostgresServer> {
-    return await PostgresServer.#make('initdb', ['-U', 'tsunagi', '-A', 'trust', '-E', 'UTF8', '--no-sync'])
+  static async start(settings: Settings = {}): Promise<PostgresServer> {
+    return await PostgresServer.#make('initdb', ['-U', 'tsunagi', '-A', 'trust', '-E', 'UTF8', '--no-sync'], settings)
   }
 
-  static async #make(program: string, options: readonly string[]): Promise<PostgresServer> {
+  static async #make(program: string, options: readonly string[], settings: Settings = {}): Promise<PostgresServer> {
     const directory = mkdtempSync(join(tmpdir(), 'tsunagi-postgres-'))
     const { uid, gid } = owner()
     if (uid !== undefined) chownSync(directory, uid, gid as number)
     const [file, args] = asOwner(program, ['-D', directory, ...options])
     execFileSync(file, args, { env, stdio: ['ignore', 'ignore', 'inherit'], cwd: directory })
-    const server = new PostgresServer(await freePort(), directory)
+    const server = new PostgresServer(await freePort(), directory, settings)
     await server.resume()
     return server
   }
@@ -72,9 +76,9 @@ export class PostgresServer implements AsyncDisposable {
 
   /** Starts the server if it is not running. */
   async resume(): Promise<void> {
-    if (this.#process !== undefined) return this.#process.kill('SIGCONT')
+    if (this.#process !== undefined) return this.#signalAll('SIGCONT')
     const sockets = { listen_addresses: '127.0.0.1', unix_socket_directories: this.#directory }
-    const settings = { ...sockets, fsync: 'off', max_connections: '50' }
+    const settings = { ...sockets, fsync: 'off', max_connections: '50', ...this.#settings }
     const [file, args] = asOwner('postgres', [
       ...['-D', this.#directory, '-p', `${this.port}`],
       ...Object.entries(settings).flatMap(([name, value]) => ['-c', `${name}=${value}`]),
@@ -86,10 +90,27 @@ export class PostgresServer implements AsyncDisposable {
   /** Stops the server and closes all its connections. */
   async stop(): Promise<void> {
     const server = this.#process
+    this.#signalAll('SIGCONT')
     this.#process = undefined
-    server?.kill('SIGCONT')
     server?.kill('SIGINT')
     await server?.exited
+  }
+
+  /** Kills all processes of the server, so that its next start needs crash recovery. */
+  async kill(): Promise<void> {
+    const server = this.#process
+    this.freeze()
+    this.#signalAll('SIGKILL')
+    this.#process = undefined
+    await server?.exited
+    // The server refuses to start while these files name a process, even a zombie.
+    for (const name of ['postmaster.pid', `.s.PGSQL.${this.port}.lock`]) rmSync(join(this.#directory, name))
+  }
+
+  /** Stops all responses, also on existing connections, until {@link PostgresServer.resume}. */
+  freezeAll(): void {
+    this.freeze()
+    this.#signalAll('SIGSTOP')
   }
 
   /** From now on, new connections are accepted but get no response. Existing connections keep working. */
@@ -100,6 +121,20 @@ export class PostgresServer implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop()
     rmSync(this.#directory, { recursive: true, force: true })
+  }
+
+  #signalAll(signal: NodeJS.Signals): void {
+    if (this.#process === undefined || this.#process.exit !== undefined) return
+    const { pid } = this.#process
+    const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []
+    for (const child of children) {
+      try {
+        process.kill(Number(child), signal)
+      } catch {
+        // The child has just exited.
+      }
+    }
+    this.#process.kill(signal)
   }
 }
 

@@ -1,21 +1,32 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { OsProcess } from './os-process.ts'
 import { freePort } from './otp.ts'
 
-/** A `redis-server` on loopback with no persistence: the oracle of the differential tests. */
+/** Options of {@link RedisServer.start}. */
+export interface RedisServerOptions {
+  readonly program?: 'redis-server' | 'valkey-server'
+  /** Settings of the configuration file. By default, the server has no persistence. */
+  readonly settings?: Readonly<Record<string, string>>
+}
+
+/** A Redis or Valkey server on loopback. It can be stopped, killed, frozen and restarted. */
 export class RedisServer implements AsyncDisposable {
   readonly host = '127.0.0.1'
   readonly port: number
-  readonly #process: OsProcess
+  readonly #options: RedisServerOptions
+  readonly #directory = mkdtempSync(join(tmpdir(), 'tsunagi-redis-'))
+  #process: OsProcess | undefined
 
-  private constructor(port: number) {
+  private constructor(port: number, options: RedisServerOptions) {
     this.port = port
-    const args = ['--bind', this.host, '--port', String(port), '--save', '', '--appendonly', 'no']
-    this.#process = new OsProcess('redis-server', args, { env: { PATH: process.env.PATH ?? '' } })
+    this.#options = options
   }
 
-  static async start(): Promise<RedisServer> {
-    const server = new RedisServer(await freePort())
-    await server.#process.waitForOutput(/Ready to accept connections/, { timeout: 60_000 })
+  static async start(options: RedisServerOptions = {}): Promise<RedisServer> {
+    const server = new RedisServer(await freePort(), options)
+    await server.resume()
     return server
   }
 
@@ -23,8 +34,43 @@ export class RedisServer implements AsyncDisposable {
     return `redis://${this.host}:${this.port}`
   }
 
+  /** The process ID, while the server is running. */
+  get pid(): number | undefined {
+    return this.#process?.pid
+  }
+
+  /** Starts the server if it is not running, or thaws it. */
+  async resume(): Promise<void> {
+    if (this.#process !== undefined) return this.#process.kill('SIGCONT')
+    const { program = 'redis-server', settings } = this.#options
+    const all = { bind: this.host, port: `${this.port}`, dir: this.#directory, save: '', appendonly: 'no', ...settings }
+    const args = Object.entries(all).flatMap(([name, value]) => [`--${name}`, value])
+    this.#process = new OsProcess(program, args, { env: { PATH: process.env.PATH ?? '' } })
+    await this.#process.waitForOutput(/Ready to accept connections/, { timeout: 60_000 })
+  }
+
+  stop(): Promise<void> {
+    return this.#end('SIGTERM')
+  }
+
+  kill(): Promise<void> {
+    return this.#end('SIGKILL')
+  }
+
+  /** Stops all responses until {@link RedisServer.resume}. */
+  freezeAll(): void {
+    this.#process?.kill('SIGSTOP')
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#process.kill('SIGKILL')
-    await this.#process.exited
+    await this.kill()
+    rmSync(this.#directory, { recursive: true, force: true })
+  }
+
+  async #end(signal: NodeJS.Signals): Promise<void> {
+    const server = this.#process
+    this.#process = undefined
+    server?.kill(signal)
+    await server?.exited
   }
 }

@@ -35,6 +35,8 @@ export interface Database {
   readonly options: Readonly<Record<string, unknown>>
   /** Names of settings that are ignored. */
   readonly ignored: readonly string[]
+  /** Settings for the connections that do not listen. By default there is one, without prepared statements. */
+  readonly pool?: { readonly max: number; readonly prepare: boolean }
 }
 
 /** The libpq and `postgres` package environment variables for each setting. The first one that is set wins. */
@@ -292,11 +294,15 @@ export interface NotifyListener {
  * The subset of the `postgres` client that is used here. Referring to the package's own type would break type checking
  * in projects that don't have it installed.
  */
-interface Sql {
+export interface Sql {
+  unsafe(text: string, parameters?: readonly unknown[], options?: { prepare: boolean }): { values(): Promise<SqlRows> }
   listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
   notify(channel: string, payload: string): Promise<unknown>
   end(options: { readonly timeout: number }): Promise<void>
 }
+
+/** A query's rows, and the process ID that the server announced for their connection. */
+type SqlRows = readonly (readonly unknown[])[] & { readonly state: { readonly pid: number } }
 
 /** How long to wait for a server before also trying the next one. */
 const HEAD_START_MS = 1000
@@ -308,12 +314,14 @@ const HEAD_START_MS = 1000
  * @throws TsunagiError, or the signal's reason
  */
 export async function openNotifyClient(
-  { hosts, options }: Database,
+  { hosts, options: settings, pool }: Database,
   channels: readonly string[],
   listener: NotifyListener,
   { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
 ): Promise<NotifyClient> {
-  const { default: postgres } = await loadOptional('postgres', 'the postgres strategy', () => import('postgres'))
+  const { default: postgres } = await loadOptional('postgres', 'a PostgreSQL connection', () => import('postgres'))
+  // A pooler may not support prepared statements.
+  const options: Database['options'] = { ...settings, max: 1, prepare: false, ...pool }
   const servers =
     options.socket === undefined ? await abortable(Promise.all(hosts.map(resolveAddresses)), signal) : [hosts]
 
@@ -394,10 +402,15 @@ export class NotifyClient {
     }
   }
 
+  /** The client of the connections that do not listen. */
+  get sql(): Sql {
+    return this.#sql as Sql
+  }
+
   /** @throws TsunagiError */
   async notify(channel: string, payload: string): Promise<void> {
     try {
-      await (this.#sql as Sql).notify(channel, payload)
+      await this.sql.notify(channel, payload)
     } catch (error) {
       throw toDiscoveryError(error)
     }
@@ -423,13 +436,10 @@ export class NotifyClient {
       port: [port],
       ...(path === undefined ? {} : { path, ssl: false }),
       target_session_attrs: 'primary',
-      max: 1,
-      // Both connections are permanent.
+      // The connections are permanent.
       idle_timeout: null,
       max_lifetime: null,
-      // Not needed, and a pooler may not support prepared statements.
       fetch_types: false,
-      prepare: false,
       // By default, the package prints notices.
       onnotice: () => {},
       onclose: () => {

@@ -1,0 +1,257 @@
+// The Lua scripts of the Redis driver. `KEYS[1]` is a store's main hash, and its other keys share that name's hash tag.
+
+import { PAGE_BYTES, PAGE_ROWS, SESSION_RETENTION_MS, SHARED_PREFIXES } from '../driver.ts'
+
+const COMMON = `
+local meta = KEYS[1]
+local entries = meta .. ':entries'
+local time = redis.call('TIME')
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+
+-- A record is a version, two timestamps and an owner, with 0 for none, followed by the value.
+local HEADER, HEADER_BYTES = '>dddd', 32
+local function decimal(number) return string.format('%d', number) end
+local function isLive(expiresAt) return expiresAt == 0 or expiresAt > now end`
+
+const WRITING = `${COMMON}
+local index, expiries, log = meta .. ':keys', meta .. ':expiries', meta .. ':changes'
+local sessions, watches = meta .. ':sessions', meta .. ':watches'
+local session = ARGV[1]
+local version, watchers, woken, wakesAll, ordinal = 0, {}, {}, false, 0
+
+-- A restart or a failover can rewind the counter, so versions never fall behind the time in microseconds.
+local function load(counter)
+  version = math.max(tonumber(counter) or 0, now * 1000)
+  local fields = redis.call('HGETALL', watches)
+  for i = 1, #fields, 2 do watchers[fields[i]] = cmsgpack.unpack(fields[i + 1]) end
+end
+
+local function matches(key, prefixes)
+  for _, prefix in ipairs(prefixes) do
+    if string.sub(key, 1, #prefix) == prefix then return true end
+  end
+end
+
+local function logChange(key, record)
+  local isLogged = string.byte(key) == 0 and matches(key, {${SHARED_PREFIXES.map((it) => `'${it.replaceAll('\0', '\\000')}'`)}})
+  wakesAll = wakesAll or isLogged
+  for id, prefixes in pairs(watchers) do
+    if matches(key, prefixes) then woken[id], isLogged = true, true end
+  end
+  if not isLogged then return end
+  ordinal = ordinal + 1
+  redis.call('ZADD', log, decimal(version), struct.pack('>I4I4', ordinal, #key) .. key .. record)
+end
+
+local function notify()
+  if ordinal == 0 then return end
+  for _, id in ipairs(redis.call('HKEYS', sessions)) do
+    local channel = id ~= session and (wakesAll or woken[id]) and redis.call('HGET', meta, 'channel:' .. id)
+    if channel then redis.pcall('PUBLISH', channel, id) end
+  end
+end
+
+local function read(key)
+  local record = redis.call('HGET', entries, key)
+  if not record then return nil end
+  local version, staleAt, expiresAt, owner = struct.unpack(HEADER, record)
+  return { record = record, version = version, staleAt = staleAt, expiresAt = expiresAt, owner = owner }
+end
+
+local function remove(key, old)
+  redis.call('HDEL', entries, key)
+  redis.call('ZREM', index, key)
+  if old.expiresAt > 0 then redis.call('ZREM', expiries, key) end
+  if old.owner > 0 then redis.call('SREM', meta .. ':owned:' .. decimal(old.owner), key) end
+  logChange(key, struct.pack(HEADER, version, 0, isLive(old.expiresAt) and 0 or old.expiresAt, 0))
+end`
+
+/** Arguments: the session, its `joined`, the commit's serial, and the packed steps. */
+const COMMIT_BODY = `${WRITING}
+local function write(key, old, value, staleAt, expiresAt, owner)
+  local record = struct.pack(HEADER, version, staleAt, expiresAt, owner) .. value
+  redis.call('HSET', entries, key, record)
+  if not old then redis.call('ZADD', index, '0', key) end
+
+  local oldExpiry, oldOwner = old and old.expiresAt or 0, old and old.owner or 0
+  if expiresAt ~= oldExpiry then
+    if expiresAt > 0 then redis.call('ZADD', expiries, decimal(expiresAt), key) else redis.call('ZREM', expiries, key) end
+  end
+  if owner ~= oldOwner then
+    if oldOwner > 0 then redis.call('SREM', meta .. ':owned:' .. decimal(oldOwner), key) end
+    if owner > 0 then redis.call('SADD', meta .. ':owned:' .. decimal(owner), key) end
+  end
+  logChange(key, record)
+end
+
+local function run(op, key, value, number, ttl, stale, isEphemeral)
+  local old = read(key)
+  local live = old and isLive(old.expiresAt) and old
+  if op == 'c' then
+    if (number == 0 and not live) or (old and old.version == number) then return '' end
+    return live and decimal(old.version) or '0', true
+  elseif op == 'd' then
+    if old then remove(key, old) end
+    return live and '1' or ''
+  end
+
+  local staleAt, expiresAt, owner, result = 0, 0, isEphemeral == 1 and tonumber(session) or 0, ''
+  if ttl >= 0 then staleAt, expiresAt = now + ttl, now + ttl + stale end
+  if live and op ~= 'p' then
+    if op == 'v' then value = string.sub(old.record, HEADER_BYTES + 1)
+    elseif op == 'e' or old.expiresAt > 0 then staleAt, expiresAt = old.staleAt, old.expiresAt end
+    if op ~= 'a' then owner = old.owner end
+  end
+  if op == 'a' then
+    local current = not live and 0 or tonumber(string.sub(old.record, HEADER_BYTES + 1))
+    if not current or math.abs(current + number) > ${Number.MAX_SAFE_INTEGER} then return '' end
+    value = decimal(current + number)
+    result = value .. ':' .. (expiresAt > 0 and decimal(expiresAt) or '')
+  end
+  write(key, old, value, staleAt, expiresAt, owner)
+  return result
+end
+
+local state = redis.call('HMGET', meta, 'version', 'live:' .. session, 'commit:' .. session)
+if state[2] ~= ARGV[2] then return false end
+local lastSerial, lastResults = string.match(state[3] or '0 ', '^(%d+) (.*)$')
+if lastSerial == ARGV[3] then return lastResults end
+if tonumber(lastSerial) > tonumber(ARGV[3]) then return false end
+load(state[1])
+
+local steps, offset, results, isSkipped = ARGV[4], 1, {}, false
+while offset <= #steps do
+  local result = ''
+  if string.sub(steps, offset, offset) == 'b' then
+    version, isSkipped, offset = version + 1, false, offset + 1
+    result = decimal(version)
+  else
+    local op, isEphemeral, number, ttl, stale, keyBytes, valueBytes, start = struct.unpack('>c1BdddI4I4', steps, offset)
+    offset = start + keyBytes + valueBytes
+    if not isSkipped then
+      local key, value = string.sub(steps, start, start + keyBytes - 1), string.sub(steps, start + keyBytes, offset - 1)
+      result, isSkipped = run(op, key, value, number, ttl, stale, isEphemeral)
+    end
+  end
+  results[#results + 1] = result
+end
+
+local joined = table.concat(results, ',')
+redis.call('HSET', meta, 'version', decimal(version), 'commit:' .. session, ARGV[3] .. ' ' .. joined)
+notify()
+return joined`
+
+/** Arguments: the session, the request as JSON, and the prefixes. */
+const HEARTBEAT = `#!lua flags=allow-oom
+${WRITING}
+local request = cjson.decode(ARGV[2])
+redis.call('HSETNX', meta, 'format', request.format)
+local format = redis.call('HGET', meta, 'format')
+if format ~= request.format then
+  return redis.error_reply('ERR the store has format ' .. format .. ': upgrade Tsunagi on this node')
+end
+redis.call('HSETNX', meta, 'id', request.newStoreId)
+load(math.max(tonumber(redis.call('HGET', meta, 'version')) or 0, request.floor))
+version = version + 1
+
+local stored = redis.call('HGET', sessions, session)
+local own = stored and cmsgpack.unpack(stored) or { joined = version, subscribed = version, cursor = version, serial = 0 }
+if own.serial >= request.serial then return redis.error_reply('TRYAGAIN the heartbeat was overtaken') end
+
+local prefixes = #ARGV > 2 and cmsgpack.pack({ unpack(ARGV, 3) })
+if prefixes ~= redis.call('HGET', watches, session) then
+  own.subscribed = version
+  if prefixes then redis.call('HSET', watches, session, prefixes) else redis.call('HDEL', watches, session) end
+  load(version)
+end
+own.serial, own.deadline, own.isLive = request.serial, now + request.leaseMs, true
+own.cursor = math.max(own.cursor, math.min(request.cursor, version))
+redis.call('HSET', sessions, session, cmsgpack.pack(own))
+redis.call('HSET', meta, 'live:' .. session, decimal(own.joined), 'channel:' .. session, request.channel)
+
+local function forget(id)
+  redis.call('HDEL', sessions, id)
+  redis.call('HDEL', watches, id)
+  redis.call('HDEL', meta, 'commit:' .. id, 'channel:' .. id)
+end
+
+version = version + 1
+local oldestCursor, fields = version, redis.call('HGETALL', sessions)
+for i = 1, #fields, 2 do
+  local id, other = fields[i], cmsgpack.unpack(fields[i + 1])
+  if other.deadline <= now then
+    for _, key in ipairs(redis.call('SMEMBERS', meta .. ':owned:' .. id)) do remove(key, read(key)) end
+    redis.call('HDEL', meta, 'live:' .. id)
+    if other.isLive and id ~= session then
+      other.isLive, other.deadline = false, now + ${SESSION_RETENTION_MS}
+      redis.call('HSET', sessions, id, cmsgpack.pack(other))
+    else
+      forget(id)
+    end
+  end
+  if other.deadline > now then oldestCursor = math.min(oldestCursor, other.cursor) end
+end
+
+local expired = redis.call('ZRANGE', expiries, '-inf', decimal(now), 'BYSCORE', 'LIMIT', 0, ${PAGE_ROWS})
+for _, key in ipairs(expired) do remove(key, read(key)) end
+redis.call('ZREMRANGEBYSCORE', log, '-inf', decimal(oldestCursor))
+redis.call('HSET', meta, 'version', decimal(version))
+notify()
+return { redis.call('HGET', meta, 'id'), decimal(own.joined), decimal(own.subscribed), decimal(now), #expired }`
+
+const READ_ONLY = `#!lua flags=no-writes
+${COMMON}
+local function liveRecord(key)
+  local record = redis.call('HGET', entries, key)
+  return record and isLive(struct.unpack('>d', record, 17)) and record
+end`
+
+/** Arguments: the keys. */
+const GET = `${READ_ONLY}
+local records = {}
+for i, key in ipairs(ARGV) do records[i] = liveRecord(key) end
+return records`
+
+/** Arguments: the range, and 1 for values. Returns each key with its record and size; an expired key has no record. */
+const SCAN = `${READ_ONLY}
+local rows, bytes = {}, 0
+for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', ARGV[1], ARGV[2], 'BYLEX', 'LIMIT', 0, ${PAGE_ROWS})) do
+  local record = liveRecord(key) or ''
+  rows[i] = { key, ARGV[3] == '1' and record or string.sub(record, 1, HEADER_BYTES), #record - HEADER_BYTES }
+  bytes = bytes + #record
+  if bytes > ${PAGE_BYTES} then break end
+end
+return rows`
+
+/** Arguments: the session, its `joined`, the cursor, and the prefixes. */
+const CHANGES = `#!lua flags=no-writes
+local log, stored = KEYS[1] .. ':changes', redis.call('HGET', KEYS[1] .. ':sessions', ARGV[1])
+if not stored or cmsgpack.unpack(stored).joined ~= tonumber(ARGV[2]) then return false end
+
+local from = '(' .. ARGV[3]
+local limit = redis.call('ZRANGE', log, from, '+inf', 'BYSCORE', 'LIMIT', ${PAGE_ROWS - 1}, 1, 'WITHSCORES')[2]
+local all, rows, cursor = redis.call('ZRANGE', log, from, limit or '+inf', 'BYSCORE'), {}, tonumber(ARGV[3])
+for _, row in ipairs(all) do
+  local keyBytes = struct.unpack('>I4', row, 5)
+  cursor = struct.unpack('>d', row, 9 + keyBytes)
+  for i = 4, #ARGV do
+    if #ARGV[i] <= keyBytes and string.sub(row, 9, 8 + #ARGV[i]) == ARGV[i] then
+      rows[#rows + 1] = row
+      break
+    end
+  end
+end
+return { rows, string.format('%d', cursor), limit and 1 or 0 }`
+
+/**
+ * Redis never rolls a script back, so a script with a shebang is refused as a whole if the server is out of memory.
+ * `commitWhenFull` runs even then, so that locks and deletions keep working.
+ */
+export const SCRIPTS = {
+  commit: `#!lua\n${COMMIT_BODY}`,
+  commitWhenFull: `#!lua flags=allow-oom\n${COMMIT_BODY}`,
+  heartbeat: HEARTBEAT,
+  get: GET,
+  scan: SCAN,
+  changes: CHANGES,
+}

@@ -1,0 +1,70 @@
+/** The server matches each commit against every prefix, so a node with more of them registers shorter ones instead. */
+const MAX_PREFIXES = 64
+const MAX_PREFIX_LENGTH = 256
+
+/** A node's interest in the keys with a prefix. */
+export interface Subscription {
+  readonly prefix: string
+  /** The change log is complete for the prefix after this version. Undefined until the server has confirmed that. */
+  since: number | undefined
+}
+
+/** The prefixes that a node follows, and their registration on the server. */
+export class Subscriptions {
+  /** The prefixes that the server has confirmed. The array is replaced whenever a subscription is confirmed. */
+  registered: readonly string[] = []
+  readonly #all = new Set<Subscription>()
+  readonly #pending = new Set<Subscription>()
+  /** The prefixes in the last heartbeat. */
+  #sent: readonly string[] = []
+  #isChanged = false
+  #registeredAt = 0
+
+  /** Whether a subscription is waiting for a heartbeat. */
+  get isPending(): boolean {
+    return this.#pending.size > 0
+  }
+
+  add(prefix: string): Subscription {
+    const covers = (prefixes: readonly string[]): boolean => prefixes.some((other) => prefix.startsWith(other))
+    const isCovered = covers(this.registered) && covers(this.#sent) && !this.isPending
+    const subscription = { prefix, since: isCovered ? this.#registeredAt : undefined }
+    this.#all.add(subscription)
+    if (!isCovered) this.#pending.add(subscription)
+    this.#isChanged = true
+    return subscription
+  }
+
+  delete(subscription: Subscription): void {
+    this.#all.delete(subscription)
+    this.#pending.delete(subscription)
+    this.#isChanged = true
+  }
+
+  /** Returns the prefixes for a heartbeat, and a function to call with the version at which the server stored them. */
+  prepare(): { readonly prefixes: readonly string[]; confirm(version: number): void } {
+    if (this.#isChanged) this.#sent = cover(Array.from(this.#all, ({ prefix }) => prefix))
+    this.#isChanged = false
+    const [prefixes, pending] = [this.#sent, [...this.#pending]]
+
+    const confirm = (version: number): void => {
+      this.registered = prefixes
+      this.#registeredAt = version
+      for (const subscription of pending) {
+        subscription.since = version
+        this.#pending.delete(subscription)
+      }
+    }
+    return { prefixes, confirm }
+  }
+}
+
+/** Returns at most {@link MAX_PREFIXES} sorted prefixes that together match everything that `prefixes` match. */
+export function cover(prefixes: readonly string[]): string[] {
+  const longest = prefixes.reduce((length, prefix) => Math.max(length, prefix.length), 0)
+  for (let length = Math.min(longest, MAX_PREFIX_LENGTH); ; length--) {
+    // Half of a surrogate pair has no UTF-8 form.
+    const shortened = new Set(prefixes.map((prefix) => prefix.slice(0, length).replace(/[\ud800-\udbff]$/, '')))
+    if (shortened.size <= MAX_PREFIXES) return [...shortened].sort()
+  }
+}
