@@ -4,7 +4,6 @@ import { until, type WaitOptions } from '../base/wait.ts'
 import type {
   Applied,
   Command,
-  Counter,
   EngineContext,
   EngineFactory,
   EngineStatus,
@@ -91,7 +90,8 @@ class ServerEngine implements StoreEngine {
     this.#feed = new ChangeFeed(this.session, reads, () => this.#stateListeners.call())
     this.#writes = new Writes(this.session, this.#commits, this.#feed)
     this.#leases = new ComputeLeases(this.session, reads, this.#writes)
-    this.remote = context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#feed) : undefined
+    this.remote =
+      context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#writes, this.#feed) : undefined
     this.session.start()
   }
 
@@ -143,8 +143,8 @@ class ServerEngine implements StoreEngine {
     )
   }
 
-  increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
-    return this.#writes.increment(key, by, options)
+  async increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined> {
+    return (await this.#writes.increment(key, by, options))?.value
   }
 
   async lease(key: string, options: LeaseOptions = {}): Promise<LeaseOutcome> {
@@ -235,9 +235,10 @@ class ServerEngine implements StoreEngine {
   }
 }
 
-function remoteValues(commits: Commits, reads: Reads, feed: ChangeFeed): RemoteValues {
+function remoteValues(commits: Commits, reads: Reads, writes: Writes, feed: ChangeFeed): RemoteValues {
   return {
     get: (key, options) => reads.get(key, options),
+    increment: (key, by, options) => writes.increment(key, by, options),
     async *scan(prefix, withValues) {
       await commits.flush()
       for await (const page of reads.scan(prefix, withValues)) {

@@ -54,7 +54,8 @@ export class Session implements SessionLease {
   #validUntil = Number.NEGATIVE_INFINITY
   /** The end of the lease that the last heartbeat asked for. It can be earlier than that of its predecessor. */
   #requestedUntil = 0
-  /** The server's time minus this node's monotonic time. It errs toward the past, by the latency of one reply. */
+  #sentAt = 0
+  /** The server's time minus this node's monotonic time. */
   #clockOffset: number | undefined
 
   constructor(driver: Driver, context: EngineContext, listener: SessionListener) {
@@ -144,8 +145,9 @@ export class Session implements SessionLease {
     try {
       const timeoutMs = Math.max(options.lease / 2, MIN_HEARTBEAT_TIMEOUT_MS)
       const state = await this.pool.request((connection) => {
-        this.#dueAt = clock.now() + options.heartbeat * 0.75
-        this.#requestedUntil = clock.now() + leaseMs * CLOCK_MARGIN - options.heartbeat / 4
+        this.#sentAt = clock.now()
+        this.#dueAt = this.#sentAt + options.heartbeat * 0.75
+        this.#requestedUntil = this.#sentAt + leaseMs * CLOCK_MARGIN - options.heartbeat / 4
         this.#validUntil = Math.min(this.#validUntil, this.#requestedUntil)
         return connection.heartbeat(this.ref, heartbeat)
       }, timeoutMs)
@@ -163,11 +165,21 @@ export class Session implements SessionLease {
     }
   }
 
+  /**
+   * The server read its clock between the sending of the heartbeat and now, which bounds the offset. The estimate errs
+   * toward the future, so that a value which is stale on the server is never fresh here. A slow reply does not move it.
+   */
+  #adjustClock(serverTime: number): void {
+    const [lowest, highest] = [serverTime - this.context.clock.now(), serverTime + 1 - this.#sentAt]
+    const drifted = (this.#clockOffset ?? highest) + 1
+    this.#clockOffset = drifted < lowest ? highest : Math.min(drifted, highest)
+  }
+
   #renewed(state: SessionState): void {
     const isNew = state.joined !== this.ref.joined
     const isRestarted = state.serverRun !== this.state?.serverRun
     this.state = state
-    this.#clockOffset = state.now - this.context.clock.now()
+    this.#adjustClock(state.now)
     if (isNew) {
       this.ref = { ...this.ref, joined: state.joined }
       this.#validUntil = Number.NEGATIVE_INFINITY

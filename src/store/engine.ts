@@ -337,6 +337,8 @@ export interface RemoteWatchOptions {
 export interface RemoteValues {
   /** Reads a key's live entry, after this node's pending writes to the key. Throws the same errors as `submit`. */
   get(key: string, options?: WaitOptions): Promise<Entry | undefined>
+  /** Like {@link StoreEngine.increment}, but also returns the expiry, which this node could not read locally. */
+  increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined>
   /** Pages through the live entries with a prefix. Without `withValues`, they have `missingBytes` instead of a value. */
   scan(prefix: string, withValues: boolean): AsyncIterable<EntryPage>
   /**
@@ -397,15 +399,15 @@ export interface StoreEngine {
    */
   submit(command: Command, options?: SubmitOptions): Promise<Applied>
   /**
-   * Adds `by` to a key's value and returns the sum, as a {@link Counter} with `keep: 'none'`. A missing key is treated
-   * as 0. `ttl` and `stale` apply only if the key has no expiry yet.
+   * Adds `by` to a key's value and returns the sum. A missing key is treated as 0. `ttl` and `stale` apply only if the
+   * key has no expiry yet.
    *
    * Returns undefined and leaves the value unchanged if the engine cannot increment right now, or if the value or the
    * sum is not a safe integer. The store then falls back to `submit`, as it does for engines without this method.
    *
    * @throws the same errors as `submit`
    */
-  increment?(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | Counter | undefined>
+  increment?(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined>
   /**
    * Returns a value, or the lease to compute it.
    *

@@ -4,7 +4,7 @@ import { OptionError, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import type { Term } from '../term/index.ts'
 import { awaitConflictingWrite } from './conditional-writes.ts'
-import type { Entry, Lease, Lifetime, Put, SubmitOptions } from './engine.ts'
+import type { Counter, Entry, Lease, Lifetime, Put, SubmitOptions } from './engine.ts'
 import { lifetimeAfter } from './increment.ts'
 import { type Changed, DELETE, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
@@ -185,9 +185,7 @@ export class Updates {
     }
 
     const options = { ...first.lifetime, ...first.options, timeout: first.timeLeft, signal: undefined }
-    const result = Number.isSafeInteger(by) ? await this.#core.engine.increment?.(key, by, options) : undefined
-    const { value: sum, expiresAt } =
-      typeof result === 'object' ? result : { value: result, expiresAt: this.#core.live(key)?.expiresAt }
+    const { value: sum, expiresAt } = (Number.isSafeInteger(by) && (await this.#add(key, by, options))) || {}
 
     let value = (sum ?? 0) - by
     for (const update of waiting) {
@@ -199,6 +197,13 @@ export class Updates {
       }
     }
     return sum !== undefined
+  }
+
+  async #add(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
+    const { engine } = this.#core
+    if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
+    const value = await engine.increment?.(key, by, options)
+    return value === undefined ? undefined : { value, expiresAt: this.#core.live(key)?.expiresAt }
   }
 
   /** Fetches a value that is not in this node's memory. */

@@ -119,7 +119,7 @@ export class Functions {
     options?: RunOptions,
   ): Promise<Awaited<R>> {
     warnAboutUnknownOptions(options, RUN_OPTIONS, 'call')
-    this.#loadDirectory()
+    if (this.#mayBeOnServer(name)) await this.#catchUp(options)
     if (this.#library.definition(name) === undefined) {
       this.#assertEnabled(name)
       if (typeof make !== 'function')
@@ -143,8 +143,8 @@ export class Functions {
    */
   run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
     warnAboutUnknownOptions(options, RUN_OPTIONS, 'run')
-    this.#loadDirectory()
-    return this.#library.run(name, args, options)
+    const run = (): Promise<unknown> => this.#library.run(name, args, options)
+    return this.#mayBeOnServer(name) ? this.#catchUp(options).then(run) : run()
   }
 
   /**
@@ -255,6 +255,16 @@ export class Functions {
     if (!this.#awaitsDirectory) return
     this.#engine.finishLoading?.()
     if (this.#engine.opening === undefined) this.attach(this.#engine)
+  }
+
+  /** A server acknowledges a definition before it has notified the other nodes, so a miss must be confirmed there. */
+  #mayBeOnServer(name: string): boolean {
+    return !this.has(name) && this.#from !== undefined && this.#engine.session !== undefined
+  }
+
+  async #catchUp({ timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions = {}): Promise<void> {
+    const limits = { timeout, clock: this.#context.clock, signal }
+    await withTimeout(limits, 'the definitions did not arrive', async (limit) => this.#engine.catchUp?.(limit))
   }
 
   /** Handles an engine change. Returns whether the key belongs to a function. */
