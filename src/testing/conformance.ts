@@ -103,9 +103,9 @@ export const TERMS: readonly Term[] = [
 
 /** Asserts that a term arrived unchanged. */
 export function assertSameTerm(actual: Term, expected: Term): void {
-  // An empty binary decodes as an empty string.
-  const isEmpty = expected instanceof Uint8Array && expected.length === 0
-  deepStrictEqual(plain(actual), isEmpty ? '' : plain(expected))
+  // An empty binary decodes as an empty string, unless the engine marks it as bytes.
+  if (expected instanceof Uint8Array && expected.length === 0 && actual === '') return
+  deepStrictEqual(plain(actual), plain(expected))
 }
 
 /** Strips details that terms do not preserve: the classes of byte arrays and maps, and object prototypes. */

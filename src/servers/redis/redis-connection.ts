@@ -49,6 +49,8 @@ interface Client {
   subscribe(channel: string): Promise<unknown>
 }
 
+type ClientClass = new (url: string, options: object) => Client
+
 type Script = keyof typeof SCRIPTS
 
 /** The settings of a connection. */
@@ -155,7 +157,7 @@ export class RedisConnection implements Connection {
 async function connect({ url, client: options }: RedisSettings, context: ConnectContext): Promise<Client> {
   const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
   context.signal.throwIfAborted()
-  const client = new Redis(url, { ...options, ...CLIENT_OPTIONS }) as unknown as Client
+  const client = new (Redis as unknown as ClientClass)(url, { ...options, ...CLIENT_OPTIONS })
   addAbortCallback(context.signal, () => client.disconnect())
 
   // The error event has the reason, whereas `connect` only reports that the connection is closed.
