@@ -12,6 +12,7 @@ export function load(app) {
     const entry = reflection.name
       .replace(/\/?index$/, '')
       .replace(/^nats\/(\w+)$/, '$1/nats')
+      .replace(/^elixir-client$/, 'elixir')
       .replace(/^adapters\//, '')
     reflection.name = entry === '' ? 'tsunagi' : `tsunagi/${entry}`
   })

@@ -28,6 +28,7 @@ const LAYERS = {
   },
   observe: { layers: UP_TO_NATS, packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'] },
   serve: { layers: ['base', 'term'] },
+  'elixir-client': { layers: ['base', 'term', 'kernel'] },
   adapters: {
     layers: ['base', 'term', ROOT],
     files: PUBLIC_ENTRIES,
@@ -43,7 +44,10 @@ const LAYERS = {
   bullmq: { layers: ['base', 'term', ROOT], files: PUBLIC_ENTRIES, packages: ['bullmq'] },
   testing: { layers: [...UP_TO_NATS, 'observe', ROOT] },
   config: { layers: ['base', 'term', 'cluster', ROOT] },
-  cli: { layers: [...UP_TO_NATS, 'observe', 'serve', 'testing', 'config', ROOT], packages: ['commander', 'pino'] },
+  cli: {
+    layers: [...UP_TO_NATS, 'observe', 'serve', 'testing', 'config', 'elixir-client', ROOT],
+    packages: ['commander', 'pino'],
+  },
 }
 
 const list = (names) => (names.length === 0 ? 'none' : names.join(', '))

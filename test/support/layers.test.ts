@@ -23,12 +23,13 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   nats: ['base', 'term', 'pubsub', 'store'],
   servers: ['base', 'term', 'store'],
   observe: toNats,
+  'elixir-client': ['base', 'term', 'kernel'],
   adapters: ['base', 'term', 'tsunagi'],
   bullmq: ['base', 'term', 'tsunagi'],
   serve: ['base', 'term'],
   testing: [...toNats, 'observe', 'tsunagi'],
   config: ['base', 'term', 'cluster', 'tsunagi'],
-  cli: [...toNats, 'observe', 'serve', 'testing', 'config', 'tsunagi'],
+  cli: [...toNats, 'observe', 'serve', 'testing', 'config', 'elixir-client', 'tsunagi'],
 }
 const names = [...Object.keys(layers), 'tsunagi']
 

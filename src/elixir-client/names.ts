@@ -1,0 +1,37 @@
+// Converts between Elixir's snake_case names and JavaScript's camelCase names.
+
+/** `insertedAt` becomes `inserted_at`. A name that starts with a capital letter, such as `ETag`, is left alone. */
+export function toSnakeCase(name: string): string {
+  return /^[A-Z]/.test(name) ? name : name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+}
+
+/** `inserted_at` becomes `insertedAt`. An underscore stays where removing it could not be undone, as in `line_1`. */
+export function toCamelCase(name: string): string {
+  if (!name.includes('_') || /[A-Z]/.test(name)) return name
+  return name.replace(/(?<=[a-z\d])_([a-z])/g, (_, letter: string) => letter.toUpperCase())
+}
+
+/**
+ * Maps JavaScript property names to the Elixir keys that they stand for. If both `user_id` and `userId` are keys, each
+ * keeps its spelling.
+ */
+export function propertyNames(keys: readonly string[]): Map<string, string> {
+  const taken = new Set(keys)
+  return new Map(
+    keys.map((key) => {
+      const property = toCamelCase(key)
+      return [taken.has(property) ? key : property, key]
+    }),
+  )
+}
+
+/** `Elixir.MyApp.User` becomes `MyApp.User`, and Erlang's `lists` becomes `:lists`, as in Elixir source. */
+export function moduleAlias(atomText: string): string {
+  return atomText.startsWith('Elixir.') ? atomText.slice('Elixir.'.length) : `:${atomText}`
+}
+
+/** The inverse of {@link moduleAlias}. Also accepts the atom's text: `Elixir.MyApp.User` or `lists`. */
+export function moduleAtomText(module: string): string {
+  if (module.startsWith(':')) return module.slice(1)
+  return /^[A-Z]/.test(module) && !module.startsWith('Elixir.') ? `Elixir.${module}` : module
+}

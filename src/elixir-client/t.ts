@@ -1,0 +1,31 @@
+// biome-ignore lint/performance/noBarrelFile: this is the public `t` namespace.
+export { date, dateTime, naiveDateTime, time } from './calendar.ts'
+export { changeset } from './changeset.ts'
+export { list, map, record, set, tuple } from './collections.ts'
+export { decimal } from './decimal.ts'
+export { exception } from './exception.ts'
+export { keyword, object, range, struct } from './objects.ts'
+export { json, params } from './params.ts'
+export {
+  atom,
+  binary,
+  boolean,
+  bytes,
+  chardata,
+  charlist,
+  float,
+  fun,
+  integer,
+  iodata,
+  literal,
+  number,
+  opaque,
+  pid,
+  port,
+  reference,
+  string,
+} from './scalars.ts'
+export { optional, spec } from './spec.ts'
+export { term } from './type.ts'
+export { error, lazy, nullable, ok, result, union } from './unions.ts'
+export { uri } from './uri.ts'
