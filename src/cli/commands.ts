@@ -89,6 +89,12 @@ export function createCommands(): Command[] {
       .argument('[args]', 'list of arguments in Erlang syntax', '[]')
       .action(lazily(async () => (await import('./remote.ts')).rpc))
       .addHelpText('after', example(`tsunagi rpc app@127.0.0.1 Elixir.String:upcase '[<<"hi">>]' --cookie secret`)),
+    remoteCommand('types', 'Generate a typed TypeScript client for Elixir or Erlang modules.', { timeout: 30_000 })
+      .argument('<module...>', 'modules on a development node, such as MyApp.Accounts or :lists')
+      .option('--out <file>', 'file to write (default: print the client)')
+      .option('--check', 'write nothing, and exit with 1 if the file is out of date')
+      .action(lazily(async () => (await import('./types/command.ts')).types))
+      .addHelpText('after', example('tsunagi types my_app@127.0.0.1 MyApp.Accounts --out accounts.ts --cookie secret')),
     remoteCommand('send', 'Send a message to a registered process.')
       .argument('<name>', 'registered name of the process')
       .argument('<term>', 'message in Erlang syntax')

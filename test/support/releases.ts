@@ -21,7 +21,7 @@ export interface Release {
 export const otpDirectory = process.env.TSUNAGI_OTP_DIR ?? '/var/cache/tsunagi-otp'
 
 /** The Elixir libraries that some tests need. */
-export type Library = 'libcluster' | 'opentelemetry' | 'phoenix_pubsub'
+export type Library = 'ecto' | 'libcluster' | 'opentelemetry' | 'phoenix_pubsub'
 
 /**
  * The folder of compiled libraries as seen by a release (`ERL_LIBS`). It belongs to the Mix project in

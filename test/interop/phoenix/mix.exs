@@ -10,6 +10,7 @@ defmodule Tsunagi.RealPhoenix do
       deps: [
         {:phoenix_pubsub, System.get_env("PHOENIX_PUBSUB", "~> 2.2")},
         {:libcluster, "~> 3.5"},
+        {:ecto, "~> 3.10"},
         {:opentelemetry, "~> 1.5"}
       ]
     ]
