@@ -437,6 +437,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#executeActions()
     this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
+    if (this.#changes.isEmpty) this.#storage?.changesDelivered()
     this.#capacity.turnEnded()
     this.#readiness.turnEnded(!this.#changes.isEmpty)
   }

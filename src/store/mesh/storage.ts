@@ -1,5 +1,6 @@
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
+import { requestCollection } from '../../base/heap.ts'
 import type { EngineContext } from '../engine.ts'
 import type { Saved } from '../replication/actions.ts'
 import { replaySaved } from '../replication/merge-saved.ts'
@@ -54,6 +55,7 @@ export class Storage {
   /** Reads this process's directory again: see `OutdatedTable`. */
   #reloading: SlicedTask<void> | undefined
   #isCloseAnnounced = false
+  #hasCollectedTable = false
 
   /** @param handle runs a function that changes the replica */
   constructor(
@@ -124,6 +126,13 @@ export class Storage {
     if (this.#isCloseAnnounced) return
     this.#isCloseAnnounced = true
     this.#writer?.announceClose()
+  }
+
+  /** Called when no undelivered change refers to a released table any longer, so that its memory can be reused. */
+  changesDelivered(): void {
+    if (this.#hasCollectedTable || !this.#replica.outdated.isReleased) return
+    this.#hasCollectedTable = true
+    requestCollection()
   }
 
   add(save: Save & { readonly id: number }): void {
