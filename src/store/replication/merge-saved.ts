@@ -45,7 +45,7 @@ export function* mergeSaved(first: Saved, second: Saved, client: string, reader:
   const upload = new StateUpload(other, { kind: 'merge-request', joinId: 1, vector: table.vector.copy() })
   while (!merge.isComplete) {
     for (const part of upload.nextParts()) {
-      for (const operation of merge.add(part) ?? []) apply(operation)
+      merge.add(part)
       upload.partReceived(part.index)
       yield STEP_BYTES
     }

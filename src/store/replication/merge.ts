@@ -17,8 +17,9 @@ const MAX_OPERATION_BYTES = 1024 * 1024
  * Merges another node's state into the leader's table after a partition, in a store without members.
  *
  * The merge compares version vectors instead of replaying logs, because logs are trimmed and a partition can last
- * arbitrarily long. It runs in batches while the leader keeps serving. If the other node disconnects midway, the merged
- * batches stay and compare as equal on the next attempt.
+ * arbitrarily long. It runs in batches while the leader keeps serving, but starts only when all parts have arrived. An
+ * abandoned merge would leave values that this side's vector does not cover: a write that replaces one of them would
+ * later look concurrent with it, and could lose against it.
  *
  * Invariants:
  *
@@ -39,8 +40,6 @@ export class Merge {
   /** The highest term number that the other side knows. */
   readonly highestTerm: number
   lastContact: number
-  /** Conflicts are resolved, and the operations returned so far include the other side's client sessions. */
-  isDecided = false
   readonly #table: Table
   readonly #tombstones: Tombstones
   /** The other side's version vector. */
@@ -57,7 +56,12 @@ export class Merge {
   /** This side's sessions, before the other side's were merged in. */
   #ownSessions: readonly SessionState[] = []
   #applied: { readonly here: AppliedRequests; readonly there: AppliedRequests } | undefined
+  /** The parts that have arrived but have not been merged. */
+  readonly #parts: MergePart[] = []
   #nextPart = 0
+  #isComplete = false
+  /** Conflicts are resolved, and the operations returned so far include the other side's client sessions. */
+  #isDecided = false
   #last: MergePart['last']
   #uncompared: Iterator<readonly [string, StoredEntry]> | undefined
 
@@ -88,13 +92,24 @@ export class Merge {
 
   /** Whether all parts have arrived. {@link Merge.finish} does the rest. */
   get isComplete(): boolean {
-    return this.#uncompared !== undefined
+    return this.#isComplete
   }
 
-  /** Returns the operations that merge a part, or undefined if the part is out of sequence. */
-  add(part: MergePart): Operation[] | undefined {
-    if (part.index !== this.#nextPart || this.isComplete) return undefined
+  /** The other side's values are written, but the client sessions that identify them have not been merged yet. */
+  get isResolvingConflicts(): boolean {
+    return this.#uncompared !== undefined && !this.#isDecided
+  }
+
+  /** Queues a part. Returns false if it is out of sequence. */
+  add(part: MergePart): boolean {
+    if (part.index !== this.#nextPart || this.#isComplete) return false
     this.#nextPart++
+    this.#parts.push(part)
+    this.#isComplete = part.last !== undefined
+    return true
+  }
+
+  #mergePart(part: MergePart): Operation[] {
     const merged = new MergedValues()
     for (const entry of part.entries) {
       const head = serviceHeadKey(entry.key)
@@ -158,20 +173,23 @@ export class Merge {
   }
 
   /**
-   * Performs one step of the work that remains after all parts have arrived. The sessions immediately follow the values
+   * Performs one step of the merge. Call it only after all parts have arrived. The sessions immediately follow the values
    * that their requests wrote, because until the leader has the sessions, it would apply a resent request a second
    * time. The last operation carries the other side's version vector.
    */
   finish(): { readonly operations: Operation[]; readonly discarded: readonly Discarded[]; readonly done: boolean } {
+    const part = this.#parts.shift()
+    if (part !== undefined) return { operations: this.#mergePart(part), discarded: [], done: false }
+
     const merged = new MergedValues()
-    if (!this.isDecided) {
+    if (!this.#isDecided) {
       const operations: Operation[] = []
       if (!this.#mergeServices(operations)) return { operations, discarded: [], done: false }
 
       for (const entry of this.#undecided.splice(0, this.#batchSize)) this.#resolveConflict(entry, merged)
       operations.push(...merged.operations())
       if (this.#undecided.length === 0) {
-        this.isDecided = true
+        this.#isDecided = true
         operations.push({ kind: 'merge', writes: [], discarded: [], vector: [], sessions: this.#last?.sessions ?? [] })
       }
       return { operations, discarded: merged.discarded, done: false }
@@ -233,15 +251,23 @@ export class Merge {
         // This side may have deleted the value without keeping a tombstone.
         const { here, there } = this.#requests
         if (isAdded && there.isOutdated(own.origin, undefined, here)) merged.delete(key, own)
+        else if (this.#needsNewToken(own)) merged.keep(own)
         continue
       }
 
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (isSeenThere && this.#trusts(key)) merged.delete(key)
-      // Reissue the fencing token, because the other side may have seen a higher token for the same lock.
-      else if (own.owner !== undefined && own.version.epoch <= this.highestTerm) merged.keep(own)
+      else if (this.#needsNewToken(own)) merged.keep(own)
     }
     return undefined
+  }
+
+  /**
+   * Whether a value's fencing token was issued without the other side's knowledge. That side may have seen a higher
+   * token for the same lock, or issued the same number for another one.
+   */
+  #needsNewToken({ owner, version }: StoredEntry): boolean {
+    return owner !== undefined && version.epoch <= this.highestTerm && !this.#theirs.covers(version)
   }
 }
 

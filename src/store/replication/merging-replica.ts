@@ -89,7 +89,7 @@ export abstract class MergingReplica extends Replica {
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
 
-  /** Sends more parts after the leader has merged one. Returns false if the message belongs to an earlier join. */
+  /** Sends more parts after the leader has acknowledged one. Returns false if the message belongs to an earlier join. */
   protected continueUpload(leader: string, { joinId, index }: MergePartReceived): boolean {
     if (joinId !== this.#upload?.joinId) return false
     this.#upload.partReceived(index)

@@ -54,7 +54,7 @@ export class OpenLeader extends LogLeader {
     return this.#awaited.size === 0 && !this.#isResolvingConflicts
   }
 
-  /** The final phase of a merge is spread over several turns. */
+  /** A merge is spread over several turns. */
   override get busy(): boolean {
     return super.busy || this.#merge?.isComplete === true
   }
@@ -300,9 +300,8 @@ export class OpenLeader extends LogLeader {
 
   // Joins and merges
 
-  /** A merge has written the other side's values, but has not yet merged the client sessions that identify them. */
   get #isResolvingConflicts(): boolean {
-    return this.#merge?.isComplete === true && !this.#merge.isDecided
+    return this.#merge?.isResolvingConflicts === true
   }
 
   joinReceived(peer: string, join: Join): void {
@@ -310,10 +309,7 @@ export class OpenLeader extends LogLeader {
     this.#processJoins()
   }
 
-  /**
-   * Forgets a joining node. If all of its state has arrived, the merge continues, because the merged values need the
-   * client sessions that follow them. Otherwise the merge stops, and the parts merged so far stay.
-   */
+  /** Forgets a joining node. If all of its state has arrived, the merge continues. Otherwise nothing is merged. */
   #removeJoin(peer: string): void {
     this.#joins.delete(peer)
     if (this.#merge?.peer === peer && !this.#merge.isComplete) this.#merge = undefined
@@ -359,18 +355,16 @@ export class OpenLeader extends LogLeader {
     // All later writes must have higher versions than the other side's writes.
     if (merge.highestTerm >= this.replica.leaderTerm.epoch) this.replica.startTerm(merge.highestTerm)
 
-    const merged = merge.add(part)
-    if (merged === undefined) {
+    if (!merge.add(part)) {
       this.#removeJoin(peer)
       return this.replica.emit({ kind: 'incompatible', peer, reason: 'a part of its state is missing' })
     }
 
-    for (const operation of merged) this.appendOwn(operation)
     this.replica.send(peer, { kind: 'merge-part-received', joinId, index })
     this.#continueMerge()
   }
 
-  /** Performs one step of the work that remains after all parts have arrived. */
+  /** Performs one step of the merge, once all parts have arrived. */
   #continueMerge(): void {
     if (this.#merge?.isComplete !== true) return
     const { peer, joinId } = this.#merge

@@ -11,7 +11,7 @@ export const MERGE_BATCH_ENTRIES = 4096
 const MAX_PART_BYTES = 256 * 1024
 /** A higher limit for the last part, which should not be split. */
 const MAX_LAST_PART_BYTES = 8 * 1024 * 1024
-/** Maximum number of parts that the leader has not merged yet. */
+/** Maximum number of parts that the leader has not acknowledged yet. */
 const MAX_PARTS_IN_FLIGHT = 4
 
 /**
@@ -48,7 +48,7 @@ export class StateUpload {
     )
   }
 
-  /** The leader has merged all parts up to this one. */
+  /** The leader has received all parts up to this one. */
   partReceived(index: number): void {
     if (index < this.#nextPart) this.#acknowledgedPart = Math.max(this.#acknowledgedPart, index)
   }

@@ -42,7 +42,7 @@ function mergeInto(own: Table, theirs: Table, term: number): void {
       own.apply({ version: new Version(term, 'm', ++sequence), at: 0, client: '', request: 0, floor: 0, operation })
     }
   }
-  for (const part of upload.nextParts()) apply(merge.add(part))
+  for (const part of upload.nextParts()) merge.add(part)
   for (let done = false; !done; ) {
     const finished = merge.finish()
     apply(finished.operations)
@@ -75,7 +75,7 @@ describe('a write that two loaders have applied', () => {
 })
 
 describe('the state of a joining node', () => {
-  it('is sent in parts, with a limit on those that the leader has not merged yet', () => {
+  it('is sent in parts, with a limit on those that the leader has not acknowledged yet', () => {
     const upload = new StateUpload(tableOf('b', 50_000, Buffer.alloc(100)), {
       kind: 'merge-request',
       joinId: 7,
@@ -115,9 +115,7 @@ describe('the state of a joining node', () => {
     }
     while (!merge.isComplete) {
       for (const part of upload.nextParts()) {
-        const merged = merge.add(part)
-        if (merged === undefined) throw new Error('a part is missing')
-        apply(merged)
+        expect(merge.add(part)).toBe(true)
         upload.partReceived(part.index)
       }
     }
@@ -137,6 +135,6 @@ describe('the state of a joining node', () => {
     const table = tableOf('a', 1, Buffer.alloc(1))
     const join = { kind: 'join', joinId: 1, lastApplied: table.lastApplied, vector: [] } as const
     const merge = new Merge('b', join, table, new Tombstones(), () => true, 0)
-    expect(merge.add({ kind: 'merge-part', joinId: 1, index: 1, entries: [], last: undefined })).toBeUndefined()
+    expect(merge.add({ kind: 'merge-part', joinId: 1, index: 1, entries: [], last: undefined })).toBe(false)
   })
 })

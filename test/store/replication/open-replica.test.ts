@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import type { Operation } from '../../../src/store/replication/log.ts'
 import { Merge } from '../../../src/store/replication/merge.ts'
 import { Tombstones } from '../../../src/store/replication/merge-history.ts'
 import { Table } from '../../../src/store/replication/table.ts'
@@ -299,6 +300,40 @@ describe('an open store', () => {
     ])
   })
 
+  it('does not restore a value that was overwritten after the connection broke during a merge', () => {
+    const scene = new Scene({ others, loader: ['c', 'a', 'b'] })
+    const { links } = scene.simulation
+    const value = (name: string) => scene.process(name).replica.table.read('k')?.value
+    links.block('a', 'b')
+    links.block('a', 'c')
+    links.block('b', 'c')
+    scene.run(10_000)
+    scene.put('b', 'k', 'old')
+    scene.run(1000)
+    for (let i = 0; i < 200; i++) {
+      scene.put('b', `filler ${i}`)
+      scene.run(10)
+    }
+
+    links.unblockAll()
+    links.block('a', 'c')
+    links.block('b', 'c')
+    while (value('a') === undefined) scene.run(0.1)
+    links.block('a', 'b')
+    scene.put('a', 'k', 'new')
+
+    // The next loader learns the old value from b, and meets a afterwards.
+    links.unblockAll()
+    links.block('a', 'b')
+    links.block('a', 'c')
+    scene.run(10_000)
+    links.unblockAll()
+    scene.run(10_000)
+
+    scene.expectEqual()
+    expect(value('c')).toBe('new')
+  })
+
   it('keeps its loader when a paused node resumes', () => {
     const scene = new Scene({ others })
     const loader = scene.loader()
@@ -330,7 +365,8 @@ describe('a merge', () => {
     const lifetime = { staleAt: undefined, expiresAt: undefined }
     const offered = { key: 'new', version: theirs, bytes: Buffer.from('2'), ...lifetime, origin: theirs }
     const last = { vector: join.vector, sessions: [] }
-    const operations = merging.add({ kind: 'merge-part', joinId: 1, index: 0, entries: [offered], last }) ?? []
+    merging.add({ kind: 'merge-part', joinId: 1, index: 0, entries: [offered], last })
+    const operations: Operation[] = []
     for (let done = false; !done; ) {
       const step = merging.finish()
       operations.push(...step.operations)

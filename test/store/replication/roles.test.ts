@@ -120,7 +120,7 @@ it('a holder keeps its queue position when its rejected write is retried', () =>
 })
 
 it('a stale fence is rejected, even if the loader of another partition issued the same number', () => {
-  expect(checkRoles({ voters: false, seed: 1640346579 }).refused).toBeGreaterThan(0)
+  for (const seed of [885, 1640346579]) expect(checkRoles({ voters: false, seed }).refused).toBeGreaterThan(0)
 })
 
 /** Four nodes: one holds a lock, and three wait for it. */
