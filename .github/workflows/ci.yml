@@ -90,7 +90,7 @@ jobs:
         env:
           PHOENIX_PUBSUB: ~> ${{ matrix.phoenix }}.0
       - run: npm ci
-      - run: npx vitest run --tags-filter phoenix test/{cli,docs,interop,seeds}
+      - run: npx vitest run --tags-filter phoenix test/{cli,docs,elixir-client,interop,seeds}
       # Run again with the optional Jason and telemetry dependencies.
       - run: mix test
         working-directory: elixir
