@@ -11,8 +11,10 @@ import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
-import type { LocalNodeEvents, Process, TsunagiNode } from '../index.ts'
-import { atom, type Pid, type Term, type Tuple, tuple } from '../term/index.ts'
+import type { LocalNodeEvents, TsunagiNode } from '../index.ts'
+import type { EngineFactory } from '../pubsub/index.ts'
+import { type Address, type Endpoint, type EndpointListener, openMeshEndpoint } from './nestjs-endpoint.ts'
+import { PubSubEndpoint } from './nestjs-pubsub.ts'
 
 const require = createRequire(import.meta.url)
 const { BaseRpcContext, ClientProxy, Server } = requireOptional<typeof import('@nestjs/microservices')>(
@@ -27,6 +29,11 @@ export interface TsunagiClientOptions<Node = TsunagiNode> {
   readonly node: Node
   /** Clients send only to servers with the same name. Default `'nestjs'`. */
   readonly name?: string
+  /**
+   * A pub/sub engine that carries the messages, such as `nats()`. Clients and servers must use the same one. Default:
+   * the connections between nodes.
+   */
+  readonly engine?: EngineFactory
   readonly serializer?: Serializer
   readonly deserializer?: Deserializer
 }
@@ -45,14 +52,11 @@ export const TSUNAGI: unique symbol = Symbol.for('tsunagi')
 /** The listener signatures for node events, as accepted by `on`. */
 type NodeListeners = { [K in keyof LocalNodeEvents]: (...args: LocalNodeEvents[K]) => void }
 
-/** The process that sends and receives for a client or a server. */
-interface Endpoint {
+/** The endpoint of a client or a server, and its node. */
+interface Running {
   readonly node: TsunagiNode
-  readonly process: Process
+  readonly endpoint: Endpoint
 }
-
-/** A client's message: its pid, the pattern and the JSON-encoded packet. Replies are also JSON-encoded. */
-type Message = Term & readonly [client: Pid, pattern: string, packet: string]
 
 /** The context that `@Ctx()` injects into handlers. */
 export class TsunagiContext extends BaseRpcContext<[pattern: string, node: string, metadata: unknown]> {
@@ -82,7 +86,7 @@ export class TsunagiServer extends Server<NodeListeners> {
   override transportId: Transport | symbol = TSUNAGI
   readonly #options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>
   readonly #started: Promise<TsunagiNode>
-  #running: Endpoint | undefined
+  #running: Running | undefined
 
   /** @throws OptionError */
   constructor(options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>) {
@@ -96,12 +100,11 @@ export class TsunagiServer extends Server<NodeListeners> {
   override async listen(callback: (error?: unknown) => void): Promise<void> {
     try {
       const node = await this.#started
-      const process = await spawnReceiver(node, this._status$, (message) => this.#handle(node, message as Message))
-      this.#running = { node, process }
-
-      for (const pattern of this.messageHandlers.keys()) {
-        node.pg().join(groupName(pattern, this.#options.name), process)
-      }
+      const endpoint: Endpoint = await openEndpoint(node, this.#options, this._status$, {
+        request: (client, pattern, packet) => this.#handle({ node, endpoint }, client, pattern, packet),
+      })
+      this.#running = { node, endpoint }
+      endpoint.serve([...this.messageHandlers.keys()])
       callback()
     } catch (error) {
       callback(error)
@@ -109,15 +112,14 @@ export class TsunagiServer extends Server<NodeListeners> {
   }
 
   override async close(): Promise<void> {
-    const { name, gracefulShutdown, gracePeriod } = this.#options
+    const { gracefulShutdown, gracePeriod } = this.#options
     const running = this.#running
     this.#running = undefined
     if (running === undefined || running.node.closed) return
 
-    const { node, process } = running
-    for (const pattern of this.messageHandlers.keys()) node.pg().leave(groupName(pattern, name), process)
+    running.endpoint.serve([])
     if (gracefulShutdown) await this.waitForHandlersInFlight?.(gracePeriod)
-    node.exit(process.pid, SHUTDOWN)
+    running.endpoint.close()
   }
 
   /** Adds a listener for a node event, such as `nodeup`. */
@@ -130,7 +132,7 @@ export class TsunagiServer extends Server<NodeListeners> {
     return this.#options.node as T
   }
 
-  async #handle(node: TsunagiNode, [client, pattern, text]: Message): Promise<void> {
+  async #handle({ node, endpoint }: Running, client: Address, pattern: string, text: string): Promise<void> {
     const packet: Partial<IncomingRequest> & ReadPacket = await this.deserializer.deserialize(JSON.parse(text), {
       channel: pattern,
     })
@@ -139,15 +141,15 @@ export class TsunagiServer extends Server<NodeListeners> {
     const { id } = packet
     if (id === undefined) return this.handleEvent(pattern, packet, context)
 
-    const reply = (response: WritePacket): boolean =>
-      node.send(client, JSON.stringify(this.serializer.serialize({ ...response, id })))
+    const reply = (response: WritePacket): Promise<void> =>
+      endpoint.reply(client, JSON.stringify(this.serializer.serialize({ ...response, id })))
     const respond = async (response: WritePacket): Promise<void> => {
       try {
-        if (!reply(response)) await node.drained(client.node)
+        await reply(response)
       } catch (err) {
         // For example, the result cannot be serialized as JSON. Nest 11 would leave the client waiting.
         logFailure(node, err, `the reply to ${pattern} could not be sent`)
-        reply({ err: { status: 'error', message: 'Internal server error' }, isDisposed: true })
+        await reply({ err: { status: 'error', message: 'Internal server error' }, isDisposed: true })
       }
     }
 
@@ -161,7 +163,7 @@ export class TsunagiServer extends Server<NodeListeners> {
 }
 
 interface PendingRequest {
-  readonly server: Pid
+  readonly server: Address
   readonly callback: (reply: WritePacket) => void
 }
 
@@ -176,10 +178,8 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   readonly #options: TsunagiClientOptions<TsunagiNode | Promise<TsunagiNode>>
   /** Pending requests by ID. A request stays pending until its final reply. */
   readonly #requests = new Map<string, PendingRequest>()
-  /** The keys of the servers that `#process` monitors. */
-  readonly #monitored = new Set<string>()
   readonly #started: Promise<TsunagiNode>
-  #running: Endpoint | undefined
+  #running: Running | undefined
   #connected: Promise<void> | undefined
 
   /** @throws OptionError */
@@ -197,10 +197,9 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   }
 
   override close(): void {
-    this.#running?.node.exit(this.#running.process.pid, SHUTDOWN)
+    this.#running?.endpoint.close()
     this.#connected = undefined
     this.#running = undefined
-    this.#monitored.clear()
     this.#fail(() => true, new TsunagiError('ERR_CLOSED', 'the client was closed'))
   }
 
@@ -224,7 +223,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
       }
 
       this.#requests.set(id, { server, callback })
-      this.#monitor(server)
+      this.#running?.endpoint.monitor(server)
       // As with the Redis transport, every microservice on the chosen node that handles the pattern replies.
       for (const other of servers) if (other.node === server.node) send(other)
     } catch (err) {
@@ -256,39 +255,30 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   async #connect(): Promise<void> {
     const node = await this.#started
-    this.#running = { node, process: await spawnReceiver(node, this._status$, (message) => this.#receive(message)) }
-    // Open `pg` first, so that remote group memberships are known once discovery completes.
-    node.pg()
-    await node.discovered()
+    const endpoint = await openEndpoint(node, this.#options, this._status$, {
+      reply: (packet) => this.#receive(packet),
+      serverDown: (server) => this.#serverDown(server),
+    })
+    this.#running = { node, endpoint }
+    await endpoint.discover()
   }
 
-  #prepare(packet: ReadPacket): { servers: readonly Pid[]; send: (server: Pid) => void } {
+  #prepare(packet: ReadPacket): { servers: readonly Address[]; send: (server: Address) => void } {
     if (this.#running === undefined) throw new TsunagiError('ERR_CLOSED', 'the client is closed')
-    const { node, process } = this.#running
+    const { endpoint } = this.#running
     const pattern = this.normalizePattern(packet.pattern)
-    const message = tuple(process.pid, pattern, JSON.stringify(this.serializer.serialize(packet as never)))
-    const servers = node.pg().members(groupName(pattern, this.#options.name))
-    return { servers, send: (server) => void node.send(server, message) }
+    const text = JSON.stringify(this.serializer.serialize(packet as never))
+    return { servers: endpoint.servers(pattern), send: (server) => endpoint.request(server, pattern, text) }
   }
 
-  #monitor(server: Pid): void {
-    if (this.#monitored.has(server.key)) return
-    this.#monitored.add(server.key)
-    this.#running?.process.monitor(server)
+  async #receive(packet: string): Promise<void> {
+    const { id, err, response, isDisposed } = await this.deserializer.deserialize(JSON.parse(packet))
+    this.#requests.get(id)?.callback({ err, response, isDisposed: isDisposed || Boolean(err) })
   }
 
-  async #receive(message: Term): Promise<void> {
-    if (typeof message === 'string') {
-      const { id, err, response, isDisposed } = await this.deserializer.deserialize(JSON.parse(message))
-      this.#requests.get(id)?.callback({ err, response, isDisposed: isDisposed || Boolean(err) })
-      return
-    }
-
-    // {'DOWN', Ref, process, Pid, Reason}
-    const server = (message as Tuple)[3] as Pid
-    this.#monitored.delete(server.key)
-    const error = new TsunagiError('ERR_NOCONNECTION', `the microservice on ${server.node} stopped before it replied`)
-    this.#fail((request) => request.server.equals(server), error)
+  #serverDown({ key, node }: Address): void {
+    const error = new TsunagiError('ERR_NOCONNECTION', `the microservice on ${node} stopped before it replied`)
+    this.#fail((request) => request.server.key === key, error)
   }
 
   #fail(matches: (request: PendingRequest) => boolean, err: TsunagiError): void {
@@ -300,30 +290,22 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   }
 }
 
-const SHUTDOWN = atom('shutdown')
-
-function groupName(pattern: string, name = 'nestjs'): string {
-  return `${name}:${pattern}`
-}
-
 function logFailure(node: TsunagiNode, err: unknown, what: string): void {
   node.logger.error({ err }, `nestjs: ${what}: ${errorMessage(err)}`)
 }
 
-/** Spawns a process that handles messages until it is stopped or its node closes. */
-function spawnReceiver(
+async function openEndpoint(
   node: TsunagiNode,
+  { engine, name = 'nestjs' }: TsunagiClientOptions<unknown>,
   status: { next(status: string): void },
-  handle: (message: Term) => Promise<void>,
-): Promise<Process> {
-  const failed = (err: unknown): void => logFailure(node, err, 'a message could not be handled')
-  return new Promise((resolve) => {
-    const run = async (self: Process): Promise<void> => {
-      status.next('connected')
-      resolve(self)
-      for await (const message of self) handle(message).catch(failed)
-      status.next('disconnected')
-    }
-    node.spawn(run, { overflow: 'drop', terms: { binaries: 'string' } })
-  })
+  handlers: Pick<EndpointListener, 'request' | 'reply' | 'serverDown'>,
+): Promise<Endpoint> {
+  const listener: EndpointListener = {
+    ...handlers,
+    status: (value) => status.next(value),
+    failed: (err) => logFailure(node, err, 'a message could not be handled'),
+  }
+  return engine === undefined
+    ? openMeshEndpoint(node, name, listener)
+    : new PubSubEndpoint(node, name, engine, listener)
 }

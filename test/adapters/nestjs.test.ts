@@ -13,7 +13,10 @@ import {
 } from '../../src/adapters/nestjs.ts'
 import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/index.ts'
+import { nats } from '../../src/nats/pubsub/index.ts'
 import { Cluster, event } from '../node/cluster.ts'
+import { NatsServer } from '../support/nats-server.ts'
+import { describeTools } from '../support/tools.ts'
 
 /**
  * Starts a microservice. Nest's legacy decorators are called directly, because TypeScript's standard ones differ.
@@ -197,5 +200,52 @@ describe('Nest microservices', () => {
     answer.resolve('done')
     expect(await reply).toBe('done')
     await closed
+  })
+})
+
+describeTools('Nest microservices on NATS, without connections between the nodes', ['nats-server'], () => {
+  const wait = { timeout: 20_000 }
+
+  it('handle a request on one node and an event on all nodes', { tags: ['long'] }, async () => {
+    await using server = await NatsServer.start()
+    await using cluster = await Cluster.create()
+    const engine = nats({ servers: server.address })
+    const calls: string[] = []
+    for (const alive of ['b', 'c']) {
+      const node = await cluster.start(alive)
+      const count = (to: number, context: TsunagiContext) => {
+        calls.push(`request from ${context.getNode()}`)
+        return from(Array.from({ length: to }, (_, i) => i))
+      }
+      await serve(node, { requests: { count }, events: { created: () => calls.push(`event on ${alive}`) } }, { engine })
+      await node.pubsub('nestjs').ready(wait)
+    }
+
+    const node = await cluster.start('a')
+    const client = new TsunagiClient({ node, engine })
+    expect(await lastValueFrom(client.send({ cmd: 'count' }, 3).pipe(toArray()))).toEqual([0, 1, 2])
+    await lastValueFrom(client.emit({ cmd: 'created' }, 7))
+    await expect.poll(() => calls.sort(), wait).toEqual(['event on b', 'event on c', `request from ${node.name}`])
+    await expect(firstValueFrom(client.send('none', 1))).rejects.toMatchObject({ code: 'ERR_NOPROC' })
+    expect(node.nodes()).toEqual([])
+  })
+
+  it('fail pending requests when the broker or the server goes down, and recover', { tags: ['long'] }, async () => {
+    await using server = await NatsServer.start()
+    await using cluster = await Cluster.create()
+    const engine = nats({ servers: server.address })
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const client = new TsunagiClient({ node: a, engine })
+    await client.connect()
+    await serve(b, { requests: { wait: () => NEVER, ping: () => 'pong' } }, { engine })
+    const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1)).catch(() => {})
+
+    for (const interrupt of [() => server.stop().then(() => server.resume()), () => b.close()]) {
+      await expect.poll(ping, wait).toBe('pong')
+      const pending = firstValueFrom(client.send({ cmd: 'wait' }, 1)).catch((error) => error.code)
+      await ping()
+      await interrupt()
+      expect(await pending).toBe('ERR_NOCONNECTION')
+    }
   })
 })

@@ -1,0 +1,91 @@
+import type { Process, TsunagiNode } from '../index.ts'
+import { atom, type Pid, type Term, type Tuple, tuple } from '../term/index.ts'
+
+/** Identifies a client or a server. */
+export interface Address {
+  readonly node: string
+  /** Unique in the cluster. */
+  readonly key: string
+}
+
+/** Receives an endpoint's events. Packets are JSON. */
+export interface EndpointListener {
+  request?(client: Address, pattern: string, packet: string): Promise<void>
+  reply?(packet: string): Promise<void>
+  /** A server that this client has sent a request to will not reply anymore. */
+  serverDown?(server: Address): void
+  status(status: 'connected' | 'disconnected'): void
+  /** A message could not be handled. */
+  failed(error: unknown): void
+}
+
+/** Sends and receives for one Nest client or server. */
+export interface Endpoint<A extends Address = Address> {
+  /** Offers these patterns to clients, instead of the earlier ones. */
+  serve(patterns: readonly string[]): void
+  /** Resolves when a new client knows the running servers. */
+  discover(): Promise<void>
+  servers(pattern: string): readonly A[]
+  /** Reports the loss of this server to {@link EndpointListener.serverDown}. */
+  monitor(server: A): void
+  /** Sends a request or an event. */
+  request(server: A, pattern: string, packet: string): void
+  /** Resolves when the connection can take the next reply. */
+  reply(client: A, packet: string): Promise<void>
+  close(): void
+}
+
+const SHUTDOWN = atom('shutdown')
+
+/** Opens an endpoint on the connections between nodes. Servers join one process group per pattern. */
+export async function openMeshEndpoint(
+  node: TsunagiNode,
+  name: string,
+  listener: EndpointListener,
+): Promise<Endpoint<Pid>> {
+  const monitored = new Set<string>()
+  let offered: readonly string[] = []
+
+  // A reply is a packet, a request is `{Client, Pattern, Packet}`, and the rest is `{'DOWN', Ref, process, Pid, Reason}`.
+  const receive = async (message: Term): Promise<void> => {
+    if (typeof message === 'string') return listener.reply?.(message)
+    const [client, pattern, packet, server] = message as Tuple
+    if (server === undefined) return listener.request?.(client as Pid, pattern as string, packet as string)
+    monitored.delete((server as Pid).key)
+    listener.serverDown?.(server as Pid)
+  }
+
+  const process = await new Promise<Process>((resolve) => {
+    const run = async (self: Process): Promise<void> => {
+      listener.status('connected')
+      resolve(self)
+      for await (const message of self) receive(message).catch(listener.failed)
+      listener.status('disconnected')
+    }
+    node.spawn(run, { overflow: 'drop', terms: { binaries: 'string' } })
+  })
+
+  return {
+    serve(patterns) {
+      for (const pattern of offered) node.pg().leave(`${name}:${pattern}`, process)
+      for (const pattern of patterns) node.pg().join(`${name}:${pattern}`, process)
+      offered = patterns
+    },
+    async discover() {
+      // Open `pg` first, so that remote group memberships are known once discovery completes.
+      node.pg()
+      await node.discovered()
+    },
+    servers: (pattern) => node.pg().members(`${name}:${pattern}`),
+    monitor(server) {
+      if (monitored.has(server.key)) return
+      monitored.add(server.key)
+      process.monitor(server)
+    },
+    request: (server, pattern, packet) => void node.send(server, tuple(process.pid, pattern, packet)),
+    async reply(client, packet) {
+      if (!node.send(client, packet)) await node.drained(client.node)
+    },
+    close: () => void node.exit(process.pid, SHUTDOWN),
+  }
+}

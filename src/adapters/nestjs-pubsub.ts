@@ -1,0 +1,130 @@
+import { randomUUID } from 'node:crypto'
+import { systemClock } from '../base/clock.ts'
+import { pause } from '../base/wait.ts'
+import type { TsunagiNode } from '../index.ts'
+import type { EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
+import type { Address, Endpoint, EndpointListener } from './nestjs-endpoint.ts'
+
+/** Each message is sent as JSON, so that term options cannot change it. */
+type Message = { readonly from: Address } & (
+  | { readonly kind: 'roll-call' }
+  | { readonly kind: 'serving'; readonly patterns: readonly string[] }
+  | { readonly kind: 'closed' }
+  | { readonly kind: 'request'; readonly pattern: string; readonly packet: string }
+  | { readonly kind: 'reply'; readonly packet: string }
+)
+
+/** The topic of roll calls and announcements. Requests and replies use the receiver's key as their topic. */
+const DIRECTORY_TOPIC = 'directory'
+/** How long a new client collects the answers to its roll call. A broker does not know how many to expect. */
+const ROLL_CALL_WINDOW_MS = 250
+
+/** An endpoint on a pub/sub engine. Servers announce their patterns, and each client keeps a directory of them. */
+export class PubSubEndpoint implements Endpoint {
+  readonly #pubsub: PubSub
+  readonly #listener: EndpointListener
+  readonly #address: Address
+  readonly #subscriptions: readonly Subscription[]
+  readonly #directory = new Map<string, { readonly address: Address; readonly patterns: ReadonlySet<string> }>()
+  /** Undefined for a client. */
+  #patterns: readonly string[] | undefined
+
+  /** @throws like `node.pubsub` */
+  constructor(node: TsunagiNode, name: string, engine: EngineFactory, listener: EndpointListener) {
+    this.#pubsub = node.pubsub(name, { engine, binaries: 'string' })
+    this.#listener = listener
+    this.#address = { node: node.name, key: randomUUID() }
+
+    const onMessage = (json: string): Promise<void> => this.#receive(json).catch(listener.failed)
+    this.#subscriptions = [DIRECTORY_TOPIC, this.#address.key].map((topic) => {
+      return this.#pubsub.subscribe<string>(topic, { onMessage })
+    })
+
+    this.#pubsub.setMaxListeners(0).on('engine-up', this.#engineUp).on('engine-down', this.#engineDown)
+    this.#pubsub.on('nodeup', this.#announce).on('nodedown', this.#nodeDown).on('leaving', this.close)
+    listener.status('connected')
+  }
+
+  serve(patterns: readonly string[]): void {
+    this.#patterns = patterns
+    this.#announce()
+  }
+
+  async discover(): Promise<void> {
+    // If the broker is unreachable, requests fail until the engine has reconnected.
+    await this.#pubsub.ready({ nodes: 0 }).catch(() => {})
+    this.#engineUp()
+    await pause(ROLL_CALL_WINDOW_MS, systemClock, new AbortController().signal, { keepAlive: true })
+  }
+
+  servers(pattern: string): readonly Address[] {
+    return [...this.#directory.values()].filter(({ patterns }) => patterns.has(pattern)).map(({ address }) => address)
+  }
+
+  /** Every server in the directory is monitored already. */
+  monitor(): void {}
+
+  request(server: Address, pattern: string, packet: string): void {
+    this.#send({ kind: 'request', from: this.#address, pattern, packet }, server)
+  }
+
+  async reply(client: Address, packet: string): Promise<void> {
+    if (!this.#send({ kind: 'reply', from: this.#address, packet }, client)) await this.#pubsub.drained()
+  }
+
+  readonly close = (): void => {
+    if (this.#patterns !== undefined) this.#send({ kind: 'closed', from: this.#address })
+    this.#patterns = undefined
+    for (const subscription of this.#subscriptions) subscription.close()
+    this.#pubsub.off('engine-up', this.#engineUp).off('engine-down', this.#engineDown)
+    this.#pubsub.off('nodeup', this.#announce).off('nodedown', this.#nodeDown).off('leaving', this.close)
+    this.#listener.status('disconnected')
+  }
+
+  async #receive(json: string): Promise<void> {
+    const message: Message = JSON.parse(json)
+    const { from } = message
+    switch (message.kind) {
+      case 'roll-call':
+        return this.#announce()
+      case 'serving':
+        return void this.#directory.set(from.key, { address: from, patterns: new Set(message.patterns) })
+      case 'closed':
+        return this.#forget(({ key }) => key === from.key)
+      case 'request':
+        return this.#listener.request?.(from, message.pattern, message.packet)
+      case 'reply':
+        return this.#listener.reply?.(message.packet)
+    }
+  }
+
+  readonly #announce = (): void => {
+    if (this.#patterns !== undefined) this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns })
+  }
+
+  /** Announcements may have been lost while the engine was down. */
+  readonly #engineUp = (): void => {
+    if (this.#patterns === undefined) this.#send({ kind: 'roll-call', from: this.#address })
+    else this.#announce()
+  }
+
+  /** Replies are lost while the engine is down, so pending requests must fail. */
+  readonly #engineDown = (): void => this.#forget(({ node }) => node !== this.#address.node)
+
+  readonly #nodeDown = (name: string): void => this.#forget(({ node }) => node === name)
+
+  #forget(isGone: (server: Address) => boolean): void {
+    for (const { address } of [...this.#directory.values()]) {
+      if (!isGone(address)) continue
+      this.#directory.delete(address.key)
+      this.#listener.serverDown?.(address)
+    }
+  }
+
+  /** Sends to one endpoint, or to all. Returns false if the sender should wait for the pub/sub to drain. */
+  #send(message: Message, to?: Address): boolean {
+    if (this.#pubsub.closed) return true
+    const json = JSON.stringify(message)
+    return to ? this.#pubsub.directBroadcast(to.node, to.key, json) : this.#pubsub.broadcast(DIRECTORY_TOPIC, json)
+  }
+}
