@@ -1,6 +1,7 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import type { Atom, Term, Tuple } from '../../term/index.ts'
+import { IdMap } from './id-map.ts'
 import { type CallHandler, CallServer } from './incoming.ts'
 import { CallTransport } from './transport.ts'
 import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE } from './wire.ts'
@@ -25,7 +26,7 @@ export class CallChannel implements NodeService {
   readonly transport: CallTransport
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
-  readonly #attempts = new Map<number, TrackedCall>()
+  readonly #attempts = new IdMap<TrackedCall>()
   #lastId = 0
   /** The latest attempt at the time when the node started leaving. */
   #lastIdBeforeLeave = 0
@@ -46,8 +47,8 @@ export class CallChannel implements NodeService {
    * calling would never let it finish.
    */
   get busy(): boolean {
-    for (const [id, call] of this.#attempts) if (id <= this.#lastIdBeforeLeave && !call.isSettled) return true
-    return this.#server.busy
+    if (this.#server.busy) return true
+    return this.#attempts.entries().some(({ id, value: call }) => id <= this.#lastIdBeforeLeave && !call.isSettled)
   }
 
   /** Passes the calls for a service to `handler`, until the returned function is called. */
@@ -57,7 +58,7 @@ export class CallChannel implements NodeService {
 
   /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
   track(call: TrackedCall, id = ++this.#lastId): number {
-    this.#attempts.set(id, call)
+    this.#attempts.add(id, call)
     return id
   }
 
@@ -67,7 +68,7 @@ export class CallChannel implements NodeService {
 
   down(peer: Atom): void {
     this.#server.down(peer)
-    for (const call of [...this.#attempts.values()]) if (call.node === peer) call.disconnected()
+    for (const { value: call } of this.#attempts.entries()) if (call.node === peer) call.disconnected()
   }
 
   leave(): void {
@@ -77,7 +78,7 @@ export class CallChannel implements NodeService {
   close(): void {
     this.#isClosed = true
     this.#server.close()
-    for (const call of [...this.#attempts.values()]) {
+    for (const { value: call } of this.#attempts.entries()) {
       call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.core.self.name} is closed`))
     }
   }
@@ -98,7 +99,7 @@ export class CallChannel implements NodeService {
 
   /** Handles a `closed` message: the attempts after `lastId` did not run. */
   #refuseAfter(node: Atom, lastId: number): void {
-    for (const [id, call] of [...this.#attempts]) {
+    for (const { id, value: call } of this.#attempts.entries()) {
       if (id > lastId && call.node === node) call.receive(REFUSED, UNAVAILABLE, 0)
     }
   }

@@ -1,4 +1,3 @@
-import { getOrAdd } from '../../base/maps.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../../process/call-trace.ts'
@@ -6,6 +5,7 @@ import { exact } from '../../term/exact.ts'
 import { type Atom, EncodeError, type Term, type Tuple, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
+import { IdMap } from './id-map.ts'
 import type { CurrentCall, MethodTable } from './methods.ts'
 import { isAsyncIterable, StreamProducer } from './streams.ts'
 import type { CallTransport } from './transport.ts'
@@ -20,7 +20,7 @@ interface CallerSession {
   readonly transport: CallTransport
   readonly node: Atom
   /** A canceled call stays here until its method returns, so that it still counts toward the limit. */
-  readonly calls: Map<number, IncomingCall>
+  readonly calls: IdMap<IncomingCall>
   lastId: number
 }
 
@@ -56,7 +56,7 @@ export class CallServer {
   /** Handles a `call` message. */
   accept(node: Atom, id: number, message: Tuple): void {
     const session = this.#sessions.get(node) ?? this.#openSession(node)
-    if (typeof message[4] !== 'string' || !isList(message[5]) || id <= session.lastId) return
+    if (typeof message[4] !== 'string' || !isList(message[5]) || !(id > session.lastId)) return
     session.lastId = id
 
     const call = new IncomingCall(session, id, message)
@@ -64,7 +64,7 @@ export class CallServer {
     if (handler === undefined) return call.refuse(UNAVAILABLE)
     if (session.calls.size >= this.#core.options.limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
 
-    session.calls.set(id, call)
+    session.calls.add(id, call)
     try {
       handler(call)
     } catch (error) {
@@ -79,7 +79,7 @@ export class CallServer {
   down(node: Atom): void {
     const session = this.#sessions.get(node)
     this.#sessions.delete(node)
-    for (const call of session?.calls.values() ?? []) call.cancel()
+    for (const { value: call } of session?.calls.entries() ?? []) call.cancel()
   }
 
   /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */
@@ -94,8 +94,9 @@ export class CallServer {
   }
 
   #openSession(node: Atom): CallerSession {
-    const create = () => ({ core: this.#core, transport: this.#transport, node, calls: new Map(), lastId: 0 })
-    return getOrAdd(this.#sessions, node, create)
+    const session: CallerSession = { core: this.#core, transport: this.#transport, node, calls: new IdMap(), lastId: 0 }
+    this.#sessions.set(node, session)
+    return session
   }
 }
 

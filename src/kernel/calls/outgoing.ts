@@ -5,13 +5,14 @@ import { Pending } from '../../base/pending.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
 import { OutgoingCall, type TracedCall } from '../../process/call-trace.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
-import { type Atom, atom, type Term, tuple } from '../../term/index.ts'
+import { exact } from '../../term/exact.ts'
+import { type Atom, atom, EncodeError, type Term, tuple } from '../../term/index.ts'
 import { type RpcTarget, timedOut } from '../rpc/outcome.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
 import { OpenStream } from './open-stream.ts'
 import { isAsyncIterable } from './streams.ts'
-import { CALL, CANCEL, ERROR, encodeValue, onAnyAbort, REFUSED, RESULT, STREAM, splitSignals } from './wire.ts'
+import { CALL, CANCEL, ERROR, copyPlainData, encodeValue, onAnyAbort, REFUSED, RESULT, STREAM, splitSignals } from './wire.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
@@ -94,10 +95,10 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
     this.#settings = settings
     this.#traceScope = channel.core.processes.tracer === undefined ? undefined : new AsyncResource('TsunagiCall')
 
-    const isImmutable = given.every(isImmutableValue)
-    const split = isImmutable ? undefined : splitSignals(given)
+    const copy = copyPlainData(given)
+    const split = copy === undefined ? splitSignals(given) : undefined
     const args = split?.args ?? given
-    this.#args = (isImmutable ? args : encodeValue(args)) as Term
+    this.#args = copy === undefined ? (encodeValue(args) as unknown as Term) : exact(copy)
     this.#arity = args.length
     this.#signalPositions = split?.positions
     this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
@@ -147,7 +148,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
       )
     } catch (error) {
       this.#endAttempt(false)
-      this.fail(error)
+      this.fail(EncodeError.of(error, 5))
     }
     return true
   }
@@ -240,11 +241,6 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
         ? OutgoingCall.begin(processes.tracer, describe)
         : this.#traceScope.runInAsyncScope(OutgoingCall.begin, undefined, processes.tracer, describe)
   }
-}
-
-function isImmutableValue(value: unknown): boolean {
-  const type = typeof value
-  return type === 'string' || type === 'number' || type === 'boolean' || value === null || value === undefined
 }
 
 /**

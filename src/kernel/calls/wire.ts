@@ -64,6 +64,44 @@ export function decodeValue(bytes: Buffer, terms = VALUE_TERMS): unknown {
   }
 }
 
+/** The most values that {@link copyPlainData} copies in one container, and the deepest nesting. */
+const MAX_COPIED = { values: 32, depth: 3 }
+
+/**
+ * A cheaper snapshot than {@link encodeValue}, for the arguments of most calls. Returns undefined unless the container
+ * is a small array or plain object that holds only primitives and other such containers.
+ */
+export function copyPlainData(container: object, depth = 0): object | undefined {
+  const prototype: unknown = Object.getPrototypeOf(container)
+  if (depth > MAX_COPIED.depth) return undefined
+
+  if (prototype === Array.prototype) {
+    if ((container as unknown[]).length > MAX_COPIED.values) return undefined
+    const copy = (container as unknown[]).slice()
+    for (let i = 0; i < copy.length; i++) {
+      if (isPrimitive(copy[i])) continue
+      copy[i] = copyPlainData(copy[i] as object, depth + 1)
+      if (copy[i] === undefined) return undefined
+    }
+    return copy
+  }
+
+  if (prototype !== Object.prototype) return undefined
+  const copy: Record<string, unknown> = { ...container }
+  let count = 0
+  for (const key in copy) {
+    if (++count > MAX_COPIED.values) return undefined
+    if (isPrimitive(copy[key])) continue
+    copy[key] = copyPlainData(copy[key] as object, depth + 1)
+    if (copy[key] === undefined) return undefined
+  }
+  return copy
+}
+
+function isPrimitive(value: unknown): boolean {
+  return value === null || (typeof value !== 'object' && typeof value !== 'function' && typeof value !== 'symbol')
+}
+
 /** Erlang's limit on the number of parameters. */
 const MAX_SIGNAL_INDEX = 255
 
