@@ -44,32 +44,33 @@ class Project implements Disposable {
 const shown = (text: string) => expect(read(steps)).toContain(`\`\`\`text\n${text}\n\`\`\``)
 
 describe(steps, () => {
-  it('starts a shop that replies, crashes and is rediscovered', async () => {
+  it('spreads calls over two shops, and fails over when one stops', async () => {
     using project = new Project(steps, await freePort())
-    const open = 'shop@127.0.0.1 is open'
-    const up = 'shop@127.0.0.1 is up'
-    shown(open)
-    shown(`${up}\nstock: 99\nstock: 98`)
-    await using shop = project.run('node shop.mjs')
-    await shop.waitForOutput(new RegExp(`^${open}$`))
+    const [fromNorth, fromSouth] = ['2 tea for 9 at north@127.0.0.1', '2 tea for 9 at south@127.0.0.1']
+    shown('north@127.0.0.1 is open')
+    shown(fromNorth)
+    shown(`${fromSouth}\n${fromNorth}`)
+
+    await using north = project.run('node shop.mjs north')
+    await north.waitForOutput(/^north@127\.0\.0\.1 is open$/)
     await using names = project.run('npx tsunagi names')
-    await names.waitForOutput(/^shop {2}\d+$/)
-    await using stock = project.run(`npx tsunagi call shop@127.0.0.1 stock '<<"count">>'`)
-    await stock.waitForOutput(/^100$/)
+    await names.waitForOutput(/^north {2}\d+$/)
+    await using quote = project.run(`npx tsunagi rpc north@127.0.0.1 pricing:quote '[<<"tea">>]'`)
+    shown(`north  34799\n${await quote.waitForOutput(/tea/)}`)
 
     await using customer = project.run('node customer.mjs')
-    await customer.waitForOutput(/^stock: 99$/)
-    await using crash = project.run(`npx tsunagi call shop@127.0.0.1 stock '<<"crash">>'`)
-    expect((await crash.exited).code).toBe(1)
-    expect(crash.output).toEqual(['tsunagi: call to stock on shop@127.0.0.1: no connection to shop@127.0.0.1'])
-    shown(crash.output.join('\n'))
-    await customer.waitForOutput(/^shop@127\.0\.0\.1 is down: connection_closed$/)
-    await customer.waitForOutput(/^stock: ERR_NOCONNECTION$/)
+    const next = (line: string) => customer.waitForOutput(new RegExp(`^${line}$`), { from: customer.output.length })
+    await next(fromNorth)
+    await using _south = project.run('node shop.mjs south')
+    await next(fromSouth)
+    await next(fromNorth)
 
-    const from = customer.output.length
-    await using _again = project.run('node shop.mjs')
-    await customer.waitForOutput(new RegExp(`^${up}$`), { from })
-    await customer.waitForOutput(/^stock: 99$/, { from })
+    north.kill('SIGINT')
+    await north.exited
+    await next(fromSouth)
+    await next(fromSouth)
+    const printed = customer.output.filter((line) => !line.startsWith('tsunagi: '))
+    expect(new Set(printed)).toEqual(new Set([fromNorth, fromSouth]))
   })
 
   it('brings a sale to the board', async () => {

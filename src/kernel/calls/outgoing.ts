@@ -12,7 +12,18 @@ import type { CallChannel, TrackedCall } from './channel.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
 import { OpenStream } from './open-stream.ts'
 import { isAsyncIterable } from './streams.ts'
-import { CALL, CANCEL, ERROR, copyPlainData, encodeValue, onAnyAbort, REFUSED, RESULT, STREAM, splitSignals } from './wire.ts'
+import {
+  CALL,
+  CANCEL,
+  copyPlainData,
+  ERROR,
+  encodeValue,
+  onAnyAbort,
+  REFUSED,
+  RESULT,
+  STREAM,
+  splitSignals,
+} from './wire.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
