@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks'
 import type { Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { soon } from '../../base/turn.ts'
@@ -64,6 +65,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   readonly #core: NodeCore
   readonly #states = new Map<Atom, ProviderState>()
   readonly #waiting = new Set<BalancedCall>()
+  /** Keeps the checks and their pings out of the trace of whichever call happened to start the timer. */
+  readonly #scope = new AsyncResource('TsunagiBalancer')
   #timer: Timer | undefined
   #isClosed = false
 
@@ -73,7 +76,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
   dispatch(call: BalancedCall): void {
     if (this.#isClosed) return call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
-    this.#timer ??= this.#core.options.clock.after(CHECK_INTERVAL_MS, () => this.#check(), { keepAlive: true })
+    if (this.#timer === undefined) this.#scheduleCheck()
 
     const node = this.#choose(call)
     if (node !== undefined) return this.#send(call, node)
@@ -183,6 +186,12 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     call.attempt(node)
   }
 
+  #scheduleCheck(): void {
+    this.#scope.runInAsyncScope(() => {
+      this.#timer = this.#core.options.clock.after(CHECK_INTERVAL_MS, () => this.#check(), { keepAlive: true })
+    })
+  }
+
   #check(): void {
     for (const [node, state] of this.#states) {
       if (this.#isUnresponsive(state)) this.#moveIdempotentCalls(state)
@@ -193,9 +202,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
     this.#timer = undefined
     this.wake()
-    if ([...this.#states.values()].some(({ inFlight }) => inFlight > 0)) {
-      this.#timer ??= this.#core.options.clock.after(CHECK_INTERVAL_MS, () => this.#check(), { keepAlive: true })
-    }
+    const isInUse = [...this.#states.values()].some(({ inFlight }) => inFlight > 0)
+    if (isInUse && this.#timer === undefined) this.#scheduleCheck()
   }
 
   #moveIdempotentCalls({ idempotentCalls }: ProviderState): void {

@@ -153,7 +153,7 @@ export function restoreError(description: Term, listed: readonly ErrorClass[], d
   }
 
   define('name', name, false)
-  if (code !== undefined) define('code', code, true)
+  if (typeof code === 'string' || typeof code === 'number') define('code', code, true)
   if (cause !== undefined && depth < MAX_CAUSES) define('cause', restoreError(cause as Term, listed, depth + 1), false)
 
   for (const group of Array.isArray(fields) ? fields : []) {

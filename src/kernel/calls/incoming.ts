@@ -179,6 +179,7 @@ export class IncomingCall implements CurrentCall {
       this.#send(RESULT, exact(value))
       this.#finish()
     } catch (error) {
+      this.#producer?.stop()
       this.fail(EncodeError.of(error, 2))
     }
   }
@@ -221,8 +222,9 @@ export class IncomingCall implements CurrentCall {
       end: (failure) => (failure === undefined ? this.#conclude(RESULT, undefined) : this.fail(failure.error, errors)),
     })
 
-    if (this.#isCanceled) this.cancel()
-    else transport.notify(node, tuple(STREAM, this.#id))
+    if (this.#isCanceled) return this.cancel()
+    transport.send(node, tuple(STREAM, this.#id))
+    this.#producer.start()
   }
 
   #send(kind: Atom, value: Term): void {

@@ -4,7 +4,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../term/index.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../rpc/schema.ts'
-import { isAsyncIterable } from './streams.ts'
+import { closeSource, isAsyncIterable } from './streams.ts'
 import { insertSignal } from './wire.ts'
 
 /** The call that a method is handling; see {@link currentCall}. */
@@ -130,7 +130,7 @@ function bindStream(
     return step.done === true || validate === undefined ? step : { value: await validate(step.value) }
   }
   const stop = async (): Promise<IteratorResult<unknown>> => {
-    await iterator.return?.()
+    await closeSource(source, iterator)
     return { done: true, value: undefined }
   }
   return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }

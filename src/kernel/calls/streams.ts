@@ -15,6 +15,12 @@ export function isAsyncIterable(value: unknown): value is AsyncIterable<unknown>
   return typeof value === 'object' && value !== null && Symbol.asyncIterator in value
 }
 
+/** Stops a source early. A Node.js stream that was never read ignores its iterator's `return`, and must be disposed. */
+export async function closeSource(source: AsyncIterable<unknown>, iterator: AsyncIterator<unknown>): Promise<void> {
+  await iterator.return?.()
+  await (source as Partial<AsyncDisposable>)[Symbol.asyncDispose]?.()
+}
+
 /** Where a {@link StreamProducer} sends its items. */
 export interface StreamSink {
   /** Sends an item. Returns a promise if the connection is congested. */
@@ -23,9 +29,10 @@ export interface StreamSink {
   end(failure?: { readonly error: unknown }): void
 }
 
-/** The callee's end of a stream. It reads nothing from its source before the first acknowledgement. */
+/** The callee's end of a stream. */
 export class StreamProducer {
-  readonly #source: AsyncIterator<unknown>
+  readonly #source: AsyncIterable<unknown>
+  readonly #iterator: AsyncIterator<unknown>
   readonly #sink: StreamSink
   /** The size of each unacknowledged item. */
   readonly #sizes: number[] = []
@@ -34,8 +41,14 @@ export class StreamProducer {
   #isStopped = false
 
   constructor(source: AsyncIterable<unknown>, sink: StreamSink) {
-    this.#source = source[Symbol.asyncIterator]()
+    this.#source = source
+    this.#iterator = source[Symbol.asyncIterator]()
     this.#sink = sink
+  }
+
+  /** Starts without waiting for the consumer: a Node.js stream that fails while it has no reader crashes the process. */
+  start(): void {
+    void this.#pump()
   }
 
   acknowledge(count: number): void {
@@ -48,16 +61,14 @@ export class StreamProducer {
     if (this.#isStopped) return
     this.#isStopped = true
     // The consumer is gone or already has an error, so there is nobody to report a failed cleanup to.
-    Promise.resolve()
-      .then(() => this.#source.return?.())
-      .catch(() => {})
+    closeSource(this.#source, this.#iterator).catch(() => {})
   }
 
   async #pump(): Promise<void> {
     this.#isPumping = true
     try {
       while (!this.#isStopped && this.#sizes.length < WINDOW_ITEMS && this.#unackedBytes < WINDOW_BYTES) {
-        const { done, value } = await this.#source.next()
+        const { done, value } = await this.#iterator.next()
         if (this.#isStopped) return
         if (done === true) {
           this.#isStopped = true
@@ -102,7 +113,6 @@ export class StreamConsumer {
   readonly #reads: PendingRead[] = []
   #readItems = 0
   #readBytes = 0
-  #isStarted = false
   #isEnded = false
   #failure: { readonly error: unknown } | undefined
 
@@ -147,9 +157,6 @@ export class StreamConsumer {
   }
 
   read(iterator: object): Promise<IteratorResult<unknown>> {
-    if (!this.#isStarted && !this.#isEnded) this.#control.acknowledge(0)
-    this.#isStarted = true
-
     const read = { ...deferred<IteratorResult<unknown>>(), iterator }
     this.#reads.push(read)
     this.#serveReads()

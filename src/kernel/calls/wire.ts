@@ -3,7 +3,7 @@
 //
 //   caller to callee
 //     {call, Id, Service, Target, Method, Args, Signals, TraceToken}
-//     {ack, Id, Count}       the consumer has read Count more items; the first ack starts the stream
+//     {ack, Id, Count}       the consumer has read Count more items
 //     {cancel, Id}
 //
 //   callee to caller

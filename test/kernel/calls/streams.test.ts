@@ -1,5 +1,7 @@
 import { once } from 'node:events'
+import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
+import { setTimeout } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it, vi } from 'vitest'
@@ -7,7 +9,7 @@ import { deferred } from '../../../src/base/wait.ts'
 import { StreamConsumer } from '../../../src/kernel/calls/streams.ts'
 import type { TestClusterOptions } from '../../../src/testing/cluster.ts'
 import { failure } from '../rpc/failure.ts'
-import { clusterOf, roundTrip, toArray } from './support.ts'
+import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
 class Feed {
   produced = 0
@@ -74,12 +76,9 @@ describe.each(['another node', 'the same node'])('a stream from %s', (where) => 
     expect(steps.map(({ value, done }) => (done ? 'done' : value))).toEqual(['a', 'b', 'done'])
   })
 
-  it('starts with the first read, and stays at most 64 items ahead of a slow consumer', async () => {
+  it('stays at most 64 items ahead of a slow consumer', async () => {
     const { caller, feed, remote } = await setup(where)
     const stream = await remote.count(ENDLESS)
-    await roundTrip(caller)
-    expect(feed.produced).toBe(0)
-
     await stream.next()
     await vi.waitFor(() => expect(feed.produced).toBe(64), 10_000)
     await roundTrip(caller)
@@ -169,6 +168,27 @@ describe('a stream', () => {
       collectGarbage()
       expect(isStopped).toBe(true)
     }, 20_000)
+  })
+
+  it('passes on the error of a Node.js stream that fails before the first read', async () => {
+    const { caller, callee } = await setup()
+    const files = { read: (): AsyncIterable<Buffer> => createReadStream(new URL('missing', import.meta.url)) }
+    callee.expose({ files })
+    const stream = await caller.proxy<typeof files>('files').read()
+    await setTimeout(50)
+
+    await expect(stream.next()).rejects.toMatchObject({ code: 'ENOENT' })
+  })
+
+  it('destroys a Node.js stream that is returned after the caller has given up', async () => {
+    const { caller, callee } = await setup()
+    const source = Readable.from(['never read'])
+    const files = { read: (signal: AbortSignal) => once(signal, 'abort').then(() => source) }
+    callee.expose({ files })
+    await knowsProviders(caller)
+
+    await failure(caller.proxy<typeof files>('files').read(AbortSignal.timeout(1)))
+    await vi.waitFor(() => expect(source.destroyed).toBe(true), 10_000)
   })
 
   it('reports a failed call, or a result that is not a stream, in the loop', async () => {
