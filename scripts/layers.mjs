@@ -26,7 +26,11 @@ const LAYERS = {
     files: ['../../cluster/strategies/postgres-database.ts'],
     packages: ['ioredis'],
   },
-  observe: { layers: UP_TO_NATS, packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'] },
+  actors: { layers: ['base', 'term', 'process', 'kernel', 'pubsub', 'store'] },
+  observe: {
+    layers: [...UP_TO_NATS, 'actors'],
+    packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'],
+  },
   serve: { layers: ['base', 'term'] },
   'elixir-client': { layers: ['base', 'term', 'kernel'] },
   adapters: {
@@ -85,7 +89,7 @@ const overrides = [
   override(
     'src/*.ts',
     {
-      group: [`./${layersExcept([...UP_TO_NATS, 'servers', 'observe'])}/**`, '../**'],
+      group: [`./${layersExcept([...UP_TO_NATS, 'servers', 'actors', 'observe'])}/**`, '../**'],
       message: 'The composition root may import the layers up to observe. See scripts/layers.mjs.',
     },
     onlyPackages('the composition root', []),

@@ -46,6 +46,7 @@ export function makeReport(
     topicRates: [],
     samples: null,
     vitals: null,
+    actors: null,
     ...more,
   }
 }

@@ -51,6 +51,9 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   storeRequests: ['store/mesh/hostile', 'limits the uncommitted writes of one node'],
   storeRequestBytes: ['store/mesh/hostile', 'limits the uncommitted bytes of writes of one node'],
   storeLeases: ['store/mesh/hostile', 'limits the leases of one node'],
+  actors: ['actors/limits', 'starts actors on other hosts when one is full, and fails when all are'],
+  actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
+  actorStateBytes: ['actors/limits', 'rolls back a change that makes the state too large'],
 }
 
 /** Tests of the limits that are not options, by their rows on the page. */

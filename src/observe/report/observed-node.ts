@@ -1,3 +1,4 @@
+import type { ActorsReport } from '../../actors/report.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { LocalNode } from '../../kernel/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
@@ -8,4 +9,5 @@ export type ObservedNode = LocalNode & {
   topologies(): Topology[]
   pubsubs(): PubSub[]
   stores(): Store[]
+  actors(): ActorsReport
 }

@@ -46,6 +46,8 @@ export const REPORT_LIMITS = {
   losses: 20,
   relapses: 50,
   conditions: 50,
+  actorClasses: 100,
+  slowActors: 10,
   supervisors: 200,
   children: 100,
   /** The number of processes or topics scanned to find the top entries. */
@@ -424,6 +426,14 @@ const origin = {
   run: text(60),
 }
 
+const actors = fields({
+  classes: list(REPORT_LIMITS.actorClasses, fields({ name: text(200), actors: count, turns: count, queued: count })),
+  slowest: list(
+    REPORT_LIMITS.slowActors,
+    fields({ class: text(200), id: text(200), method: text(200), durationMs: count }),
+  ),
+})
+
 /** The report header. It is parsed first, because the clock offset is needed to parse the rest. */
 export const reportOrigin = fields(origin)
 
@@ -452,6 +462,7 @@ export const reportShape = fields({
   topicRates: list(REPORT_LIMITS.busiest, topicRate),
   samples: maybe(list(REPORT_LIMITS.samples, sample)),
   vitals: maybe(vitals),
+  actors: maybe(actors),
 })
 
 export type Report = Shaped<typeof reportShape>

@@ -144,6 +144,7 @@ export class Reporter {
       topicRates: this.#busy.topics(REPORT_LIMITS.busiest),
       samples: wants('samples') ? [...this.#recorder.samples] : null,
       vitals: vitalsReport(node, times),
+      actors: node.actors(),
     }
   }
 

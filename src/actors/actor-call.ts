@@ -1,0 +1,73 @@
+import { OptionError, type TsunagiError } from '../base/errors.ts'
+import { rejectUnknownOptions } from '../base/options.ts'
+import type { CallChannel } from '../kernel/calls/channel.ts'
+import {
+  asIterable,
+  type CallRouter,
+  type CallSettings,
+  resolveCallSettings,
+  TypedCall,
+} from '../kernel/calls/outgoing.ts'
+import { UNAVAILABLE } from '../kernel/calls/wire.ts'
+import { atom, type Term } from '../term/index.ts'
+import type { ActorOptions } from './actor.ts'
+import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from './protocol.ts'
+import type { RoutedCall } from './router.ts'
+import type { Turn } from './turn.ts'
+
+/** Longer than the failover from a frozen host, which takes about 10 s with `members`. */
+const DEFAULT_TIMEOUT_MS = 15_000
+export const DEFAULT_CALL_SETTINGS = resolveCallSettings({ timeout: DEFAULT_TIMEOUT_MS })
+
+/** A call to an actor, from the caller's side. */
+export class ActorCall extends TypedCall implements RoutedCall {
+  readonly address: string
+  turn: Turn | undefined = undefined
+  number = 0
+  host: string | undefined = undefined
+  mayHaveRun = false
+  declined: Map<string, TsunagiError> | undefined = undefined
+  readonly #router: CallRouter<ActorCall>
+
+  constructor(
+    channel: CallChannel,
+    router: CallRouter<ActorCall>,
+    address: string,
+    method: string,
+    args: readonly unknown[],
+    settings: CallSettings,
+  ) {
+    super(channel, router, address.slice(0, address.indexOf(':')), method, args, settings)
+    this.address = address
+    this.#router = router
+  }
+
+  attempt(host: string, header: Term): void {
+    const node = atom(host)
+    if (!this.sendTo(node, ACTOR_SERVICE, header)) this.#router.refused(this, node, UNAVAILABLE)
+  }
+}
+
+/** Starts a call. Never throws. */
+export function callActor(
+  channel: CallChannel,
+  router: CallRouter<ActorCall>,
+  address: string,
+  method: string,
+  args: readonly unknown[],
+  settings = DEFAULT_CALL_SETTINGS,
+): Promise<unknown> {
+  try {
+    return new ActorCall(channel, router, address, method, args, settings).start()
+  } catch (error) {
+    return asIterable(Promise.reject(error))
+  }
+}
+
+/** @throws OptionError */
+export function resolveActorOptions(options: ActorOptions): CallSettings {
+  rejectUnknownOptions(options, ['timeout', 'signal', 'errors'])
+  const settings = resolveCallSettings({ ...options, timeout: options.timeout ?? DEFAULT_TIMEOUT_MS })
+  if (settings.timeout <= MAX_TIMEOUT_MS) return settings
+  throw new OptionError('timeout', settings.timeout, `at most ${MAX_TIMEOUT_MS} ms (use background work for more)`)
+}

@@ -1,0 +1,224 @@
+import { systemClock } from '../base/clock.ts'
+import { OptionError, TsunagiError } from '../base/errors.ts'
+import { fn } from '../base/options.ts'
+import { pause } from '../base/wait.ts'
+import type { TypedCallOptions } from '../kernel/calls/outgoing.ts'
+import type { Remote } from '../kernel/calls/types.ts'
+import type { LocalNode } from '../kernel/local-node.ts'
+import type { PubSub } from '../pubsub/pubsub.ts'
+import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
+import type { Store } from '../store/store.ts'
+import type { StoreOptions } from '../store/store-options.ts'
+
+/** How often an actor without a host checks the condition of `waitForState`. */
+const DETACHED_POLL_MS = 5
+
+/** The members of {@link Actor} that a subclass can make public. */
+export type ActorMember = 'state' | 'onStart' | 'onAlarm' | 'onStop'
+
+/** A proxy for an actor's methods. Returned by `node.actor`. */
+export type RemoteActor<A extends Actor> = Remote<A, ActorMember>
+
+/** Options of `node.actor`. They apply to each call. */
+export interface ActorOptions extends TypedCallOptions {
+  /** How long a call may take, in milliseconds, including any failover. Default 15,000, and at most 300,000. */
+  readonly timeout?: number
+}
+
+/** The node that hosts an actor, as returned by `startNode`. */
+export interface ActorNode extends LocalNode {
+  actor<A extends Actor>(className: string, id: string, options?: ActorOptions): RemoteActor<A>
+  pubsub(name: string, options?: PubSubOptions): PubSub
+  store(options?: StoreOptions): Store
+  stores(): Store[]
+  withStoreDefaults(options?: StoreOptions): StoreOptions
+}
+
+/** What a host provides to an actor. */
+export interface ActorContext {
+  readonly id: string
+  readonly node: ActorNode
+  readonly fence: number
+  readonly signal: AbortSignal
+  readonly alarm: number | null
+  setAlarm(time: number | null): void
+  deleteSelf(): void
+  runExclusive<T>(work: () => T): Promise<Awaited<T>>
+  runInBackground(work: (signal: AbortSignal) => unknown): AbortController
+  waitForState(condition: () => boolean, signal: AbortSignal | undefined): Promise<void>
+}
+
+/** The context of the actor that is being constructed. Passing it this way frees subclasses from forwarding it. */
+let nextContext: ActorContext | undefined
+
+/** Constructs an actor for a host. */
+export function createActor(Class: new () => Actor, context: ActorContext): Actor {
+  nextContext = context
+  try {
+    return new Class()
+  } finally {
+    nextContext = undefined
+  }
+}
+
+/**
+ * The base class of actors: objects of which the cluster has one live instance per id. An actor starts on its first
+ * call and stops when it is idle. Its methods run one at a time. See `docs/actors.md`.
+ *
+ * Any node can call the methods of a subclass, including `private` ones, so use `#name` for helpers. The members of
+ * `Actor` itself are never callable.
+ *
+ * @example
+ * class Counter extends Actor {
+ *   override state = { count: 0 }
+ *   add(amount: number) {
+ *     return (this.state.count += amount)
+ *   }
+ * }
+ * await node.hostActors({ Counter })
+ * await node.actor<Counter>('Counter', 'visits').add(1)
+ */
+export abstract class Actor {
+  /** The names of methods that never change the state. They skip the check for changes, which encodes the state. */
+  static readOnly: readonly string[] = []
+
+  /**
+   * The data that outlives this instance. It is committed before a method's reply is sent, and restored if the method
+   * throws. Top-level fields of the initial value that the stored state lacks are added to it.
+   */
+  state?: unknown
+  readonly #context: ActorContext
+
+  /** @param id the id of an actor that runs without a host, as in a unit test */
+  constructor(id = '') {
+    this.#context = nextContext ?? new DetachedContext(id)
+    nextContext = undefined
+  }
+
+  /** The id that callers pass to `node.actor`. */
+  protected get id(): string {
+    return this.#context.id
+  }
+
+  /** The node that hosts this instance. @throws TsunagiError `ERR_UNSUPPORTED` in an actor without a host */
+  protected get node(): ActorNode {
+    return this.#context.node
+  }
+
+  /** A fencing token that is higher for each instance with this id. Use it to guard writes to a database. */
+  protected get fence(): number {
+    return this.#context.fence
+  }
+
+  /** Aborts with `ERR_ACTOR_STOPPED` when this instance stops. */
+  protected get signal(): AbortSignal {
+    return this.#context.signal
+  }
+
+  /** When `onAlarm` is due, in milliseconds since 1970, or null if no alarm is set. */
+  protected get alarm(): number | null {
+    return this.#context.alarm
+  }
+
+  /**
+   * Schedules `onAlarm`, replacing any earlier alarm. `null` cancels it. The alarm is committed with the state, and
+   * wakes the actor if it has stopped.
+   *
+   * @param time a date, or milliseconds since 1970
+   */
+  protected setAlarm(time: Date | number | null): void {
+    const at = time instanceof Date ? time.getTime() : time
+    if (at !== null && !Number.isFinite(at)) throw new OptionError('time', time, 'a date, a timestamp or null')
+    this.#context.setAlarm(at)
+  }
+
+  /** Deletes the state and the alarm when the current method succeeds. A later call starts from the initial state. */
+  protected deleteSelf(): void {
+    this.#context.deleteSelf()
+  }
+
+  /**
+   * Starts `work` once the current method has been committed. It keeps the actor from stopping when idle, and does not
+   * block methods. It must change the state only through {@link Actor.runExclusive}. An error is logged.
+   *
+   * @param work receives a signal that aborts when the actor stops or the returned controller is aborted
+   */
+  protected runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
+    return this.#context.runInBackground(fn(work, 'work'))
+  }
+
+  /**
+   * Queues `work` like a method call, and resolves with its result once its changes are committed. Use it in background
+   * work, streams, timers and listeners. A method that awaits it would wait for itself.
+   *
+   * @throws any error from `work`; TsunagiError `ERR_ACTOR_STOPPED`, `ERR_LIMIT`
+   */
+  protected runExclusive<T>(work: () => T): Promise<Awaited<T>> {
+    return this.#context.runExclusive(fn<() => T>(work, 'work'))
+  }
+
+  /**
+   * Resolves when `condition` is true. It is checked now and after each change. Use it in streams and background work.
+   * A method that awaits it blocks the change that it waits for.
+   *
+   * @throws TsunagiError `ERR_ACTOR_STOPPED`; the signal's reason
+   */
+  protected waitForState(condition: () => boolean, signal?: AbortSignal): Promise<void> {
+    return this.#context.waitForState(fn(condition, 'condition'), signal)
+  }
+
+  /** Runs before the first method, with the stored state. If it throws, the waiting calls fail with its error. */
+  protected onStart(): unknown {
+    return undefined
+  }
+
+  /** Runs when the alarm is due. If it throws, it is retried with exponential backoff. */
+  protected onAlarm(): unknown {
+    return undefined
+  }
+
+  /** Runs when the actor is idle or deleted, or its node leaves, but not after a crash. It can change the state. */
+  protected onStop(): unknown {
+    return undefined
+  }
+}
+
+/** Lets an actor run without a host. Nothing is stored, and alarms do not fire. */
+class DetachedContext implements ActorContext {
+  readonly id: string
+  readonly fence = 0
+  readonly signal = new AbortController().signal
+  alarm: number | null = null
+
+  constructor(id: string) {
+    this.id = id
+  }
+
+  get node(): never {
+    throw new TsunagiError('ERR_UNSUPPORTED', 'this actor has no node, because it was created with `new`')
+  }
+
+  setAlarm(time: number | null): void {
+    this.alarm = time
+  }
+
+  deleteSelf(): void {
+    this.alarm = null
+  }
+
+  async runExclusive<T>(work: () => T): Promise<Awaited<T>> {
+    return await Promise.resolve().then(work)
+  }
+
+  runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
+    const controller = new AbortController()
+    this.runExclusive(() => work(controller.signal)).catch((error: unknown) => {
+      if (!controller.signal.aborted) throw error
+    })
+    return controller
+  }
+
+  async waitForState(condition: () => boolean, signal = this.signal): Promise<void> {
+    while (!condition()) await pause(DETACHED_POLL_MS, systemClock, signal)
+  }
+}

@@ -1,0 +1,27 @@
+import type { Clock } from '../base/clock.ts'
+import type { Limits } from '../base/limits.ts'
+import type { Logger } from '../base/logger.ts'
+import type { Entry } from '../store/engine.ts'
+import type { ActorNode } from './actor.ts'
+import type { Probe } from './protocol.ts'
+import type { CommitterHost } from './record.ts'
+
+/** Everything that an `ActorHost` needs from its node and its store. */
+export interface HostEnvironment extends CommitterHost {
+  readonly node: ActorNode
+  /** The `CallHeader.caller` of the calls that this node makes. */
+  readonly caller: string
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes'>
+  wallClock(): number
+  /** Names this host's lease. Undefined while the host has none, or cannot be sure that it still does. */
+  lease(): string | undefined
+  /** Resolves with the node that holds a lease, or with undefined if the lease has ended. */
+  locate(lease: string): Promise<string | undefined>
+  /** Reads a key. The result may be out of date. */
+  read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>
+  sendProbe(node: string, probe: Probe): void
+  /** Called when an actor has started, or has failed to. */
+  started(className: string, failure: { readonly error: unknown } | undefined): void
+}

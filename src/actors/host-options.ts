@@ -1,0 +1,82 @@
+import { OptionError, TsunagiError } from '../base/errors.ts'
+import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { checkErrorDetails, type ErrorDetails } from '../kernel/calls/errors.ts'
+import type { CannotBeSent, CheckedMethods, IsSendable, MethodSchemas } from '../kernel/calls/types.ts'
+import { type Store, storeInternals } from '../store/store.ts'
+import type { StoreOptions } from '../store/store-options.ts'
+import type { Actor, ActorMember, ActorNode } from './actor.ts'
+import { HostedClass } from './hosted-class.ts'
+
+const STORE_NAME = 'tsunagi_actor_store'
+const DEFAULT_IDLE_TIMEOUT_MS = 60_000
+
+/** Actor classes by name. */
+export type ActorClasses = Readonly<Record<string, new () => Actor>>
+
+/** Accepts classes only if their states, arguments and results can be sent. */
+export type CheckedActors<Classes extends ActorClasses> = {
+  readonly [Name in keyof Classes]: new () => CheckedMethods<InstanceType<Classes[Name]>, ActorMember> &
+    (IsSendable<InstanceType<Classes[Name]>['state']> extends true ? unknown : CannotBeSent<'state'>)
+}
+
+/** Options of `node.hostActors`. */
+export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> {
+  /** Milliseconds without a call after which an actor stops, or `Infinity`. Default 60,000. */
+  readonly idleTimeout?: number
+  /** Standard Schemas by class and method. They are checked on the host, whoever calls. */
+  readonly schemas?: { readonly [Name in keyof Classes]?: MethodSchemas<InstanceType<Classes[Name]>, ActorMember> }
+  /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
+  readonly errors?: ErrorDetails
+  /**
+   * Options for the store that holds the state of all actors. It follows the node's `stores` option, and its default
+   * name is `tsunagi_actor_store`.
+   */
+  readonly store?: StoreOptions
+}
+
+/**
+ * Validates the arguments of `node.hostActors`, and opens the store.
+ *
+ * @param current the store of the classes that the node already hosts
+ * @throws OptionError; TsunagiError `ERR_UNSUPPORTED`, `ERR_CLOSED`
+ */
+export function parseHostOptions(
+  node: ActorNode,
+  classes: ActorClasses,
+  options: HostActorsOptions,
+  current: Store | undefined,
+): { readonly types: readonly HostedClass[]; readonly store: Store } {
+  const entries = Object.entries(plainObject(classes, 'classes', 'actor classes by name, such as { Room }'))
+  rejectUnknownOptions(options, ['idleTimeout', 'schemas', 'errors', 'store'])
+  const idleTimeout = duration(options.idleTimeout ?? DEFAULT_IDLE_TIMEOUT_MS, 'idleTimeout')
+  const errors = checkErrorDetails(options.errors)
+  const schemas = plainObject<Record<string, unknown>>(options.schemas ?? {}, 'schemas', 'schemas by class name')
+  rejectUnknownOptions(schemas, Object.keys(classes), 'schemas.')
+
+  const types = entries.map(
+    ([name, Class]) => new HostedClass(name, Class, { idleTimeout, errors, schemas: schemas[name] }),
+  )
+  if (current !== undefined && options.store === undefined) return { types, store: current }
+
+  const given = { name: STORE_NAME, ...plainObject<StoreOptions>(options.store ?? {}, 'store', 'store options') }
+  if (current !== undefined && given.name !== current.name) {
+    throw new OptionError('store.name', given.name, `${current.name}, because all actors of a node share one store`)
+  }
+  return { types, store: openStore(node, given) }
+}
+
+function openStore(node: ActorNode, given: StoreOptions & { readonly name: string }): Store {
+  const isOpen = node.stores().some(({ name }) => name === given.name)
+  // Hosts hold their live actors in memory, so on a server they need no copy of the other records.
+  const canKeepNone = !isOpen && node.withStoreDefaults(given).engine?.keepNone === true
+  const store = node.store(canKeepNone ? { keep: 'none', ...given } : given)
+
+  const { core } = storeInternals(store)
+  const { maxBytes, maxEntries } = core.options.engineOptions
+  core.checkEphemeral('actors')
+  if ((maxBytes ?? maxEntries) === undefined) return store
+  throw new TsunagiError(
+    'ERR_UNSUPPORTED',
+    'actors need a store without `maxEntries` and `maxBytes`, which evict state',
+  )
+}

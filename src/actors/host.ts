@@ -1,0 +1,262 @@
+import { every, type Timer } from '../base/clock.ts'
+import { errorMessage, errorMessageWithName, hasCode } from '../base/errors.ts'
+import { UNAVAILABLE } from '../kernel/calls/wire.ts'
+import { type Term, tuple } from '../term/index.ts'
+import { Activation, type ActivationHost } from './activation.ts'
+import { receiveProbe, startProbe } from './cycles.ts'
+import type { HostEnvironment } from './environment.ts'
+import type { HostedClass } from './hosted-class.ts'
+import {
+  AGAIN,
+  type CallHeader,
+  DECLINED,
+  decodeHeader,
+  FROM_TURN,
+  isValidId,
+  MOVED,
+  type Probe,
+  REDIRECTED,
+  REJECTED,
+  refusalWithError,
+  splitAddress,
+  UNOWNED,
+  WAKE_METHOD,
+} from './protocol.ts'
+import { ActorRecord, Committer, RECORD_PREFIX } from './record.ts'
+import { type ActorsReport, SlowTurns } from './report.ts'
+import { CallTurn, type Invocation, type Turn } from './turn.ts'
+
+/** Bounds on the time between two searches for idle actors. */
+const MIN_SWEEP_INTERVAL_MS = 10
+const MAX_SWEEP_INTERVAL_MS = 5000
+/** How long a pass over all actors may occupy one turn of the event loop. */
+const SLICE_MS = 10
+/** A failure that repeats, such as that of an alarm handler, is logged once per class in this time. */
+const LOG_INTERVAL_MS = 1000
+
+/** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
+export class ActorHost implements ActivationHost {
+  readonly environment: HostEnvironment
+  readonly classes = new Map<string, HostedClass>()
+  readonly #live = new Map<string, Activation>()
+  readonly #committer: Committer
+  readonly #slowTurns = new SlowTurns()
+  readonly #loggedAt = new Map<string, number>()
+  /** The number of actors that are claimed or being claimed. */
+  #claims = 0
+  #sweepTimer: Timer | undefined
+  #isSweeping = false
+  /** Set once the host is leaving: the actors that it still waits for. */
+  #stopping: Set<Activation> | undefined
+  #onStopped: (() => void) | undefined
+
+  constructor(environment: HostEnvironment) {
+    this.environment = environment
+    this.#committer = new Committer(environment)
+  }
+
+  add(type: HostedClass): void {
+    this.classes.set(type.name, type)
+
+    const idleTimeouts = Array.from(this.classes.values(), ({ idleTimeout }) => idleTimeout)
+    const interval = Math.max(MIN_SWEEP_INTERVAL_MS, Math.min(MAX_SWEEP_INTERVAL_MS, Math.min(...idleTimeouts) / 4))
+    this.#sweepTimer?.cancel()
+    this.#sweepTimer = every(interval, this.environment.clock, () => void this.#sweep())
+  }
+
+  receive(call: Invocation): void {
+    const header = decodeHeader(call.target)
+    if (header === undefined) return call.refuse(refusalWithError(REJECTED, 'ERR_PROTOCOL', 'invalid call to an actor'))
+
+    const known = this.#live.get(header.address)
+    if (this.#stopping !== undefined) {
+      if (known !== undefined) this.#stopForLeave(known)
+      return call.refuse(UNAVAILABLE)
+    }
+
+    const type = known?.type ?? this.#findClass(header.address)
+    if (type === undefined) return call.refuse(UNAVAILABLE)
+    if (!type.methods.has(call.method) && call.method !== WAKE_METHOD) {
+      const message = `the actor class ${type.name} has no method ${call.method} on ${this.environment.node.name}`
+      return call.refuse(refusalWithError(DECLINED, 'ERR_RPC_UNDEF', message))
+    }
+
+    const activation = known ?? this.#activate(type, header)
+    if (activation === undefined) return call.refuse(UNAVAILABLE)
+
+    const turn = new CallTurn(call, header)
+    activation.enqueue(turn)
+    if ((header.flags & FROM_TURN) !== 0 && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
+  }
+
+  receiveProbe(probe: Probe): void {
+    const activation = this.#live.get(probe[0])
+    if (activation !== undefined) receiveProbe(activation, probe, this.environment)
+  }
+
+  /** Drops one actor without a commit, because its record has been replaced. */
+  evict(address: string): void {
+    this.#live.get(address)?.abort()
+  }
+
+  /** Drops all actors without a commit, because the lease is lost. */
+  evictAll(): void {
+    for (const activation of [...this.#live.values()]) activation.abort()
+  }
+
+  /**
+   * Stops taking calls, and resolves when the lease can be released. That frees all actors with a single write, so only
+   * those that are busy, have an `onStop` hook, or get a call in the meantime are stopped individually.
+   */
+  async leave(): Promise<void> {
+    const stopping = new Set<Activation>()
+    this.#stopping = stopping
+    this.#sweepTimer?.cancel()
+
+    // A timer can start a turn in an actor that an earlier pass found at rest.
+    do {
+      await this.#forEach((activation) => activation.isAtRest || this.#stopForLeave(activation))
+      while (stopping.size > 0) await new Promise<void>((resolve) => (this.#onStopped = resolve))
+    } while (![...this.#live.values()].every(({ isAtRest }) => isAtRest))
+    this.evictAll()
+  }
+
+  close(): void {
+    this.#stopping ??= new Set()
+    this.#sweepTimer?.cancel()
+    this.evictAll()
+  }
+
+  report(): ActorsReport {
+    const now = this.environment.clock.now()
+    const queued = new Map<HostedClass, number>()
+    for (const { address, mailbox, running, type } of this.#live.values()) {
+      if (running !== undefined) this.#slowTurns.add(address, running, now)
+      if (mailbox.length > 0) queued.set(type, (queued.get(type) ?? 0) + mailbox.length)
+    }
+
+    const classes = Array.from(this.classes.values(), (type) => {
+      return { name: type.name, actors: type.actors, turns: type.turns, queued: queued.get(type) ?? 0 }
+    })
+    return { classes, slowest: this.#slowTurns.list(now) }
+  }
+
+  // Called by activations
+
+  turnFinished({ address, type }: Activation, turn: Turn): number {
+    const now = this.environment.clock.now()
+    type.turns++
+    this.#slowTurns.add(address, turn, now)
+    return now
+  }
+
+  remove(activation: Activation, hasStarted: boolean): void {
+    this.#live.delete(activation.address)
+    if (hasStarted) {
+      this.#claims--
+      activation.type.actors--
+    }
+    if (this.#stopping?.delete(activation) && this.#stopping.size === 0) this.#onStopped?.()
+  }
+
+  logFailure(address: string, what: string, error: unknown): void {
+    const { clock, logger } = this.environment
+    const [className, id] = splitAddress(address)
+    const kind = `${className} ${what}`
+    if (clock.now() - (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return
+
+    this.#loggedAt.set(kind, clock.now())
+    logger.error(
+      { err: error, actor: className, id },
+      `actor ${address}: ${what} failed: ${errorMessageWithName(error)}`,
+    )
+  }
+
+  #findClass(address: string): HostedClass | undefined {
+    const [className, id] = splitAddress(address)
+    return isValidId(id) ? this.classes.get(className) : undefined
+  }
+
+  #activate(type: HostedClass, { address, flags }: CallHeader): Activation | undefined {
+    const lease = this.environment.lease()
+    if (lease === undefined) return undefined
+
+    const activation = new Activation(this, type, address)
+    this.#live.set(address, activation)
+    this.#claim(activation, lease, (flags & REDIRECTED) !== 0).then(
+      (refusal) => refusal === undefined || activation.abort(refusal),
+      (error: unknown) => activation.abort(toRefusal(error)),
+    )
+    return activation
+  }
+
+  /** Claims an actor and starts it. Otherwise resolves with the refusal for its calls. */
+  async #claim(activation: Activation, lease: string, isRedirected: boolean): Promise<Term> {
+    const { environment } = this
+    const { address, type } = activation
+    const self = environment.node.name
+    const record = new ActorRecord(
+      address,
+      await environment.read(RECORD_PREFIX + address),
+      this.#committer,
+      activation,
+    )
+
+    const owner = record.owner === null ? undefined : await environment.locate(record.owner)
+    if (activation.isStopped) return AGAIN
+    if (owner !== undefined && owner !== self) return tuple(MOVED, owner)
+    // The caller must choose a host afresh. Otherwise actors would never move to hosts that have joined.
+    if (owner === undefined && isRedirected) return UNOWNED
+
+    const { actors } = environment.limits
+    if (this.#claims >= actors) {
+      return refusalWithError(DECLINED, 'ERR_LIMIT', `${self} already hosts ${actors} actors (limits.actors)`)
+    }
+
+    record.owner = lease
+    record.sessions.expire(environment.wallClock())
+    record.save()
+    this.#claims++
+    const isClaimed = await record.flush()
+    this.#claims--
+    if (!isClaimed || activation.isStopped) return AGAIN
+
+    this.#claims++
+    type.actors++
+    activation.start(record)
+    return undefined
+  }
+
+  #stopForLeave(activation: Activation): void {
+    this.#stopping?.add(activation)
+    activation.stop()
+  }
+
+  async #sweep(): Promise<void> {
+    if (this.#isSweeping) return
+    const { clock, wallClock } = this.environment
+    const [now, wallTime] = [clock.now(), wallClock()]
+
+    this.#isSweeping = true
+    await this.#forEach((activation) => activation.sweep(now, wallTime))
+    this.#isSweeping = false
+  }
+
+  /** Visits every actor, and yields to the event loop between slices. */
+  async #forEach(visit: (activation: Activation) => void): Promise<void> {
+    const { clock, later } = this.environment
+    let sliceEndsAt = clock.now() + SLICE_MS
+    for (const activation of this.#live.values()) {
+      visit(activation)
+      if (clock.now() < sliceEndsAt) continue
+
+      await new Promise<void>(later)
+      sliceEndsAt = clock.now() + SLICE_MS
+    }
+  }
+}
+
+/** Most store errors pass with a failover, so the caller tries again until its timeout. */
+function toRefusal(error: unknown): Term {
+  return hasCode(error, 'ERR_UNSUPPORTED') ? refusalWithError(REJECTED, 'ERR_UNSUPPORTED', errorMessage(error)) : AGAIN
+}

@@ -1,0 +1,90 @@
+import { Callbacks } from '../base/events.ts'
+import { abortable, addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
+import { encodeValue } from '../kernel/calls/wire.ts'
+import type { ActorRecord } from './record.ts'
+import { runInTurn, stoppedError } from './turn.ts'
+
+/** The work that an actor does between its turns: background functions and streams. Most actors have none. */
+export class Lifetime {
+  /** Called after each turn that changed the state, and when the actor stops. */
+  readonly changes = new Callbacks<[]>()
+  readonly #address: string
+  readonly #stopping = new AbortController()
+  #tasks = 0
+
+  constructor(address: string) {
+    this.#address = address
+  }
+
+  get signal(): AbortSignal {
+    return this.#stopping.signal
+  }
+
+  /** Whether background work or a stream keeps the actor alive. */
+  get isBusy(): boolean {
+    return this.#tasks > 0
+  }
+
+  stop(): void {
+    if (this.signal.aborted) return
+    this.#stopping.abort(stoppedError(this.#address))
+    this.changes.call()
+  }
+
+  /** Runs background work. Rejects with its error, unless the work was aborted. */
+  async run(work: (signal: AbortSignal) => unknown, controller: AbortController): Promise<void> {
+    const abort = (): void => controller.abort(this.signal.reason)
+    if (this.signal.aborted) return abort()
+
+    this.#tasks++
+    addAbortCallback(this.signal, abort)
+    try {
+      // The work starts a little later, so that it cannot interrupt the delivery of a commit's replies.
+      await Promise.resolve()
+      await runInTurn(undefined, false, () => work(controller.signal))
+    } catch (error) {
+      if (!controller.signal.aborted) throw error
+    } finally {
+      removeAbortCallback(this.signal, abort)
+      this.#tasks--
+    }
+  }
+
+  /** See `Actor.waitForState`. */
+  async waitFor(condition: () => boolean, signal: AbortSignal | undefined): Promise<void> {
+    const isOver = (): boolean => {
+      this.signal.throwIfAborted()
+      return condition()
+    }
+    await until(isOver, (check) => this.changes.add(check), signal ?? this.signal)
+  }
+
+  /**
+   * Wraps the stream that a method has returned. Like a reply, each item waits for the commits that it may depend on.
+   * The stream fails when the actor stops, even while its source is waiting.
+   */
+  guardStream(source: AsyncIterable<unknown>, record: ActorRecord): AsyncIterable<unknown> {
+    const iterator = source[Symbol.asyncIterator]()
+    let isOpen = true
+    this.#tasks++
+
+    const close = (): IteratorResult<unknown> => {
+      if (isOpen) this.#tasks--
+      isOpen = false
+      return { done: true, value: undefined }
+    }
+    const next = async (): Promise<IteratorResult<unknown>> => {
+      const { done, value } = await abortable(() => iterator.next(), this.signal)
+      const item = done === true ? undefined : encodeValue(value)
+      if (!(await record.flush())) throw stoppedError(this.#address)
+      return done === true ? close() : { value: item }
+    }
+    // The stream's producer also calls this after an error.
+    const stop = async (): Promise<IteratorResult<unknown>> => {
+      const step = close()
+      await iterator.return?.()
+      return step
+    }
+    return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }
+  }
+}

@@ -1,0 +1,88 @@
+import { TsunagiError } from '../base/errors.ts'
+import type { CallRouter } from '../kernel/calls/outgoing.ts'
+import { createProxy } from '../kernel/calls/proxy.ts'
+import type { Atom, Term } from '../term/index.ts'
+import type { ActorNode, ActorOptions } from './actor.ts'
+import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
+import type { ActorClient } from './client.ts'
+import type { ActorClasses, HostActorsOptions } from './host-options.ts'
+import { actorAddress } from './protocol.ts'
+import type { ActorsReport } from './report.ts'
+import type { ActorServer } from './server.ts'
+
+/** A node's entry to actors. It loads the code for calling them and for hosting them on first use. */
+export class NodeActors implements CallRouter<ActorCall> {
+  readonly #node: ActorNode
+  #client: ActorClient | undefined
+  #loadingClient: Promise<ActorClient> | undefined
+  /** The calls that were made before the client had loaded, in order. */
+  #earlyCalls: ActorCall[] = []
+  #server: ActorServer | undefined
+
+  constructor(node: ActorNode) {
+    this.#node = node
+  }
+
+  /** See `node.actor`. */
+  proxy(className: string, id: string, options: ActorOptions | undefined): object {
+    const { calls } = this.#node.serviceHost
+    const address = actorAddress(className, id)
+    const settings = options === undefined ? DEFAULT_CALL_SETTINGS : resolveActorOptions(options)
+    return createProxy(
+      `RemoteActor<${address}>`,
+      (method) =>
+        (...args) =>
+          callActor(calls, this.#client ?? this, address, method, args, settings),
+    )
+  }
+
+  /** See `node.hostActors`. */
+  async host(classes: ActorClasses, options: HostActorsOptions): Promise<void> {
+    const [{ ActorServer }, { parseHostOptions }, client] = await Promise.all([
+      import('./server.ts'),
+      import('./host-options.ts'),
+      this.#loadClient(),
+    ])
+    const { types, store } = parseHostOptions(this.#node, classes, options, this.#server?.store)
+    this.#server ??= new ActorServer(this.#node, client, store)
+    await this.#server.add(types)
+  }
+
+  report(): ActorsReport {
+    return this.#server?.report() ?? { classes: [], slowest: [] }
+  }
+
+  // Routes the calls that were made before the client had loaded.
+
+  dispatch(call: ActorCall): void {
+    this.#earlyCalls.push(call)
+    this.#loadClient().catch((error: unknown) => call.fail(error))
+  }
+
+  refused(call: ActorCall, node: Atom, reason: Term): void {
+    this.#client?.refused(call, node, reason)
+  }
+
+  lost(call: ActorCall): void {
+    this.#client?.lost(call)
+  }
+
+  settled(call: ActorCall): void {
+    this.#client?.settled(call)
+  }
+
+  timeoutError(call: ActorCall, timeout: number): Error | undefined {
+    return this.#client?.timeoutError(call, timeout)
+  }
+
+  #loadClient(): Promise<ActorClient> {
+    this.#loadingClient ??= import('./client.ts').then(({ ActorClient }) => {
+      if (this.#node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#node.name} is closed`)
+      const client = new ActorClient(this.#node)
+      this.#client = client
+      for (const call of this.#earlyCalls.splice(0)) if (!call.isSettled) client.dispatch(call)
+      return client
+    })
+    return this.#loadingClient
+  }
+}

@@ -1,0 +1,122 @@
+// Actor calls are typed calls (see `kernel/calls/wire.ts`) to the service `actor`, with this target:
+//
+//   {Address, Caller, Number, Previous, Oldest, Flags}
+//
+// A host that does not run a call refuses it with one of:
+//
+//   {moved, Node}               the actor is live on Node
+//   unowned                     the caller was redirected here, but the actor has stopped since
+//   unavailable                 this host takes no calls, because it is leaving or has no lease
+//   again                       send the call again after the earlier ones
+//   interrupted                 like `again`, but the method has run, and its change may have been committed
+//   {declined, Code, Message}   another host may be able to run the call
+//   {rejected, Code, Message}   no host can run the call
+import { describe, type ErrorCode, OptionError } from '../base/errors.ts'
+import { atom, isTuple, type Term, tuple } from '../term/index.ts'
+
+/** The name of the process that takes `GenServer.call`s and probes. */
+export const ACTORS = 'tsunagi_actors'
+export const HOSTS_SCOPE = 'tsunagi_actor_hosts'
+export const ACTOR_SERVICE = atom('actor')
+
+export const MOVED = atom('moved')
+export const UNOWNED = atom('unowned')
+export const AGAIN = atom('again')
+export const INTERRUPTED = atom('interrupted')
+export const DECLINED = atom('declined')
+export const REJECTED = atom('rejected')
+
+/** Asks an actor to run `onAlarm` if its alarm is due. It is not an identifier, so no method is likely to have it. */
+export const WAKE_METHOD = '(alarm)'
+
+/** The longest timeout of a call. Callers never send a call again after this time. */
+export const MAX_TIMEOUT_MS = 300_000
+
+/** An actor's method is waiting for the call, so the call may be part of a cycle. */
+export const FROM_TURN = 1
+/** The caller chose this host because of a redirect. */
+export const REDIRECTED = 2
+/** An earlier attempt ended without a refusal, so it may have run, or may still be on its way to a host. */
+export const REPEATED = 4
+
+const MAX_ID_BYTES = 1024
+const MAX_CALLER_LENGTH = 64
+
+/** Identifies a call, and places it among the calls that its node has made to the same actor. */
+export interface CallHeader {
+  /** See {@link actorAddress}. */
+  readonly address: string
+  /** Identifies the calling node's incarnation. */
+  readonly caller: string
+  /** Increases with each call, and stays the same when the call is sent again. */
+  readonly number: number
+  /** The number of the unanswered call that must run before this one, or 0. */
+  readonly previous: number
+  /** The number of the oldest unanswered call. Earlier calls are never sent again. */
+  readonly oldest: number
+  readonly flags: number
+}
+
+export function encodeHeader({ address, caller, number, previous, oldest, flags }: CallHeader): Term {
+  return tuple(address, caller, number, previous, oldest, flags)
+}
+
+/** Returns undefined if the term is not a valid header. */
+export function decodeHeader(term: Term): CallHeader | undefined {
+  if (!isTuple(term)) return undefined
+  const header = {
+    address: term[0],
+    caller: term[1],
+    number: term[2],
+    previous: term[3],
+    oldest: term[4],
+    flags: term[5],
+  }
+  const { address, caller, number, previous, oldest, flags } = header
+  if (typeof address !== 'string' || typeof caller !== 'string' || caller.length > MAX_CALLER_LENGTH) return undefined
+
+  const hasIntegers = isInteger(number) && isInteger(previous) && isInteger(oldest) && isInteger(flags)
+  return hasIntegers ? (header as CallHeader) : undefined
+}
+
+const isInteger = Number.isSafeInteger
+
+/** Asks whether a call to `address` is waiting for the turn where the probe started. See `cycles.ts`. */
+export type Probe = readonly [
+  address: string,
+  caller: string,
+  number: number,
+  /** When the first turn started, on its host's clock. It tells that turn from later ones of the same actor. */
+  origin: number,
+  /** The actors that the probe has passed. */
+  path: readonly string[],
+]
+
+/** A refusal that becomes the caller's error. */
+export function refusalWithError(kind: typeof DECLINED | typeof REJECTED, code: ErrorCode, message: string): Term {
+  return tuple(kind, code, message)
+}
+
+/** @throws OptionError */
+export function checkClassName(name: unknown): string {
+  if (typeof name === 'string' && /^[\p{ID_Continue}$.-]{1,200}$/u.test(name)) return name
+  throw new OptionError('name', name, 'the name of an actor class: letters, digits, and any of _$.-')
+}
+
+export function isValidId(id: unknown): id is string {
+  if (typeof id !== 'string' || id === '' || id.includes('\0') || !id.isWellFormed()) return false
+  return id.length * 3 <= MAX_ID_BYTES || Buffer.byteLength(id) <= MAX_ID_BYTES
+}
+
+/** Returns the string that names an actor in messages, keys and errors: `Room:lobby`. @throws OptionError */
+export function actorAddress(className: string, id: string): string {
+  if (isValidId(id)) return `${checkClassName(className)}:${id}`
+  const message = `id: expected a non-empty string of at most ${MAX_ID_BYTES} bytes without U+0000, got ${describe(id)}`
+  throw new OptionError('id', id, '', message)
+}
+
+/** The reverse of {@link actorAddress}. */
+export function splitAddress(address: string): [className: string, id: string] {
+  const colon = address.indexOf(':')
+  return colon < 0 ? [address, ''] : [address.slice(0, colon), address.slice(colon + 1)]
+}

@@ -1,0 +1,249 @@
+// An actor has up to two keys in the store:
+//
+//   actor:Class:Id   [1, Owner, Alarm, State, [{Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]}]]
+//   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
+//
+// A record is written only by compare-and-set, and an instance claims it with such a write before it runs any code.
+// So when two hosts both believe that they run an actor, only the one with the later claim can commit. That holds
+// whatever their clocks say. Leases only keep hosts from claiming an actor that is live elsewhere.
+import { hasCode, TsunagiError } from '../base/errors.ts'
+import { asBuffer } from '../base/layout.ts'
+import { decodeValue, encodeValue } from '../kernel/calls/wire.ts'
+import type { Delete, Entry, Put } from '../store/engine.ts'
+import type { Version } from '../store/version.ts'
+import type { EncodedTerm } from '../term/encoder.ts'
+import { exact } from '../term/exact.ts'
+import type { Term } from '../term/index.ts'
+import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
+import { SESSION_TTL_MS, Sessions, type StoredSession } from './sessions.ts'
+
+export const RECORD_PREFIX = 'actor:'
+export const ALARM_PREFIX = 'alarm:'
+
+const FORMAT = 1
+/** Limits on one store write. A single record may be larger. */
+const MAX_BATCH_RECORDS = 500
+const MAX_BATCH_BYTES = 1024 * 1024
+
+type StoredRecord = readonly [
+  format: number,
+  owner: string | null,
+  alarm: number | null,
+  state: unknown,
+  sessions: readonly StoredSession[],
+]
+
+/** Waits until everything that an actor has done so far is committed. */
+export interface CommitWaiter {
+  committed(): void
+  /** The actor stopped first. With `error`, the store rejected the commit. Without, the outcome is unknown. */
+  abandoned(error: TsunagiError | undefined): void
+}
+
+/** The writes that commit one record. */
+interface RecordWrites {
+  readonly record: ActorRecord
+  readonly writes: readonly (Put | Delete)[]
+  readonly bytes: number
+}
+
+/** The durable part of an actor, and the waiters for its commits. */
+export class ActorRecord {
+  /** The lease of the host that runs the actor, or null if it is stopped. */
+  owner: string | null
+  alarm: number | null
+  /** Undefined while the actor has its initial state. */
+  state: EncodedTerm | undefined
+  readonly sessions: Sessions
+  version: Version | undefined
+  readonly #address: string
+  readonly #committer: Committer
+  readonly #activation: { abort(reason: Term): void }
+  /** The value of the alarm key, or undefined if it must be written regardless. */
+  #indexedAlarm: number | null | undefined = null
+  /** The waiters for the write in flight. */
+  #writing: CommitWaiter[] | undefined
+  /** The waiters for the next write. Defined while there are unwritten changes. */
+  #queued: CommitWaiter[] | undefined
+  #isClosed = false
+
+  /** @param activation aborted when a commit fails @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
+  constructor(
+    address: string,
+    entry: Pick<Entry, 'bytes' | 'version'> | undefined,
+    committer: Committer,
+    activation: { abort(reason: Term): void },
+  ) {
+    const [, owner = null, alarm = null, state, sessions = []] = entry === undefined ? [] : parse(address, entry.bytes)
+    this.owner = owner
+    this.alarm = alarm
+    this.state = state === undefined ? undefined : encodeValue(state)
+    this.sessions = new Sessions(sessions)
+    this.version = entry?.version
+    this.#address = address
+    this.#committer = committer
+    this.#activation = activation
+  }
+
+  /** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
+  get expires(): boolean {
+    return this.state === undefined && this.alarm === null
+  }
+
+  get isCommitted(): boolean {
+    return this.#queued === undefined && this.#writing === undefined
+  }
+
+  /** Schedules a commit of the current fields. */
+  save(): void {
+    if (this.#queued !== undefined || this.#isClosed) return
+    this.#queued = []
+    this.#committer.add(this)
+  }
+
+  /** Rewrites the alarm key, which can disagree with the record after a partition has healed. */
+  repairAlarm(): void {
+    this.#indexedAlarm = undefined
+    this.save()
+  }
+
+  afterCommit(waiter: CommitWaiter): void {
+    const waiters = this.#queued ?? this.#writing
+    if (this.#isClosed) waiter.abandoned(undefined)
+    else if (waiters === undefined) waiter.committed()
+    else waiters.push(waiter)
+  }
+
+  /** Resolves with whether all changes so far were committed. */
+  flush(): Promise<boolean> {
+    return new Promise((resolve) => {
+      this.afterCommit({ committed: () => resolve(true), abandoned: () => resolve(false) })
+    })
+  }
+
+  /** Discards unwritten changes, and abandons all waiters. */
+  close(error?: TsunagiError): void {
+    const waiters = [...(this.#writing ?? []), ...(this.#queued ?? [])]
+    this.#isClosed = true
+    this.#writing = undefined
+    this.#queued = undefined
+    for (const waiter of waiters) waiter.abandoned(error)
+  }
+
+  /** Starts a commit. Returns undefined if the record was closed. */
+  takeWrites(): RecordWrites | undefined {
+    if (this.#isClosed) return undefined
+    this.#writing = this.#queued
+    this.#queued = undefined
+
+    const { alarm } = this
+    const value = encodeValue([FORMAT, this.owner, alarm, this.state, this.sessions.toTerm()])
+    const expected = this.version ?? 'absent'
+    const ttl = this.expires ? SESSION_TTL_MS : undefined
+    const writes: (Put | Delete)[] = [
+      { kind: 'put', key: RECORD_PREFIX + this.#address, value: exact(value), expected, ttl },
+    ]
+
+    if (alarm !== this.#indexedAlarm) {
+      const key = ALARM_PREFIX + this.#address
+      writes.push(alarm === null ? { kind: 'delete', key } : { kind: 'put', key, value: alarm })
+      this.#indexedAlarm = alarm
+    }
+    return { record: this, writes, bytes: value.bytes.length }
+  }
+
+  written(version: Version): void {
+    const waiters = this.#writing ?? []
+    this.version = version
+    this.#writing = undefined
+    for (const waiter of waiters) waiter.committed()
+  }
+
+  /** After a failed write, the stored version is unknown, so the actor must start again from the store. */
+  failed(error: unknown): void {
+    this.close(isRejection(error) ? error : undefined)
+    this.#activation.abort(isRejection(error) ? refusalWithError(REJECTED, error.code, error.message) : AGAIN)
+  }
+}
+
+function parse(address: string, bytes: Uint8Array): StoredRecord {
+  // Stored values start with the version byte of the External Term Format.
+  const term = decodeValue(asBuffer(bytes).subarray(1))
+  if (Array.isArray(term) && term[0] === FORMAT) return term as unknown as StoredRecord
+  throw new TsunagiError(
+    'ERR_UNSUPPORTED',
+    `the key ${RECORD_PREFIX}${address} is not in a format that this version reads`,
+  )
+}
+
+/** Whether the store refused a write, and would refuse it again. */
+function isRejection(error: unknown): error is TsunagiError {
+  return hasCode(error, 'ERR_LIMIT') || hasCode(error, 'ERR_STORE_REFUSED')
+}
+
+/** How a {@link Committer} reaches the store. */
+export interface CommitterHost {
+  /** Applies writes atomically. */
+  submit(writes: readonly (Put | Delete)[]): Promise<Version>
+  /** Schedules `run` for the end of this event loop turn. */
+  later(run: () => void): void
+}
+
+/** Group commit: while one batch is in flight, the changes of all actors collect for the next one. */
+export class Committer {
+  readonly #host: CommitterHost
+  readonly #queue = new Set<ActorRecord>()
+  #isBusy = false
+
+  constructor(host: CommitterHost) {
+    this.#host = host
+  }
+
+  add(record: ActorRecord): void {
+    this.#queue.add(record)
+    this.#schedule()
+  }
+
+  #schedule(): void {
+    if (this.#isBusy || this.#queue.size === 0) return
+    this.#isBusy = true
+    this.#host.later(() => void this.#commitNext())
+  }
+
+  async #commitNext(): Promise<void> {
+    await this.#commit(this.#takeBatch())
+    this.#isBusy = false
+    this.#schedule()
+  }
+
+  #takeBatch(): RecordWrites[] {
+    const batch: RecordWrites[] = []
+    let bytes = 0
+    for (const record of this.#queue) {
+      this.#queue.delete(record)
+      const writes = record.takeWrites()
+      if (writes === undefined) continue
+
+      bytes += writes.bytes
+      if (batch.push(writes) === MAX_BATCH_RECORDS || bytes >= MAX_BATCH_BYTES) break
+    }
+    return batch
+  }
+
+  async #commit(batch: readonly RecordWrites[]): Promise<void> {
+    if (batch.length === 0) return
+
+    let version: Version
+    try {
+      version = await this.#host.submit(batch.flatMap(({ writes }) => writes))
+    } catch (error) {
+      if (batch.length > 1 && (hasCode(error, 'ERR_VERSION') || isRejection(error))) {
+        // One record fails the whole batch, so bisect until only the records at fault fail.
+        const half = batch.length >> 1
+        await Promise.all([this.#commit(batch.slice(0, half)), this.#commit(batch.slice(half))])
+      } else for (const { record } of batch) record.failed(error)
+      return
+    }
+    for (const { record } of batch) record.written(version)
+  }
+}

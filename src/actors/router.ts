@@ -1,0 +1,294 @@
+import type { Clock, Timer } from '../base/clock.ts'
+import { type ErrorCode, TsunagiError } from '../base/errors.ts'
+import { setLatest } from '../base/maps.ts'
+import { UNAVAILABLE } from '../kernel/calls/wire.ts'
+import { pickOwner } from '../store/rendezvous-hash.ts'
+import { isTuple, type Term } from '../term/index.ts'
+import {
+  DECLINED,
+  encodeHeader,
+  FROM_TURN,
+  INTERRUPTED,
+  MOVED,
+  REDIRECTED,
+  REJECTED,
+  REPEATED,
+  splitAddress,
+  UNOWNED,
+} from './protocol.ts'
+import type { AwaitedCall, Turn } from './turn.ts'
+
+/** A call is sent again immediately this often, which covers a redirect or a failover. Then it backs off. */
+const IMMEDIATE_RETRIES = 3
+const MAX_RETRY_DELAY_MS = 100
+/** Hosts with calls in flight are pinged at this interval. */
+const PING_INTERVAL_MS = 500
+/** A host that has left a ping unanswered for this many intervals is avoided until it replies. */
+const MISSED_PINGS = 2
+const MAX_REMEMBERED_REDIRECTS = 100_000
+
+/** A call, as its {@link ActorRouter} sees it. */
+export interface RoutedCall extends AwaitedCall {
+  /** The turn that is waiting for this call, if an actor has made it. */
+  readonly turn: Turn | undefined
+  readonly isSettled: boolean
+  number: number
+  host: string | undefined
+  /** An earlier attempt may have changed the state, so a refusal no longer proves that the call has had no effect. */
+  mayHaveRun: boolean
+  /** The hosts that cannot run this call, each with its reason. */
+  declined: Map<string, TsunagiError> | undefined
+  /** Starts an attempt, and cancels the previous one. */
+  attempt(host: string, header: Term): void
+  fail(error: unknown): void
+}
+
+/** Everything that an {@link ActorRouter} needs from its node. */
+export interface RouterEnvironment {
+  readonly caller: string
+  readonly clock: Clock
+  /** The nodes that host a class and are not leaving. */
+  hosts(className: string): readonly string[]
+  isConnected(node: string): boolean
+  /** Settles when the node has replied or disconnected. */
+  ping(node: string): Promise<unknown>
+}
+
+/** The unanswered calls to one actor. */
+interface Route {
+  readonly address: string
+  /** Oldest first. */
+  readonly calls: RoutedCall[]
+  /** Where calls are sent. Undefined after a refusal: new calls then wait, and all are sent again in order. */
+  host: string | undefined
+  isRedirected: boolean
+  inFlight: number
+  retries: number
+  /** The hosts that have turned these calls away since the last reply. */
+  avoided: Set<string> | undefined
+  timer: Timer | undefined
+}
+
+/**
+ * Delivers a node's calls to their actors. A call first goes to the host that rendezvous hashing picks, which either
+ * starts the actor or names the host that has it. Calls are sent again until they have a reply, and the actor's
+ * `Sessions` make sure that each runs once, after the ones before it.
+ */
+export class ActorRouter {
+  readonly #environment: RouterEnvironment
+  readonly #routes = new Map<string, Route>()
+  /** The hosts of actors that are not where hashing would put them. */
+  readonly #redirects = new Map<string, string>()
+  /** For each host with an unanswered ping, the number of intervals since it was sent. */
+  readonly #pings = new Map<string, number>()
+  #pingTimer: Timer | undefined
+  #lastNumber = 0
+
+  constructor(environment: RouterEnvironment) {
+    this.#environment = environment
+  }
+
+  dispatch(call: RoutedCall): void {
+    const { address, turn } = call
+    call.number = ++this.#lastNumber
+    if (turn !== undefined) turn.awaited = (turn.awaited ?? new Set<AwaitedCall>()).add(call)
+    this.#pingTimer ??= this.#environment.clock.after(PING_INTERVAL_MS, () => this.#pingHosts())
+
+    const known = this.#routes.get(address)
+    if (known !== undefined) {
+      const previous = known.calls.at(-1)
+      known.calls.push(call)
+      if (known.host !== undefined) this.#send(known, call, previous)
+      return
+    }
+
+    const route: Route = {
+      address,
+      calls: [call],
+      host: undefined,
+      isRedirected: false,
+      inFlight: 0,
+      retries: 0,
+      avoided: undefined,
+      timer: undefined,
+    }
+    this.#routes.set(address, route)
+    this.#resume(route)
+  }
+
+  /** Handles a refusal from `protocol.ts`. */
+  refused(call: RoutedCall, host: string, reason: Term): void {
+    const route = this.#routes.get(call.address) as Route
+    const [kind, detail, message] = isTuple(reason) ? reason : [reason]
+    const toError = (): TsunagiError => new TsunagiError(detail as ErrorCode, String(message))
+
+    if (kind === REJECTED && !call.mayHaveRun) return call.fail(toError())
+    if (kind === INTERRUPTED) call.mayHaveRun = true
+    if (kind === DECLINED) call.declined = (call.declined ?? new Map()).set(host, toError())
+    if (kind === DECLINED || kind === UNAVAILABLE) route.avoided = (route.avoided ?? new Set<string>()).add(host)
+    if (kind === DECLINED || kind === UNAVAILABLE || kind === UNOWNED) this.#redirects.delete(call.address)
+
+    if (kind === MOVED && typeof detail === 'string') {
+      setLatest(this.#redirects, call.address, detail, MAX_REMEMBERED_REDIRECTS)
+      const ownersError = call.declined?.get(detail)
+      if (ownersError !== undefined && !call.mayHaveRun) return call.fail(ownersError)
+    }
+
+    route.host = undefined
+    this.#attemptEnded(route, call)
+  }
+
+  /** The connection was lost while the call was in flight. */
+  lost(call: RoutedCall): void {
+    const route = this.#routes.get(call.address) as Route
+    call.mayHaveRun = true
+    route.host = undefined
+    this.#attemptEnded(route, call)
+  }
+
+  /** The call has its outcome, or its caller has given up. */
+  settled(call: RoutedCall): void {
+    const route = this.#routes.get(call.address)
+    if (route === undefined || call.number === 0) return
+    call.turn?.awaited?.delete(call)
+
+    if (route.calls[0] === call) route.calls.shift()
+    else route.calls.splice(route.calls.indexOf(call), 1)
+
+    if (route.calls.length === 0) {
+      route.timer?.cancel()
+      this.#routes.delete(call.address)
+    } else if (call.host !== undefined) {
+      route.retries = 0
+      route.avoided = undefined
+      this.#attemptEnded(route, call)
+    }
+  }
+
+  /** Explains why a call has no reply yet. */
+  describeDelay({ address, declined, host }: RoutedCall): string {
+    if (host !== undefined) return `it is waiting on ${host}`
+    const [className] = splitAddress(address)
+    if (this.#environment.hosts(className).length === 0)
+      return `no connected node has called hostActors({ ${className} })`
+
+    const owner = this.#redirects.get(address)
+    if (owner !== undefined && !this.#isReachable(owner)) return `its host, ${owner}, is not responding`
+    return (
+      [...(declined?.values() ?? [])].at(-1)?.message ?? "no host could start it. Check the state of the actors' store"
+    )
+  }
+
+  /** Fails all calls. */
+  close(error: Error): void {
+    this.#pingTimer?.cancel()
+    const calls = [...this.#routes.values()].flatMap((route) => {
+      route.timer?.cancel()
+      return route.calls
+    })
+    this.#routes.clear()
+    for (const call of calls) call.fail(error)
+  }
+
+  #send(route: Route, call: RoutedCall, previous: RoutedCall | undefined): void {
+    const { address, number, turn } = call
+    const { caller } = this.#environment
+    const oldest = (route.calls[0] as RoutedCall).number
+    const flags =
+      (turn === undefined ? 0 : FROM_TURN) | (route.isRedirected ? REDIRECTED : 0) | (call.mayHaveRun ? REPEATED : 0)
+
+    call.host = route.host
+    route.inFlight++
+    call.attempt(
+      route.host as string,
+      encodeHeader({ address, caller, number, previous: previous?.number ?? 0, oldest, flags }),
+    )
+  }
+
+  /** Waiting for every attempt to end before the calls are sent again avoids canceling a method that is running. */
+  #attemptEnded(route: Route, call: RoutedCall): void {
+    call.host = undefined
+    route.inFlight--
+    if (route.host !== undefined || route.inFlight > 0) return
+
+    if (++route.retries <= IMMEDIATE_RETRIES) this.#resume(route)
+    else this.#resumeLater(route)
+  }
+
+  #resumeLater(route: Route): void {
+    const delay = Math.min(MAX_RETRY_DELAY_MS, 2 ** route.retries)
+    route.timer = this.#environment.clock.after(delay, () => this.#resume(route))
+  }
+
+  /** Chooses a host, and sends all calls to it. */
+  #resume(route: Route): void {
+    const host = this.#chooseHost(route)
+    if (host !== undefined) return this.#sendAll(route, host)
+
+    route.retries++
+    route.avoided = undefined
+    this.#resumeLater(route)
+    for (const call of [...route.calls]) {
+      const error = [...(call.declined?.values() ?? [])].at(-1)
+      if (error !== undefined && !call.mayHaveRun) call.fail(error)
+    }
+  }
+
+  #sendAll(route: Route, host: string): void {
+    route.host = host
+    route.isRedirected = this.#redirects.size > 0 && this.#redirects.get(route.address) === host
+
+    let previous: RoutedCall | undefined
+    for (const call of [...route.calls]) {
+      this.#send(route, call, previous)
+      if (!call.isSettled) previous = call
+    }
+  }
+
+  #chooseHost({ address, avoided }: Route): string | undefined {
+    const owner = this.#redirects.size === 0 ? undefined : this.#redirects.get(address)
+    if (owner !== undefined && this.#isReachable(owner)) return owner
+
+    const hosts = this.#environment.hosts(address.slice(0, address.indexOf(':')))
+    const first = pickOwner(hosts, address)
+    const isUsable = (host: string): boolean => avoided?.has(host) !== true && this.#isReachable(host)
+    return first === undefined || isUsable(first) ? first : pickOwner(hosts.filter(isUsable), address)
+  }
+
+  #isReachable(host: string): boolean {
+    return (this.#pings.get(host) ?? 0) < MISSED_PINGS && this.#environment.isConnected(host)
+  }
+
+  /** A frozen host stays connected long after its lease has ended, so its callers must give up on it themselves. */
+  #pingHosts(): void {
+    const { clock, ping } = this.#environment
+    for (const [host, intervals] of this.#pings) this.#pings.set(host, intervals + 1)
+
+    for (const route of [...this.#routes.values()]) {
+      const host = route.calls.find((call) => call.host !== undefined)?.host
+      if (host === undefined) continue
+
+      if (!this.#isReachable(host)) this.#reroute(route)
+      else if (!this.#pings.has(host)) {
+        const answered = (): void => void this.#pings.delete(host)
+        this.#pings.set(host, 0)
+        ping(host).then(answered, answered)
+      }
+    }
+    this.#pingTimer = this.#routes.size === 0 ? undefined : clock.after(PING_INTERVAL_MS, () => this.#pingHosts())
+  }
+
+  /** Moves the calls that are in flight to an unresponsive host, unless there is no other host. */
+  #reroute(route: Route): void {
+    route.avoided = undefined
+    const host = this.#chooseHost(route)
+    if (host === undefined) return
+
+    for (const call of route.calls) {
+      call.mayHaveRun ||= call.host !== undefined
+      call.host = undefined
+    }
+    route.inFlight = 0
+    this.#sendAll(route, host)
+  }
+}

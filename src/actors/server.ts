@@ -1,0 +1,230 @@
+import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
+import { queueMicrotask } from '../base/timers.ts'
+import { nextTurn, takeTurn } from '../base/turn.ts'
+import { deferred, withTimeout } from '../base/wait.ts'
+import { collectStream, isAsyncIterable } from '../kernel/calls/streams.ts'
+import type { HandoverState } from '../kernel/replicated-data.ts'
+import type { From } from '../process/from.ts'
+import { noReply } from '../process/gen-server.ts'
+import type { ServiceProcess } from '../process/service-process.ts'
+import { pickOwner } from '../store/rendezvous-hash.ts'
+import { trackStart } from '../store/setup/stalled-work.ts'
+import { type Store, storeInternals } from '../store/store.ts'
+import { atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
+import { isList } from '../term/term.ts'
+import type { ActorNode } from './actor.ts'
+import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
+import { Alarms } from './alarms.ts'
+import type { ActorClient } from './client.ts'
+import type { HostEnvironment } from './environment.ts'
+import { ActorHost } from './host.ts'
+import type { HostedClass } from './hosted-class.ts'
+import { HostLease } from './lease.ts'
+import { ACTOR_SERVICE, ACTORS, actorAddress, type Probe, WAKE_METHOD } from './protocol.ts'
+import { ALARM_PREFIX, RECORD_PREFIX } from './record.ts'
+import type { ActorsReport } from './report.ts'
+
+const WATCH_RETRY_DELAY_MS = 1000
+const PROBE = atom('probe')
+
+/** Connects an {@link ActorHost} to a node and its store. */
+export class ActorServer {
+  readonly store: Store
+  readonly #node: ActorNode
+  readonly #client: ActorClient
+  readonly #process: ServiceProcess
+  readonly #host: ActorHost
+  readonly #lease: HostLease
+  readonly #ready = deferred()
+  readonly #closing = new AbortController()
+  #hasLease = false
+  #handover: HandoverState | undefined
+
+  constructor(node: ActorNode, client: ActorClient, store: Store) {
+    const { serviceHost } = node
+    const { core } = storeInternals(store)
+    this.store = store
+    this.#node = node
+    this.#client = client
+    this.#process = this.#openProcess()
+    this.#host = new ActorHost(this.#createEnvironment())
+    this.#lease = new HostLease(storeInternals(store), {
+      acquired: () => this.#setHasLease(true),
+      lost: () => this.#setHasLease(false),
+    })
+
+    // When a partition heals, the other side's record may replace the one that a live actor has started from.
+    core.onChange(({ key, cause }) => {
+      const isReplaced = (cause === 'merge' || cause === 'resync') && key.startsWith(RECORD_PREFIX)
+      if (isReplaced) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
+    })
+
+    const stopServing = serviceHost.calls.serve(ACTOR_SERVICE, (call) => this.#host.receive(call))
+    const holder = { description: 'actors', needsQuorum: false, hasCaughtUp: true, handOver: () => this.#handOver() }
+    const unregister = serviceHost.data.add(holder)
+    core.onClose(() => {
+      stopServing()
+      unregister()
+      this.#host.close()
+      this.#closing.abort()
+      this.#ready.reject(core.closedError())
+    })
+  }
+
+  /** Resolves when this node takes calls for the classes. @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
+  async add(types: readonly HostedClass[]): Promise<void> {
+    const taken = types.find(({ name }) => this.#host.classes.has(name))
+    if (taken !== undefined) throw new TsunagiError('ERR_NAME_TAKEN', `the actor class ${taken.name} is already hosted`)
+    if (this.store.closed) throw storeInternals(this.store).core.closedError()
+
+    for (const type of types) {
+      this.#host.add(type)
+      if (this.#hasLease) this.#client.scope.join(type.name, this.#process.pid)
+    }
+    await this.#ready.promise
+    if (!this.store.closed) for (const { name } of types) void this.#watchAlarms(name)
+  }
+
+  report(): ActorsReport {
+    return this.#host.report()
+  }
+
+  #createEnvironment(): HostEnvironment {
+    const node = this.#node
+    const { clock, limits, logger } = node.serviceHost
+    const { core } = storeInternals(this.store)
+
+    return {
+      node,
+      clock,
+      logger,
+      limits,
+      caller: this.#client.caller,
+      wallClock: () => core.wallClock(),
+      later: nextTurn,
+      lease: () => this.#lease.name,
+      locate: (lease) => this.#lease.locate(lease),
+      read: (key) => core.read(key),
+      submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
+      sendProbe: (to, probe) => this.#sendProbe(to, probe),
+      started: (className, failure) => {
+        const outcome = (): unknown => (failure === undefined ? undefined : Promise.reject(failure.error))
+        trackStart(node.conditions, `actor class ${className}`, this.#closing.signal, outcome).catch(() => {})
+      },
+    }
+  }
+
+  /** Callers see this node as a host only while it has a lease. */
+  #setHasLease(hasLease: boolean): void {
+    const { scope } = this.#client
+    this.#hasLease = hasLease
+    if (hasLease) this.#ready.resolve()
+    else this.#host.evictAll()
+
+    if (scope.closed || this.#process.ended || this.#handover !== undefined) return
+    for (const name of this.#host.classes.keys()) scope[hasLease ? 'join' : 'leave'](name, this.#process.pid)
+  }
+
+  /** Called repeatedly while the node is leaving. */
+  #handOver(): HandoverState {
+    if (this.#handover !== undefined) return this.#handover
+
+    this.#handover = 'copying'
+    void this.#host
+      .leave()
+      .then(() => this.#lease.close())
+      .then(() => {
+        this.#handover = 'done'
+      })
+    return this.#handover
+  }
+
+  async #watchAlarms(className: string): Promise<void> {
+    const { clock, logger } = this.#node.serviceHost
+    const { core } = storeInternals(this.store)
+    const alarms = new Alarms({
+      clock,
+      wallClock: () => core.wallClock(),
+      isResponsible: (address) => pickOwner(this.#client.hosts(className), address) === this.#node.name,
+      wake: (address) => this.#call(address, WAKE_METHOD, []),
+    })
+
+    try {
+      for await (const event of this.store.watch({ prefix: `${ALARM_PREFIX}${className}:`, capacity: 2 ** 31 })) {
+        if (event.type === 'synced') continue
+        const time = event.type === 'put' && typeof event.value === 'number' ? event.value : undefined
+        alarms.changed(event.key.slice(ALARM_PREFIX.length), time)
+        // The snapshot can be large, and arrives without any pause.
+        if (!takeTurn()) await new Promise<void>(nextTurn)
+      }
+    } catch (error) {
+      if (this.store.closed) return
+      logger.warn({ err: error }, `the alarms of the actor class ${className} cannot be read: ${errorMessage(error)}`)
+      clock.after(WATCH_RETRY_DELAY_MS, () => void this.#watchAlarms(className))
+    } finally {
+      alarms.close()
+    }
+  }
+
+  #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
+    return callActor(this.#node.serviceHost.calls, this.#client, address, method, args)
+  }
+
+  #sendProbe(node: string, probe: Probe): void {
+    if (node === this.#node.name) return queueMicrotask(() => this.#host.receiveProbe(probe))
+    try {
+      this.#process.send({ name: ACTORS, node }, tuple(PROBE, probe))
+    } catch {
+      // The connection is full, so the calls of a cycle time out instead.
+    }
+  }
+
+  #openProcess(): ServiceProcess {
+    const process = this.#node.serviceHost.serve(ACTORS, {}, (message) => {
+      if (isTuple(message) && message[0] === PROBE) this.#host.receiveProbe(message[1] as unknown as Probe)
+    })
+    process.about = 'actors'
+    process.callHandler = (request, from) => {
+      void this.#forward(request, from)
+      return noReply
+    }
+    return process
+  }
+
+  /** Answers a `GenServer.call` of the form `{class, id, method, args}`. The actor may be on any host. */
+  async #forward(request: Term, from: From): Promise<void> {
+    try {
+      const [className, id, method, args] = isTuple(request) && request.length === 4 ? request.map(toName) : []
+      if (typeof method !== 'string' || !isList(args)) {
+        throw new OptionError(
+          'request',
+          request,
+          '{class, id, method, args}, such as {"Room", "lobby", :join, ["ada"]}',
+        )
+      }
+
+      const result = await this.#call(actorAddress(className as string, id as string), method, args)
+      const value = isAsyncIterable(result) ? await this.#collect(result as AsyncIterableIterator<unknown>) : result
+      from.reply(tuple(atom('ok'), value as Term))
+    } catch (error) {
+      const { name = 'Error', code = null } = error instanceof Error ? (error as NodeJS.ErrnoException) : {}
+      from.reply(tuple(atom('error'), { name, message: errorMessage(error), code }))
+    }
+  }
+
+  /** A `GenServer.call` has a single reply, so a stream becomes a list. */
+  async #collect(stream: AsyncIterableIterator<unknown>): Promise<unknown[]> {
+    const { clock, limits } = this.#node.serviceHost
+    const collect = (signal: AbortSignal): Promise<unknown[]> => collectStream(stream, limits.mailboxBytes, signal)
+    try {
+      return await withTimeout({ clock, timeout: DEFAULT_CALL_SETTINGS.timeout }, 'the stream did not end', collect)
+    } finally {
+      await stream.return?.()
+    }
+  }
+}
+
+/** Elixir code may write a name as an atom or as a string. */
+function toName(term: Term): Term {
+  return isAtom(term) ? term.name : term
+}

@@ -1,0 +1,103 @@
+import { type Term, tuple } from '../term/index.ts'
+import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
+
+/** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
+export const SESSION_TTL_MS = 2 * MAX_TIMEOUT_MS
+
+/** The outcome of a call that its caller may send again. */
+export type SavedReply = readonly [number: number, isError: boolean, outcome: Term]
+
+/** The stored form of a session. */
+export type StoredSession = readonly [
+  caller: string,
+  usedAtSeconds: number,
+  lastStored: number,
+  replies: readonly SavedReply[],
+]
+
+interface Session {
+  readonly caller: string
+  /** On the wall clock. */
+  usedAt: number
+  /** The number of the last call that has run. */
+  last: number
+  /** The number of the last call that caused a commit, or 0. */
+  lastStored: number
+  /** In order. */
+  replies: SavedReply[]
+}
+
+/**
+ * Remembers each caller's unacknowledged replies, so that its calls run once and in order.
+ *
+ * Replies are stored up to the caller's last change, including those of calls that changed nothing. Otherwise, after a
+ * crash, a `remove(x)` that had found nothing would run again after the `add(x)` that followed it.
+ */
+export class Sessions {
+  /** A list, because there is one session per calling node, and a map would cost more memory per actor. */
+  #sessions: Session[]
+
+  constructor(stored: readonly StoredSession[]) {
+    this.#sessions = stored.map(([caller, usedAtSeconds, lastStored, replies]) => ({
+      caller,
+      usedAt: usedAtSeconds * 1000,
+      last: lastStored,
+      lastStored,
+      replies: [...replies],
+    }))
+  }
+
+  /**
+   * Decides what to do with a call whose turn has come: run it, repeat its saved reply, or refuse it because an earlier
+   * call has not run yet or a later one already has.
+   */
+  check({ caller, number, previous }: CallHeader): SavedReply | 'run' | 'out-of-order' {
+    const session = this.#find(caller)
+    const last = session?.last ?? 0
+    if (number <= last) return session?.replies.find((reply) => reply[0] === number) ?? 'out-of-order'
+    return previous <= last ? 'run' : 'out-of-order'
+  }
+
+  /** Saves the reply to a call that has run, and drops the replies that its caller has received. */
+  add({ caller, number, oldest }: CallHeader, isError: boolean, outcome: Term, isStored: boolean, now: number): void {
+    const reply: SavedReply = [number, isError, outcome]
+    const session = this.#find(caller)
+    if (session === undefined) {
+      const added = { caller, usedAt: now, last: number, lastStored: isStored ? number : 0, replies: [reply] }
+      // Unlike `push`, `concat` reserves no spare capacity.
+      this.#sessions = this.#sessions.concat(added)
+      return
+    }
+
+    if (session.last < oldest) session.replies = [reply]
+    else {
+      session.replies.push(reply)
+      while (session.replies.length > 1 && (session.replies[0] as SavedReply)[0] < oldest) session.replies.shift()
+    }
+    session.usedAt = now
+    session.last = number
+    if (isStored) session.lastStored = number
+  }
+
+  /** Drops the sessions of callers that can no longer send a call again. */
+  expire(now: number): void {
+    const isCurrent = ({ usedAt }: Session): boolean => now - usedAt < SESSION_TTL_MS
+    if (!this.#sessions.every(isCurrent)) this.#sessions = this.#sessions.filter(isCurrent)
+  }
+
+  /** Returns the {@link StoredSession}s to commit with the state. */
+  toTerm(): Term[] {
+    const stored: Term[] = []
+    for (const { caller, usedAt, lastStored, replies } of this.#sessions) {
+      if (lastStored === 0) continue
+      const needed = replies.filter((reply) => reply[0] <= lastStored)
+      stored.push(tuple(caller, Math.ceil(usedAt / 1000), lastStored, needed))
+    }
+    return stored
+  }
+
+  #find(caller: string): Session | undefined {
+    for (const session of this.#sessions) if (session.caller === caller) return session
+    return undefined
+  }
+}

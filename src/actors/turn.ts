@@ -1,0 +1,132 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { TsunagiError } from '../base/errors.ts'
+import { deferred } from '../base/wait.ts'
+import type { IncomingCall } from '../kernel/calls/incoming.ts'
+import type { Term } from '../term/index.ts'
+import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError } from './protocol.ts'
+import type { CommitWaiter } from './record.ts'
+
+/** The part of an incoming typed call that actors use. */
+export type Invocation = Pick<IncomingCall, 'target' | 'method' | 'isCanceled' | 'run' | 'reply' | 'failAs' | 'refuse'>
+
+/** An unanswered call that a turn has made to an actor. */
+export interface AwaitedCall {
+  readonly address: string
+  readonly number: number
+  /** The node of the attempt in flight. */
+  readonly host: string | undefined
+}
+
+/** One period in which an actor runs a method, a hook or an exclusive function, and nothing else. */
+export abstract class Turn implements CommitWaiter {
+  /** The name of the method or hook. */
+  readonly name: string
+  startedAt = 0
+  isFinished = false
+  isError = false
+  deletesActor = false
+  /** The result or, with `isError`, what was thrown. */
+  outcome: unknown
+  awaited: Set<AwaitedCall> | undefined
+  /** Background work that starts when the turn has been committed. */
+  afterCommit: (() => void)[] | undefined
+
+  constructor(name: string) {
+    this.name = name
+  }
+
+  committed(): void {
+    if (!this.isError && this.afterCommit !== undefined) for (const start of this.afterCommit) start()
+    this.deliver()
+  }
+
+  /** The turn has run, but the actor stopped before its commit was confirmed. `error`: the store rejected the commit. */
+  abstract abandoned(error: TsunagiError | undefined): void
+
+  /** The turn will not run here. `reason` is a refusal from `protocol.ts`. */
+  abstract refuse(reason: Term): void
+
+  protected abstract deliver(): void
+}
+
+/** A turn for a call from a node. Its outcome is a snapshot, and an error is in its described form. */
+export class CallTurn extends Turn {
+  readonly call: Invocation
+  readonly header: CallHeader
+
+  constructor(call: Invocation, header: CallHeader) {
+    super(call.method)
+    this.call = call
+    this.header = header
+  }
+
+  abandoned(error: TsunagiError | undefined): void {
+    this.refuse(error === undefined ? INTERRUPTED : refusalWithError(REJECTED, error.code, error.message))
+  }
+
+  refuse(reason: Term): void {
+    this.call.refuse(reason)
+  }
+
+  protected deliver(): void {
+    if (this.isError) this.call.failAs(this.outcome as Term)
+    else this.call.reply(this.outcome)
+  }
+}
+
+/** A turn for a hook or an exclusive function. */
+export class LocalTurn extends Turn {
+  readonly work: () => unknown
+  readonly #address: string
+  readonly #result = deferred<unknown>()
+
+  constructor(name: string, address: string, work: () => unknown) {
+    super(name)
+    this.work = work
+    this.#address = address
+  }
+
+  get result(): Promise<unknown> {
+    return this.#result.promise
+  }
+
+  abandoned(error?: TsunagiError): void {
+    // A timer that does not await its turn must not crash the process because the actor has moved.
+    this.result.catch(() => {})
+    this.#result.reject(error ?? stoppedError(this.#address))
+  }
+
+  refuse(): void {
+    this.abandoned()
+  }
+
+  protected deliver(): void {
+    if (this.isError) this.#result.reject(this.outcome)
+    else this.#result.resolve(this.outcome)
+  }
+}
+
+export function stoppedError(address: string): TsunagiError {
+  return new TsunagiError('ERR_ACTOR_STOPPED', `the actor ${address} has stopped or moved to another host`)
+}
+
+// Before Node.js 24, `AsyncLocalStorage` slows down every promise in the process, so synchronous code avoids it.
+const asyncTurn = new AsyncLocalStorage<Turn | undefined>()
+let syncTurn: Turn | undefined
+
+/** The unfinished turn that the running code belongs to. */
+export function currentTurn(): Turn | undefined {
+  const turn = syncTurn ?? asyncTurn.getStore()
+  return turn?.isFinished === false ? turn : undefined
+}
+
+/** Runs `work` as a part of `turn`, or of no turn. With `isAsync`, that includes the code after an `await`. */
+export function runInTurn<T>(turn: Turn | undefined, isAsync: boolean, work: () => T): T {
+  const outer = syncTurn
+  syncTurn = turn
+  try {
+    return isAsync || asyncTurn.getStore() !== undefined ? asyncTurn.run(turn, work) : work()
+  } finally {
+    syncTurn = outer
+  }
+}

@@ -1,0 +1,174 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
+import type { TsunagiNode } from '../../src/tsunagi-node.ts'
+import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
+
+const SHORT_LEASE = { heartbeat: 200, lease: 1500 }
+
+function locate(caller: TsunagiNode, count: number): Promise<string[]> {
+  return Promise.all(range(count).map((id) => caller.actor<Log>('Log', `${id}`).where()))
+}
+
+/** Keeps several calls to each of some actors in flight, and checks that each ran once and in order. */
+function startLoad(caller: TsunagiNode): () => Promise<void> {
+  let isRunning = true
+  const loops = range(8).map(async (id) => {
+    const log = caller.actor<Log>('Log', `${id}`, { timeout: 50_000 })
+    let count = 0
+    do await Promise.all(range(3).map(() => log.add(count++))).then(() => sleep(2))
+    while (isRunning)
+    expect(await log.items()).toEqual(range(count))
+  })
+
+  return async () => {
+    isRunning = false
+    await Promise.all(loops)
+  }
+}
+
+describe('placement', () => {
+  it('spreads actors over the hosts', async () => {
+    const { caller, hosts } = await startHosts({ Log }, { hosts: 3 })
+
+    await locate(caller, 300)
+
+    for (const host of hosts) expect(liveActors(host)).toBeGreaterThan(70)
+  })
+
+  it('leaves live actors where they are when a host joins', async () => {
+    const { caller, addHost } = await startHosts({ Log }, { hosts: 2 })
+    const before = await locate(caller, 60)
+
+    const added = await addHost()
+
+    expect(await locate(caller, 60)).toEqual(before)
+    expect(await locate(added, 60)).toEqual(before)
+  })
+
+  it('starts actors on a new host once they have been idle, even for a caller that was redirected', async () => {
+    const { caller, host, addHost } = await startHosts({ Log }, { idleTimeout: 500 })
+    await locate(caller, 30)
+    const added = await addHost()
+    await locate(caller, 30)
+
+    await expect.poll(() => liveActors(host, added), EVENTUALLY).toBe(0)
+
+    expect(new Set(await locate(caller, 30))).toEqual(new Set([host.name, added.name]))
+  })
+
+  it('waits for a host, and explains a timeout if there is none', async () => {
+    const { caller, addHost } = await startHosts({ Log }, { hosts: 0 })
+
+    const waiting = caller.actor<Log>('Log', 'a').add(1)
+    await expect(caller.actor<Log>('Log', 'b', { timeout: 200 }).add(1)).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+    await expect(caller.actor<Log>('Log', 'b', { timeout: 10 }).add(1)).rejects.toThrow('hostActors({ Log })')
+    await addHost()
+
+    expect(await waiting).toBe(1)
+  })
+
+  it('fails waiting calls when their node closes', async () => {
+    const { caller } = await startHosts({ Log }, { hosts: 0 })
+    const failed = expect(caller.actor<Log>('Log', 'a').add(1)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+
+    await caller.close()
+
+    await failed
+    await expect(caller.actor<Log>('Log', 'a').add(1)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+  })
+})
+
+describe('a deploy', () => {
+  it('replaces every host under load without a failed, lost or repeated call', async () => {
+    const { caller, hosts, addHost } = await startHosts({ Log }, { hosts: 2 })
+    const finish = startLoad(caller)
+
+    for (const host of hosts) {
+      await addHost()
+      await host.leave()
+    }
+
+    await finish()
+  })
+
+  it('lets a running method finish, and hands over the other actors in the meantime', async () => {
+    const [started, release] = [deferred<string>(), deferred()]
+    class Slow extends Log {
+      async wait(): Promise<number> {
+        started.resolve(this.node.name)
+        await release.promise
+        return this.add(this.signal.aborted)
+      }
+    }
+    const { caller, named } = await startHosts({ Log: Slow }, { hosts: 2 })
+    await locate(caller, 20)
+    const slow = caller.actor<Slow>('Log', 'slow')
+    const calls = Promise.all([slow.wait(), slow.add('queued')])
+    const host = named(await started.promise)
+
+    const left = host.leave()
+    await expect.poll(() => locate(caller, 20), EVENTUALLY).not.toContain(host.name)
+    release.resolve()
+    await Promise.all([left, calls])
+
+    expect(await slow.items()).toEqual([false, 'queued'])
+  })
+
+  it('sends a new method to a new host, or names the old host that still runs the actor', async () => {
+    class NewLog extends Log {
+      version(): number {
+        return 2
+      }
+    }
+    const { caller, host, addHost } = await startHosts({ Log })
+    await caller.actor<Log>('Log', 'live').add(1)
+    await addHost({ Log: NewLog })
+
+    for (const id of range(10)) expect(await caller.actor<NewLog>('Log', `${id}`).version()).toBe(2)
+    await expect(caller.actor<NewLog>('Log', 'live').version()).rejects.toMatchObject({
+      code: 'ERR_RPC_UNDEF',
+      message: `the actor class Log has no method version on ${host.name}`,
+    })
+  })
+})
+
+describe('a failover', () => {
+  it.for([0, 1])('loses and repeats no call when host %i crashes', async (index) => {
+    const { caller, cluster, hosts } = await startHosts({ Log }, { hosts: 3 })
+    const finish = startLoad(caller)
+    await locate(caller, 8)
+
+    await cluster.stop(hosts[index] as TsunagiNode)
+
+    await finish()
+  })
+
+  it('moves actors away from a frozen host, which takes actors again when it thaws', async () => {
+    const { caller, cluster, hosts } = await startHosts({ Log }, { hosts: 3, store: SHORT_LEASE })
+    const frozen = hosts[1] as TsunagiNode
+    const finish = startLoad(caller)
+    await locate(caller, 8)
+
+    cluster.pause(frozen)
+    expect(await locate(caller, 8)).not.toContain(frozen.name)
+    cluster.resume(frozen)
+
+    await finish()
+    let id = 100
+    await expect.poll(() => caller.actor<Log>('Log', `${id++}`).where(), EVENTUALLY).toBe(frozen.name)
+  })
+
+  it('keeps the state of one side after a partition, in a single instance', async () => {
+    const { cluster, hosts } = await startHosts({ Log }, { hosts: 2, store: SHORT_LEASE })
+    const logs = hosts.map((host) => host.actor<Log>('Log', 'a', { timeout: 50_000 }))
+    await logs[0]?.add('before')
+
+    cluster.partition(hosts.slice(1))
+    await Promise.all(logs.map((log, side) => log.add(side)))
+    await cluster.heal()
+
+    await expect.poll(async () => new Set(await Promise.all(logs.map((log) => log.where()))).size, EVENTUALLY).toBe(1)
+    expect(await logs[1]?.items()).toEqual(['before', expect.any(Number)])
+  })
+})
