@@ -28,7 +28,7 @@ class Counter extends GenServer {
   }
 
   terminate(reason) {
-    console.log(`counter: ends with ${this.#unsaved} unsaved${reason === atom('shutdown') ? ', in good order' : ''}`)
+    console.log(`counter: ends with ${this.#unsaved} unsaved${reason === atom('shutdown') ? ' (clean shutdown)' : ''}`)
   }
 }
 

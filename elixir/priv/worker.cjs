@@ -19,6 +19,10 @@ var __toESM = (mod, isNodeMode, target) => (target = mod != null ? __create(__ge
 	value: mod,
 	enumerable: true
 }) : target, mod));
+let node_fs = process.getBuiltinModule("node:fs");
+let node_module = process.getBuiltinModule("node:module");
+let node_path = process.getBuiltinModule("node:path");
+let node_url = process.getBuiltinModule("node:url");
 let node_buffer = process.getBuiltinModule("node:buffer");
 let node_util = process.getBuiltinModule("node:util");
 let node_perf_hooks = process.getBuiltinModule("node:perf_hooks");
@@ -26,15 +30,18 @@ let node_timers = process.getBuiltinModule("node:timers");
 node_timers = __toESM(node_timers, 1);
 let node_timers_promises = process.getBuiltinModule("node:timers/promises");
 let node_async_hooks = process.getBuiltinModule("node:async_hooks");
-let node_fs = process.getBuiltinModule("node:fs");
-let node_module = process.getBuiltinModule("node:module");
-let node_path = process.getBuiltinModule("node:path");
-let node_url = process.getBuiltinModule("node:url");
 let node_net = process.getBuiltinModule("node:net");
 let node_stream = process.getBuiltinModule("node:stream");
-// src/base/promise-like.ts
-function isPromiseLike(value) {
-	return typeof value?.then === "function";
+// src/base/redact.ts
+var MASK = "***";
+var SECRET_PARAMETER = /([?&][\w.-]{0,32}(?:pass|pwd|secret|token|key|auth)[\w.-]{0,32}=)[^&]*/gi;
+function redactUrl(url) {
+	const separator = url.indexOf("://");
+	if (separator === -1) return url;
+	const start = separator + 3;
+	const rest = url.slice(start).replace(SECRET_PARAMETER, `$1${MASK}`);
+	const at = rest.lastIndexOf("@");
+	return url.slice(0, start) + (at === -1 ? rest : MASK + rest.slice(at));
 }
 // src/base/errors.ts
 var TsunagiError = class TsunagiError extends Error {
@@ -53,7 +60,7 @@ var OptionError = class OptionError extends TsunagiError {
 	constructor(option, value, expected, message) {
 		super("ERR_INVALID_OPTION", message ?? `${option}: expected ${expected}, got ${describe(value)}`);
 		this.option = option;
-		this.value = value;
+		this.value = typeof value === "string" ? redactUrl(value) : value;
 	}
 	static {
 		OptionError.prototype.name = "OptionError";
@@ -71,9 +78,15 @@ function safeString(thrown) {
 		return describe(thrown);
 	}
 }
+function hasCode(error, code) {
+	return error instanceof TsunagiError && error.code === code;
+}
 function describe(value) {
 	switch (typeof value) {
-		case "string": return JSON.stringify(value.length > 60 ? `${value.slice(0, 57)}...` : value);
+		case "string": {
+			const text = redactUrl(value);
+			return JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text);
+		}
 		case "bigint": return `${value}n`;
 		case "function": return `a function${value.name === "" ? "" : ` (${value.name})`}`;
 		case "object":
@@ -82,6 +95,146 @@ function describe(value) {
 			return `an instance of ${value.constructor?.name ?? "Object"}`;
 		default: return String(value);
 	}
+}
+// src/serve/module-resolver.ts
+var ModuleResolver = class {
+	require;
+	#root;
+	#scope;
+	constructor(root, scope) {
+		this.#root = root;
+		this.#scope = scope;
+		this.require = (0, node_module.createRequire)((0, node_path.join)(root, "index.js"));
+	}
+	resolve(name) {
+		const found = this.#find(name) ?? this.#findWithQuery(name);
+		if (found !== void 0) return found;
+		const path = (0, node_path.resolve)(this.#root, name);
+		const extension = [
+			".mjs",
+			".ts",
+			".mts",
+			".cts"
+		].find((it) => (0, node_fs.existsSync)(path + it));
+		const hint = extension === void 0 ? "" : `. Did you mean '${name}${extension}'?`;
+		throw new Error(`Cannot find module '${name}' in ${this.#root}${hint}`);
+	}
+	#findWithQuery(name) {
+		const start = name.indexOf("?");
+		const found = start > 0 ? this.#find(name.slice(0, start)) : void 0;
+		return found !== void 0 && "file" in found ? {
+			file: found.file,
+			query: name.slice(start)
+		} : found;
+	}
+	#find(name) {
+		for (const request of this.#requestsFor(name)) try {
+			const file = this.require.resolve(request);
+			if ((0, node_path.isAbsolute)(file) || this.#scope === "nodejs") return {
+				file,
+				query: ""
+			};
+		} catch (error) {
+			const { code } = error;
+			if (code === "ERR_PACKAGE_PATH_NOT_EXPORTED") return this.#findUnexported(name);
+			if (code !== "MODULE_NOT_FOUND") throw error;
+		}
+	}
+	#requestsFor(name) {
+		const path = (0, node_path.resolve)(this.#root, name);
+		if (this.#scope === "nodejs") return name === "" ? [] : [
+			path,
+			name,
+			(0, node_path.join)(this.#root, name)
+		];
+		if (!isInside(this.#root, path)) return [];
+		return this.#hasPackage(name) ? [path, name] : [path];
+	}
+	#findUnexported(name) {
+		const file = (0, node_path.join)(this.#root, "node_modules", name);
+		if (this.#scope === "nodejs" && (0, node_fs.statSync)(file, { throwIfNoEntry: false })?.isFile() === true) return {
+			file,
+			query: ""
+		};
+		return { import: () => importFrom(this.#root, name) };
+	}
+	#hasPackage(name) {
+		const [scope = "", ...rest] = name.split("/");
+		return (0, node_fs.existsSync)((0, node_path.join)(this.#root, "node_modules", scope, scope.startsWith("@") ? rest[0] ?? "" : ""));
+	}
+};
+function importFrom(folder, name) {
+	const file = (0, node_path.join)(folder, "index.cjs");
+	const importer = new node_module.Module(file);
+	importer._compile("module.exports = (name) => import(name)", file);
+	return importer.exports(name);
+}
+function isInside(folder, path) {
+	const relativePath = (0, node_path.relative)(folder, path);
+	return relativePath !== "" && relativePath !== ".." && !relativePath.startsWith(`..${node_path.sep}`) && !(0, node_path.isAbsolute)(relativePath);
+}
+// src/serve/module-folder.ts
+var RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g;
+var ModuleFolder = class {
+	#resolver;
+	#loaded = new Map();
+	#modified = new Map();
+	#isProduction = process.env.NODE_ENV === "production";
+	constructor(folder, scope) {
+		if (!(0, node_fs.existsSync)(folder)) throw new OptionError("folder", folder, "a folder that exists");
+		this.#resolver = new ModuleResolver((0, node_fs.realpathSync)(folder), scope);
+	}
+	get isOutdated() {
+		for (const [file, time] of this.#modified) if (modifiedAt(file) !== time) return true;
+		return false;
+	}
+	load(name) {
+		const loaded = this.#loaded.get(name);
+		if (loaded !== void 0) return loaded;
+		const found = this.#resolver.resolve(name);
+		if ("import" in found) return found.import().then((namespace) => this.#cache(name, namespace));
+		const { file, query } = found;
+		if (!this.#isProduction && (0, node_path.isAbsolute)(file)) this.#watch(file);
+		if (query !== "") return import((0, node_url.pathToFileURL)(file).href + query);
+		try {
+			return this.#cache(name, this.#resolver.require(file));
+		} catch (error) {
+			const { code } = error;
+			if (code !== "ERR_REQUIRE_ASYNC_MODULE" && code !== "ERR_REQUIRE_ESM") throw withFile(error, file);
+			return import((0, node_url.pathToFileURL)(file).href).then((namespace) => this.#cache(name, namespace));
+		}
+	}
+	#cache(name, namespace) {
+		this.#loaded.set(name, namespace);
+		return namespace;
+	}
+	#watch(file) {
+		if (this.#modified.has(file) || file.includes(`${node_path.sep}node_modules${node_path.sep}`)) return;
+		this.#modified.set(file, modifiedAt(file));
+		const { resolve } = (0, node_module.createRequire)(file);
+		for (const [, path = ""] of (0, node_fs.readFileSync)(file, "utf8").matchAll(RELATIVE_IMPORT)) try {
+			this.#watch(resolve(path));
+		} catch {}
+	}
+};
+function withFile(error, file) {
+	if (!(error instanceof SyntaxError)) return error;
+	const location = error.stack?.includes(file) === true ? "" : `, in ${file} or a module that it imports`;
+	const hint = syntaxErrorHint(file);
+	return location === "" && hint === "" ? error : new SyntaxError(`${error.message}${location}${hint}`);
+}
+function syntaxErrorHint(file) {
+	if (/\.[jt]sx$/.test(file)) return ". Node.js cannot run JSX: compile or bundle the file";
+	const { typescript } = process.features;
+	if (!/\.[cm]?ts$/.test(file) || typescript) return "";
+	return `. Node.js ${process.version} cannot run TypeScript: use version 22.18 or newer, or compile the file`;
+}
+function modifiedAt(file) {
+	return (0, node_fs.statSync)(file, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+}
+// src/base/promise-like.ts
+function isPromiseLike(value) {
+	return typeof value?.then === "function";
 }
 // src/term/type-guards.ts
 function isPlainObject(value) {
@@ -257,7 +410,10 @@ var defaults = {
 	functionBytes: 256 * KiB,
 	storeRequests: 25e4,
 	storeRequestBytes: 256 * MiB,
-	storeLeases: 1e5
+	storeLeases: 1e5,
+	actors: 25e4,
+	actorMailbox: 1e4,
+	actorStateBytes: MiB
 };
 var defaultLimits = Object.freeze(defaults);
 var warnings = new Set();
@@ -439,7 +595,7 @@ var Printer = class {
 		if (name !== void 0) return quoteAtom(name);
 		switch (typeof value) {
 			case "number":
-				if (!Number.isFinite(value)) return notATerm(value);
+				if (!Number.isFinite(value)) return `#Number<${value}>`;
 				return Number.isSafeInteger(value) && !Object.is(value, -0) ? String(value) : floatText(value);
 			case "bigint": return String(value);
 			case "string": return this.#string(value);
@@ -460,7 +616,7 @@ var Printer = class {
 			close: "}",
 			parts: paired(value, " => ")
 		};
-		if (!isPlainObject(value)) return notATerm(value);
+		if (!isPlainObject(value)) return builtInShape(value) ?? notATerm(value);
 		return {
 			open: "#{",
 			close: "}",
@@ -490,6 +646,19 @@ var Printer = class {
 };
 function* properties(value) {
 	for (const name of Object.keys(value)) yield [new Verbatim(quoteAtom(name)), value[name]];
+}
+function builtInShape(value) {
+	if (node_util.types.isSet(value)) return {
+		open: "#Set<[",
+		close: "]>",
+		parts: commaSeparated(value)
+	};
+	if (node_util.types.isDate(value)) return `#Date<${value.toJSON() ?? "invalid"}>`;
+	if (node_util.types.isRegExp(value)) return `#RegExp<${String(value)}>`;
+	if (value instanceof URL) return `#URL<${value.href}>`;
+	if (value instanceof Error) return `#Error<${escapeText(String(value), ">")}>`;
+	if (!ArrayBuffer.isView(value) && !node_util.types.isArrayBuffer(value)) return void 0;
+	return `#${value.constructor.name}<${value.byteLength} bytes>`;
 }
 function notATerm(value) {
 	return `#NotATerm<${describe(value)}>`;
@@ -850,11 +1019,240 @@ var Fun = class Fun extends TermObject {
 		return `#Fun<${quoteAtom(module.name)}.${index}.${String(oldUniq)}>`;
 	}
 };
+// src/term/js-values.ts
+var MARK_KEY = atom("__js__");
+var MARK_VALUE = atom("tsunagi");
+var DATE_TIME = atom("Elixir.DateTime");
+var ISO_CALENDAR = atom("Elixir.Calendar.ISO");
+var MAP_SET = atom("Elixir.MapSet");
+var URI = atom("Elixir.URI");
+var RUNTIME_ERROR = atom("Elixir.RuntimeError");
+var NAN = atom("nan");
+var INFINITY = atom("infinity");
+var NEGATIVE_INFINITY = atom("neg_infinity");
+var DEFAULT_PORTS = new Map([
+	["ftp:", 21],
+	["http:", 80],
+	["https:", 443],
+	["ws:", 80],
+	["wss:", 443]
+]);
+var ERROR_CLASSES = new Map([
+	Error,
+	EvalError,
+	RangeError,
+	ReferenceError,
+	SyntaxError,
+	TypeError,
+	URIError
+].map((Class) => [Class.name, Class]));
+var VIEW_CLASSES = new Map([
+	"DataView",
+	"Int8Array",
+	"Uint8ClampedArray",
+	"Int16Array",
+	"Uint16Array",
+	"Int32Array",
+	"Uint32Array",
+	"BigInt64Array",
+	"BigUint64Array",
+	"Float16Array",
+	"Float32Array",
+	"Float64Array"
+].map((name) => [name, Reflect.get(globalThis, name)]));
+var unmarkedEmptyMaps = new WeakSet();
+function nonFiniteAtom(value) {
+	if (Number.isNaN(value)) return NAN;
+	return value > 0 ? INFINITY : NEGATIVE_INFINITY;
+}
+function nonFiniteNumber(term) {
+	if (term === NAN) return NaN;
+	if (term === INFINITY) return Number.POSITIVE_INFINITY;
+	return term === NEGATIVE_INFINITY ? Number.NEGATIVE_INFINITY : void 0;
+}
+function beamTerm(value) {
+	if (typeof value === "number") return Number.isFinite(value) ? value : nonFiniteAtom(value);
+	if (typeof value !== "object" || value === null || Array.isArray(value) || isTermObject(value)) return value;
+	return toStruct(value) ?? value;
+}
+function toStruct(value) {
+	switch (value[Symbol.toStringTag]) {
+		case void 0:
+			if (Object.getPrototypeOf(value) === Object.prototype) return void 0;
+			break;
+		case "Map":
+		case "Uint8Array": return;
+		case "URL": return uriStruct(value);
+	}
+	if (node_util.types.isDate(value)) return dateStruct(value);
+	if (node_util.types.isSet(value)) return setStruct(value);
+	if (value instanceof Error || node_util.types.isNativeError(value)) return errorStruct(value);
+	if (node_util.types.isRegExp(value)) return {
+		type: "RegExp",
+		source: value.source,
+		flags: value.flags
+	};
+	if (node_util.types.isArrayBuffer(value)) return {
+		type: "ArrayBuffer",
+		bytes: new Uint8Array(value)
+	};
+	if (!ArrayBuffer.isView(value)) return void 0;
+	return {
+		type: value[Symbol.toStringTag],
+		bytes: new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
+	};
+}
+function dateStruct(date) {
+	if (Number.isNaN(date.getTime())) return { type: "Invalid Date" };
+	return {
+		__struct__: DATE_TIME,
+		calendar: ISO_CALENDAR,
+		year: date.getUTCFullYear(),
+		month: date.getUTCMonth() + 1,
+		day: date.getUTCDate(),
+		hour: date.getUTCHours(),
+		minute: date.getUTCMinutes(),
+		second: date.getUTCSeconds(),
+		microsecond: tuple(date.getUTCMilliseconds() * 1e3, 3),
+		time_zone: "Etc/UTC",
+		zone_abbr: "UTC",
+		utc_offset: 0,
+		std_offset: 0
+	};
+}
+function setStruct(members) {
+	const map = new Map();
+	for (const member of members) map.set(member, []);
+	return {
+		__struct__: MAP_SET,
+		map
+	};
+}
+function errorStruct({ name, message, code, cause }) {
+	return {
+		__struct__: RUNTIME_ERROR,
+		__exception__: true,
+		message: typeof message === "string" ? message : "",
+		...typeof name === "string" && name !== "Error" && { name },
+		...(typeof code === "string" || typeof code === "number") && { code },
+		...cause !== void 0 && { cause }
+	};
+}
+function uriStruct({ href, protocol, hostname, port }) {
+	const parts = /^([^:]+):(?:\/\/([^/?#]*))?([^?#]+)?(?:\?([^#]*))?(?:#(.*))?$/s.exec(href);
+	if (parts === null) return void 0;
+	const [, scheme, authority = null, path = null, query = null, fragment = null] = parts;
+	return {
+		__struct__: URI,
+		scheme,
+		authority,
+		userinfo: authority?.includes("@") ? authority.slice(0, authority.lastIndexOf("@")) : null,
+		host: authority === null ? null : hostname.replace(/^\[|\]$/g, ""),
+		port: port === "" ? DEFAULT_PORTS.get(protocol) ?? null : Number(port),
+		path,
+		query,
+		fragment
+	};
+}
+function fromStruct(fields, charge) {
+	switch (fields.__struct__) {
+		case DATE_TIME: return toDate(fields);
+		case MAP_SET:
+			if (Array.isArray(fields.members)) return new Set(fields.members);
+			return fields.map instanceof Map ? new Set(fields.map.keys()) : void 0;
+		case URI: return toUrl(fields);
+		case RUNTIME_ERROR: return toError(fields);
+	}
+	const type = text(fields.type);
+	switch (type) {
+		case void 0: return;
+		case "Number": return nonFiniteNumber(fields.value);
+		case "Invalid Date": return new Date(NaN);
+		case "RegExp": return toRegExp(fields, charge);
+		default: return isBytes(fields.bytes) ? toView(type, fields.bytes) : void 0;
+	}
+}
+function toDate(fields) {
+	const { year, month, day, hour, minute, second, microsecond } = fields;
+	const parts = [
+		year,
+		month,
+		day,
+		hour,
+		minute,
+		second,
+		isTuple(microsecond) ? microsecond[0] : void 0
+	];
+	if (!parts.every(Number.isInteger) || fields.utc_offset !== 0 || fields.std_offset !== 0) return void 0;
+	const [y, mo, d, h, mi, s, us] = parts;
+	const date = new Date(0);
+	date.setUTCFullYear(y, mo - 1, d);
+	date.setUTCHours(h, mi, s, Math.floor(us / 1e3));
+	return date.getUTCMonth() === mo - 1 && date.getUTCDate() === d && date.getUTCHours() === h && date.getUTCMinutes() === mi && date.getUTCSeconds() === s ? date : void 0;
+}
+function toUrl(fields) {
+	const part = (prefix, field) => {
+		const value = text(field);
+		return value === void 0 ? "" : prefix + value;
+	};
+	const { scheme, authority, path, query, fragment } = fields;
+	const href = `${part("", scheme)}:${part("//", authority)}${part("", path)}${part("?", query)}${part("#", fragment)}`;
+	try {
+		return new URL(href);
+	} catch {
+		return;
+	}
+}
+function toError(fields) {
+	const message = text(fields.message);
+	if (message === void 0) return void 0;
+	const name = text(fields.name) ?? "Error";
+	const Class = ERROR_CLASSES.get(name) ?? Error;
+	const { stackTraceLimit } = Error;
+	Reflect.set(Error, "stackTraceLimit", void 0);
+	const error = new Class(message, fields.cause === void 0 ? void 0 : { cause: fields.cause });
+	Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+	if (name !== Class.name) Object.defineProperty(error, "name", {
+		value: name,
+		writable: true,
+		configurable: true
+	});
+	error.stack = String(error);
+	const code = typeof fields.code === "number" ? fields.code : text(fields.code);
+	return code === void 0 ? error : Object.assign(error, { code });
+}
+var REGEXP_CHARACTER_PARTS = 10;
+var UNICODE_PROPERTY_PARTS = 1e3;
+var STRING_PROPERTY_PARTS = 1e5;
+function toRegExp(fields, charge) {
+	const source = text(fields.source);
+	const flags = text(fields.flags);
+	if (source === void 0 || flags === void 0) return void 0;
+	charge(source.length * REGEXP_CHARACTER_PARTS);
+	charge((source.match(/\\[pP]\{/g)?.length ?? 0) * (flags.includes("v") ? STRING_PROPERTY_PARTS : UNICODE_PROPERTY_PARTS));
+	try {
+		return new RegExp(source, flags);
+	} catch {
+		return;
+	}
+}
+function toView(type, bytes) {
+	const buffer = (bytes.length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes)).buffer;
+	if (type === "ArrayBuffer") return buffer;
+	const View = VIEW_CLASSES.get(type);
+	return View === void 0 || bytes.length % (View.BYTES_PER_ELEMENT ?? 1) !== 0 ? void 0 : new View(buffer);
+}
+function text(field) {
+	if (typeof field === "string") return field;
+	return isBytes(field) ? asBuffer(field).toString("utf8") : void 0;
+}
 // src/term/decoder.ts
 var float$1 = new Float64Array(1);
 var floatBytes$1 = new Uint8Array(float$1.buffer);
 var LARGE_BINARY_BYTES = 4096;
 var MAX_BIG_BYTES = 2 ** 27 - 1;
+var SET_MEMBERS_FIELD = atom("map");
+var BYTES_FIELD = atom("bytes");
 var Decoder = class {
 	bytes = Buffer.alloc(0);
 	position = 0;
@@ -1000,6 +1398,7 @@ var Decoder = class {
 		return result;
 	}
 	#list(length, depth) {
+		if (length === 0) return this.#marked(depth);
 		this.#checkCount(length, 1, depth);
 		const list = [];
 		for (let i = 0; i < length; i++) list.push(this.#term(depth + 1));
@@ -1008,6 +1407,61 @@ var Decoder = class {
 			return list;
 		}
 		return this.#tail(list, depth);
+	}
+	#marked(depth) {
+		const { bytes, position } = this;
+		const isTwice = bytes[position] === 108 && position + 5 < this.end && bytes.readUInt32BE(position + 1) === 0;
+		if (isTwice) this.position += 5;
+		const kind = this.u8();
+		if (kind === 116) {
+			const pairs = this.u32();
+			if (isTwice && this.#maps === "object") return this.#map(pairs, depth);
+			this.#checkCount(pairs, 2, depth);
+			return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth);
+		}
+		if (kind === 109 && this.#binaries !== "string") {
+			const length = this.u32();
+			const value = this.#bytes(this.#consume(length), length);
+			return isTwice ? asBuffer(value) : value;
+		}
+		this.position--;
+		if (isIntegerTag(kind)) return BigInt(this.#term(depth));
+		if (!isAtomTag(kind)) return this.#tail([], depth);
+		const found = this.atom();
+		return nonFiniteNumber(found) ?? found.value;
+	}
+	#struct(fields, pairs, depth) {
+		for (let i = 0; i < pairs; i++) {
+			const key = this.#term(depth + 1);
+			if (fields.has(key)) throw this.fail("a map has the same key twice");
+			fields.set(key, this.#structField(key, depth + 1));
+		}
+		const struct = {};
+		for (const [key, value] of fields) {
+			const name = atomName(key);
+			if (name === void 0) return fields;
+			setProperty(struct, name, value);
+		}
+		return fromStruct(struct, (parts) => this.#countParts(parts)) ?? (this.#maps === "map" ? fields : struct);
+	}
+	#structField(key, depth) {
+		const kind = this.bytes[this.position];
+		if (key === SET_MEMBERS_FIELD && kind === 116) {
+			this.u8();
+			const size = this.u32();
+			this.#checkCount(size, 2, depth);
+			const members = new Map();
+			for (let i = 0; i < size; i++) members.set(this.#term(depth + 1), this.#term(depth + 1));
+			return members;
+		}
+		if (key !== BYTES_FIELD) return this.#term(depth);
+		const binaries = this.#binaries;
+		this.#binaries = "bytes";
+		try {
+			return this.#term(depth);
+		} finally {
+			this.#binaries = binaries;
+		}
 	}
 	#tail(list, depth) {
 		for (;;) switch (this.u8()) {
@@ -1166,7 +1620,12 @@ var Decoder = class {
 	}
 	#map(pairs, depth) {
 		this.#checkCount(pairs, 2, depth);
-		if (this.#maps === "map") return this.#fillMap(new Map(), pairs, depth);
+		if (pairs > 1 && this.#skipKeyMark()) return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth);
+		if (this.#maps === "map") {
+			const map = this.#fillMap(new Map(), pairs, depth);
+			if (pairs === 0) unmarkedEmptyMaps.add(map);
+			return map;
+		}
 		const keys = [];
 		const result = {};
 		for (let i = 0; i < pairs; i++) {
@@ -1187,6 +1646,12 @@ var Decoder = class {
 			else result[key.name] = value;
 		}
 		return result;
+	}
+	#skipKeyMark() {
+		const { bytes, position } = this;
+		const isMark = isAtomTag(bytes[position]) && this.atom() === MARK_KEY && isAtomTag(bytes[this.position]) && this.atom() === MARK_VALUE;
+		if (!isMark) this.position = position;
+		return isMark;
 	}
 	#fillMap(result, pairs, depth) {
 		const exactFloats = this.#exactFloats;
@@ -1223,6 +1688,9 @@ var Decoder = class {
 };
 function isAtomTag(kind) {
 	return kind === 82 || kind === 119 || kind === 118 || kind === 100 || kind === 115;
+}
+function isIntegerTag(kind) {
+	return kind === 97 || kind === 98 || kind === 110 || kind === 111;
 }
 function setProperty(result, name, value) {
 	if (name !== "__proto__") result[name] = value;
@@ -1346,6 +1814,11 @@ function replaceDeep(value, replace) {
 		const result = replaceDeep(pairs, replace);
 		return result === pairs ? value : new Map(result);
 	}
+	if (value instanceof Set) {
+		const members = [...value];
+		const result = replaceDeep(members, replace);
+		return result === members ? value : new Set(result);
+	}
 	if (!isPlainObject(value)) return replace(value);
 	let result;
 	for (const key of Object.keys(value)) {
@@ -1409,7 +1882,8 @@ function floatValue(value) {
 function beamKey(term) {
 	return computeKey(term, true);
 }
-function computeKey(term, loose) {
+function computeKey(value, loose) {
+	const term = beamTerm(value);
 	if (typeof term === "number" && floatValue(term) === void 0) return term;
 	if (typeof term === "bigint") return Number.isSafeInteger(Number(term)) ? Number(term) : term;
 	if (atomName(term) !== void 0) return isAtom(term) ? term.value : term;
@@ -1424,8 +1898,9 @@ function checkDepth(depth) {
 	if (depth <= defaultLimits.termDepth) return;
 	throw new TsunagiError("ERR_LIMIT", `a term is nested deeper than ${defaultLimits.termDepth} levels, or contains itself`);
 }
-function keyText(term, depth, loose) {
+function keyText(value, depth, loose) {
 	checkDepth(depth);
+	const term = beamTerm(value);
 	const name = atomName(term);
 	if (name !== void 0) return stringKey("a", name);
 	const float = floatValue(term);
@@ -1507,8 +1982,11 @@ var Encoder = class {
 	refs;
 	stringKeys = false;
 	markBytes = false;
+	marks = "all";
 	forBeam = false;
 	nativeRecords = false;
+	#isExact = false;
+	#marksWritten = 0;
 	constructor(out) {
 		this.out = out;
 	}
@@ -1532,7 +2010,9 @@ var Encoder = class {
 				}
 			case "boolean": return this.atom(value ? TRUE : FALSE);
 			case "undefined": return this.atom(UNDEFINED);
-			case "bigint": return this.#bigint(value);
+			case "bigint":
+				if (this.#isExact) this.#mark();
+				return this.#bigint(value);
 			default: throw new EncodeError(`a ${typeof value} has no Erlang form`);
 		}
 	}
@@ -1566,10 +2046,22 @@ var Encoder = class {
 				out.bytes[out.position++] = value;
 			} else out.tag32(98, value);
 		} else if (Number.isSafeInteger(value) && value !== 0) this.#bigint(BigInt(value));
-		else this.#float(value);
+		else if (Number.isFinite(value)) this.#float(value);
+		else if (this.markBytes) this.#struct({
+			type: "Number",
+			value: nonFiniteAtom(value)
+		}, 0);
+		else {
+			this.#mark();
+			this.atom(nonFiniteAtom(value));
+		}
+	}
+	#mark(count = 1) {
+		if (this.marks === "none") return;
+		for (let i = 0; i < count; i++) this.out.tag32(108, 0);
+		this.#marksWritten++;
 	}
 	#float(value) {
-		if (!Number.isFinite(value)) throw new EncodeError(`${value} has no Erlang form`);
 		const out = this.out;
 		out.ensure(9);
 		const { bytes, position } = out;
@@ -1652,7 +2144,7 @@ var Encoder = class {
 		const out = this.out;
 		const { length } = list;
 		if (length === 0) return out.u8(106);
-		if (length <= 65535 && isByteList(list)) {
+		if (length <= 65535 && isByteList(list, this.#isExact)) {
 			out.ensure(3 + length);
 			out.u8(107);
 			out.u16(length);
@@ -1665,14 +2157,9 @@ var Encoder = class {
 	}
 	#object(value, depth) {
 		const out = this.out;
-		if (isBytes(value)) {
-			if (this.markBytes && value.length > 0) {
-				out.tag32(77, value.length);
-				out.u8(8);
-			} else out.tag32(109, value.length);
-			return out.raw(value);
-		}
+		if (isBytes(value)) return this.#bytes(value);
 		if (value instanceof Pid) return this.pid(value);
+		if (value instanceof ExactValue) return this.#exact(value, depth);
 		if (value instanceof EncodedTerm) return this.#encoded(value);
 		if (value instanceof Reference) return this.reference(value);
 		if (isMap(value)) return this.#map(value, depth);
@@ -1702,7 +2189,45 @@ var Encoder = class {
 		if (value instanceof Port) return this.#port(value);
 		if (value instanceof NativeRecord) return this.#record(value, depth);
 		if (isAtom(value)) return this.atom(atom(value.name));
-		throw new EncodeError(`an instance of ${value.constructor?.name ?? "an unknown class"} has no Erlang form${value instanceof Date ? " (send getTime() or toISOString())" : ""}`);
+		const struct = node_util.types.isSet(value) ? distinctSetStruct(value) : toStruct(value);
+		if (struct !== void 0) return this.#struct(struct, depth);
+		throw new EncodeError(`an instance of ${value.constructor?.name ?? "an unknown class"} has no Erlang form`);
+	}
+	#bytes(value) {
+		const out = this.out;
+		const keepsBuffer = this.#isExact && Buffer.isBuffer(value);
+		if (this.markBytes && value.length > 0 && !keepsBuffer) {
+			out.tag32(77, value.length);
+			out.u8(8);
+		} else {
+			if (this.#isExact || this.markBytes || this.forBeam) this.#mark(keepsBuffer ? 2 : 1);
+			out.tag32(109, value.length);
+		}
+		out.raw(value);
+	}
+	#exact({ value }, depth) {
+		const { stringKeys } = this;
+		const wasExact = this.#isExact;
+		this.stringKeys = false;
+		this.#isExact = true;
+		try {
+			this.#term(value, depth);
+		} finally {
+			this.stringKeys = stringKeys;
+			this.#isExact = wasExact;
+		}
+	}
+	#struct(struct, depth) {
+		if (depth >= MAX_DEPTH) throw tooDeep();
+		const fields = Object.entries(struct);
+		if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE]);
+		else this.#mark();
+		this.out.tag32(116, fields.length);
+		for (const [name, value] of fields) {
+			this.atom(atom(name), true);
+			if (name === "map") this.#pairs(value, depth + 1);
+			else this.#term(value, depth + 1);
+		}
 	}
 	#encoded({ atoms, keys, bytes }) {
 		const { refs } = this;
@@ -1717,12 +2242,13 @@ var Encoder = class {
 		const out = this.out;
 		const at = out.position - out.start;
 		out.tag32(116, 0);
+		const stringKeys = this.stringKeys && !isAtom(value.__struct__);
 		let pairs = 0;
 		let keysWellFormed = true;
 		for (const key in value) {
 			if (!Object.hasOwn(value, key)) continue;
 			pairs++;
-			if (this.stringKeys) keysWellFormed = this.#string(key) && keysWellFormed;
+			if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed;
 			else this.atom(atom(key), true);
 			this.#term(value[key], depth + 1);
 		}
@@ -1735,20 +2261,28 @@ var Encoder = class {
 		bytes[position + 4] = pairs;
 	}
 	#map(value, depth) {
+		if (this.#isExact ? hasOnlyAtomKeys(value) : value.size === 0 && this.marks === "all" && !unmarkedEmptyMaps.has(value)) this.#mark(2);
+		this.#pairs(value, depth);
+	}
+	#pairs(value, depth) {
 		if (depth >= MAX_DEPTH) throw tooDeep();
 		const out = this.out;
 		out.tag32(116, value.size);
 		const seen = value.size > 1 ? new Set() : void 0;
+		let hasMarkedKey = false;
 		for (const [key, element] of value) {
 			const from = out.position - out.start;
+			const marksWritten = this.#marksWritten;
 			this.#term(key, depth + 1);
+			hasMarkedKey ||= this.#marksWritten !== marksWritten;
 			if (seen !== void 0) {
 				const same = !this.forBeam || Array.isArray(key) && !hasOtherEncoding(key) ? out.bytes.toString("latin1", out.start + from, out.position) : beamKey(key);
-				if (seen.has(same)) throw new EncodeError(`two keys of a Map are the same Erlang term${this.forBeam ? " (0.0 and -0.0 are the same key until OTP 26)" : ""}`);
+				if (seen.has(same)) throw duplicateKey(this.forBeam);
 				seen.add(same);
 			}
 			this.#term(element, depth + 1);
 		}
+		if (hasMarkedKey && distinct(value.keys()).length < value.size) throw duplicateKey(this.forBeam);
 	}
 	pid(value) {
 		const out = this.out;
@@ -1791,12 +2325,14 @@ var Encoder = class {
 		this.#term(oldIndex, depth + 1);
 		this.#term(oldUniq, depth + 1);
 		this.pid(pid);
-		const mark = this.markBytes;
+		const { markBytes, marks } = this;
 		this.markBytes = false;
+		this.marks = "none";
 		try {
 			this.#elements(free, depth);
 		} finally {
-			this.markBytes = mark;
+			this.markBytes = markBytes;
+			this.marks = marks;
 		}
 		out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at);
 	}
@@ -1812,8 +2348,28 @@ var Encoder = class {
 		for (const element of value.fields.values()) this.#term(element, depth + 1);
 	}
 };
-function isByteList(list) {
-	for (const item of list) if (typeof item === "bigint" ? item < 0n || item > 255n : !isByte(item)) return false;
+function distinct(values) {
+	const byKey = new Map();
+	try {
+		for (const value of values) byKey.set(beamKey(value), value);
+	} catch (error) {
+		throw hasCode(error, "ERR_LIMIT") ? tooDeep() : error;
+	}
+	return [...byKey.values()];
+}
+function distinctSetStruct(set) {
+	const members = distinct(set);
+	return members.length === set.size ? setStruct(set) : {
+		...setStruct(members),
+		members: [...set]
+	};
+}
+function hasOnlyAtomKeys(map) {
+	for (const key of map.keys()) if (atomName(key) === void 0) return false;
+	return true;
+}
+function isByteList(list, keepsBigints) {
+	for (const item of list) if (typeof item === "bigint" ? keepsBigints || item < 0n || item > 255n : !isByte(item)) return false;
 	return true;
 }
 function isByte(item) {
@@ -1827,9 +2383,21 @@ function hasOtherEncoding(term) {
 function tooLarge(what, size, limit, unit) {
 	return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`);
 }
+function duplicateKey(forBeam) {
+	return new EncodeError(`two keys of a Map are the same Erlang term${forBeam ? " (0.0 and -0.0 are the same key until OTP 26)" : ""}`);
+}
 function tooDeep() {
 	return new EncodeError(`a value is nested deeper than ${MAX_DEPTH} levels, or contains itself`);
 }
+var ExactValue = class ExactValue {
+	static {
+		brandClass(ExactValue, "ExactValue");
+	}
+	value;
+	constructor(value) {
+		this.value = value;
+	}
+};
 var EncodedTerm = class {
 	bytes;
 	atoms;
@@ -2058,6 +2626,10 @@ function writeTerm(term, context) {
 	const bytes = Buffer.allocUnsafe(writer.position);
 	writer.bytes.copy(bytes, 0, 0, writer.position);
 	writer.reset();
+	encoder.refs = void 0;
+	encoder.marks = "all";
+	encoder.markBytes = false;
+	encoder.forBeam = false;
 	cachedContext = context;
 	return bytes;
 }
@@ -2067,6 +2639,7 @@ function encode(value, options) {
 	const compressed = options?.compressed ?? false;
 	const context = acquireContext();
 	context.encoder.stringKeys = options?.keys === "strings";
+	context.encoder.marks = "non-terms";
 	context.writer.u8(131);
 	const bytes = writeTerm(term, context);
 	return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed);
@@ -2103,7 +2676,8 @@ function locate(value, path, depth, probe) {
 		probe.encoder.write(value);
 		return;
 	} catch {
-		if (probe.writer.position === 0 || typeof value !== "object" || value === null) return path;
+		if (typeof value !== "object" || value === null) return path;
+		if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path;
 	}
 	for (const [step, child] of children(value)) {
 		const found = locate(child, path + step, depth + 1, probe);
@@ -2123,7 +2697,12 @@ function* children(value) {
 			yield [typeof key === "string" ? `.get(${JSON.stringify(key)})` : ` (value ${i})`, element];
 			i++;
 		}
-	} else for (const [key, element] of Object.entries(value)) yield [/^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`, element];
+	} else if (value instanceof ExactValue) yield ["", value.value];
+	else if (node_util.types.isSet(value)) {
+		let i = 0;
+		for (const member of value) yield [` (member ${i++})`, member];
+	} else if (value instanceof Error) yield [".cause", value.cause];
+	else for (const [key, element] of Object.entries(value)) yield [/^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`, element];
 }
 // src/serve/handlers.ts
 var Handlers = class {
@@ -2222,92 +2801,6 @@ var StreamArgument = class {
 		this.#wake();
 	}
 };
-// src/serve/module-folder.ts
-var RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g;
-var ModuleFolder = class {
-	#root;
-	#require;
-	#loaded = new Map();
-	#modified = new Map();
-	#isProduction = process.env.NODE_ENV === "production";
-	constructor(folder) {
-		if (!(0, node_fs.existsSync)(folder)) throw new OptionError("folder", folder, "a folder that exists");
-		this.#root = (0, node_fs.realpathSync)(folder);
-		this.#require = (0, node_module.createRequire)((0, node_path.join)(this.#root, "index.js"));
-	}
-	get isOutdated() {
-		for (const [file, time] of this.#modified) if (modifiedAt(file) !== time) return true;
-		return false;
-	}
-	load(name) {
-		const loaded = this.#loaded.get(name);
-		if (loaded !== void 0) return loaded;
-		const file = this.#find(name);
-		if (!this.#isProduction) this.#watch(file);
-		try {
-			return this.#cache(name, this.#require(file));
-		} catch (error) {
-			const { code } = error;
-			if (code !== "ERR_REQUIRE_ASYNC_MODULE" && code !== "ERR_REQUIRE_ESM") throw withFile(error, file);
-			return import((0, node_url.pathToFileURL)(file).href).then((namespace) => this.#cache(name, namespace));
-		}
-	}
-	#cache(name, namespace) {
-		this.#loaded.set(name, namespace);
-		return namespace;
-	}
-	#watch(file) {
-		if (this.#modified.has(file) || file.includes(`${node_path.sep}node_modules${node_path.sep}`)) return;
-		this.#modified.set(file, modifiedAt(file));
-		const { resolve } = (0, node_module.createRequire)(file);
-		for (const [, path = ""] of (0, node_fs.readFileSync)(file, "utf8").matchAll(RELATIVE_IMPORT)) try {
-			this.#watch(resolve(path));
-		} catch {}
-	}
-	#find(name) {
-		const path = (0, node_path.resolve)(this.#root, name);
-		if (isInside(this.#root, path)) for (const request of [path, name]) {
-			if (request === name && !this.#hasPackage(name)) continue;
-			try {
-				const file = this.#require.resolve(request);
-				if ((0, node_path.isAbsolute)(file)) return file;
-			} catch (error) {
-				if (error.code !== "MODULE_NOT_FOUND") throw error;
-			}
-		}
-		const extension = [
-			".mjs",
-			".ts",
-			".mts",
-			".cts"
-		].find((it) => (0, node_fs.existsSync)(path + it));
-		const hint = extension === void 0 ? "" : `. Did you mean '${name}${extension}'?`;
-		throw new Error(`Cannot find module '${name}' in ${this.#root}${hint}`);
-	}
-	#hasPackage(name) {
-		const [scope = "", ...rest] = name.split("/");
-		return (0, node_fs.existsSync)((0, node_path.join)(this.#root, "node_modules", scope, scope.startsWith("@") ? rest[0] ?? "" : ""));
-	}
-};
-function isInside(folder, path) {
-	const relativePath = (0, node_path.relative)(folder, path);
-	return relativePath !== "" && relativePath !== ".." && !relativePath.startsWith(`..${node_path.sep}`) && !(0, node_path.isAbsolute)(relativePath);
-}
-function withFile(error, file) {
-	if (!(error instanceof SyntaxError)) return error;
-	const location = error.stack?.includes(file) === true ? "" : `, in ${file} or a module that it imports`;
-	const hint = syntaxErrorHint(file);
-	return location === "" && hint === "" ? error : new SyntaxError(`${error.message}${location}${hint}`);
-}
-function syntaxErrorHint(file) {
-	if (/\.[jt]sx$/.test(file)) return ". Node.js cannot run JSX: compile or bundle the file";
-	const { typescript } = process.features;
-	if (!/\.[cm]?ts$/.test(file) || typescript) return "";
-	return `. Node.js ${process.version} cannot run TypeScript: use version 22.18 or newer, or compile the file`;
-}
-function modifiedAt(file) {
-	return (0, node_fs.statSync)(file, { throwIfNoEntry: false })?.mtimeMs ?? 0;
-}
 // src/serve/pipes.ts
 var INPUT_FD = 3;
 var OUTPUT_FD = 4;
@@ -2536,8 +3029,8 @@ var STREAM_VIEW = atom("stream");
 var RESTART = encode(atom("restart"));
 var DONE = encode(atom("done"));
 var EMPTY = Buffer.alloc(0);
-async function serveModules(modules) {
-	const folder = typeof modules === "string" ? new ModuleFolder(modules) : void 0;
+async function serve(modules) {
+	const folder = modules instanceof ModuleFolder ? modules : void 0;
 	const calls = new Calls((name) => {
 		if (folder !== void 0) return folder.load(name);
 		if (!Object.hasOwn(modules, name)) throw new Error(`Cannot find module '${name}'`);
@@ -2690,4 +3183,4 @@ function callFunction(module, [name, ...names], args) {
 }
 // src/serve/worker.ts
 var [, , folder = "."] = process.argv;
-serveModules(folder).then(() => process.exit());
+serve(new ModuleFolder(folder, process.env.TSUNAGI_RESOLVE === "nodejs" ? "nodejs" : "folder")).then(() => process.exit());

@@ -1,4 +1,4 @@
-// A queue of mails, and two workers. One of them is killed while it sends a mail, and the other one sends that mail again.
+// An email queue with two workers. One is killed in the middle of a job, and the other retries that job.
 //
 //   npm install bullmq && node examples/bullmq/start.mjs
 import { spawn } from 'node:child_process'
@@ -9,9 +9,9 @@ import { startNode } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 
 const people = ['ada', 'alan', 'barbara', 'donald', 'edsger', 'grace', 'joe', 'leslie', 'radia', 'robert']
-const node = await startNode({ cluster: 'mails' })
-const mails = new Queue('mails', { connection: node }, createTsunagiBackend)
-await mails.addBulk(people.map((to) => ({ name: 'mail', data: { to } })))
+const node = await startNode({ cluster: 'emails' })
+const emails = new Queue('emails', { connection: node }, createTsunagiBackend)
+await emails.addBulk(people.map((to) => ({ name: 'email', data: { to } })))
 
 const program = fileURLToPath(new URL('worker.mjs', import.meta.url))
 const sent = new Set()
@@ -20,9 +20,9 @@ const workers = ['ann', 'bob'].map((name) => {
   createInterface({ input: child.stdout }).on('line', (line) => {
     console.log(line)
     const to = line.split(' ').at(-1)
-    if (line.includes('has sent')) sent.add(to)
+    if (line.includes(' sent ')) sent.add(to)
     else if (name === 'ann' && sent.size >= 3 && !child.killed) {
-      console.log('ann is killed')
+      console.log('killing ann')
       child.kill('SIGKILL')
     }
     if (sent.size === people.length) void stop()
@@ -32,9 +32,9 @@ const workers = ['ann', 'bob'].map((name) => {
 
 async function stop() {
   for (const worker of workers) worker.kill()
-  await mails.close()
+  await emails.close()
   await node.leave()
 }
 process.once('SIGINT', stop)
 process.once('SIGTERM', stop)
-process.once('exit', () => console.log(`${sent.size} of ${people.length} mails were sent`))
+process.once('exit', () => console.log(`${sent.size} of ${people.length} emails were sent`))

@@ -1,4 +1,4 @@
-// Sends mails, one after the other.
+// Sends emails one at a time.
 //
 //   node examples/bullmq/worker.mjs ann
 import { setTimeout } from 'node:timers/promises'
@@ -7,14 +7,14 @@ import { startNode } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 
 const [, , name] = process.argv
-const node = await startNode({ cluster: 'mails' })
+const node = await startNode({ cluster: 'emails' })
 
 async function send({ data }) {
-  console.log(`${name} sends the mail to ${data.to}`)
-  await setTimeout(200) // Stands for work.
-  console.log(`${name} has sent the mail to ${data.to}`)
+  console.log(`${name} is sending an email to ${data.to}`)
+  await setTimeout(200) // Simulates work.
+  console.log(`${name} sent an email to ${data.to}`)
 }
-const worker = new Worker('mails', send, { connection: node }, createTsunagiBackend)
+const worker = new Worker('emails', send, { connection: node }, createTsunagiBackend)
 
 for (const signal of ['SIGINT', 'SIGTERM']) {
   process.once(signal, async () => {

@@ -98,7 +98,7 @@ describe('the examples', () => {
       '2 children run',
       'counted to 4',
       'clock: closed',
-      'counter: ends with 1 unsaved, in good order',
+      'counter: ends with 1 unsaved (clean shutdown)',
     ])
   })
 
