@@ -105,7 +105,7 @@ export class TermNormalizer {
 
   /** @throws OptionError; EncodeError for a value that Erlang cannot represent */
   key(key: Term): Term {
-    if (key === undefined) throw new OptionError('key', key, 'a key')
+    if (key === undefined || Number.isNaN(key)) throw new OptionError('key', key, 'a key')
     if (!this.#allowsAnyTerm) checkKey(key)
     return exactCopy(key, this.#options)
   }
