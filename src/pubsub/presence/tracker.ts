@@ -85,6 +85,8 @@ export class Tracker {
   readonly #reportedClocks = new Map<string, number>()
   /** See {@link Tracker.isSynced}. */
   readonly #synced = new Set<string>()
+  /** The nodes that have joined in this period. */
+  readonly #newcomers = new Set<string>()
   #silentPeriods: number
   #samplePeriods: number
   #references = 0
@@ -132,11 +134,10 @@ export class Tracker {
     this.#changed({ joins: [], leaves: entries })
   }
 
-  /** Called when a node joins the pub/sub. Requests its entries. */
+  /** Called when a node joins the pub/sub. Requests its entries, and sends it a heartbeat in the next period. */
   nodeUp(node: string): void {
     this.#requestTransfer(node)
-    // Send a heartbeat in the next period, so that the new node learns of this one.
-    this.#silentPeriods = this.#setup.options.maxSilentPeriods
+    this.#newcomers.add(node)
   }
 
   /** Handles a message from another node, decoded with `maps: 'map'` and `floats: 'exact'`. Never throws. */
@@ -278,7 +279,13 @@ export class Tracker {
     } else if (this.#silentPeriods >= options.maxSilentPeriods) {
       transport.broadcast(heartbeat(replica, undefined, this.#state.clocks, 'plain'))
       this.#silentPeriods = 0
-    } else this.#silentPeriods++
+    } else {
+      // Only newcomers need to learn of this node. A broadcast by every node would cost N² clocks of N entries each.
+      for (const node of this.#newcomers)
+        transport.send(node, heartbeat(replica, undefined, this.#state.clocks, 'plain'))
+      this.#silentPeriods++
+    }
+    this.#newcomers.clear()
   }
 
   #requestMissed(): void {

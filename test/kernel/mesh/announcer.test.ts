@@ -60,6 +60,15 @@ describe('the announcer', () => {
     expect([later(100_000), clock.pending]).toEqual([[], 0])
   })
 
+  it('reports a node that others introduce only to later subscribers', () => {
+    announcer.subscribe(link(X))
+    announcer.up('c@host', 'active', true)
+    expect(later()).toEqual([])
+    announcer.subscribe(link(Y))
+    announcer.down('c@host')
+    expect(later()).toEqual([`${Y} +c@host`, `${Y} -c@host`])
+  })
+
   it('does not report a node to itself, nor to a peer that reported it', () => {
     announcer.up(X, 'active')
     announcer.subscribe(link(X))

@@ -64,6 +64,17 @@ describe('the mesh', () => {
     ])
   })
 
+  it('connects two larger clusters, although neither end of the first link needs an introduction', async () => {
+    const start = (names: string[]) =>
+      Promise.all(names.map((name, i) => cluster.start(name, { connectTo: i === 0 ? [] : `${names[0]}@127.0.0.1` })))
+    const all = [...(await start(['a', 'c', 'e', 'g'])), ...(await start(['b', 'd', 'f', 'h']))]
+    await Promise.all(all.map((node) => node.ready({ nodes: 3, timeout: 20_000 })))
+
+    await all[3]?.connect('h@127.0.0.1')
+    await Promise.all(all.map((node) => node.ready({ nodes: 7, timeout: 20_000 })))
+    expect(all.map((node) => node.nodes().length)).toEqual(Array(8).fill(7))
+  })
+
   it('also reports to nodes that do not dial, so that others dial them', async () => {
     const a = await cluster.start('a', { mesh: false })
     const b = await cluster.start('b', { mesh: false, connectTo: A })

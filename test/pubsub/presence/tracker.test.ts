@@ -38,6 +38,15 @@ describe('a tracker', () => {
     expect(net.list(1)).toEqual(net.expected())
   })
 
+  it('sends a heartbeat only to the node that has joined', () => {
+    const net = new FakeTrackers(['a', 'b', 'c'])
+    net.clock.advance(400)
+    traffic(net)
+    net.at(0).tracker.nodeUp(net.at(2).name)
+    net.clock.advance(3000)
+    expect(traffic(net).filter((line) => line.endsWith('heartbeat'))).toEqual(['a c heartbeat'])
+  })
+
   it('requests what it missed from the node that has seen most, and receives only that', () => {
     const net = new FakeTrackers(['a', 'b', 'c'])
     net.clock.advance(1000)
