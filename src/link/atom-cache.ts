@@ -133,12 +133,13 @@ export class OutgoingAtomCache implements AtomRefs {
 
   index(atom: Atom, isKey: boolean): number {
     const slot = atom.id & this.#mask
-    if (this.#slots[slot] === atom) {
-      if (this.#usedBy[slot] === this.#messageId) return this.#refIndex[slot] as number
-      if (this.#count === MAX_REFS) return -1
-      return this.#add(slot, 0, 1)
-    }
+    if (this.#slots[slot] !== atom) return this.#insert(slot, atom, isKey)
+    if (this.#usedBy[slot] === this.#messageId) return this.#refIndex[slot] as number
+    return this.#count === MAX_REFS ? -1 : this.#add(slot, 0, 1)
+  }
 
+  /** Separate from {@link index}, so that V8 can inline the common case. */
+  #insert(slot: number, atom: Atom, isKey: boolean): number {
     this.#budget?.admit(atom, isKey)
     const { length } = atom.utf8
     if (this.#usedBy[slot] === this.#messageId || this.#count === MAX_REFS || length > 255) return -1

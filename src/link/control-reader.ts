@@ -4,16 +4,22 @@ import type { Decoder } from '../term/decoder.ts'
 import {
   type Atom,
   type AtomValue,
+  atom,
   type DecodeOptions,
+  ImproperList,
   isAtom,
   isTuple,
   Pid,
   Reference,
   type Term,
+  tuple,
 } from '../term/index.ts'
 import * as tag from '../term/tags.ts'
 import * as op from './control.ts'
 import { ProtocolError } from './errors.ts'
+
+const GEN_CALL = atom('$gen_call')
+const ALIAS_HEAD: readonly Term[] = [atom('alias')]
 
 /** Options of a {@link ControlReader}. */
 export interface ControlReaderOptions {
@@ -44,6 +50,8 @@ export class ControlReader {
   #payloadStart = 0
   /** Set if the current message's payload was discarded, to the error that explains why. */
   #rejection: TsunagiError | undefined
+  /** The `{Pid, Tag}` of the last BARE_CALL. */
+  #caller: Term
 
   constructor(decoder: Decoder, options: ControlReaderOptions) {
     this.#decoder = decoder
@@ -106,17 +114,42 @@ export class ControlReader {
       }
       default:
         // Not a `case`: V8 only builds a jump table if the numbers are close together.
-        return operation === op.CALL ? this.#call(arity) : this.#readOtherSignal(operation, arity)
+        if (operation === op.BARE_REPLY) return this.#bareReply(arity)
+        if (operation === op.BARE_CALL || operation === op.CALL) return this.#call(operation, arity)
+        return this.#readOtherSignal(operation, arity)
     }
   }
 
-  #call(arity: number): void {
-    this.#checkArity(op.CALL, arity, 4)
+  #call(operation: number, arity: number): void {
+    this.#checkArity(operation, arity, 4)
     const from = this.#peerPid()
     const ref = this.#ref()
     const to = this.#pidOrName(this.#self)
     this.#handler.monitor(from, to, ref, true)
-    this.#deliver(this.#receiver(to))
+    if (operation === op.CALL) return this.#deliver(this.#receiver(to))
+
+    this.#caller = tuple(from, new ImproperList(ALIAS_HEAD, ref))
+    if (this.#rejection !== undefined) return this.#handler.refused?.([GEN_CALL, this.#caller], this.#rejection)
+    const receiver = this.#receiver(to)
+    this.#payloadStart = this.#decoder.position
+    receiver?.deliver(this.#decodeBareCall(receiver.terms), this.#size, this.#peer, this.#decodeBareCall)
+  }
+
+  readonly #decodeBareCall = (terms: DecodeOptions | undefined): Term =>
+    tuple(GEN_CALL, this.#caller, this.#decodeAgain(terms))
+
+  #bareReply(arity: number): void {
+    this.#checkArity(op.BARE_REPLY, arity, 2)
+    const alias = this.#ref()
+    if (this.#rejection !== undefined) return this.#handler.refused?.([], this.#rejection)
+    const receiver = this.#handler.receiverByAlias(alias)
+    if (receiver?.deliverReply !== undefined) return receiver.deliverReply(this.#payloadAs(receiver.terms), this.#peer)
+
+    // A process has built the request by hand, and expects the whole reply in its mailbox.
+    this.#payloadStart = this.#decoder.position
+    const decodeReply = (terms: DecodeOptions | undefined): Term =>
+      tuple(new ImproperList(ALIAS_HEAD, alias), this.#decodeAgain(terms))
+    receiver?.deliver(decodeReply(receiver.terms), this.#size, this.#peer, decodeReply)
   }
 
   #regSend(token: boolean): void {
@@ -160,7 +193,7 @@ export class ControlReader {
     return decoder.u8() === tag.SMALL_TUPLE && decoder.u8() === 3 ? [decoder.read(), decoder.read()] : []
   }
 
-  readonly #decodeAgain = (terms: DecodeOptions): Term => {
+  readonly #decodeAgain = (terms: DecodeOptions | undefined): Term => {
     this.#decoder.position = this.#payloadStart
     return this.#payloadAs(terms)
   }
@@ -348,9 +381,8 @@ export class ControlReader {
     }
     decoder.u8()
     decoder.atom()
-    decoder.u32()
-    decoder.u32()
-    decoder.u32()
+    // The id, the serial and the creation.
+    decoder.skip(12)
   }
 
   /** Reads a pid that may belong to any node. */
@@ -432,6 +464,8 @@ export interface Receiver {
    * @param token the trace token of the message
    */
   deliver(message: Term, bytes: number, peer: Atom, as: (terms: DecodeOptions) => Term, token?: Term): void
+  /** Delivers a reply without its tag. Only pending calls implement it. Must not throw. */
+  deliverReply?(reply: Term, peer: Atom): void
 }
 
 /** A peer's request to spawn a function on this node. Each one must be answered with a SPAWN_REPLY. */

@@ -37,5 +37,12 @@ export const ALTACT_SIG_SEND = 37 // {37, Flags, From, To[, Token]} + message or
 /** A Tsunagi extension, used only between nodes that both support the `call` feature. */
 export const CALL = 200 // {200, From, Ref, To} +; To: pid or name
 
+/**
+ * Tsunagi extensions for the `bare-call` feature: a GenServer's request and reply without the envelopes of `gen`, which
+ * would repeat the pid and the reference. The receiver restores the envelopes.
+ */
+export const BARE_CALL = 201 // {201, From, Ref, To} + request; like CALL
+export const BARE_REPLY = 202 // {202, Alias} + reply
+
 /** Flags of {@link ALTACT_SIG_SEND} (OTP 28). Unknown bits are ignored. */
 export const ALTACT = { priority: 1, token: 2, alias: 4, name: 8, exit: 16 } as const

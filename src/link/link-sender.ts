@@ -165,11 +165,14 @@ export class LinkSender {
     return this.#end(writer, from, name)
   }
 
-  /** CALL: a message that also makes the sender monitor the receiver. The peer must support the `call` feature. */
-  call(from: Pid, to: Pid | Atom, ref: Reference, message: Term): boolean {
+  /**
+   * CALL or BARE_CALL: a message that also makes the sender monitor the receiver. The peer must support the `call` or
+   * `bare-call` feature.
+   */
+  call(from: Pid, to: Pid | Atom, ref: Reference, message: Term, isBare = false): boolean {
     this.#checkQueueLimit()
 
-    const writer = this.#begin(from, to, 4, op.CALL)
+    const writer = this.#begin(from, to, 4, isBare ? op.BARE_CALL : op.CALL)
     try {
       writer.pid(from)
       writer.reference(ref)
@@ -181,6 +184,21 @@ export class LinkSender {
     }
 
     return this.#end(writer, from, to)
+  }
+
+  /** BARE_REPLY, to the alias of a call by `caller`. The peer must support the `bare-call` feature. */
+  bareReply(from: Pid, alias: Reference, reply: Term, caller: Pid): boolean {
+    this.#checkQueueLimit()
+
+    const writer = this.#begin(from, caller, 2, op.BARE_REPLY)
+    try {
+      writer.reference(alias)
+      writer.payload(reply)
+    } catch (error) {
+      throw writer.fail(reply, error)
+    }
+
+    return this.#end(writer, from, caller)
   }
 
   /** SEND_SENDER, or SEND if the peer does not support it; or SEND_SENDER_TT with a token that the peer accepts. */

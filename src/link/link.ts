@@ -72,6 +72,8 @@ export class Link {
   readonly send: LinkSender
   /** The features that the peer has announced; see `flags.ts`. Empty until its list arrives. */
   #features: ReadonlySet<string> = new Set()
+  /** Whether the peer has listed `bare-call`. Cached, because every call checks it. */
+  supportsBareCalls = false
   readonly #options: LinkOptions
   readonly #frames: FrameReader
   readonly #atoms = new IncomingAtomCache()
@@ -158,6 +160,7 @@ export class Link {
   /** Call this when the peer has identified itself as a Tsunagi node and listed its features. */
   setPeerFeatures(features: readonly string[]): void {
     this.#features = new Set(features)
+    this.supportsBareCalls = this.supports('bare-call')
     this.send.peerIsTsunagi()
     const largest = this.featureValue(LARGEST_MESSAGE_FEATURE)
     if (largest !== undefined && Number(largest) > 0) this.send.maxMessageBytes = Number(largest)

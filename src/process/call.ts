@@ -1,7 +1,6 @@
 import { hasCode, OptionError, withStackOfCaller } from '../base/errors.ts'
 import { duration, warnAboutUnknownOptions } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
-import { deferred } from '../base/wait.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { EncodeError } from '../term/errors.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
@@ -15,6 +14,7 @@ import {
   toAddress,
   toSignalTarget,
 } from './address.ts'
+import type { DeadlineQueue, Expiring } from './call-deadlines.ts'
 import { CallError, callErrorFromExit, formatTarget, timeoutError } from './call-error.ts'
 import { attachCarrier, OutgoingCall } from './call-trace.ts'
 import { type ExitSource, NOPROC } from './exit-reason.ts'
@@ -26,6 +26,7 @@ import { type Sender, sendMessage } from './send.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
 import type { Watchable, Watcher, Watchers } from './watchers.ts'
 
+const DEFAULT_TIMEOUT_MS = 5_000
 const CALL_OPTIONS = ['timeout', 'signal', 'terms']
 const CALLING_SELF = atom('calling_self')
 
@@ -44,22 +45,22 @@ export function call(
   caller: Caller,
   to: Destination,
   request: Term,
-  options: CallOptions = {},
+  options?: CallOptions,
   label: Atom = GEN_CALL,
 ): Promise<Term> {
   const { table } = caller
-  const { timeout = 5000, signal } = options
+  const { timeout = DEFAULT_TIMEOUT_MS, signal, terms } = options ?? {}
 
   try {
     warnAboutUnknownOptions(options, CALL_OPTIONS, 'call')
-    warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
+    warnAboutUnknownOptions(terms, TERM_OPTIONS, 'terms')
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
     const target = toAddress(to, table.router.nodeAtom)
     if (target instanceof Reference) throw new OptionError('to', to, 'a pid or a name: an alias cannot be monitored')
 
-    const pending = new PendingCall(table, caller, target, options.terms ?? caller.terms)
-    pending.expireAfter(timeout, table.clock, () => pending.timeOut(timeout))
+    const pending = new PendingCall(table, caller, target, terms ?? caller.terms)
+    table.deadlines.add(pending, timeout)
     pending.abortOn(signal)
     pending.send(label, request)
     return pending.reply
@@ -70,8 +71,22 @@ export function call(
 
 const rethrow = withStackOfCaller(CallError)
 
+/**
+ * Returns a promise that rejects with the stack of the code that awaits it. A call that fails is resolved with this
+ * promise, so that a call that succeeds needs only one. The extra step gives the two promises time to be chained.
+ */
+function rejectWithCallerStack(error: unknown): Promise<never> {
+  return Promise.resolve()
+    .then(() => Promise.reject(error))
+    .catch(rethrow)
+}
+
 /** A call that is waiting for its reply. */
-export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse, MessageReceiver {
+export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse, MessageReceiver, Expiring {
+  queue: DeadlineQueue | undefined = undefined
+  earlier: Expiring | undefined = undefined
+  later: Expiring | undefined = undefined
+  deadline = Number.POSITIVE_INFINITY
   list: Watchers | undefined = undefined
   previous: Watcher | undefined = undefined
   next: Watcher | undefined = undefined
@@ -93,13 +108,16 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   #outgoing: OutgoingCall | undefined
 
   constructor(table: ProcessTable, caller: Caller, to: Pid | RegisteredName, terms: DecodeOptions | undefined) {
-    const { promise, resolve, reject } = deferred<Term>()
-    super(resolve, reject)
+    let resolve!: (reply: Term | Promise<never>) => void
+    const reply = new Promise<Term>((settle) => {
+      resolve = settle
+    })
+    super(resolve, (error) => resolve(rejectWithCallerStack(error)))
     this.terms = terms
     this.#table = table
     this.#caller = caller
     this.#to = to
-    this.reply = promise.catch(rethrow)
+    this.reply = reply
     this.ref = table.references.create(this)
     caller.addCall(this)
   }
@@ -129,11 +147,10 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
         target: to instanceof Pid ? String(to) : to.name.name,
       }))
 
-      const message = callMessage(label, this.#caller.pid, this.ref, request)
-      if (node === router.nodeAtom) this.#sendLocal(message)
-      else this.#sendRemote(node, message)
+      if (node === router.nodeAtom) this.#sendLocal(callMessage(label, this.#caller.pid, this.ref, request))
+      else this.#sendRemote(node, label, request)
     } catch (error) {
-      this.fail(EncodeError.of(error, 2))
+      this.fail(error)
     }
   }
 
@@ -151,7 +168,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     process.deliver(message, 0)
   }
 
-  #sendRemote(node: Atom, message: Term): void {
+  #sendRemote(node: Atom, label: Atom, request: Term): void {
     const { router } = this.#table
     const to = this.#to
     const { pid } = this.#caller
@@ -161,11 +178,23 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
     const target = toSignalTarget(to)
     const token = this.#outgoing?.tokenFrom(pid)
-    if (token === undefined && router.call(pid, node, target, this.ref, message)) {
-      this.#hasRemoteMonitor = true
-      this.#piggybackNode = node
-      return
+    if (token === undefined && label === GEN_CALL && router.bareCall?.(pid, node, target, this.ref, request)) {
+      return this.#monitorPiggybacked(node)
     }
+
+    try {
+      this.#sendEnveloped(node, callMessage(label, pid, this.ref, request), token)
+    } catch (error) {
+      throw EncodeError.of(error, 2)
+    }
+  }
+
+  #sendEnveloped(node: Atom, message: Term, token: Term): void {
+    const { router } = this.#table
+    const to = this.#to
+    const { pid } = this.#caller
+    const target = toSignalTarget(to)
+    if (token === undefined && router.call(pid, node, target, this.ref, message)) return this.#monitorPiggybacked(node)
 
     router.monitor(pid, node, target, this.ref)
     this.#hasRemoteMonitor = true
@@ -175,14 +204,22 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     else router.sendToName(pid, node, to.name, message, token, this)
   }
 
+  #monitorPiggybacked(node: Atom): void {
+    this.#hasRemoteMonitor = true
+    this.#piggybackNode = node
+  }
+
   /** Receives the reply. It is sent to the alias, or to the caller's pid by servers that don't support aliases. */
   deliver(message: Term, _bytes?: number, peer?: Atom): void {
-    if (!isReply(message)) return
+    if (isReply(message)) this.deliverReply(message[1], peer)
+  }
+
+  deliverReply(reply: Term, peer?: Atom): void {
     if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
     this.#outgoing?.end()
     const { conditions } = this.#table
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(this.#to))
-    this.resolve(message[1])
+    this.resolve(reply)
   }
 
   timeOut(timeoutMs: number): void {
@@ -202,8 +239,11 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
   fail(error: unknown): void {
     if (this.isSettled) return
+    const { queue } = this
     this.#outgoing?.end({ error })
     this.reject(error)
+    // The node may be closing, and must not leave a timer behind.
+    queue?.closeIfEmpty()
   }
 
   override giveUp(reason: unknown): void {
@@ -222,6 +262,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   /** Removes the alias and the monitor. */
   protected override settled(): void {
     const { references, router } = this.#table
+    this.queue?.remove(this)
     references.drop(this.ref)
     this.#caller.forgetCall(this)
     this.#target?.unwatch(this)

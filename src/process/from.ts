@@ -4,9 +4,9 @@ import { EncodeError } from '../term/errors.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { toOutgoingTerm } from '../term/json-values.ts'
 import { type Sendable, type Term, type Tuple, tuple } from '../term/term.ts'
-import { findReplyAlias } from './gen.ts'
+import { findReplyAlias, plainAlias } from './gen.ts'
 import type { LocalProcess } from './local-process.ts'
-import { failRemoteCall } from './monitors.ts'
+import { failRemoteCall, removeRequestMonitor } from './monitors.ts'
 import { sendMessage } from './send.ts'
 
 /** The caller of a GenServer, passed to `handleCall`. Keep it to reply later. Each call gets one reply. */
@@ -40,11 +40,10 @@ export class From {
     this.#answered = true
 
     try {
-      // The alias is the reply address, and is removed with the call. Callers before OTP 24 have none.
-      const reply = tuple(this.tag, toOutgoingTerm(value, this.#server.valueOptions))
-      return sendMessage(this.#server, findReplyAlias(this.tag) ?? this.pid, reply, this.pid)
+      const reply = toOutgoingTerm(value, this.#server.valueOptions)
+      return this.#sendBare(reply) ?? this.#sendTagged(reply)
     } catch (error) {
-      if (!(error instanceof TsunagiError) || !this.#isCallerFault(error)) throw EncodeError.of(error, 1)
+      if (!(error instanceof TsunagiError) || !this.#isCallerFault(error)) throw error
       // Log at debug level, because a peer could otherwise flood the log.
       const { pid, table } = this.#server
       table.logger.debug(
@@ -69,6 +68,26 @@ export class From {
     }
     failRemoteCall(this.#server.table, tuple(this.pid, this.tag), error, this.#server)
     return true
+  }
+
+  /** Returns undefined if the caller needs the tag. */
+  #sendBare(reply: Term): boolean | undefined {
+    const alias = plainAlias(this.tag)
+    if (alias === undefined) return undefined
+
+    const { pid, table } = this.#server
+    const hasRoom = table.router.bareReply?.(pid, alias, reply, this.pid)
+    if (hasRoom !== undefined) removeRequestMonitor(table, alias)
+    return hasRoom
+  }
+
+  #sendTagged(reply: Term): boolean {
+    try {
+      // The alias is the reply address, and is removed with the call. Callers before OTP 24 have none.
+      return sendMessage(this.#server, findReplyAlias(this.tag) ?? this.pid, tuple(this.tag, reply), this.pid)
+    } catch (error) {
+      throw EncodeError.of(error, 1)
+    }
   }
 
   /** Whether a reply failed because of the caller rather than because of the value. */

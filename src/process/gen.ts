@@ -30,17 +30,18 @@ export function isFromTuple(term: Term): term is Tuple {
   return isTuple(term) && term.length === 2 && term[0] instanceof Pid
 }
 
+/** Returns the reference in a tag of exactly the form `[alias | Ref]`. */
+export function plainAlias(tag: Term): Reference | undefined {
+  if (!(tag instanceof ImproperList) || tag.elements.length !== 1 || tag.elements[0] !== ALIAS) return undefined
+  return tag.tail instanceof Reference ? tag.tail : undefined
+}
+
 /**
  * Returns the alias that a call's reply is sent to: the reference in `[alias | Ref]`, or in a list that starts with
  * that pair. Returns undefined for callers older than OTP 24, whose replies are sent to their pid.
  */
 export function findReplyAlias(tag: Term): Reference | undefined {
-  if (tag instanceof ImproperList) {
-    if (tag.elements.length === 1 && tag.elements[0] === ALIAS) {
-      return tag.tail instanceof Reference ? tag.tail : undefined
-    }
-    return nestedAlias(tag.elements[0])
-  }
+  if (tag instanceof ImproperList) return plainAlias(tag) ?? nestedAlias(tag.elements[0])
   return Array.isArray(tag) && !isTuple(tag) ? nestedAlias(tag[0]) : undefined
 }
 

@@ -18,14 +18,15 @@ import {
   Tuple,
 } from './term.ts'
 
-const float = new Float64Array(1)
-const floatBytes = new Uint8Array(float.buffer)
+const float = new DataView(new ArrayBuffer(8))
 
 /** Binaries of at least this size are copied into uninitialized memory, which `slice` would zero first. */
 const LARGE_BINARY_BYTES = 4096
 
 /** V8 limits a bigint to 2^30 bits. */
 const MAX_BIG_BYTES = 2 ** 27 - 1
+
+const PROTO_KEY = atom('__proto__')
 
 /** Fields of marked maps that are decoded the same way whatever the options. */
 const SET_MEMBERS_FIELD = atom('map')
@@ -96,6 +97,10 @@ export class Decoder {
     return position
   }
 
+  skip(count: number): void {
+    this.#consume(count)
+  }
+
   u8(): number {
     return this.bytes[this.#consume(1)] as number
   }
@@ -128,11 +133,12 @@ export class Decoder {
       case tag.INTEGER:
         return this.u32() | 0
       case tag.ATOM_CACHE_REF:
+        return this.#cachedAtom().value
       case tag.SMALL_ATOM_UTF8:
       case tag.ATOM_UTF8:
       case tag.ATOM:
       case tag.SMALL_ATOM:
-        return this.#readAtom(kind).value
+        return this.#inlineAtom(kind).value
       case tag.BINARY:
         return this.#binary(this.u32())
       case tag.SMALL_TUPLE:
@@ -195,14 +201,20 @@ export class Decoder {
     return this.#readAtom(this.u8())
   }
 
+  /** Kept small, so that V8 inlines the common case. */
   #readAtom(kind: number): Atom {
+    return kind === tag.ATOM_CACHE_REF ? this.#cachedAtom() : this.#inlineAtom(kind)
+  }
+
+  #cachedAtom(): Atom {
+    const index = this.u8()
+    const found = index < this.refCount ? this.refs?.[index] : undefined
+    if (found === undefined) throw this.fail('the header has no atom for this reference')
+    return found
+  }
+
+  #inlineAtom(kind: number): Atom {
     switch (kind) {
-      case tag.ATOM_CACHE_REF: {
-        const index = this.u8()
-        const found = index < this.refCount ? this.refs?.[index] : undefined
-        if (found === undefined) throw this.fail('the header has no atom for this reference')
-        return found
-      }
       case tag.SMALL_ATOM_UTF8:
         return this.#utf8Atom(this.u8())
       case tag.ATOM_UTF8:
@@ -407,10 +419,9 @@ export class Decoder {
   }
 
   #newFloat(): Term {
-    const at = this.#consume(8)
-    const { bytes } = this
-    for (let i = 0; i < 8; i++) floatBytes[7 - i] = bytes[at + i] as number
-    return this.#float(float[0] as number)
+    float.setUint32(0, this.u32())
+    float.setUint32(4, this.u32())
+    return this.#float(float.getFloat64(0))
   }
 
   #float(value: number): Term {
@@ -514,38 +525,43 @@ export class Decoder {
   /** MAP_EXT: a plain object if all keys are atoms, otherwise a `Map`. */
   #map(pairs: number, depth: number): Term {
     this.#checkCount(pairs, 2, depth)
-    if (pairs > 1 && this.#skipKeyMark()) return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth)
     if (this.#maps === 'map') {
+      if (pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth)
       const map = this.#fillMap(new Map(), pairs, depth)
       if (pairs === 0) unmarkedEmptyMaps.add(map)
       return map
     }
 
-    const keys: Atom[] = []
     const result: Record<string, Term> = {}
+    // A one-word Bloom filter of the keys so far, which rules out most duplicates without a lookup.
+    let seenKeys = 0
     for (let i = 0; i < pairs; i++) {
-      const before = this.position
-      const kind = this.bytes[before] as number
-      if (kind !== tag.ATOM_CACHE_REF && kind !== tag.SMALL_ATOM_UTF8 && !isAtomTag(kind)) {
+      const kind = this.bytes[this.position] as number
+      if (!isAtomTag(kind)) {
         if (this.#maps === 'object') return this.#fillObject(result, i, pairs, depth)
-        return this.#fillMap(new Map(keys.map((key) => [key.value, result[key.name]])), pairs - i, depth)
+        const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value] as const)
+        return this.#fillMap(new Map(pairsSoFar), pairs - i, depth)
       }
 
-      this.position = before + 1
+      this.position++
       const key = this.#readAtom(kind)
-      if (i < 9) {
-        for (let j = 0; j < i; j++) if (keys[j] === key) throw this.fail(`a map has the key ${key.name} twice`)
-      } else if (Object.hasOwn(result, key.name)) {
+      const bit = 1 << key.id
+      if ((seenKeys & bit) !== 0 && Object.hasOwn(result, key.name))
         throw this.fail(`a map has the key ${key.name} twice`)
-      }
+      seenKeys |= bit
 
-      keys.push(key)
       const value = this.#term(depth + 1)
-      if (key.name === '__proto__') setProperty(result, key.name, value)
+      if (key === MARK_KEY && value === MARK_VALUE && i === 0) return this.#keyMarked(pairs, depth)
+      if (key === PROTO_KEY) setProperty(result, key.name, value)
       else result[key.name] = value
     }
 
     return result
+  }
+
+  /** Reads the rest of a map of `pairs` pairs, after its key mark. */
+  #keyMarked(pairs: number, depth: number): Term {
+    return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth)
   }
 
   /** Consumes the next pair if it is the key mark; see `js-values.ts`. */

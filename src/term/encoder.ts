@@ -41,8 +41,17 @@ const FALSE = atom('false')
 const NIL_ATOM = atom('nil')
 const UNDEFINED = atom('undefined')
 
-const float = new Float64Array(1)
-const floatBytes = new Uint8Array(float.buffer)
+const hasOwn = Object.prototype.hasOwnProperty
+
+const float = new DataView(new ArrayBuffer(8))
+
+/**
+ * The object keys of recent terms and their atoms, by their position in the term. Consecutive messages often have the
+ * same shape, and V8 interns keys, so comparing one is much faster than looking it up. The size is a power of two.
+ */
+const RECENT_KEYS = 64
+const recentKeys: string[] = Array.from({ length: RECENT_KEYS }, () => '')
+const recentKeyAtoms: Atom[] = recentKeys.map((key) => atom(key))
 
 /** Writes terms to a {@link Writer}. Each link has one. The settings can change between terms. */
 export class Encoder {
@@ -67,6 +76,8 @@ export class Encoder {
   /** Set while the contents of an {@link ExactValue} are written. */
   #isExact = false
   #marksWritten = 0
+  /** Object keys in the current term so far. */
+  #keysWritten = 0
 
   constructor(out: Writer) {
     this.out = out
@@ -76,6 +87,7 @@ export class Encoder {
    * Writes one term. If this throws, part of the term was written, and the caller has to reset the writer's position.
    */
   write(value: Term): void {
+    this.#keysWritten = 0
     this.#term(value, 0)
   }
 
@@ -148,7 +160,7 @@ export class Encoder {
         out.tag32(tag.INTEGER, value)
       }
     } else if (Number.isSafeInteger(value) && value !== 0) {
-      this.#bigint(BigInt(value))
+      this.#safeInteger(value)
     } else if (Number.isFinite(value)) {
       this.#float(value)
     } else if (this.markBytes) {
@@ -157,6 +169,19 @@ export class Encoder {
       this.#mark()
       this.atom(nonFiniteAtom(value))
     }
+  }
+
+  /** SMALL_BIG_EXT without a detour through `bigint`, because timestamps are common. */
+  #safeInteger(value: number): void {
+    const out = this.out
+    out.ensure(10)
+    const { bytes, position } = out
+    let end = position + 3
+    for (let rest = Math.abs(value); rest > 0; rest = Math.floor(rest / 256)) bytes[end++] = rest
+    bytes[position] = tag.SMALL_BIG
+    bytes[position + 1] = end - position - 3
+    bytes[position + 2] = value < 0 ? 1 : 0
+    out.position = end
   }
 
   /** Writes the wire mark, a list with no elements whose tail is the next term. */
@@ -168,12 +193,9 @@ export class Encoder {
 
   #float(value: number): void {
     const out = this.out
-    out.ensure(9)
-    const { bytes, position } = out
-    float[0] = value
-    bytes[position] = tag.NEW_FLOAT
-    for (let i = 0; i < 8; i++) bytes[position + 1 + i] = floatBytes[7 - i] as number
-    out.position = position + 9
+    float.setFloat64(0, value)
+    out.tag32(tag.NEW_FLOAT, float.getInt32(0))
+    out.u32(float.getInt32(4))
   }
 
   /** SMALL_BIG_EXT / LARGE_BIG_EXT: a sign byte and the magnitude, lowest byte first. */
@@ -240,19 +262,13 @@ export class Encoder {
 
   /** The atom's index in the header, or SMALL_ATOM_UTF8_EXT or ATOM_UTF8_EXT. */
   atom(value: Atom, isKey = false): void {
-    const out = this.out
-    const { refs } = this
-    if (refs !== undefined) {
-      const index = refs.index(value, isKey)
-      if (index >= 0) {
-        out.ensure(2)
-        out.bytes[out.position++] = tag.ATOM_CACHE_REF
-        out.bytes[out.position++] = index
-        return
-      }
-    }
+    const index = this.refs === undefined ? -1 : this.refs.index(value, isKey)
+    if (index >= 0) this.out.u16((tag.ATOM_CACHE_REF << 8) | index)
+    else this.#inlineAtom(value)
+  }
 
-    const { utf8 } = value
+  #inlineAtom({ utf8 }: Atom): void {
+    const out = this.out
     if (utf8.length < 256) {
       out.ensure(2)
       out.bytes[out.position++] = tag.SMALL_ATOM_UTF8
@@ -386,10 +402,11 @@ export class Encoder {
     let pairs = 0
     let keysWellFormed = true
     for (const key in value) {
-      if (!Object.hasOwn(value, key)) continue
+      // V8 removes this form of the check from a `for in` loop, but not `Object.hasOwn`.
+      if (!hasOwn.call(value, key)) continue
       pairs++
       if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed
-      else this.atom(atom(key), true)
+      else this.atom(this.#keyAtom(key), true)
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
 
@@ -403,6 +420,15 @@ export class Encoder {
     bytes[position + 2] = pairs >>> 16
     bytes[position + 3] = pairs >>> 8
     bytes[position + 4] = pairs
+  }
+
+  #keyAtom(key: string): Atom {
+    const slot = this.#keysWritten++ & (RECENT_KEYS - 1)
+    if (recentKeys[slot] !== key) {
+      recentKeyAtoms[slot] = atom(key)
+      recentKeys[slot] = key
+    }
+    return recentKeyAtoms[slot] as Atom
   }
 
   /** A map whose keys are all atoms is decoded as an object, unless it is marked. */

@@ -52,6 +52,8 @@ const operations: [name: string, code: number, fields: Field[], payload: 'any' |
   ['UNLINK_ID_ACK', op.UNLINK_ID_ACK, ['id', 'peer', 'own'], undefined],
   ['ALTACT_SIG_SEND', op.ALTACT_SIG_SEND, ['integer', 'peer', 'own'], 'any'],
   ['CALL', op.CALL, ['peer', 'ref', 'own or name'], 'any'],
+  ['BARE_CALL', op.BARE_CALL, ['peer', 'ref', 'own or name'], 'any'],
+  ['BARE_REPLY', op.BARE_REPLY, ['ref'], 'any'],
 ]
 
 /** A value that is invalid for every typed field. */
