@@ -11,7 +11,8 @@ main([Module]) ->
     obey(Module).
 
 init([]) -> {ok, []}.
-handle_call(ping, _From, State) -> {reply, pong, State}.
+handle_call(ping, _From, State) -> {reply, pong, State};
+handle_call(Map, _From, State) -> {reply, Map, State}.
 handle_cast(_Request, State) -> {noreply, State}.
 
 obey(Module) ->
@@ -46,14 +47,14 @@ command(["flood", Payload, Count]) ->
     %% Use a separate process, as real sending code would.
     done = in_process(fun(Peer) -> flood({bench_sink, Peer}, payload(Payload), list_to_integer(Count)) end),
     "{}";
-command(["calls", Count]) ->
-    {Total, Samples} = in_process(fun(Peer) -> timed(fun() -> calls({bench_echo, Peer}, list_to_integer(Count), []) end) end),
+command(["calls", Count | Payload]) ->
+    {Total, Samples} = in_process(fun(Peer) -> timed(fun() -> calls(caller(Peer, Payload), list_to_integer(Count), []) end) end),
     Sorted = list_to_tuple(lists:sort(Samples)),
     io_lib:format("{\"ms\":~w,\"p50\":~w,\"p99\":~w}", [Total / 1.0e6, percentile(Sorted, 0.5), percentile(Sorted, 0.99)]);
-command(["crowd", Count, Size]) ->
+command(["crowd", Count, Size | Payload]) ->
     Callers = list_to_integer(Size),
     Each = list_to_integer(Count) div Callers,
-    {Total, _} = in_process(fun(Peer) -> timed(fun() -> crowd({bench_echo, Peer}, Each, Callers) end) end),
+    {Total, _} = in_process(fun(Peer) -> timed(fun() -> crowd(caller(Peer, Payload), Each, Callers) end) end),
     io_lib:format("{\"ms\":~w}", [Total / 1.0e6]);
 command(["codec", Ms]) ->
     Maps = [reading(Id) || Id <- lists:seq(12301, 12364)],
@@ -104,20 +105,26 @@ flood(To, Term, Left) ->
     To ! Term,
     flood(To, Term, Left - 1).
 
-calls(_To, 0, Samples) -> Samples;
-calls(To, Left, Samples) ->
-    Begin = erlang:monotonic_time(nanosecond),
-    pong = gen_server:call(To, ping),
-    calls(To, Left - 1, [erlang:monotonic_time(nanosecond) - Begin | Samples]).
+caller(Peer, []) ->
+    fun() -> pong = gen_server:call({bench_echo, Peer}, ping) end;
+caller(Peer, ["map"]) ->
+    Map = payload("map"),
+    fun() -> #{id := _} = gen_server:call({bench_echo, Peer}, Map) end.
 
-crowd(To, Each, Callers) ->
-    Monitors = [spawn_monitor(fun() -> repeat(To, Each) end) || _ <- lists:seq(1, Callers)],
+calls(_Call, 0, Samples) -> Samples;
+calls(Call, Left, Samples) ->
+    Begin = erlang:monotonic_time(nanosecond),
+    Call(),
+    calls(Call, Left - 1, [erlang:monotonic_time(nanosecond) - Begin | Samples]).
+
+crowd(Call, Each, Callers) ->
+    Monitors = [spawn_monitor(fun() -> repeat(Call, Each) end) || _ <- lists:seq(1, Callers)],
     [receive {'DOWN', Monitor, process, Pid, normal} -> ok end || {Pid, Monitor} <- Monitors].
 
-repeat(_To, 0) -> ok;
-repeat(To, Left) ->
-    pong = gen_server:call(To, ping),
-    repeat(To, Left - 1).
+repeat(_Call, 0) -> ok;
+repeat(Call, Left) ->
+    Call(),
+    repeat(Call, Left - 1).
 
 percentile(Sorted, Part) ->
     element(max(1, ceil(tuple_size(Sorted) * Part)), Sorted).

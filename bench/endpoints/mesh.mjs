@@ -23,6 +23,22 @@ function countDials(epmdPort) {
   return () => dials
 }
 
+/** @type {import('../../dist/index.js').TsunagiNode[]} */
+let nodes = []
+/** @type {(index: number) => ReturnType<typeof startNode>} */
+let start
+
+const countMessages = () => nodes.flatMap((node) => node.links()).reduce((sum, link) => sum + link.messagesOut, 0)
+
+/** Resolves with the number of messages sent so far, once the nodes have stopped sending. */
+async function settle() {
+  for (;;) {
+    const before = countMessages()
+    await after(settleMs)
+    if (countMessages() === before) return before
+  }
+}
+
 await serveCommands({
   /** Resolves when the mesh is fully connected. */
   async form(words, cookie, epmdPort) {
@@ -30,18 +46,25 @@ await serveCommands({
     const seed = 'mesh0@127.0.0.1'
     const dials = countDials(Number(epmdPort))
     const begin = performance.now()
-    const nodes = await Promise.all(
-      Array.from({ length: size }, (_, index) =>
-        startNode({
-          name: `mesh${index}@127.0.0.1`,
-          cookie,
-          epmd: { port: Number(epmdPort) },
-          connectTo: index === 0 ? [] : [seed],
-        }),
-      ),
-    )
+    start = (index) =>
+      startNode({
+        name: `mesh${index}@127.0.0.1`,
+        cookie,
+        epmd: { port: Number(epmdPort) },
+        connectTo: index === 0 ? [] : [seed],
+      })
+    nodes = await Promise.all(Array.from({ length: size }, (_, index) => start(index)))
     await Promise.all(nodes.map((node) => node.ready({ nodes: size - 1, timeout: 50_000 })))
     return { ms: performance.now() - begin, dials: dials() }
+  },
+
+  /** Counts the messages that all nodes send when one more joins the mesh. */
+  async join() {
+    const before = await settle()
+    const newcomer = await start(nodes.length)
+    await newcomer.ready({ nodes: nodes.length, timeout: 50_000 })
+    nodes.push(newcomer)
+    return { messages: (await settle()) - before }
   },
 
   /** CPU usage as a fraction of one core, across all threads of the process. */

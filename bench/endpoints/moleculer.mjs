@@ -72,5 +72,5 @@ await serveCommands({
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),
   flood: (payload, count) => flood(payload, Number(count)),
-  ...callers(() => broker.call('bench.echo', 'ping')),
+  ...callers({ ping: () => broker.call('bench.echo', 'ping') }),
 })

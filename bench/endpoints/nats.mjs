@@ -46,6 +46,9 @@ await serveCommands({
       nats.subscribe(`bench.${name}`, { callback: (_error, message) => tally.take(message.data.length) })
     }
     nats.subscribe('bench.echo', { callback: (_error, message) => void message.respond('pong') })
+    nats.subscribe('bench.echo-map', {
+      callback: (_error, message) => void message.respond(JSON.stringify(message.json())),
+    })
     await nats.flush()
     return { address: port }
   },
@@ -55,5 +58,8 @@ await serveCommands({
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),
   flood: (payload, count) => flood(payload, Number(count)),
-  ...callers(() => nats.request('bench.echo', 'ping', { timeout: 10_000 })),
+  ...callers({
+    ping: () => nats.request('bench.echo', 'ping', { timeout: 10_000 }),
+    echo: async (map) => (await nats.request('bench.echo-map', JSON.stringify(map), { timeout: 10_000 })).json(),
+  }),
 })

@@ -153,11 +153,11 @@ await serveCommands({
   },
   collect: () => tally.collect(),
   flood: (payload, count) => flood(sink, Number(count), payloadOf(payload).bytes),
-  ...callers(
-    () =>
+  ...callers({
+    ping: () =>
       new Promise((resolve) => {
         waiting.push(() => resolve(undefined))
         write()
       }),
-  ),
+  }),
 })

@@ -13,6 +13,8 @@ let node
 let peer = ''
 /** @type {{ name: string, node: string }} */
 let echo
+/** @type {{ echo(map: object): Promise<unknown> } | undefined} */
+let proxy
 /** Resolves when all monitors have fired. @type {Promise<unknown>} */
 let allFired
 
@@ -72,14 +74,21 @@ await serveCommands({
       },
       { name: 'bench_sink' },
     )
-    const pong = tsunagi.atom('pong')
-    await node.start({ handleCall: () => pong }, { name: 'bench_echo' })
+    const [ping, pong] = [tsunagi.atom('ping'), tsunagi.atom('pong')]
+    await node.start({ handleCall: (request) => (request === ping ? pong : request) }, { name: 'bench_echo' })
     return { address: name }
   },
   async connect(name) {
     peer = name
     echo = { name: 'bench_echo', node: name }
     await node.connect(name)
+  },
+  expose() {
+    node.expose({ bench: { echo: (/** @type {object} */ map) => map } })
+  },
+  /** Makes the following echoes through the typed proxy instead of `node.call`. */
+  proxy() {
+    proxy = /** @type {typeof proxy} */ (/** @type {unknown} */ (node.proxy('bench')))
   },
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),
@@ -95,5 +104,8 @@ await serveCommands({
     await allFired
     return { ms: performance.now() - begin }
   },
-  ...callers(() => node.call(echo, tsunagi.atom('ping'))),
+  ...callers({
+    ping: () => node.call(echo, tsunagi.atom('ping')),
+    echo: (map) => proxy?.echo(map) ?? node.call(echo, map),
+  }),
 })

@@ -1,14 +1,28 @@
+import { deepEqual } from 'node:assert/strict'
 import { createHistogram } from 'node:perf_hooks'
+import { reading } from '../payloads.mjs'
 
 /**
  * The calling side of a Node.js endpoint: the same two loops for every participant.
  *
- * @param {() => Promise<unknown>} call one round trip
+ * @param {object} roundTrips
+ * @param {() => Promise<unknown>} [roundTrips.ping] a minimal round trip
+ * @param {(map: object) => Promise<any>} [roundTrips.echo] a round trip that returns the five-key map
  */
-export function callers(call) {
+export function callers({ ping, echo }) {
+  /** @param {string | undefined} payload `map` selects `echo` */
+  async function choose(payload) {
+    if (payload !== 'map' && ping !== undefined) return ping
+    if (payload !== 'map' || echo === undefined) throw new Error(`has no call with the payload "${payload}"`)
+    const map = reading()
+    deepEqual({ ...(await echo(map)) }, map)
+    return () => echo(map)
+  }
+
   return {
-    /** One at a time: percentiles in ns. @param {string} count */
-    async calls(count) {
+    /** One at a time: percentiles in ns. @param {string} count @param {string} [payload] */
+    async calls(count, payload) {
+      const call = await choose(payload)
       const histogram = createHistogram()
       const begin = performance.now()
       for (let left = Number(count); left > 0; left--) {
@@ -23,6 +37,7 @@ export function callers(call) {
     /** Concurrent callers, each of which awaits a reply before its next call. @param {string[]} words */
     async crowd(...words) {
       const [count = 0, size = 1] = words.map(Number)
+      const call = await choose(words[2])
       const begin = performance.now()
       const caller = async () => {
         for (let left = count / size; left > 0; left--) await call()

@@ -26,6 +26,10 @@ export function describeVersions() {
     'socket.io': packageVersion('../node_modules/socket.io/package.json'),
     '@socket.io/redis-adapter': packageVersion('../node_modules/@socket.io/redis-adapter/package.json'),
     moleculer: packageVersion('../node_modules/moleculer/package.json'),
+    fastify: packageVersion('../node_modules/fastify/package.json'),
+    undici: packageVersion('../node_modules/undici/package.json'),
+    '@grpc/grpc-js': packageVersion('../node_modules/@grpc/grpc-js/package.json'),
+    capnweb: packageVersion('../node_modules/capnweb/package.json'),
     msgpackr: packageVersion('../node_modules/msgpackr/package.json'),
     erlpack: packageVersion('../node_modules/erlpack/package.json'),
   }

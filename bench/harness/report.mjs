@@ -197,7 +197,7 @@ function withImports(participants) {
  * @param {readonly Column[]} all
  * @returns {Table}
  */
-function table(title, results, rows, all) {
+export function table(title, results, rows, all) {
   const used = all.filter(([, work, metric]) =>
     rows.some(({ name }) => results.median(work, name, metric) !== undefined),
   )
@@ -234,7 +234,7 @@ export function asText(all) {
 
 /**
  * @param {readonly Table[]} all
- * @param {import('./run-record.mjs').RunRecord} record
+ * @param {Omit<import('./run-record.mjs').RunRecord, 'results' | 'targets'>} record
  */
 export function asMarkdown(all, record) {
   const { machine, versions } = record

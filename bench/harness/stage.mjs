@@ -155,6 +155,11 @@ export class Stage {
     ])
   }
 
+  /** The process ID of a server that has been started. @param {string} program */
+  serverPid(program) {
+    return this.#servers.find((server) => server.spawnfile === program)?.pid
+  }
+
   async close() {
     await Promise.all([...this.#endpoints].map((endpoint) => endpoint.close()))
     this.#clear()

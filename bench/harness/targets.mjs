@@ -275,11 +275,12 @@ function codecTargets(metric, title) {
  * Evaluates the targets that this run has results for.
  *
  * @param {import('./results.mjs').Results} results
+ * @param {readonly Target[]} [all]
  * @returns {{ title: string, measured: string, bound: string, reached: boolean, ceiling: string | undefined }[]}
  *   `ceiling` (for times only) is the ratio that the raw socket achieves, which no socket-based program can beat
  */
-export function judge(results) {
-  return targets.flatMap(({ title, ours, theirs, atLeast = 0, atMost = Number.POSITIVE_INFINITY, unit = ratio }) => {
+export function judge(results, all = targets) {
+  return all.flatMap(({ title, ours, theirs, atLeast = 0, atMost = Number.POSITIVE_INFINITY, unit = ratio }) => {
     const mine = results.median(...ours)
     const other = theirs === undefined ? 1 : results.median(...theirs)
     if (mine === undefined || other === undefined) return []

@@ -76,7 +76,7 @@ function residentBytes(pid) {
 }
 
 /** CPU time across all threads. @param {number} pid */
-function processorMs(pid) {
+export function processorMs(pid) {
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ')

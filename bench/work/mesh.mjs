@@ -36,3 +36,19 @@ export async function runLargeMesh(stage) {
     await endpoint.close()
   }
 }
+
+/**
+ * Counts the messages that all nodes send when one more node joins the large mesh.
+ *
+ * @param {import('../harness/stage.mjs').Stage} stage
+ * @returns {Promise<Record<string, number>>}
+ */
+export async function runJoin(stage) {
+  const endpoint = stage.node('mesh')
+  try {
+    await endpoint.ask('form', largeMeshSize, stage.cookie, await stage.epmd())
+    return await endpoint.ask('join')
+  } finally {
+    await endpoint.close()
+  }
+}

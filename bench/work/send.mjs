@@ -8,7 +8,7 @@ import { payloadOf, payloads } from '../payloads.mjs'
  * @param {string} payload
  * @param {number} count
  */
-async function flood({ sender, receiver }, payload, count) {
+export async function flood({ sender, receiver }, payload, count) {
   await receiver.ask('arm', payload, count)
   const [{ received, sum, ms }] = await Promise.all([receiver.ask('collect'), sender.ask('flood', payload, count)])
   const { check } = payloadOf(payload)

@@ -1,0 +1,222 @@
+/**
+ * The headline comparison: the cost of a call and of a one-way message between two services, for Tsunagi and its
+ * alternatives. Writes `results/compare.md` and `results/compare.svg`. Needs Linux, to read other processes' CPU time.
+ *
+ *     node bench/compare.mjs [--rounds 3] [--ms 1000] [--only proxy,tsunagi,json,join]
+ */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { loadavg } from 'node:os'
+import { parseArgs } from 'node:util'
+import { barChart } from './harness/chart.mjs'
+import { describeMachine, describeVersions } from './harness/machine.mjs'
+import { asMarkdown, asText, table } from './harness/report.mjs'
+import { Results } from './harness/results.mjs'
+import { onPath, Stage } from './harness/stage.mjs'
+import { judge } from './harness/targets.mjs'
+import { count, microseconds, perSecond, preciseMicroseconds } from './harness/units.mjs'
+import { nats } from './participants/nats.mjs'
+import { erlang, tsunagi } from './participants/nodes.mjs'
+import { join } from './participants/participant.mjs'
+import { measureCalls, measureLatency, measureSends } from './work/efficiency.mjs'
+import { runJoin } from './work/mesh.mjs'
+
+const COMMAND_TIMEOUT_MS = 120_000
+
+/**
+ * @typedef {import('./participants/participant.mjs').Participant & Abilities} Contender
+ * @typedef {object} Abilities
+ * @property {'calls' | 'sends'} [only] set if it lacks the other kind of operation
+ * @property {string} [broker] a server whose CPU time also counts
+ */
+
+/** @param {string} program @returns {Pick<Contender, 'needs' | 'open'>} */
+const direct = (program) => ({
+  needs: [],
+  open: (stage) => join({ sender: stage.node(program), receiver: stage.node(program) }),
+})
+
+/** @type {readonly Contender[]} */
+const contenders = [
+  {
+    name: 'proxy',
+    title: 'Tsunagi typed proxy',
+    needs: [],
+    only: 'calls',
+    async open(stage) {
+      const pair = await tsunagi.open(stage)
+      await pair.receiver.ask('expose')
+      await pair.sender.ask('proxy')
+      return pair
+    },
+  },
+  { ...tsunagi, title: 'Tsunagi call and send' },
+  { name: 'json', title: 'JSON lines over node:net', ...direct('json-lines') },
+  { ...erlang, title: 'Erlang' },
+  { ...nats, title: 'nats.js', broker: 'nats-server' },
+  {
+    name: 'redis',
+    title: 'Redis pub/sub (ioredis)',
+    needs: ['redis-server'],
+    only: 'sends',
+    broker: 'redis-server',
+    open: async (stage) =>
+      join({ sender: stage.node('redis'), receiver: stage.node('redis') }, [await stage.redisServer()]),
+  },
+  { name: 'capnweb', title: "Cap'n Web", only: 'calls', ...direct('capnweb') },
+  { name: 'fastify', title: 'Fastify with undici', only: 'calls', ...direct('fastify') },
+  { name: 'grpc', title: 'grpc-js', only: 'calls', ...direct('grpc') },
+]
+
+/** @type {(name: string, work: string) => [string, string, string]} */
+const cpu = (name, work) => [work, name, 'CPU ns']
+
+/** @type {readonly import('./harness/targets.mjs').Target[]} */
+const targets = [
+  {
+    title: 'CPU per node.call, relative to JSON lines',
+    ours: cpu('tsunagi', 'calls'),
+    theirs: cpu('json', 'calls'),
+    atMost: 0.8,
+  },
+  {
+    title: 'CPU per send, relative to JSON lines',
+    ours: cpu('tsunagi', 'sends'),
+    theirs: cpu('json', 'sends'),
+    atMost: 0.8,
+  },
+  {
+    title: 'CPU per proxy call, relative to node.call',
+    ours: cpu('proxy', 'calls'),
+    theirs: cpu('tsunagi', 'calls'),
+    atMost: 1.3,
+  },
+  ...contenders
+    .filter(({ name }) => ['capnweb', 'fastify', 'grpc'].includes(name))
+    .map(({ name, title }) => ({
+      title: `CPU per proxy call, relative to ${title}`,
+      ours: cpu('proxy', 'calls'),
+      theirs: cpu(name, 'calls'),
+      atMost: 0.15,
+    })),
+  { title: 'Messages when the 101st node joins', ours: ['join', 'tsunagi', 'messages'], atMost: 1000, unit: count },
+]
+
+const names = [...contenders.map(({ name }) => name), 'join']
+const { values: options } = parseArgs({
+  options: {
+    rounds: { type: 'string', default: '3' },
+    ms: { type: 'string', default: '1000' },
+    only: { type: 'string', default: names.join(',') },
+  },
+})
+const [rounds, ms] = [Number(options.rounds), Number(options.ms)]
+const selected = options.only.split(',')
+if (!(rounds >= 1 && ms > 0)) throw new Error('--rounds and --ms must be positive numbers')
+if (!selected.every((name) => names.includes(name))) throw new Error(`--only accepts ${names.join(', ')}`)
+
+const results = new Results()
+/** @type {Set<string>} */
+const notes = new Set()
+
+/** A failed measurement becomes a note in the report. @param {string} title @param {() => Promise<void>} measure */
+async function attempt(title, measure) {
+  console.error(title)
+  try {
+    await measure()
+  } catch (error) {
+    notes.add(`${title}: ${error instanceof Error ? error.message : error}`)
+    process.exitCode = 1
+  }
+}
+
+/** @param {Stage} stage @param {Contender} contender */
+async function measureContender(stage, { name, open, only, broker }) {
+  const pair = await open(stage)
+  try {
+    const pids = [pair.sender.pid, pair.receiver.pid, broker && stage.serverPid(broker)].filter(Boolean).map(Number)
+    if (only !== 'sends') {
+      results.add('calls', name, await measureCalls(pair, pids, ms))
+      results.add('calls', name, await measureLatency(pair))
+    }
+    if (only !== 'calls') results.add('sends', name, await measureSends(pair, pids, ms))
+  } finally {
+    await Promise.all([pair.sender.close(), pair.receiver.close()])
+  }
+}
+
+async function measureAll() {
+  const [load = 0] = loadavg()
+  if (load > 0.5) notes.add(`the machine had other work when the run began (load average ${load.toFixed(1)})`)
+  const present = contenders.filter(({ name, title, needs }) => {
+    const missing = needs.find((program) => !onPath(program))
+    if (missing !== undefined && selected.includes(name)) notes.add(`${title}: left out, ${missing} not found`)
+    return missing === undefined && selected.includes(name)
+  })
+
+  const stage = new Stage(COMMAND_TIMEOUT_MS)
+  stage.filledHeaps = true
+  try {
+    for (let round = 1; round <= rounds; round++) {
+      for (const it of present) await attempt(`${round}/${rounds}: ${it.title}`, () => measureContender(stage, it))
+    }
+    if (selected.includes('join')) {
+      await attempt('the 101st node', async () => results.add('join', 'tsunagi', await runJoin(stage)))
+    }
+  } finally {
+    await stage.close()
+  }
+}
+
+/** @param {string} title @param {string} work @returns {import('./harness/chart.mjs').Panel} */
+function cpuPanel(title, work) {
+  const bars = contenders.flatMap(({ name, title }) => {
+    const value = results.median(...cpu(name, work))
+    if (value === undefined) return []
+    return [{ title, value, label: preciseMicroseconds(value), isHighlighted: title.startsWith('Tsunagi') }]
+  })
+  return { title, bars }
+}
+
+function report() {
+  const tables = [
+    table('Calls and one-way messages', results, contenders, [
+      ['CPU per call', 'calls', 'CPU ns', preciseMicroseconds],
+      ['Calls', 'calls', 'per second', perSecond],
+      ['Latency', 'calls', 'p50 ns', microseconds],
+      ['CPU per message', 'sends', 'CPU ns', preciseMicroseconds],
+      ['Messages', 'sends', 'per second', perSecond],
+    ]),
+    {
+      title: 'Targets',
+      head: ['', 'Measured', 'Target', 'Met'],
+      rows: judge(results, targets).map((it) => [it.title, it.measured, it.bound, it.reached ? 'yes' : 'no']),
+    },
+  ]
+  console.log(asText(tables))
+  for (const note of notes) console.log(`note: ${note}`)
+
+  const markdown = asMarkdown(tables, {
+    date: new Date().toISOString().slice(0, 10),
+    command: ['node bench/compare.mjs', ...process.argv.slice(2)].join(' '),
+    rounds,
+    ms,
+    machine: describeMachine(),
+    versions: describeVersions(),
+    notes: [...notes],
+  })
+  const chart = barChart([
+    cpuPanel('CPU time per call, 64 callers (lower is better)', 'calls'),
+    cpuPanel('CPU time per one-way message (lower is better)', 'sends'),
+  ])
+
+  const folder = new URL('results/', import.meta.url)
+  mkdirSync(folder, { recursive: true })
+  writeFileSync(new URL('compare.md', folder), `${markdown}\n`)
+  writeFileSync(new URL('compare.svg', folder), chart)
+}
+
+// This also stops the children: each exits when its standard input closes, and the `exit` handler stops the servers.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1))
+
+await measureAll()
+report()

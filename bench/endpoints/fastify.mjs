@@ -1,0 +1,25 @@
+/** JSON over HTTP/1.1: a Fastify server, and an undici pool with one keep-alive connection per caller. */
+import Fastify from 'fastify'
+import { Pool } from 'undici'
+import { callers } from '../harness/callers.mjs'
+import { serveCommands } from '../harness/serve-commands.mjs'
+
+const headers = { 'content-type': 'application/json' }
+/** @type {Pool} */
+let pool
+
+await serveCommands({
+  async listen() {
+    const app = Fastify().post('/echo', async ({ body }) => body)
+    return { address: await app.listen({ host: '127.0.0.1', port: 0 }) }
+  },
+  connect(origin) {
+    pool = new Pool(origin)
+  },
+  ...callers({
+    async echo(map) {
+      const { body } = await pool.request({ path: '/echo', method: 'POST', headers, body: JSON.stringify(map) })
+      return await body.json()
+    },
+  }),
+})

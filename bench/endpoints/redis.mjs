@@ -1,0 +1,38 @@
+/** One-way messages through Redis pub/sub: JSON, with ioredis's automatic pipelining. */
+import { Redis } from 'ioredis'
+import { serveCommands } from '../harness/serve-commands.mjs'
+import { Tally } from '../harness/tally.mjs'
+import { reading } from '../payloads.mjs'
+
+/** Messages per pipeline. The next pipeline is sent before the previous one is acknowledged. */
+const PIPELINE_MESSAGES = 2048
+
+const tally = new Tally()
+/** @type {Redis} */
+let redis
+
+await serveCommands({
+  async listen(port) {
+    redis = new Redis({ host: '127.0.0.1', port: Number(port) })
+    redis.on('message', (_channel, text) => tally.take(JSON.parse(text).id))
+    await redis.subscribe('bench')
+    return { address: port }
+  },
+  async connect(port) {
+    redis = new Redis({ host: '127.0.0.1', port: Number(port), enableAutoPipelining: true })
+    await redis.ping()
+  },
+  arm: (_payload, count) => tally.arm(Number(count)),
+  collect: () => tally.collect(),
+  async flood(_payload, count) {
+    const map = reading()
+    let previous
+    for (let left = Number(count) - 1; left >= 0; left--) {
+      const published = redis.publish('bench', JSON.stringify(map))
+      if (left % PIPELINE_MESSAGES !== 0) continue
+      await previous
+      previous = published
+    }
+    await previous
+  },
+})
