@@ -10,9 +10,6 @@ export interface Expiring {
   timeOut(timeoutMs: number): void
 }
 
-/** The longest time that an empty queue and its timer stay in memory. */
-const IDLE_CHECK_MS = 1_000
-
 /**
  * The timeouts of a node's calls. Starting and canceling a timer costs more than encoding a small message. Calls with
  * the same timeout expire in the order in which they were made, so they share one queue and one timer.
@@ -38,14 +35,14 @@ export class CallDeadlines {
   }
 }
 
-/** The pending calls with one timeout, oldest first. */
+/** The pending calls with one timeout, oldest first. The queue closes when its last call is removed. */
 export class DeadlineQueue {
   readonly #clock: Clock
   readonly #timeoutMs: number
   readonly #onClosed: () => void
   #first: Expiring | undefined
   #last: Expiring | undefined
-  /** Undefined before the first call and after the queue has closed. */
+  /** Set for the call that was first at the time, which may have been removed since. */
   #timer: Timer | undefined
 
   constructor(clock: Clock, timeoutMs: number, onClosed: () => void) {
@@ -62,10 +59,9 @@ export class DeadlineQueue {
     else this.#last.later = call
     this.#last = call
 
-    if (this.#timer === undefined) this.#waitFor(call)
+    if (this.#timer === undefined) this.#startTimer(call.deadline, this.#timeoutMs)
   }
 
-  /** Leaves the timer running, because a reply is usually followed by the next call. */
   remove(call: Expiring): void {
     const { earlier, later } = call
     if (earlier === undefined) this.#first = later
@@ -73,19 +69,14 @@ export class DeadlineQueue {
     if (later === undefined) this.#last = earlier
     else later.earlier = earlier
     call.queue = call.earlier = call.later = undefined
-  }
 
-  closeIfEmpty(): void {
-    if (this.#first !== undefined || this.#timer === undefined) return
-    this.#timer.cancel()
-    this.#timer = undefined
+    if (this.#first !== undefined) return
+    this.#timer?.cancel()
     this.#onClosed()
   }
 
-  #waitFor({ deadline }: Expiring): void {
-    const now = this.#clock.now()
-    const until = Math.max(now, Math.min(deadline, now + IDLE_CHECK_MS))
-    this.#timer = this.#clock.after(until - now, () => this.#expire(until))
+  #startTimer(until: number, delayMs: number): void {
+    this.#timer = this.#clock.after(delayMs, () => this.#expire(until))
   }
 
   /**
@@ -98,7 +89,9 @@ export class DeadlineQueue {
       call.timeOut(this.#timeoutMs)
     }
 
-    if (this.#first === undefined) this.closeIfEmpty()
-    else this.#waitFor(this.#first)
+    if (this.#first === undefined) return
+    const now = this.#clock.now()
+    const next = Math.max(now, this.#first.deadline)
+    this.#startTimer(next, next - now)
   }
 }

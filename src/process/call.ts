@@ -239,11 +239,8 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
   fail(error: unknown): void {
     if (this.isSettled) return
-    const { queue } = this
     this.#outgoing?.end({ error })
     this.reject(error)
-    // The node may be closing, and must not leave a timer behind.
-    queue?.closeIfEmpty()
   }
 
   override giveUp(reason: unknown): void {

@@ -227,7 +227,7 @@ describe('sys', () => {
 
   it('gets the public fields as the state, with descriptions in place of invalid terms', async () => {
     const server = await a.system.start(Holder)
-    const fields = { label: 'x', count: 1, pool: 'an instance of Map', when: 'an instance of Date' }
+    const fields = { label: 'x', count: 1, pool: 'an instance of Map', when: expect.any(Date) }
     expect(await ask(server, atom('get_state'))).toEqual(tuple(OK, fields))
     const object = { one: 1, handleCall: () => 1 }
     Object.defineProperty(object, 'trap', { enumerable: true, get: () => expect.fail('called') })

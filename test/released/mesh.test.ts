@@ -1,13 +1,14 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { startNode } from '../../src/index.ts'
+import { startNode, type TsunagiNode } from '../../src/index.ts'
+import type { Presence } from '../../src/pubsub/index.ts'
 import { Cluster } from '../node/cluster.ts'
 import { describeReleased } from './build.ts'
 
 describeReleased('a cluster of released and current nodes', (released) => {
   it('forms a full mesh in which every node sees every presence and answers calls', async () => {
     await using cluster = await Cluster.create()
-    const members = []
+    const members: { node: TsunagiNode; presence: Presence }[] = []
     for (let i = 0; i < 7; i++) {
       // Each node knows only its predecessor.
       const connectTo = i === 0 ? [] : [`n${i - 1}@127.0.0.1`]

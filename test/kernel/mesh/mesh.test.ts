@@ -72,7 +72,7 @@ describe('the mesh', () => {
 
     await all[3]?.connect('h@127.0.0.1')
     await Promise.all(all.map((node) => node.ready({ nodes: 7, timeout: 20_000 })))
-    expect(all.map((node) => node.nodes().length)).toEqual(Array(8).fill(7))
+    expect(all.map((node) => node.nodes().length)).toEqual(all.map(() => 7))
   })
 
   it('also reports to nodes that do not dial, so that others dial them', async () => {
