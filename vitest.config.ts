@@ -18,6 +18,7 @@ export default defineConfig(({ mode }) => {
       tagsFilter: isShort(mode) ? ['!long'] : [],
       include: ['test/**/*.test.ts'],
       globalSetup: './test/support/global-setup.ts',
+      setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
       // A process per file: tests kill, stop and flood, and start workers of their own.
       pool: 'forks',
       // Each interop test brings one or two emulators along.

@@ -336,6 +336,7 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreVie
     name,
     engine: first?.engine ?? '',
     server: first?.server ?? null,
+    remote: first?.keep === 'none',
     here: parts.some(({ node }) => node.isSelf),
     loader: mostReported?.[0] ?? null,
     split: loaders.size > 1,

@@ -429,6 +429,8 @@ export interface StoreView {
   readonly engine: string
   /** The address of the server that holds the data, without credentials. Null for the mesh. */
   readonly server: string | null
+  /** Whether the values are only in the server (`keep: 'none'`), in which case `size` is 0. */
+  readonly remote: boolean
   /** Whether the store is open on this node. */
   readonly here: boolean
   /** The loader that most nodes report; null if none is known. */

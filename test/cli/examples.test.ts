@@ -11,6 +11,7 @@ import { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 import { missingForPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { bareEnvironment, commandOf, describeOtp, libraryFolder, type Release } from '../support/releases.ts'
+import { describeStoreServer } from '../support/store-server.ts'
 import { describeSkipped, hasTool } from '../support/tools.ts'
 import { Home, runCommand } from './support.ts'
 
@@ -31,29 +32,42 @@ async function installed(name: string) {
   return { path: join(path, name), [Symbol.asyncDispose]: () => rm(path, { recursive: true }) }
 }
 
-describe('the examples', () => {
-  it('shop: keeps sessions, orders, prices and limits when a process is killed', async () => {
+/** Starts three processes of the shop. */
+async function startShop(path: string, storeUrl: string, browser: { cookie: string }) {
+  const ports = await Promise.all([freePort(), freePort(), freePort()])
+  const urls = ports.map((port) => `http://localhost:${port}`) as [string, string, string]
+  const env = { ERL_EPMD_PORT: String(await freePort()), TSUNAGI_STORE: storeUrl }
+  const run = startNodeProcess(['--import', 'tsx', 'start.ts', ...ports.map(String)], { cwd: path, env })
+
+  /** Resolves with the id of the process that serves a URL. */
+  const served = async (url: string, from = 0): Promise<number> =>
+    Number((await run.waitForOutput(new RegExp(`^${url} is served`), { from, timeout: 60_000 })).split(' ').at(-1))
+
+  const request = async (url: string, body?: string): Promise<Response> => {
+    const form = body === undefined ? {} : { method: 'POST', body: new URLSearchParams(body) }
+    const response = await fetch(url, { headers: { cookie: browser.cookie }, redirect: 'manual', ...form })
+    browser.cookie = response.headers.get('set-cookie')?.split(';')[0] ?? browser.cookie
+    return response
+  }
+
+  const connect = async (url: string): Promise<Socket> => {
+    const client = io(url, { transports: ['websocket'] })
+    void run.exited.then(() => client.close())
+    await new Promise((resolve) => client.once('connect', () => resolve(undefined)))
+    return client
+  }
+
+  return { run, urls, served, request, connect, [Symbol.asyncDispose]: () => run[Symbol.asyncDispose]() }
+}
+
+/** @param storeUrl the value of `TSUNAGI_STORE`, given the example's folder */
+function testShop(storeUrl: (path: string) => Promise<string> | string): void {
+  it('keeps sessions, orders, prices and limits when a process is killed', { timeout: 180_000 }, async () => {
     await using folder = await installed('shop')
-    const ports = await Promise.all([freePort(), freePort(), freePort()])
-    const urls = ports.map((port) => `http://localhost:${port}`) as [string, string, string]
-    const env = { ERL_EPMD_PORT: String(await freePort()) }
-    await using run = startNodeProcess(['--import', 'tsx', 'start.ts', ...ports.map(String)], { cwd: folder.path, env })
-    const served = async (url: string, from = 0): Promise<number> =>
-      Number((await run.waitForOutput(new RegExp(`^${url} is served`), { from })).split(' ').at(-1))
-    const [first] = await Promise.all(urls.map((url) => served(url)))
-    let cookie = ''
-    const request = async (url: string, body?: string): Promise<Response> => {
-      const form = body === undefined ? {} : { method: 'POST', body: new URLSearchParams(body) }
-      const response = await fetch(url, { headers: { cookie }, redirect: 'manual', ...form })
-      cookie = response.headers.get('set-cookie')?.split(';')[0] ?? cookie
-      return response
-    }
-    const connect = async (url: string): Promise<Socket> => {
-      const client = io(url, { transports: ['websocket'] })
-      void run.exited.then(() => client.close())
-      await new Promise((resolve) => client.once('connect', () => resolve(undefined)))
-      return client
-    }
+    const [url, browser] = [await storeUrl(folder.path), { cookie: '' }]
+    await using shop = await startShop(folder.path, url, browser)
+    const { run, urls, served, request, connect } = shop
+    const [first, ...others] = await Promise.all(urls.map((url) => served(url)))
     const sold = (client: Socket) =>
       new Promise((resolve) => client.on('sold', (text) => text.startsWith('Order') && resolve(text)))
 
@@ -61,17 +75,39 @@ describe('the examples', () => {
     await request(`${urls[1]}/cart`, 'item=cake')
     const from = run.output.length
     process.kill(first as number, 'SIGKILL')
-    await served(urls[0], from)
+    const replacement = await served(urls[0], from)
     expect(await (await request(urls[0])).text()).toContain('2 in the cart')
+
     const heard = Promise.all((await Promise.all(urls.map(connect))).map(sold))
     await request(`${urls[2]}/order`, '')
     expect(await heard).toEqual(new Array(3).fill('Order 1: tea, cake'))
     expect(run.output.filter((line) => line.includes('fetches the prices'))).toHaveLength(1)
+
     const answers: number[] = []
     for (let order = 2; order <= 11; order++) answers.push((await request(`${urls[order % 3]}/order`, '')).status)
     expect(answers).toEqual([...new Array(9).fill(302), 429])
-  })
+    expect(run.output.filter((line) => line.includes('cannot share'))).toEqual([])
+    if (url === '') return
 
+    // Everything except memory also survives a crash of all processes. Stop the parent first, or it replaces them.
+    await request(`${urls[1]}/cart`, 'item=tea')
+    run.kill('SIGSTOP')
+    for (const pid of [replacement, ...others]) process.kill(pid, 'SIGKILL')
+    await run[Symbol.asyncDispose]()
+
+    await using restarted = await startShop(folder.path, url, browser)
+    await restarted.served(restarted.urls[0])
+    expect(await (await request(restarted.urls[0])).text()).toContain('1 in the cart')
+  })
+}
+
+describe('the shop in memory', () => testShop(() => ''))
+describe('the shop in a directory', () => testShop((path) => `file:${join(path, 'data')}`))
+for (const kind of ['postgres', 'redis'] as const) {
+  describeStoreServer(`the shop on ${kind}`, kind, (createDatabase) => testShop(createDatabase))
+}
+
+describe('the examples', () => {
   it('two-nodes: finds, calls and loses its peer', async () => {
     await using run = start('two-nodes.mjs', [], await freePort())
     expect(await run.exited).toEqual({ code: 0, signal: null })

@@ -332,6 +332,7 @@ export function fakeView(shown: Scene): View {
           name: 'default',
           engine: 'mesh',
           server: null,
+          remote: false,
           here: true,
           loader: SELF,
           split: false,

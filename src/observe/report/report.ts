@@ -268,6 +268,8 @@ const store = fields({
   engine: text(60),
   /** The server that holds the data, without credentials. Null for the mesh, and in reports from version 0.3.0. */
   server: maybe(reason),
+  /** The `keep` option. With `none`, `size` is 0. Null in reports from version 0.3.0. */
+  keep: maybe(text(10)),
   ...storeStatusFields,
   members: list(REPORT_LIMITS.names, nodeName),
   counts: fields(storeCountFields),

@@ -483,6 +483,7 @@ function storeReport(store: Store): StoreReport {
     name: store.name,
     engine: store.engine,
     server: server === undefined ? null : truncateReason(server.address),
+    keep: store.keep,
     role,
     loader: loader ?? null,
     epoch,

@@ -2,9 +2,11 @@ import { Redis } from 'ioredis'
 import { afterAll, beforeAll } from 'vitest'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Values } from '../../../src/store/index.ts'
+import type { Term } from '../../../src/term/index.ts'
 import { Cluster } from '../../node/cluster.ts'
 import { RedisServer } from '../../support/redis-server.ts'
 import { SlowPort } from '../../support/slow-network.ts'
+import { isOnMesh } from '../../support/store-server.ts'
 
 const MINUTE = 60_000
 export const HOUR = 60 * MINUTE
@@ -14,7 +16,8 @@ export const YEAR = 365 * 24 * HOUR
 const TIME_STEP_MS = 44 * MINUTE
 
 /** The first node is the loader, and a loaded machine must not make reads fall back to the local copy. */
-export const STORE_OPTIONS = { heartbeat: 100, lease: 60_000, readTimeout: 60_000, loader: 'a@127.0.0.1' }
+const MESH_OPTIONS = { heartbeat: 100, lease: 60_000, readTimeout: 60_000, loader: 'a@127.0.0.1' }
+export const STORE_OPTIONS = isOnMesh ? MESH_OPTIONS : {}
 
 const ELAPSE_SCRIPT = `
   for _, key in ipairs(redis.call('KEYS', '*')) do
@@ -72,11 +75,11 @@ export class Backends {
     const entries = async () => {
       await store.ready({ nodes: 2 })
       await store.catchUp()
-      return Array.from(values.entries(), ([key, { value, expiresAt = Number.POSITIVE_INFINITY }]) => ({
-        key,
-        value,
-        left: expiresAt - Date.now(),
-      }))
+      const found: { key: string; value: Term; left: number }[] = []
+      for await (const [key, { value, expiresAt = Number.POSITIVE_INFINITY }] of values.scan()) {
+        found.push({ key, value, left: expiresAt - Date.now() })
+      }
+      return found
     }
     const ALL = { durability: 'all' } as const
 

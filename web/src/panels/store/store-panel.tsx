@@ -50,12 +50,13 @@ export function StorePanel() {
   )
 }
 
-function Facts({ store: { engine, server, loader, split, epoch, size, members } }: { readonly store: StoreView }) {
+function Facts({ store }: { readonly store: StoreView }) {
+  const { engine, server, remote, loader, split, epoch, size, members } = store
   return (
     <p class="badges">
       <Badge tone="indigo">engine: {engine}</Badge>
       {server !== null && <Badge tone="indigo">{server}</Badge>}
-      <Badge>{plural(size, 'key')}</Badge>
+      <Badge>{remote ? 'values stay in the server' : plural(size, 'key')}</Badge>
       <Badge tone={loader === null ? 'bad' : 'good'}>
         {loader === null ? 'no loader' : `loader: ${shortName(loader)}`}
       </Badge>
