@@ -41,9 +41,9 @@ const SYNCED = atom('synced')
 export function list(target: string, options: CliNodeOptions): Promise<void> {
   return withCliNode(target, options, async (cliNode, node) => {
     const { stores } = await fetchInventory(cliNode, node, options.timeout)
-    const rows = stores.map(({ name, size, engine, loader }) => [
+    const rows = stores.map(({ name, size, engine, keep, loader }) => [
       name,
-      `${size} keys`,
+      keep === 'none' ? 'keys not counted' : `${size} keys`,
       engine,
       `loader ${loader ?? '–'}`,
     ])

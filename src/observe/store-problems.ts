@@ -11,9 +11,6 @@ interface StoreOnNode {
   readonly store: StoreReport
 }
 
-/** Matches the error message for a full disk on every platform. */
-const DISK_FULL_PATTERN = /cannot write to its disk: (.+): ENOSPC/
-
 /** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
 export function hasUnhealthyStore({ stores }: KnownNode): boolean {
   return stores.some((store) => isBlocked(store) || (store.excluded ?? []).length > 0)
@@ -41,7 +38,7 @@ export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter
 function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
   const rest: StoreOnNode[] = []
   for (const { node, store } of open) {
-    const path = DISK_FULL_PATTERN.exec(store.missing ?? '')?.[1]
+    const path = store.diskError?.code === 'ENOSPC' ? store.diskError.directory : undefined
     if (path === undefined) {
       if (isBlocked(store)) rest.push({ node, store })
       continue
@@ -71,11 +68,10 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   }
 }
 
-function adviceForBlocked({ engine, missing, server }: StoreReport): Pick<Finding, 'advice'> {
+function adviceForBlocked({ diskError, engine, server }: StoreReport): Pick<Finding, 'advice'> {
   const recovery = 'The store then recovers automatically.'
   if (engine !== 'mesh') return { advice: `Check ${server ?? `the ${engine} server`} and the network. ${recovery}` }
-  if (!missing?.includes('cannot write to its disk')) return {}
-  return { advice: `Repair the disk or fix its write permissions. ${recovery}` }
+  return diskError ? { advice: `Repair the disk or fix its write permissions. ${recovery}` } : {}
 }
 
 /** Returns the earliest time at which any of the nodes recorded a problem with the store. */

@@ -243,6 +243,8 @@ export interface EngineStatus {
   readonly bytes?: number | undefined
   /** Why the store is not accepting writes. Undefined if it is accepting them, or just needs more time. */
   readonly missing?: string | undefined
+  /** The error of the last `failed` event, until the store has recovered. */
+  readonly failure?: StoreError | undefined
   /** Why writes that add data are rejected with `ERR_LIMIT`: a node is short of memory. Undefined if there is room. */
   readonly full?: string | undefined
   /** Connected nodes that have opened a store with this name but cannot share it, each with the reason. */

@@ -57,6 +57,25 @@ describe('tsunagi status', () => {
     expect(await run()).toMatchObject({ code: 0 })
   })
 
+  it('gives advice for each kind of stalled work, and collapses many of one kind', async () => {
+    const raised = [['queue', 'emails'], ...['a', 'b', 'c'].map((name) => ['lock', name])] as [string, string][]
+    for (const [kind, subject] of raised) {
+      a.conditions.raise({
+        kind,
+        subject,
+        message: `${kind} ${subject} is stuck`,
+        advice: `Fix the ${kind}.`,
+        after: 0,
+      })
+    }
+    const { code, output } = await run()
+    for (const [kind, subject] of raised) a.conditions.clear(kind, subject)
+
+    expect(output.join('\n')).toMatch(/^✖ queue emails is stuck +[\d:]+\n {2}Fix the queue\.$/m)
+    expect(output.join('\n')).toMatch(/^✖ work has stalled in 3 places: lock a is stuck, .*\n {2}Fix the lock\.$/m)
+    expect([code, (await run()).code]).toEqual([1, 0])
+  })
+
   it('lists where services run', async () => {
     const store = a.store()
     const service = store.service('stock', () => ({ handleCall: () => 1 }))

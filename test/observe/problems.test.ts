@@ -122,12 +122,22 @@ describe('the list of problems', () => {
       expect(problems).toMatchObject([{ level: 'alarm', text, since: 9, nodes: ['a@h', 'b@h'], item: 'rates' }])
     })
 
+    it('points to the server of a store that cannot write', () => {
+      const cluster = new FakeCluster()
+      const stores = [store({ engine: 'postgres', server: 'postgres://db/shop', missing: 'connection refused' })]
+      const { problems } = cluster.lasting(() => cluster.report('a@h', [], { stores }))
+      expect(problems).toMatchObject([
+        { kind: 'store', advice: expect.stringMatching(/^Check postgres:\/\/db\/shop /) },
+      ])
+    })
+
     it('reports a full disk once, through the store that needs it', () => {
       const cluster = new FakeCluster()
       const missing = 'a@h cannot write to its disk: /data/rates: ENOSPC: no space left on device, write'
       const disk = { kind: 'disk', path: '/data', used: 100, limit: 100, full: true, since: 5, fullAt: null }
       const { problems } = cluster.lasting(() => {
-        cluster.report('a@h', [], { stores: [store({ missing })], vitals: vitals({ shortages: [disk] }) })
+        const stores = [store({ missing, diskError: { directory: '/data/rates', code: 'ENOSPC' } })]
+        cluster.report('a@h', [], { stores, vitals: vitals({ shortages: [disk] }) })
       })
       expect(problems).toMatchObject([
         {

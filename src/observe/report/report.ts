@@ -286,6 +286,8 @@ const store = fields({
   functionCount: count,
   /** The reason the store rejects writes; null if it accepts them. */
   missing: maybe(reason),
+  /** Set while the store cannot write to its directory. `code` is the system's, such as `ENOSPC`. */
+  diskError: maybe(fields({ directory: reason, code: text(30) })),
   roles: list(REPORT_LIMITS.roles, fields(roleFields)),
   roleCount: count,
   /** Connected nodes that have an incompatible store with the same name. Null in reports from version 0.2.0. */

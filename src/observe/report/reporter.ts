@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { arch, availableParallelism, hostname, platform, release } from 'node:os'
+import { resolve } from 'node:path'
 import { cpuUsage, memoryUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
 import type { ActiveCondition } from '../../base/conditions.ts'
@@ -500,8 +501,15 @@ function storeReport(store: Store): StoreReport {
     })),
     functionCount: functions.length,
     missing: missing === undefined ? null : truncate(missing, 300),
+    diskError: diskErrorReport(store),
     roles: roles.slice(0, REPORT_LIMITS.roles).map((role) => ({ ...role, name: truncate(role.name, 255) })),
     roleCount: roles.length,
     excluded: excluded.slice(0, 10).map(({ node, reason }) => ({ node, reason: truncateReason(reason) })),
   }
+}
+
+function diskErrorReport({ directory = '', status: { failure } }: Store): StoreReport['diskError'] {
+  if (failure?.code !== 'ERR_STORE_DISK') return null
+  const { code = '' } = (failure.cause ?? {}) as NodeJS.ErrnoException
+  return { directory: truncateReason(resolve(directory)), code }
 }
