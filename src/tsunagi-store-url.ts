@@ -9,6 +9,10 @@ type ReadUrl = (url: string) => Promise<StoreDefaults> | StoreDefaults
 
 /** By URL scheme. Engines are loaded on use. */
 const READERS: ReadonlyMap<string, ReadUrl> = new Map<string, ReadUrl>([
+  ['postgres', readPostgresUrl],
+  ['postgresql', readPostgresUrl],
+  ['redis', readRedisUrl],
+  ['rediss', readRedisUrl],
   ['nats', readNatsUrl],
   ['file', readFileUrl],
 ])
@@ -42,15 +46,31 @@ export async function readStoreUrl(url: string, option: string): Promise<StoreDe
   }
 }
 
-/** Combines the `stores` option with `TSUNAGI_STORE`. The option takes precedence. @throws OptionError */
+/**
+ * Resolves the `stores` option. `TSUNAGI_STORE` applies unless it names an engine or a directory.
+ *
+ * @throws OptionError
+ */
 export async function resolveStoreDefaults(given: StoreDefaults | string = {}): Promise<StoreDefaults> {
   const own = typeof given === 'string' ? await readStoreUrl(given, 'stores') : checkStoreDefaults(given)
+  if (own.engine !== undefined || own.directory !== undefined) return own
+
   const url = process.env.TSUNAGI_STORE?.trim()
   return url ? inheritDefaults(own, await readStoreUrl(url, 'TSUNAGI_STORE')) : own
 }
 
 function urlScheme(url: string): string {
   return /^([a-z]+):/.exec(url)?.[1] ?? ''
+}
+
+async function readPostgresUrl(url: string): Promise<StoreDefaults> {
+  const { postgres } = await import('./servers/postgres/index.ts')
+  return { engine: postgres(url) }
+}
+
+async function readRedisUrl(url: string): Promise<StoreDefaults> {
+  const { redis } = await import('./servers/redis/index.ts')
+  return { engine: redis(url) }
 }
 
 /** Reads `nats://user:password@host:port` or `nats://token@host:port`. More servers can follow, after commas. */

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { every, systemClock, type Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { boolean, integer, plainObject, resolveOptions } from '../base/options.ts'
+import { mesh } from '../store/index.ts'
 import { type StartOptions, TsunagiNode } from '../tsunagi-node.ts'
 import { type Host, MemoryNetwork } from './memory-network.ts'
 import { PausableClock } from './pausable-clock.ts'
@@ -91,7 +92,8 @@ export class TestCluster<Count extends number = number> implements AsyncDisposab
    */
   async add(options: TestClusterOptions = {}): Promise<TsunagiNode> {
     if (this.#isClosed) throw new TsunagiError('ERR_CLOSED', 'the test cluster is closed')
-    const given = { cookie: this.#cookie, ...this.#options, ...checkOptions(options) }
+    // TSUNAGI_STORE may name a real database, so a test must choose one explicitly.
+    const given = { cookie: this.#cookie, stores: { engine: mesh() }, ...this.#options, ...checkOptions(options) }
     const host: Host = { name: `node${++this.#started}@127.0.0.1`, state: 'running', side: 0 }
     const clock = new PausableClock(given.clock ?? systemClock)
 

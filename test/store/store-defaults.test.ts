@@ -48,6 +48,10 @@ describe('the stores option', () => {
     expect(await resolved('b', { stores: { engine: mesh() } })).toEqual({ engine: mesh() })
     expect(await resolved('c', { stores: 'file:data' })).toEqual({ directory: resolve('data', 'tsunagi_store') })
     expect(await resolved('d', { stores: { members: ['d@h'] } })).toEqual({ members: ['d@h'] })
+
+    vi.stubEnv('TSUNAGI_STORE', 'file:data')
+    expect(await resolved('e', { stores: { engine: mesh() } })).toEqual({ engine: mesh() })
+    expect(await resolved('f', { stores: { members: ['f@h'] } })).toHaveProperty('directory')
   })
 
   it("yields to a store's own options, and never adds an option that conflicts with them", async () => {

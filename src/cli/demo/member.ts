@@ -1,6 +1,7 @@
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { mesh } from '../../store/index.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../term/index.ts'
 import { startNode, type TsunagiNode } from '../../tsunagi.ts'
 import { describeFailure } from '../failure.ts'
@@ -29,6 +30,8 @@ export async function runMember([
     listen: { port: 0 },
     epmd: { port: Number(epmdPort) },
     logger: silentLogger,
+    // TSUNAGI_STORE may name a real database.
+    stores: { engine: mesh() },
     ...(dashboardPort !== undefined && { dashboard: { port: Number(dashboardPort), actions: true } }),
   })
   node.on('nodeup', (other) => send({ type: 'nodeup', node: other }))
