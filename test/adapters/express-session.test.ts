@@ -66,11 +66,12 @@ async function open(options?: StoreOptions) {
   const sessions = new TsunagiSessionStore(a, options)
   const store = a.store({ name: 'express-session' })
   await store.ready()
-  const lifetime = () => {
-    const [entry] = [...store.entries()]
+  const lifetime = async () => {
+    const { value: entry } = await store.scan().next()
     return Math.round((Number(entry?.[1].expiresAt) - Date.now()) / MINUTE)
   }
-  const writes = () => store.status.sequence
+  const put = vi.spyOn(store, 'put')
+  const writes = () => put.mock.calls.length
   return { cluster, a, sessions, store, lifetime, writes, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() }
 }
 
@@ -107,7 +108,7 @@ describe('the express-session store', () => {
     const { sessions, store, writes } = scene
     await sessions.set('ada', data(maxAge))
     const writesOfTouch = async (age: number): Promise<number> => {
-      await store.put('ada', store.peek('ada'), { ttl: maxAge + seldom - age })
+      await store.put('ada', await store.get('ada'), { ttl: maxAge + seldom - age })
       const before = writes()
       await sessions.touch('ada', data(maxAge))
       return writes() - before
@@ -122,21 +123,21 @@ describe('the express-session store', () => {
   it('keeps a session without maxAge for a day, or for the configured ttl', async () => {
     await using scene = await open()
     await scene.sessions.set('ada', data())
-    expect(scene.lifetime()).toBe(24 * 60 + 1)
+    expect(await scene.lifetime()).toBe(24 * 60 + 1)
     expect(await scene.sessions.get('ada')).toMatchObject({ cookie: { originalMaxAge: null } })
     await using other = await open({ ttl: HOUR })
     await other.sessions.set('ada', {} as never)
-    expect(other.lifetime()).toBe(61)
+    expect(await other.lifetime()).toBe(61)
   })
 
   it('saves a new lifetime from a request that changes nothing else', async () => {
     await using scene = await open()
     await using shop = await serve(scene.sessions, { cookie: { maxAge: HOUR } })
     const { cookie } = await shop.get('/in')
-    expect(scene.lifetime()).toBe(61)
+    expect(await scene.lifetime()).toBe(61)
     await shop.get('/remember', cookie)
     await shop.get('/', cookie)
-    expect(scene.lifetime()).toBe(48 * 60 + 1)
+    expect(await scene.lifetime()).toBe(48 * 60 + 1)
     const [saved] = await scene.sessions.all()
     expect((saved?.cookie.expires?.getTime() ?? 0) - Date.now()).toBeGreaterThan(47 * HOUR)
   })
@@ -147,7 +148,7 @@ describe('the express-session store', () => {
     await sessions.set('ada', data(HOUR, { user: 'Ada' }))
     await sessions.touch('ada', data(2 * HOUR, { user: 'nobody' }))
     expect(await sessions.get('ada')).toMatchObject({ user: 'Ada', cookie: { originalMaxAge: HOUR } })
-    expect(scene.lifetime()).toBe(121)
+    expect(await scene.lifetime()).toBe(121)
     const ended = sessions.destroy('ada')
     await sessions.touch('ada', data(3 * HOUR))
     await ended
@@ -167,7 +168,7 @@ describe('the express-session store', () => {
 
     const [saved] = await scene.sessions.all()
     expect(saved?.cookie.originalMaxAge).toBeGreaterThan(47 * HOUR)
-    expect(scene.lifetime()).toBe(48 * 60 + 1)
+    expect(await scene.lifetime()).toBe(48 * 60 + 1)
   })
 
   it('saves a change that restores the loaded state, even if the save before it was not awaited', async () => {

@@ -195,7 +195,8 @@ it('fails calls immediately after the initial sync times out, until the sync com
   const [first, second] = [deferred(), deferred()]
   const waits = [first.promise, second.promise]
   const store = { ready: () => waits.shift() }
-  const opened = openStore({ serviceHost: {}, discovered: async () => true, store: () => store } as never, {})
+  const node = { serviceHost: {}, discovered: async () => true, withStoreDefaults: () => ({}), store: () => store }
+  const opened = openStore(node as never, {})
   const call = opened()
   first.reject(late)
   await expect(call).rejects.toBe(late)

@@ -6,6 +6,7 @@ import { KeyvTsunagi } from '../../src/adapters/keyv.ts'
 import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/index.ts'
 import { Cluster } from '../node/cluster.ts'
+import { isOnMesh } from '../support/store-server.ts'
 
 const versions = [
   { version: 5, create: (options: object) => new Keyv5(options) as unknown as Keyv },
@@ -15,7 +16,7 @@ const versions = [
 /** Resolves when a node no longer has a value. */
 async function gone(node: TsunagiNode, namespace: string, key: string): Promise<void> {
   const values = node.store({ name: 'keyv' }).namespace(namespace)
-  for await (const _change of values.watch()) if (!values.has(key)) return
+  for await (const _change of values.watch()) if ((await values.getEntry(key)) === undefined) return
 }
 
 describe.each(versions)('Keyv $version', ({ version, create }) => {
@@ -83,7 +84,7 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
     await here.set('ada', { id: 1, born: new Date(0), 'a key': undefined })
     const read = await there.get('ada')
     expect(read).toEqual({ id: 1, born: '1970-01-01T00:00:00.000Z' })
-    expect(await there.get('ada')).toBe(read)
+    if (isOnMesh) expect(await there.get('ada')).toBe(read)
   })
 
   it('accepts long keys and keys with lone surrogates, as Redis does', async () => {

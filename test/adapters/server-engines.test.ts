@@ -15,8 +15,9 @@ import { atom, type TsunagiNode, tuple } from '../../src/index.ts'
 import { openQueue, WAIT } from '../bullmq/queue-nodes.ts'
 import { runCommand } from '../cli/support.ts'
 import { Cluster } from '../node/cluster.ts'
+import { describeServer } from '../servers/servers.ts'
 import { openProcess } from '../support/scene.ts'
-import { describeStoreServer } from '../support/store-server.ts'
+import { createDatabase, STORE_SERVERS } from '../support/store-server.ts'
 
 /** Counts one visit in every adapter. */
 async function visit(node: TsunagiNode): Promise<unknown[]> {
@@ -34,11 +35,11 @@ async function visit(node: TsunagiNode): Promise<unknown[]> {
   ]
 }
 
-for (const kind of ['postgres', 'redis'] as const) {
-  describeStoreServer(`a node whose stores are in ${kind}`, kind, (createDatabase) => {
+for (const [kind, serverKind] of Object.entries(STORE_SERVERS)) {
+  describeServer(serverKind, 'a node that keeps all its stores in the server', (server) => {
     it("keeps no values for the adapters, and shares them with nodes that it isn't connected to", async () => {
       await using cluster = await Cluster.create()
-      const stores = await createDatabase()
+      const stores = await createDatabase(server())
       const [a, b] = [await cluster.start('a', { stores }), await cluster.start('b', { stores })]
 
       expect(await visit(a)).toEqual([1, 1, 1, 1, 1, true])
@@ -48,7 +49,7 @@ for (const kind of ['postgres', 'redis'] as const) {
 
     it('lets the application choose `keep` for an adapter', async () => {
       await using cluster = await Cluster.create()
-      const node = await cluster.start('a', { stores: await createDatabase() })
+      const node = await cluster.start('a', { stores: await createDatabase(server()) })
       const opened = node.store({ name: 'rate-limit' })
       await new TsunagiRateLimitStore(node, { prefix: '' }).increment('ada')
       await new KeyvTsunagi(node, { keep: 'all', consistent: false }).set('tea', '4')
@@ -57,7 +58,7 @@ for (const kind of ['postgres', 'redis'] as const) {
 
     it('keeps its jobs when it stops', async () => {
       await using cluster = await Cluster.create()
-      const stores = await createDatabase()
+      const stores = await createDatabase(server())
       const a = await cluster.start('a', { stores })
       const queue = openQueue('emails', a)
       await queue.add('welcome', { to: 'ada' })
@@ -81,7 +82,7 @@ for (const kind of ['postgres', 'redis'] as const) {
     it("answers Elixir's reads and watches from the server, with atoms intact", async () => {
       await using cluster = await Cluster.create()
       const store = { keep: 'none', atoms: 'strings' } as const
-      const client = await openProcess(await cluster.start('a', { stores: await createDatabase(), store }))
+      const client = await openProcess(await cluster.start('a', { stores: await createDatabase(server()), store }))
       const call = (request: string, ...args: Parameters<typeof tuple>) => {
         return client.call('tsunagi_store', tuple(atom(request), ...args), WAIT)
       }
@@ -101,7 +102,7 @@ for (const kind of ['postgres', 'redis'] as const) {
     it('is reported if its peer uses another database, with the server but not the password', async () => {
       await using cluster = await Cluster.create()
       const withPassword = async (): Promise<string> => {
-        const url = new URL(await createDatabase())
+        const url = new URL(await createDatabase(server()))
         // Neither test server checks passwords.
         return Object.assign(url, { username: url.username || 'default', password: 'hunter2' }).href
       }

@@ -6,12 +6,13 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { io, type Socket } from 'socket.io-client'
 import { describe, expect, it } from 'vitest'
+import { describeServer } from '../servers/servers.ts'
 import { startNodeProcess } from '../support/child.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 import { missingForPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { bareEnvironment, commandOf, describeOtp, libraryFolder, type Release } from '../support/releases.ts'
-import { describeStoreServer } from '../support/store-server.ts'
+import { createDatabase, STORE_SERVERS } from '../support/store-server.ts'
 import { describeSkipped, hasTool } from '../support/tools.ts'
 import { Home, runCommand } from './support.ts'
 
@@ -103,8 +104,8 @@ function testShop(storeUrl: (path: string) => Promise<string> | string): void {
 
 describe('the shop in memory', () => testShop(() => ''))
 describe('the shop in a directory', () => testShop((path) => `file:${join(path, 'data')}`))
-for (const kind of ['postgres', 'redis'] as const) {
-  describeStoreServer(`the shop on ${kind}`, kind, (createDatabase) => testShop(createDatabase))
+for (const kind of Object.values(STORE_SERVERS)) {
+  describeServer(kind, 'the shop', (server) => testShop(() => createDatabase(server())))
 }
 
 describe('the examples', () => {
