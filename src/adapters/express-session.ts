@@ -4,7 +4,7 @@ import type { SessionData, Store as SessionStoreType } from 'express-session'
 import { errorMessage } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
-import { type Store, type StoreEntry, StoreError } from '../store/index.ts'
+import { type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
 import { remainingMs } from './expiry.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
@@ -104,13 +104,17 @@ export class TsunagiSessionStore extends SessionStore {
     return this.#run(done, async (sessions) => {
       const key = storeKey(id)
       const next = encoded()
-      await this.#access.write(key, async () => {
-        // With `resave`, express-session saves on every request, even if nothing has changed.
-        // Without a local copy, finding that out would cost a round trip, just like the write.
-        const current = sessions.keep === 'none' ? undefined : sessions.entry(key)
-        const isUnchanged = loaded?.version.equals(current?.version) && isUpToDate(loaded, next)
-        if (!isUnchanged) await write(sessions, key, next)
-      })
+      if (loaded === undefined || !isUpToDate(loaded, next)) {
+        return this.#access.write(key, () => write(sessions, key, next))
+      }
+
+      // With `resave`, express-session saves on every request, even if nothing has changed.
+      const writeIfChanged = async (current: SessionEntry | undefined): Promise<void> => {
+        if (!loaded.version.equals(current?.version)) await write(sessions, key, next)
+      }
+      await (sessions.keep === 'none'
+        ? this.#access.update(sessions, key, () => sessions.getEntry<string>(key), writeIfChanged)
+        : this.#access.write(key, () => writeIfChanged(sessions.entry<string>(key))))
     })
   }
 
@@ -222,10 +226,10 @@ function isUpToDate({ value, expiresAt }: SessionEntry, { text, lifetimeMs, grac
   return value === text && lifetimeMs > 0 && ttlMs >= lifetimeMs && ttlMs <= lifetimeMs + 2 * graceMs
 }
 
-function write(sessions: Store, key: string, next: EncodedSession, expected?: SessionEntry['version']) {
+async function write(sessions: Store, key: string, next: EncodedSession, expected?: Version): Promise<void> {
   const { text, lifetimeMs, graceMs } = next
-  if (lifetimeMs > 0) return sessions.put(key, text, { expected, ttl: lifetimeMs + graceMs })
-  return sessions.delete(key, { expected })
+  if (lifetimeMs > 0) await sessions.put(key, text, { expected, ttl: lifetimeMs + graceMs })
+  else await sessions.delete(key, { expected })
 }
 
 /** Writes a session, unless another request has saved or destroyed it since `entry` was read. */

@@ -11,7 +11,7 @@ import { RateLimiterTsunagi } from '../../src/adapters/rate-limiter-flexible.ts'
 import { TsunagiThrottlerStorage } from '../../src/adapters/throttler.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { createTsunagiBackend } from '../../src/bullmq/index.ts'
-import { atom, type TsunagiNode, tuple } from '../../src/index.ts'
+import { atom, type Term, type TsunagiNode, tuple } from '../../src/index.ts'
 import { openQueue, WAIT } from '../bullmq/queue-nodes.ts'
 import { runCommand } from '../cli/support.ts'
 import { Cluster } from '../node/cluster.ts'
@@ -83,7 +83,7 @@ for (const [kind, serverKind] of Object.entries(STORE_SERVERS)) {
       await using cluster = await Cluster.create()
       const store = { keep: 'none', atoms: 'strings' } as const
       const client = await openProcess(await cluster.start('a', { stores: await createDatabase(server()), store }))
-      const call = (request: string, ...args: Parameters<typeof tuple>) => {
+      const call = (request: string, ...args: Term[]) => {
         return client.call('tsunagi_store', tuple(atom(request), ...args), WAIT)
       }
       const [ok, tea] = [atom('ok'), atom('tea')]
