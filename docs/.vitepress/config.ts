@@ -65,6 +65,7 @@ const sidebar = [
     text: 'Erlang, Elixir and Gleam',
     items: [
       { text: 'Joining a Phoenix cluster', link: '/phoenix' },
+      { text: 'Calling Elixir from TypeScript', link: '/calling-elixir' },
       { text: 'JavaScript for Elixir', link: '/javascript-for-elixir' },
       { text: 'Gleam', link: '/gleam' },
       { text: 'Migrating from BEAM libraries', link: '/from-beam-libraries' },

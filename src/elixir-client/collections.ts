@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import { entries, isList, isMapLike, isTuple, type MapLike, type Term, Tuple } from '../term/term.ts'
 import { isMap, isPlainObject } from '../term/type-guards.ts'
 import { needsDefaults } from './defaults.ts'
-import { remember, structName } from './origin.ts'
+import { findOrigin, remember, structName } from './origin.ts'
 import { field, isBareMap, present, structModule, structTerm } from './terms.ts'
 import { type Decode, defineType, type Type, term } from './type.ts'
 
@@ -66,14 +66,26 @@ export function tuple(...items: readonly Type[]): Type {
   return type
 }
 
+type Entry = readonly [key: Term, value: Term]
+
 /**
  * Converts the keys of a map or the members of a set. Different terms, such as `:a` and `"a"`, can convert to the same
  * value. Then none of them is converted, so that no entry is lost.
  */
-function decodeKeys(map: MapLike, type: Type, decode: Decode): Map<unknown, readonly [key: Term, value: Term]> {
+function decodeKeys(map: MapLike, type: Type, decode: Decode): Map<unknown, Entry> {
   const pairs = Array.from(entries(map), ([key, value]) => [present(key), present(value)] as const)
   const converted = new Map(pairs.map((pair) => [decode(pair[0], type), pair]))
   return converted.size === pairs.length ? converted : new Map(pairs.map((pair) => [pair[0], pair]))
+}
+
+/**
+ * Returns a function that finds the received entry for a converted key. Converting a key again creates another object,
+ * so such keys are found by their term.
+ */
+function receivedEntries(map: MapLike, type: Type, decode: Decode): (key: unknown) => Entry | undefined {
+  const identity = (key: unknown): unknown => findOrigin(key)?.term ?? key
+  const found = new Map(Array.from(decodeKeys(map, type, decode), ([key, entry]) => [identity(key), entry]))
+  return (key) => found.get(identity(key))
 }
 
 /** `MapSet.t(item)`: a `Set`. */
@@ -88,9 +100,9 @@ export function set(item: Type = term): Type {
     accepts: types.isSet,
     matches: (received) => members(received) !== undefined,
     encode(value, encoding, original) {
-      const before = decodeKeys(members(original) ?? {}, item, encoding.decode)
-      const [first] = before.values()
-      const terms = Array.from(value, (it, i) => encoding.encode(i, it, item, (before.get(it) ?? first)?.[0]))
+      const before = receivedEntries(members(original) ?? {}, item, encoding.decode)
+      const [first] = entries(members(original) ?? {})
+      const terms = Array.from(value, (it, i) => encoding.encode(i, it, item, (before(it) ?? first)?.[0]))
       const map = new Map(terms.map((member) => [member, []]))
 
       // The other fields of a MapSet depend on the Elixir version.
@@ -111,12 +123,12 @@ function dictionary(key: Type, item: Type, form: 'Map' | 'object'): Type {
     matches: (received) =>
       isBareMap(received) && (form === 'Map' || Array.from(entries(received)).every(([name]) => key.matches(name))),
     encode(value, encoding, original) {
-      const before = decodeKeys(isBareMap(original) ? original : {}, key, encoding.decode)
+      const before = receivedEntries(isBareMap(original) ? original : {}, key, encoding.decode)
       const pairs = isMap(value) ? value : definedEntries(value)
       return new Map(
         Array.from(pairs, ([name, element], i) => {
           const step = typeof name === 'string' ? name : i
-          const [oldKey, oldItem] = before.get(name) ?? []
+          const [oldKey, oldItem] = before(name) ?? []
           return [encoding.encode(step, name, key, oldKey), encoding.encode(step, element, item, oldItem)]
         }),
       )

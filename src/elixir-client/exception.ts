@@ -42,7 +42,8 @@ export const exception: Type = defineType<Error, Term>({
     const { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
     const fields = Object.fromEntries(Object.entries(rest))
     // Some exceptions compute their message in a callback, which only Elixir can run.
-    const text = typeof message === 'string' ? message : inspect(fields, { depth: 3, breakLength: Infinity })
+    const text =
+      typeof message === 'string' ? message : inspect(fields, { depth: 3, compact: true, breakLength: Infinity })
     return remember(new ElixirError(moduleAlias(module), text, fields), term, exception)
   },
 })
@@ -84,6 +85,7 @@ function formatFrame(frame: Term, decode: Decode): string {
 /** Converts what a function raised. The error's stack starts with the Elixir frames. */
 export function raisedError(reason: Term, stacktrace: readonly Term[], decode: Decode): ElixirError {
   const error = decode(normalize(reason), exception) as ElixirError
+  Error.captureStackTrace(error, raisedError)
   const heading = `${error.name}: ${error.message}`
   const frames = stacktrace.map((frame) => formatFrame(frame, decode)).join('')
   error.stack = heading + frames + (error.stack?.startsWith(heading) ? error.stack.slice(heading.length) : '')

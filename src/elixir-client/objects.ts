@@ -6,7 +6,7 @@ import { isPlainObject } from '../term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
 import { needsDefaults } from './defaults.ts'
 import { moduleAlias, moduleAtomText, propertyNames, toSnakeCase } from './names.ts'
-import { findOrigin, remember, rememberStruct } from './origin.ts'
+import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
 import { integer } from './scalars.ts'
 import { atomFields, atomMap, isBareMap, present, structModule } from './terms.ts'
 import { type Decode, defineType, type Encoding, type Fields, type Type } from './type.ts'
@@ -14,12 +14,14 @@ import { type Decode, defineType, type Encoding, type Fields, type Type } from '
 /** Converts the fields of one object type. */
 class FieldConverter {
   readonly #types: ReadonlyMap<string, Type>
+  readonly #declaredNames: ReadonlyMap<string, string>
   readonly #rest: Type | undefined
   /** Whether a property that is neither declared nor received is an error. */
   readonly #isClosed: boolean
 
   constructor(fields: Fields | undefined, rest?: Type) {
     this.#types = new Map(Object.entries(fields ?? {}))
+    this.#declaredNames = propertyNames([...this.#types.keys()])
     this.#rest = rest
     this.#isClosed = fields !== undefined && rest === undefined
   }
@@ -41,7 +43,7 @@ class FieldConverter {
       properties.map(([name, value]) => {
         const key = names.get(name) ?? toSnakeCase(name)
         if (this.#isClosed && !this.#types.has(key) && !before.has(key)) {
-          const known = [...this.#names(new Map()).keys()].join(', ') || 'none'
+          const known = [...this.#declaredNames.keys()].join(', ') || 'none'
           throw encoding.error(`${JSON.stringify(name)} is not a known key (known keys: ${known})`)
         }
         return [key, encoding.encode(name, value, this.#typeOf(key), before.get(key))]
@@ -49,8 +51,9 @@ class FieldConverter {
     )
   }
 
-  #names(fields: ReadonlyMap<string, Term>): Map<string, string> {
-    return propertyNames([...this.#types.keys(), ...fields.keys()])
+  #names(fields: ReadonlyMap<string, Term>): ReadonlyMap<string, string> {
+    const others = [...fields.keys()].filter((key) => !this.#types.has(key))
+    return others.length === 0 ? this.#declaredNames : propertyNames([...this.#types.keys(), ...others])
   }
 
   #typeOf(key: string): Type | undefined {
@@ -139,9 +142,14 @@ export interface StructOptions {
  */
 const redactedFields = new Map<string, Set<string>>()
 
-/** Whether a struct's field is left out of its object: Elixir's bookkeeping, or an association that is not loaded. */
-function isHidden(key: string, value: Term): boolean {
-  return /^__(struct|meta|exception)__$/.test(key) || structModule(value) === 'Elixir.Ecto.Association.NotLoaded'
+/**
+ * The fields that JavaScript can see and change. The others select a struct's module and its table, so
+ * `{ ...user, ...request.body }` must not reach them.
+ */
+function dataFields(term: Term): Map<string, Term> {
+  const fields = atomFields(term) ?? new Map<string, Term>()
+  for (const key of ['__struct__', '__meta__', '__exception__']) fields.delete(key)
+  return fields
 }
 
 /**
@@ -164,20 +172,19 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
     encode(value, encoding, original) {
       const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
       const properties = Array.from(names, (it): [string, unknown] => [it, value[it]])
-      const received = structModule(original) === module ? atomFields(original) : undefined
-      const given = converter.encode(properties, encoding, received ?? NO_FIELDS)
+      const before = structModule(original) === module ? dataFields(original) : NO_FIELDS
+      const given = converter.encode(properties, encoding, before)
 
       // A new object must not inherit the fields of the struct that it replaces.
-      const isReceived = received !== undefined && findOrigin(value) !== undefined
-      if (!isReceived) return needsDefaults(atomMap([...given, ['__struct__', atom(module)]]))
+      if (structName(value) === undefined) return needsDefaults(atomMap([...given, ['__struct__', atom(module)]]))
 
-      const unknown = [...given.keys()].find((key) => !received.has(key))
+      const unknown = [...given.keys()].find((key) => !before.has(key))
       if (unknown !== undefined) throw encoding.error(`%${moduleAlias(module)}{} has no field ${unknown}`)
-      return atomMap([...received, ...given])
+      return atomMap([...(atomFields(original) ?? NO_FIELDS), ...given])
     },
     decode(term, decode) {
-      const visible = [...(atomFields(term) ?? NO_FIELDS)].filter(([key, value]) => !isHidden(key, value))
-      const value = converter.decode(new Map(visible), decode)
+      const loaded = [...dataFields(term)].filter(([, it]) => structModule(it) !== 'Elixir.Ecto.Association.NotLoaded')
+      const value = converter.decode(new Map(loaded), decode)
       for (const it of redactedNames()) if (it in value) Object.defineProperty(value, it, { enumerable: false })
       return rememberStruct(value, term, type)
     },

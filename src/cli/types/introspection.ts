@@ -88,7 +88,13 @@ export class Introspection {
     return getOrAdd(this.#docs, module, () => this.#readDocs(module))
   }
 
-  /** Calls Ecto's `__schema__` reflection. Resolves to undefined if the module is not a schema. */
+  /** `__schema__/1` alone is no proof: `Ecto.Schema` itself has a function of that name. */
+  async isSchema(module: string): Promise<boolean> {
+    const exported = (await this.exports(module))?.map(({ name, arity }) => `${name}/${arity}`) ?? []
+    return ['__struct__/0', '__schema__/1', '__schema__/2'].every((id) => exported.includes(id))
+  }
+
+  /** Calls Ecto's `__schema__` reflection. */
   schema(module: string, ...args: readonly string[]): Promise<Term> {
     return this.#ask(module, '__schema__', args)
   }

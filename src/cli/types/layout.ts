@@ -48,7 +48,7 @@ export function withoutDuplicates(codes: readonly Code[]): Code[] {
 export function render(code: Code): string {
   let text = ''
   const newLine = (indent: string): void => {
-    text = `${text.replace(/ +$/, '')}\n${indent}`
+    text = `${text.trimEnd()}\n${indent}`
   }
 
   /** @param following the width of the text that must fit after the code on the same line */

@@ -22,7 +22,7 @@ const GENERATED_FUNCTION = /^(MACRO-|_|module_info$|behaviour_info$)/
 /**
  * Reads modules, given as atom text, from a node.
  *
- * @throws TsunagiError `ERR_NOT_FOUND` if a module does not exist, `ERR_UNSUPPORTED` if its specs were stripped
+ * @throws TsunagiError `ERR_NOT_FOUND` if a module does not exist, or if its specs were stripped
  */
 export async function readModules(call: RemoteCall, modules: readonly string[]): Promise<ModuleApi[]> {
   const introspection = new Introspection(call)
@@ -39,7 +39,7 @@ async function readModule(module: string, introspection: Introspection, types: T
   if (specs === undefined) {
     const cause = 'releases strip them, and modules that are defined in IEx or a script have none'
     const fix = 'use a development node, such as: iex --name my_app@127.0.0.1 -S mix'
-    throw new TsunagiError('ERR_UNSUPPORTED', `cannot read the specs of ${moduleAlias(module)}: ${cause}; ${fix}`)
+    throw new TsunagiError('ERR_NOT_FOUND', `cannot read the specs of ${moduleAlias(module)}: ${cause}; ${fix}`)
   }
   const docs = await introspection.docs(module)
 

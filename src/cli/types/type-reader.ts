@@ -94,7 +94,7 @@ export class TypeReader {
 
   /** A reference to an Ecto schema, or undefined if the module is not one. */
   async schema(module: string): Promise<Shape | undefined> {
-    if ((await this.#introspection.schema(module, 'fields')) === undefined) return undefined
+    if (!(await this.#introspection.isSchema(module))) return undefined
 
     const { text: doc } = await this.#introspection.docs(module)
     const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => {
