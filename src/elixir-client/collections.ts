@@ -17,7 +17,7 @@ export function isBareObject(value: unknown): value is Readonly<Record<string, u
   return isPlainObject(value) && structName(value) === undefined
 }
 
-/** An object's properties. Those that are `undefined` count as missing. */
+/** An object's properties. Those that are `undefined` are treated as missing. */
 export function definedEntries(value: object): [string, unknown][] {
   return Object.entries(value).filter(([, item]) => item !== undefined)
 }

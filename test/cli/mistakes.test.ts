@@ -37,12 +37,14 @@ function mistakesOf(path: string, command: Command): readonly Mistake[] {
       says: /unknown option '--nonsense'(: expected one of --|; did you mean --)/,
     },
     { title: 'an option misspelt', args: [...whole, '--jsno'], says: /unknown option '--jsno'; did you mean --json\?/ },
-    {
+  ]
+  if (!args.some((argument) => argument.variadic)) {
+    found.push({
       title: 'an argument too many',
       args: [...whole, 'more'],
       says: /too many arguments.* Expected \d arguments? but got \d/,
-    },
-  ]
+    })
+  }
   for (const [at, argument] of args.entries()) {
     if (argument.required) {
       const before = args.slice(0, at).map(good)

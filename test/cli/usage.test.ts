@@ -25,6 +25,7 @@ describe('every command', () => {
       'nodes',
       'call',
       'rpc',
+      'types',
       'send',
       'pub',
       'sub',
