@@ -1,10 +1,11 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
-import type { Atom, Term, Tuple } from '../../term/index.ts'
+import { CallDeadlines } from '../../process/call-deadlines.ts'
+import type { Atom, Term } from '../../term/index.ts'
 import { IdMap } from './id-map.ts'
 import { type CallHandler, CallServer } from './incoming.ts'
 import { CallTransport } from './transport.ts'
-import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE } from './wire.ts'
+import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE, type WireMessage } from './wire.ts'
 
 /** An outgoing call that is waiting for replies. */
 export interface TrackedCall {
@@ -24,6 +25,7 @@ export interface TrackedCall {
 export class CallChannel implements NodeService {
   readonly core: NodeCore
   readonly transport: CallTransport
+  readonly deadlines: CallDeadlines
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
@@ -34,6 +36,7 @@ export class CallChannel implements NodeService {
 
   constructor(core: NodeCore) {
     this.core = core
+    this.deadlines = new CallDeadlines(core.options.clock)
     this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
     this.#server = new CallServer(core, this.transport)
   }
@@ -83,7 +86,7 @@ export class CallChannel implements NodeService {
     }
   }
 
-  #receive(node: Atom, message: Tuple, bytes: number): void {
+  #receive(node: Atom, message: WireMessage, bytes: number): void {
     const kind = message[0]
     const id = message[1]
     if (typeof id !== 'number') return

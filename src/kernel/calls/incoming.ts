@@ -2,14 +2,13 @@ import { isPromiseLike } from '../../base/promise-like.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../../process/call-trace.ts'
 import { exact } from '../../term/exact.ts'
-import { type Atom, EncodeError, type Term, type Tuple, tuple } from '../../term/index.ts'
-import { isList } from '../../term/term.ts'
+import { type Atom, EncodeError, type Term } from '../../term/index.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
 import { IdMap } from './id-map.ts'
 import type { CurrentCall, MethodTable } from './methods.ts'
 import { isAsyncIterable, StreamProducer } from './streams.ts'
 import type { CallTransport } from './transport.ts'
-import { CLOSED, ERROR, ITEM, REFUSED, RESULT, STREAM, SYSTEM_LIMIT, UNAVAILABLE } from './wire.ts'
+import { CLOSED, ERROR, ITEM, REFUSED, RESULT, STREAM, SYSTEM_LIMIT, UNAVAILABLE, type WireMessage } from './wire.ts'
 
 /** Handles the calls to one service, in the order of their arrival. */
 export type CallHandler = (call: IncomingCall) => void
@@ -54,9 +53,9 @@ export class CallServer {
   }
 
   /** Handles a `call` message. */
-  accept(node: Atom, id: number, message: Tuple): void {
+  accept(node: Atom, id: number, message: WireMessage): void {
     const session = this.#sessions.get(node) ?? this.#openSession(node)
-    if (typeof message[4] !== 'string' || !isList(message[5]) || !(id > session.lastId)) return
+    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > session.lastId)) return
     session.lastId = id
 
     const call = new IncomingCall(session, id, message)
@@ -88,7 +87,7 @@ export class CallServer {
     if (!this.#hasServed) return
 
     for (const { peer, ours } of this.#core.peers.connectors) {
-      if (ours) this.#transport.notify(peer, tuple(CLOSED, this.#sessions.get(peer)?.lastId ?? 0))
+      if (ours) this.#transport.notify(peer, [CLOSED, this.#sessions.get(peer)?.lastId ?? 0])
     }
     for (const node of this.#sessions.keys()) this.down(node)
   }
@@ -104,13 +103,13 @@ export class CallServer {
 export class IncomingCall implements CurrentCall {
   readonly #session: CallerSession
   readonly #id: number
-  readonly #message: Tuple
+  readonly #message: WireMessage
   #controller: AbortController | undefined
   #producer: StreamProducer | undefined
   #isCanceled = false
   #isFinished = false
 
-  constructor(session: CallerSession, id: number, message: Tuple) {
+  constructor(session: CallerSession, id: number, message: WireMessage) {
     this.#session = session
     this.#id = id
     this.#message = message
@@ -223,13 +222,13 @@ export class IncomingCall implements CurrentCall {
     })
 
     if (this.#isCanceled) return this.cancel()
-    transport.send(node, tuple(STREAM, this.#id))
+    transport.send(node, [STREAM, this.#id])
     this.#producer.start()
   }
 
   #send(kind: Atom, value: Term): void {
     if (this.#isCanceled || this.#isFinished) return
-    this.#session.transport.send(this.#session.node, tuple(kind, this.#id, value))
+    this.#session.transport.send(this.#session.node, [kind, this.#id, value])
   }
 
   #conclude(kind: Atom, value: Term): void {

@@ -1,6 +1,6 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { OutgoingCall } from '../../process/call-trace.ts'
-import { type Atom, type Term, tuple } from '../../term/index.ts'
+import type { Atom, Term } from '../../term/index.ts'
 import { noConnection, type RpcTarget } from '../rpc/outcome.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import { type ErrorClass, restoreError } from './errors.ts'
@@ -57,11 +57,11 @@ export class OpenStream implements TrackedCall, StreamControl {
   }
 
   acknowledge(count: number): void {
-    this.#channel.transport.notify(this.node, tuple(ACK, this.#origin.id, count))
+    this.#channel.transport.notify(this.node, [ACK, this.#origin.id, count])
   }
 
   cancel(failure?: { readonly error: unknown }): void {
-    this.#channel.transport.notify(this.node, tuple(CANCEL, this.#origin.id))
+    this.#channel.transport.notify(this.node, [CANCEL, this.#origin.id])
     this.#end(failure)
   }
 

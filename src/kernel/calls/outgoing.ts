@@ -3,10 +3,11 @@ import { TsunagiError } from '../../base/errors.ts'
 import { duration, instance } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
+import type { DeadlineQueue, Expiring } from '../../process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall } from '../../process/call-trace.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import { exact } from '../../term/exact.ts'
-import { type Atom, atom, EncodeError, type Term, tuple } from '../../term/index.ts'
+import { type Atom, atom, EncodeError, type Term } from '../../term/index.ts'
 import { type RpcTarget, timedOut } from '../rpc/outcome.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
@@ -65,7 +66,11 @@ export interface CallRouter<Call> {
 }
 
 /** One call of a method, from the caller's side. A router may send it several times, to one node at a time. */
-export class TypedCall extends Pending<unknown> implements TrackedCall {
+export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring {
+  queue: DeadlineQueue | undefined = undefined
+  earlier: Expiring | undefined = undefined
+  later: Expiring | undefined = undefined
+  deadline = Number.POSITIVE_INFINITY
   /** The node that is handling the current attempt. */
   node: Atom | undefined = undefined
   /** The node of the latest attempt, even if that attempt has ended. */
@@ -126,14 +131,14 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
    * iterable.
    */
   start(): Promise<unknown> {
-    const { core, isClosed } = this.#channel
+    const { core, deadlines, isClosed } = this.#channel
     const aborted = this.#signals.length === 0 ? undefined : this.#signals.find((signal) => signal.aborted)
 
     if (aborted !== undefined) this.reject(aborted.reason)
     else if (isClosed) this.reject(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
     else {
       if (this.#signals.length > 0) this.#stopWatchingSignals = onAnyAbort(this.#signals, (why) => this.giveUp(why))
-      this.expireAfter(this.#settings.timeout, core.options.clock, () => this.#timeOut())
+      deadlines.add(this, this.#settings.timeout)
       this.#router.dispatch(this)
     }
     return asIterable(this.#promise)
@@ -153,10 +158,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
 
     try {
       const token = this.#trace?.token
-      transport.send(
-        node,
-        tuple(CALL, this.#id, service, target, this.#method, this.#args, this.#signalPositions, token),
-      )
+      transport.send(node, [CALL, this.#id, service, target, this.#method, this.#args, this.#signalPositions, token])
     } catch (error) {
       this.#endAttempt(false)
       this.fail(EncodeError.of(error, 5))
@@ -199,19 +201,19 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
     this.reject(reason)
   }
 
+  timeOut(timeoutMs: number): void {
+    recordCallTimeout(this.#channel.core.processes.conditions, this.#label, timeoutMs, this.node?.name)
+    this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
+  }
+
   protected override settled(): void {
+    this.queue?.remove(this)
     this.#stopWatchingSignals?.()
     this.#router.settled?.(this)
   }
 
   get #label(): string {
     return `${this.#name}:${this.#method}/${this.#arity}`
-  }
-
-  #timeOut(): void {
-    const { timeout } = this.#settings
-    recordCallTimeout(this.#channel.core.processes.conditions, this.#label, timeout, this.node?.name)
-    this.fail(this.#router.timeoutError?.(this, timeout) ?? timedOut(this.target, timeout))
   }
 
   #openStream(node: Atom): void {
@@ -231,7 +233,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall {
 
   #cancelAttempt(): void {
     if (this.node === undefined) return
-    this.#channel.transport.notify(this.node, tuple(CANCEL, this.#id))
+    this.#channel.transport.notify(this.node, [CANCEL, this.#id])
     this.#endAttempt(false)
   }
 

@@ -2,13 +2,13 @@ import { AsyncResource } from 'node:async_hooks'
 import { hasCode } from '../../base/errors.ts'
 import { nextTurn, soon, takeTurn } from '../../base/turn.ts'
 import type { NodeCore } from '../../node/node-core.ts'
-import { type Atom, atom, isTuple, type Pid, type Term, type Tuple } from '../../term/index.ts'
-import { decodeValue, encodeValue, VALUE_TERMS } from './wire.ts'
+import { type Atom, atom, type Pid } from '../../term/index.ts'
+import { decodeValue, encodeValue, VALUE_TERMS, type WireMessage } from './wire.ts'
 
 const PROCESS_NAME = atom('tsunagi_calls')
 
 /** Receives a message from `node`. `bytes` is its encoded size. */
-type Receiver = (node: Atom, message: Tuple, bytes: number) => void
+type Receiver = (node: Atom, message: WireMessage, bytes: number) => void
 
 /**
  * Carries the messages of typed calls. Messages to the local node are encoded and delivered later, like all others, so
@@ -30,7 +30,7 @@ export class CallTransport {
   /** Starts the node's process for typed calls on first use. @throws TsunagiError `ERR_CLOSED` */
   open(): Pid {
     this.#pid ??= this.#core.processes.serve(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
-      if (peer !== undefined && isTuple(message)) this.#receive(peer, message, bytes)
+      if (peer !== undefined && Array.isArray(message)) this.#receive(peer, message, bytes)
     }).pid
     return this.#pid
   }
@@ -44,7 +44,7 @@ export class CallTransport {
    *
    * @throws TsunagiError `ERR_ENCODE`, `ERR_LIMIT`, `ERR_LINK_FULL`
    */
-  send(node: Atom, message: Term): void {
+  send(node: Atom, message: WireMessage): void {
     if (node !== this.#core.self) {
       this.#core.peers.linkTo(node)?.send.sendToName(this.open(), PROCESS_NAME, message, false)
     } else if (this.#localQueue.push(encodeValue(message).bytes) === 1) {
@@ -55,7 +55,7 @@ export class CallTransport {
   }
 
   /** Sends a small message that has no failure path. It is dropped if the peer has stopped reading. */
-  notify(node: Atom, message: Term): void {
+  notify(node: Atom, message: WireMessage): void {
     try {
       this.send(node, message)
     } catch (error) {
@@ -84,7 +84,7 @@ export class CallTransport {
     this.#localScope.runInAsyncScope(() => {
       for (const bytes of queue) {
         try {
-          this.#receive(this.#core.self, decodeValue(bytes) as Tuple, bytes.length)
+          this.#receive(this.#core.self, decodeValue(bytes) as WireMessage, bytes.length)
         } catch (error) {
           this.#core.options.logger.error({ err: error }, 'failed to handle a local call')
         }

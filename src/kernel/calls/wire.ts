@@ -2,19 +2,20 @@
 // stay in order. The caller chooses the id, which increases with every attempt.
 //
 //   caller to callee
-//     {call, Id, Service, Target, Method, Args, Signals, TraceToken}
-//     {ack, Id, Count}       the consumer has read Count more items
-//     {cancel, Id}
+//     [call, Id, Service, Target, Method, Args, Signals, TraceToken]
+//     [ack, Id, Count]       the consumer has read Count more items
+//     [cancel, Id]
 //
 //   callee to caller
-//     {result, Id, Value}    also ends a stream
-//     {error, Id, Error}     also ends a stream; see errors.ts
-//     {refused, Id, Reason}  the method did not run
-//     {stream, Id}           the result is a stream
-//     {item, Id, Value}
-//     {closed, Id}           the node is closing, and will not run any call after this one
+//     [result, Id, Value]    also ends a stream
+//     [error, Id, Error]     also ends a stream; see errors.ts
+//     [refused, Id, Reason]  the method did not run
+//     [stream, Id]           the result is a stream
+//     [item, Id, Value]
+//     [closed, Id]           the node is closing, and will not run any call after this one
 //
-// Receivers ignore unknown messages and additional elements, so later versions can add both.
+// Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
+// because an array is cheaper to create than a tuple.
 import { addAbortCallback, removeAbortCallback } from '../../base/wait.ts'
 import { Decoder } from '../../term/decoder.ts'
 import { encodeTerm } from '../../term/encode.ts'
@@ -23,6 +24,9 @@ import { exact } from '../../term/exact.ts'
 import { atom, type DecodeOptions, type Term } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 import { isPlainObject } from '../../term/type-guards.ts'
+
+/** A message's kind, its id, and the elements that follow. */
+export type WireMessage = readonly Term[]
 
 export const CALL = atom('call')
 export const ACK = atom('ack')

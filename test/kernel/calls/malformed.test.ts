@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { ACK, CALL, CANCEL, CLOSED, ERROR, ITEM, RESULT, STREAM } from '../../../src/kernel/calls/wire.ts'
-import { atom, type Term, tuple } from '../../../src/term/index.ts'
+import { atom, type Term } from '../../../src/term/index.ts'
 import type { TsunagiNode } from '../../../src/tsunagi-node.ts'
 import { clusterOf, knowsProviders, roundTrip } from './support.ts'
 
@@ -19,14 +19,14 @@ it('malformed messages run nothing, log nothing, and leave the provider working'
 
   const [service, target] = [atom('module'), atom('log')]
   const messages = [
-    ...[1, [], tuple(), tuple(CALL), tuple(atom('future'), 1), tuple(CALL, 'id', service, target, 'note', [])],
-    ...[ACK, CANCEL, CLOSED, ERROR, ITEM, RESULT, STREAM].map((kind) => tuple(kind, 1)),
-    tuple(CALL, 1, service, target, 'note', 'args'),
-    tuple(CALL, 2, service, target, 7, []),
-    tuple(CALL, 3, atom('unknown'), target, 'note', []),
-    ...['constructor', '__proto__', 'toString'].map((name, i) => tuple(CALL, 4 + i, service, target, name, [])),
-    tuple(CALL, 7, service, target, 'note', ['valid'], [2 ** 31, -5, 0.5, 'first'], 'token', 'future'),
-    tuple(CALL, 7, service, target, 'note', ['repeated id']),
+    ...[1, [], {}, [CALL], [atom('future'), 1], [CALL, 'id', service, target, 'note', []]],
+    ...[ACK, CANCEL, CLOSED, ERROR, ITEM, RESULT, STREAM].map((kind) => [kind, 1]),
+    [CALL, 1, service, target, 'note', 'args'],
+    [CALL, 2, service, target, 7, []],
+    [CALL, 3, atom('unknown'), target, 'note', []],
+    ...['constructor', '__proto__', 'toString'].map((name, i) => [CALL, 4 + i, service, target, name, []]),
+    [CALL, 7, service, target, 'note', ['valid'], [2 ** 31, -5, 0.5, 'first'], 'token', 'future'],
+    [CALL, 7, service, target, 'note', ['repeated id']],
   ]
   for (const message of messages) sendRaw(other, provider, message)
   await roundTrip(other)
@@ -44,8 +44,8 @@ it('a reply from a node that was not called is ignored', async () => {
   await knowsProviders(caller)
 
   const call = caller.proxy<typeof slow>('slow').read()
-  sendRaw(other, caller, tuple(RESULT, 1, 'forged'))
-  sendRaw(other, caller, tuple(CLOSED, 0))
+  sendRaw(other, caller, [RESULT, 1, 'forged'])
+  sendRaw(other, caller, [CLOSED, 0])
   await roundTrip(other)
   result.resolve('genuine')
 
