@@ -1,18 +1,10 @@
 import { types } from 'node:util'
-import { hasCode } from '../base/errors.ts'
-import { type Atom, AtomClass, atom, atomName, isAtom } from './atom.ts'
+import { type Atom, AtomClass, atom, isAtom } from './atom.ts'
 import { beamKey } from './equal.ts'
-import { EncodeError } from './errors.ts'
+import { EncodeError, MAX_ENCODE_DEPTH, tooDeep } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import {
-  MARK_KEY,
-  MARK_VALUE,
-  nonFiniteAtom,
-  type Struct,
-  setStruct,
-  toStruct,
-  unmarkedEmptyMaps,
-} from './js-values.ts'
+import { MARK_KEY, MARK_VALUE, nonFiniteAtom, type Struct, toStruct, unmarkedEmptyMaps } from './js-values.ts'
+import { distinct, distinctSetStruct, duplicateKey, hasOnlyAtomKeys, hasOtherEncoding, keyAtom } from './map-keys.ts'
 import * as tag from './tags.ts'
 import { Bitstring, ExternalFun, Float, Fun, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
 import { brandClass, isBytes, isMap, isPlainObject } from './type-guards.ts'
@@ -25,9 +17,6 @@ export interface AtomRefs {
   /** Counts an atom that is written as text in an {@link EncodedTerm}. */
   admit(atom: Atom, isKey: boolean): void
 }
-
-/** Maximum nesting depth. A deeper value probably contains itself. */
-const MAX_DEPTH = 2000
 
 /**
  * Term size limits across OTP 25 and later. A BEAM node closes the connection when it receives a term that exceeds
@@ -44,14 +33,6 @@ const UNDEFINED = atom('undefined')
 const hasOwn = Object.prototype.hasOwnProperty
 
 const float = new DataView(new ArrayBuffer(8))
-
-/**
- * The object keys of recent terms and their atoms, by their position in the term. Consecutive messages often have the
- * same shape, and V8 interns keys, so comparing one is much faster than looking it up. The size is a power of two.
- */
-const RECENT_KEYS = 64
-const recentKeys: string[] = Array.from({ length: RECENT_KEYS }, () => '')
-const recentKeyAtoms: Atom[] = recentKeys.map((key) => atom(key))
 
 /** Writes terms to a {@link Writer}. Each link has one. The settings can change between terms. */
 export class Encoder {
@@ -140,7 +121,7 @@ export class Encoder {
   }
 
   #elements(elements: readonly unknown[], depth: number): void {
-    if (depth >= MAX_DEPTH) throw tooDeep()
+    if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     for (let i = 0; i < elements.length; i++) {
       const element = elements[i]
       if (element === undefined && !(i in elements)) throw new EncodeError('an array with holes has no Erlang form')
@@ -369,7 +350,7 @@ export class Encoder {
 
   /** A marked MAP_EXT. Its keys are atoms even with `keys: 'strings'`. */
   #struct(struct: Struct, depth: number): void {
-    if (depth >= MAX_DEPTH) throw tooDeep()
+    if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const fields = Object.entries(struct)
     if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE])
     else this.#mark()
@@ -393,7 +374,7 @@ export class Encoder {
 
   /** MAP_EXT with atom keys (or binaries with `keys: 'strings'`, unless the object is an Elixir struct). */
   #plain(value: object, depth: number): void {
-    if (depth >= MAX_DEPTH) throw tooDeep()
+    if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const out = this.out
     const at = out.position - out.start
     out.tag32(tag.MAP, 0)
@@ -406,7 +387,7 @@ export class Encoder {
       if (!hasOwn.call(value, key)) continue
       pairs++
       if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed
-      else this.atom(this.#keyAtom(key), true)
+      else this.atom(keyAtom(key, this.#keysWritten++), true)
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
 
@@ -422,15 +403,6 @@ export class Encoder {
     bytes[position + 4] = pairs
   }
 
-  #keyAtom(key: string): Atom {
-    const slot = this.#keysWritten++ & (RECENT_KEYS - 1)
-    if (recentKeys[slot] !== key) {
-      recentKeyAtoms[slot] = atom(key)
-      recentKeys[slot] = key
-    }
-    return recentKeyAtoms[slot] as Atom
-  }
-
   /** A map whose keys are all atoms is decoded as an object, unless it is marked. */
   #map(value: ReadonlyMap<unknown, unknown>, depth: number): void {
     const needsMark = this.#isExact
@@ -441,7 +413,7 @@ export class Encoder {
   }
 
   #pairs(value: ReadonlyMap<unknown, unknown>, depth: number): void {
-    if (depth >= MAX_DEPTH) throw tooDeep()
+    if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const out = this.out
     out.tag32(tag.MAP, value.size)
     const seen = value.size > 1 ? new Set<unknown>() : undefined
@@ -533,7 +505,7 @@ export class Encoder {
 
   /** RECORD_EXT: field count u32, flags u8, module, name, field names, values. */
   #record(value: NativeRecord, depth: number): void {
-    if (depth >= MAX_DEPTH) throw tooDeep()
+    if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     if (this.forBeam && !this.nativeRecords) throw new EncodeError('native records need OTP 29 or later')
     const out = this.out
     out.tag32(tag.RECORD, value.fields.size)
@@ -543,28 +515,6 @@ export class Encoder {
     for (const name of value.fields.keys()) this.atom(name)
     for (const element of value.fields.values()) this.#term(element, depth + 1)
   }
-}
-
-/** Removes the values that are the same Erlang term as another one. */
-function distinct(values: Iterable<unknown>): unknown[] {
-  const byKey = new Map<unknown, unknown>()
-  try {
-    for (const value of values) byKey.set(beamKey(value as Term), value)
-  } catch (error) {
-    throw hasCode(error, 'ERR_LIMIT') ? tooDeep() : error
-  }
-  return [...byKey.values()]
-}
-
-/** A `Set` can hold several equal objects, but a `MapSet` cannot. Such a set also lists all of its members. */
-function distinctSetStruct(set: ReadonlySet<unknown>): Struct {
-  const members = distinct(set)
-  return members.length === set.size ? setStruct(set) : { ...setStruct(members), members: [...set] }
-}
-
-function hasOnlyAtomKeys(map: ReadonlyMap<unknown, unknown>): boolean {
-  for (const key of map.keys()) if (atomName(key) === undefined) return false
-  return true
 }
 
 function isByteList(list: readonly unknown[], keepsBigints: boolean): boolean {
@@ -578,24 +528,8 @@ function isByte(item: unknown): boolean {
   return typeof item === 'number' && (item & 0xff) === item && (item !== 0 || 1 / item > 0)
 }
 
-/** Whether an equal term could be encoded differently, because of a signed zero or the order of its parts. */
-function hasOtherEncoding(term: unknown): boolean {
-  if (typeof term === 'number') return Object.is(term, -0)
-  if (typeof term !== 'object' || term === null || term instanceof AtomClass || term instanceof Pid) return false
-  return Array.isArray(term) ? term.some(hasOtherEncoding) : !(term instanceof Uint8Array)
-}
-
 function tooLarge(what: string, size: number, limit: number, unit: string): EncodeError {
   return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`)
-}
-
-function duplicateKey(forBeam: boolean): EncodeError {
-  const hint = forBeam ? ' (0.0 and -0.0 are the same key until OTP 26)' : ''
-  return new EncodeError(`two keys of a Map are the same Erlang term${hint}`)
-}
-
-function tooDeep(): EncodeError {
-  return new EncodeError(`a value is nested deeper than ${MAX_DEPTH} levels, or contains itself`)
 }
 
 /** A value whose JavaScript types are all marked. Created by `exact`. */

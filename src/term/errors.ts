@@ -41,6 +41,13 @@ export class EncodeError extends TsunagiError {
   }
 }
 
+/** Maximum nesting depth. A deeper value probably contains itself. */
+export const MAX_ENCODE_DEPTH = 2000
+
+export function tooDeep(): EncodeError {
+  return new EncodeError(`a value is nested deeper than ${MAX_ENCODE_DEPTH} levels, or contains itself`)
+}
+
 /** Number of characters shown on each side of the error's position. */
 const CONTEXT_CHARS = 40
 
