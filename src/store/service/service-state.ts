@@ -1,4 +1,5 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { encodeMarked } from '../../term/encode.ts'
 import { encode, type Sendable, type Term, type TermOptions } from '../../term/index.ts'
 import { toOutgoingTerm } from '../../term/json-values.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../keys.ts'
@@ -74,7 +75,7 @@ export class ServiceState {
       this.#draft.set(text, value, Buffer.byteLength(value))
     } else {
       // Round-trip the value, so that it reads the same before and after it is committed.
-      const bytes = encode(toOutgoingTerm(value, this.#terms))
+      const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))
       this.#draft.set(text, this.#values.read(bytes).value, bytes.length)
     }
     this.#changed()
