@@ -23,7 +23,7 @@ describe('the values of a store', () => {
     for (const [i, value] of values.entries()) {
       await store.put(`k${i}`, value)
       expect(store.has(`k${i}`)).toBe(true)
-      expect(await store.get(`k${i}`, () => expect.unreachable())).toEqual(value instanceof Uint8Array ? '' : value)
+      expect(await store.get(`k${i}`, () => expect.unreachable())).toEqual(value)
     }
     expect(store.has('other')).toBe(false)
     expect(await store.get('other')).toBeUndefined()

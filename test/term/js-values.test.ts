@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { encodeMarked, encodeTerm } from '../../src/term/encode.ts'
-import { copyExact, exact } from '../../src/term/exact.ts'
+import { exact } from '../../src/term/exact.ts'
 import {
   atom,
   DecodeError,
@@ -64,7 +64,6 @@ describe.each([
     ]
     const property = fc.property(arbitraryJsValue(...leaves), (value) => {
       expect(show(copy(exact(value)))).toBe(show(value))
-      expect(show(copyExact(value))).toBe(show(value))
     })
     withoutStacks(() => fc.assert(property, { seed, numRuns }))
   })
