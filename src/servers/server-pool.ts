@@ -1,11 +1,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { Backoff } from '../base/backoff.ts'
-import type { Clock } from '../base/clock.ts'
+import { type Clock, every } from '../base/clock.ts'
 import { errorMessage, hasCode } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import { redactUrlsIn } from '../base/redact.ts'
-import { abortable, pause } from '../base/wait.ts'
+import { addAbortCallback, pause } from '../base/wait.ts'
 import type { EngineContext } from '../store/engine.ts'
 import { StoreError } from '../store/store-error.ts'
 import type { Connection, Driver } from './driver.ts'
@@ -13,6 +13,7 @@ import type { Connection, Driver } from './driver.ts'
 /** How long a request may take before its connection is presumed dead. Long enough for the largest commit. */
 const REQUEST_TIMEOUT_MS = 30_000
 const CONNECT_TIMEOUT_MS = 10_000
+const WATCHDOG_INTERVAL_MS = 250
 
 const pools = new WeakMap<object, Set<ServerPool>>()
 
@@ -20,6 +21,8 @@ const pools = new WeakMap<object, Set<ServerPool>>()
 interface Attempt {
   readonly closer: AbortController
   readonly connecting: Promise<Connection>
+  /** The unanswered requests. One timer watches all of them, which is cheaper than a timer for each. */
+  readonly requests: Set<{ readonly deadline: number; fail(error: unknown): void }>
   connection?: Connection
 }
 
@@ -69,25 +72,30 @@ export class ServerPool {
    *
    * @throws StoreError `ERR_STORE_REFUSED` if it was rejected, or `ERR_NO_LOADER` if its outcome is unknown
    */
-  async request<T>(send: (connection: Connection) => Promise<T>, timeoutMs = REQUEST_TIMEOUT_MS): Promise<T> {
-    if (this.#sessions.size === 0) throw this.#toStoreError(new Error('the store is closed'))
+  request<T>(send: (connection: Connection) => Promise<T>, timeoutMs = REQUEST_TIMEOUT_MS): Promise<T> {
+    if (this.#sessions.size === 0) return Promise.reject(this.#toStoreError(new Error('the store is closed')))
     this.#attempt ??= this.#connect()
     const attempt = this.#attempt
-    let timer: ReturnType<Clock['after']> | undefined
 
-    try {
-      const connection = attempt.connection ?? (await attempt.connecting)
-      timer = this.#clock.after(timeoutMs, () => this.#drop(attempt, new Error(`no reply within ${timeoutMs} ms`)))
-      const result = await abortable(send(connection), attempt.closer.signal)
-      this.failure = undefined
-      return result
-    } catch (error) {
-      this.failure = this.#toStoreError(error)
-      if (!isRefusal(this.failure) || attempt.connection === undefined) this.#drop(attempt, error)
-      throw this.failure
-    } finally {
-      timer?.cancel()
-    }
+    return new Promise((resolve, reject) => {
+      const succeed = (result: T): void => {
+        if (!attempt.requests.delete(request)) return
+        this.failure = undefined
+        resolve(result)
+      }
+      const fail = (error: unknown): void => {
+        if (!attempt.requests.delete(request)) return
+        const failure = this.#toStoreError(error)
+        this.failure = failure
+        if (!isRefusal(failure) || attempt.connection === undefined) this.#drop(attempt, error)
+        reject(failure)
+      }
+      const limitMs = attempt.connection === undefined ? Math.max(timeoutMs, CONNECT_TIMEOUT_MS) : timeoutMs
+      const request = { deadline: this.#clock.now() + limitMs, fail }
+      attempt.requests.add(request)
+      const sent = attempt.connection === undefined ? attempt.connecting.then(send) : send(attempt.connection)
+      sent.then(succeed, fail)
+    })
   }
 
   /** Repeats `attempt` with backoff while the server is unreachable. @throws any other error; the signal's reason */
@@ -106,8 +114,14 @@ export class ServerPool {
 
   #connect(): Attempt {
     const closer = new AbortController()
-    const expire = (): void => this.#drop(attempt, new Error(`no connection within ${CONNECT_TIMEOUT_MS} ms`))
-    const timer = this.#clock.after(CONNECT_TIMEOUT_MS, expire)
+    const watchdog = every(WATCHDOG_INTERVAL_MS, this.#clock, () => {
+      for (const { deadline, fail } of attempt.requests) if (this.#clock.now() >= deadline) fail(new Error('it does not respond'))
+    })
+    addAbortCallback(closer.signal, () => {
+      watchdog.cancel()
+      for (const { fail } of attempt.requests) fail(closer.signal.reason)
+    })
+
     const opening = this.driver.connect({
       clock: this.#clock,
       signal: closer.signal,
@@ -116,13 +130,12 @@ export class ServerPool {
       warn: (message) => this.#warnOnce(message),
     })
 
-    const connecting = abortable(opening, closer.signal)
-      .then((connection) => {
-        attempt.connection = connection
-        return connection
-      })
-      .finally(() => timer.cancel())
-    const attempt: Attempt = { closer, connecting }
+    const connecting = opening.then((connection) => {
+      closer.signal.throwIfAborted()
+      attempt.connection = connection
+      return connection
+    })
+    const attempt: Attempt = { closer, connecting, requests: new Set() }
     return attempt
   }
 

@@ -34,11 +34,6 @@ export class RedisServer implements AsyncDisposable {
     return `redis://${this.host}:${this.port}`
   }
 
-  /** The process ID, while the server is running. */
-  get pid(): number | undefined {
-    return this.#process?.pid
-  }
-
   /** Starts the server if it is not running, or thaws it. */
   async resume(): Promise<void> {
     if (this.#process !== undefined) return this.#process.kill('SIGCONT')

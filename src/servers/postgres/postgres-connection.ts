@@ -17,7 +17,7 @@ import {
   type SessionState,
   type Step,
 } from '../driver.ts'
-import { NOW, SCHEMA } from './schema.ts'
+import { NOW, SCHEMA, SINGLE_PUT } from './schema.ts'
 
 /** A commit with more keys locks the whole store, because the server allows for only 64 locks per connection. */
 export const MAX_KEY_LOCKS = 48
@@ -61,6 +61,8 @@ export class PostgresConnection implements Connection {
   readonly hasNotifications: boolean
   readonly #sql: Sql
   readonly #channel: string
+  /** The stores that had watchers at their last heartbeat, so that {@link SINGLE_PUT} would be a wasted request. */
+  readonly #watched = new Set<string>()
 
   private constructor(sql: Sql, channel: string, isDirect: boolean) {
     this.hasNotifications = isDirect
@@ -101,12 +103,21 @@ export class PostgresConnection implements Connection {
     const { serial, leaseMs, cursor, prefixes, floor } = heartbeat
     const channel = this.hasNotifications ? this.#channel : null
     const rows = await this.#query(HEARTBEAT, [store, id, serial, channel, leaseMs, cursor, idArray(prefixes), floor])
-    return rows[0]?.[0] as SessionState
+    const state = rows[0]?.[0] as (SessionState & { readonly hasWatchers: boolean }) | null
+    if (state?.hasWatchers) this.#watched.add(store)
+    else this.#watched.delete(store)
+    return state as SessionState
   }
 
   async commit({ store, id, joined }: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined> {
-    // The numbers below 3 identify other locks.
-    const keyLocks = new Set(steps.flatMap(({ op, key }) => (op === Op.begin ? [] : [(crc32(key) >>> 2) + 3])))
+    const put = steps[1] as Step
+    if (steps.length === 2 && isPlainPut(put) && !this.#watched.has(store)) {
+      const write = [keyLock(put.key), Buffer.from(put.key), put.value, put.ttl ?? null, put.stale]
+      const [row] = await this.#query(SINGLE_PUT, [store, id, joined, serial, ...write])
+      if (row !== undefined) return `${row[0]},`
+    }
+
+    const keyLocks = new Set(steps.flatMap(({ op, key }) => (op === Op.begin ? [] : [keyLock(key)])))
     const locks = keyLocks.size > MAX_KEY_LOCKS ? null : `{${[...keyLocks].sort((a, b) => a - b)}}`
     const isShared = steps.some(({ op, key }) => op !== Op.check && isSharedKey(key))
     const rows = await this.#query(COMMIT, [store, id, joined, serial, `{${steps.map(stepLiteral)}}`, locks, isShared])
@@ -155,6 +166,15 @@ export class PostgresConnection implements Connection {
 
 function refusal(message: string): StoreError {
   return new StoreError('ERR_STORE_REFUSED', message)
+}
+
+function isPlainPut({ op, key, isEphemeral }: Step): boolean {
+  return op === Op.put && !isEphemeral && !isSharedKey(key) && Buffer.byteLength(key) <= MAX_ID_BYTES
+}
+
+/** The numbers below 3 identify other locks. */
+function keyLock(key: string): number {
+  return (crc32(key) >>> 2) + 3
 }
 
 function toId(key: Buffer): Buffer {

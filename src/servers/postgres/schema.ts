@@ -1,10 +1,27 @@
 import { FORMAT_VERSION, PAGE_ROWS, SESSION_RETENTION_MS } from '../driver.ts'
 
 /** The server's time in milliseconds. */
-export const NOW = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
+export const NOW = `(date_part('epoch', clock_timestamp()) * 1000)::bigint`
 
 /** Cached plans must keep using the indexes, even if they were made while the tables were empty. */
 const FUNCTION_SETTINGS = 'set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan'
+
+/**
+ * The most common commit, one unconditional put that no node follows, as a plain statement: it costs half as much as
+ * `tsunagi_commit`. It returns the version, or no row if that function is needed. The statement's snapshot predates its
+ * locks, but the session's row is checked again if another transaction has updated it.
+ */
+export const SINGLE_PUT = `
+  with claimed as (
+    update tsunagi_sessions set last_commit = $4, last_results = (base + nextval('tsunagi_versions'))::text || ','
+    where store = $1 and id = $2 and joined = $3 and last_commit < $4 and is_live and not has_watchers
+      and server_start = pg_postmaster_start_time()
+      and pg_advisory_xact_lock_shared(hashtext($1), 0)::text || pg_advisory_xact_lock(hashtext($1), $5)::text = ''
+    returning rtrim(last_results, ',')::bigint as version, ${NOW} + $8 as stale_at)
+  insert into tsunagi_entries select $1, $6, null, version, $7, stale_at, stale_at + $9 from claimed
+  on conflict (store, id) do update set version = excluded.version, value = excluded.value,
+    stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = null
+  returning version`
 
 /**
  * Creates the tables and functions, unless another node has just done so. A change requires a new format version.
@@ -43,9 +60,10 @@ create table tsunagi_changes (
 create table tsunagi_sessions (
   store text collate "C", id bigint, joined bigint not null, channel text, is_live boolean not null,
   deadline bigint not null, heartbeat bigint not null, log_cursor bigint not null, prefixes bytea[] not null,
-  subscribed bigint not null, last_commit bigint not null default 0, last_results text, primary key (store, id)
+  subscribed bigint not null, last_commit bigint not null default 0, last_results text,
+  -- Copies of the store's state, so that a commit reads only this row.
+  base bigint, server_start timestamptz, has_watchers boolean, primary key (store, id)
 ) with (fillfactor = 20);
-create index on tsunagi_sessions (store) where prefixes <> '{}';
 
 create type tsunagi_step as (
   op "char", id bytea, long_key bytea, value bytea, number bigint, ttl bigint, stale bigint, is_ephemeral boolean);
@@ -67,10 +85,8 @@ begin
     foreach key_lock in array p_key_locks loop ignored := pg_advisory_xact_lock(store_lock, key_lock); end loop;
   end if;
 
-  select s.last_commit, s.last_results, s.is_live and t.server_start = pg_postmaster_start_time() as is_usable, t.base,
-    exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}') as has_watchers
-  into state from tsunagi_sessions s, tsunagi_stores t
-  where s.store = p_store and s.id = p_session and s.joined = p_joined and t.store = p_store;
+  select last_commit, last_results, s.is_live and server_start = pg_postmaster_start_time() as is_usable, base, has_watchers
+  into state from tsunagi_sessions s where store = p_store and id = p_session and joined = p_joined;
   if state.last_commit = p_serial then return state.last_results; end if;
   if not found or not state.is_usable or state.last_commit > p_serial then return null; end if;
 
@@ -159,12 +175,12 @@ create function tsunagi_heartbeat(
 declare
   store_lock integer := hashtext(p_store);
   now_ms bigint := ${NOW};
-  next_version bigint; ended bigint[]; expired bytea[] := '{}'; has_watchers boolean; is_exclusive boolean;
+  next_version bigint; ended bigint[]; expired bytea[] := '{}'; is_watched boolean; is_exclusive boolean;
 begin
   -- Values are removed with a short delay, so that one heartbeat collects many of them.
   is_exclusive := p_floor > 0 or p_lease_ms = 0
-    or not exists (select from tsunagi_sessions s join tsunagi_stores t using (store) where store = p_store
-      and s.id = p_session and is_live and prefixes = p_prefixes and server_start = pg_postmaster_start_time())
+    or not exists (select from tsunagi_sessions where store = p_store
+      and id = p_session and is_live and prefixes = p_prefixes and server_start = pg_postmaster_start_time())
     or exists (select from tsunagi_sessions where store = p_store and deadline <= now_ms)
     or exists (select from tsunagi_entries where store = p_store and expires_at <= now_ms - 250);
 
@@ -197,10 +213,15 @@ begin
       update tsunagi_sessions set is_live = false, deadline = now_ms + ${SESSION_RETENTION_MS}
       where store = p_store and deadline <= now_ms returning id)
     select array(select id from updated) into ended;
+    if p_lease_ms = 0 then delete from tsunagi_sessions where store = p_store and id = p_session; end if;
 
     expired := array(select id from tsunagi_entries where store = p_store and expires_at <= now_ms
       order by expires_at limit ${PAGE_ROWS});
-    has_watchers := exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}');
+    is_watched := exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}');
+    update tsunagi_sessions s set base = t.base, server_start = t.server_start, has_watchers = is_watched
+    from tsunagi_stores t where s.store = p_store and t.store = p_store
+      and (s.base, s.server_start, s.has_watchers) is distinct from (t.base, t.server_start, is_watched);
+
     next_version := nextval('tsunagi_versions') + (select base from tsunagi_stores where store = p_store);
     with removed as (
       delete from tsunagi_entries where store = p_store
@@ -208,7 +229,7 @@ begin
       returning id, long_key, expires_at, owner)
     insert into tsunagi_changes (store, version, ordinal, id, long_key, expires_at)
     select p_store, next_version, row_number() over (), id, long_key, case when expires_at <= now_ms then expires_at end
-    from removed where has_watchers or owner is not null;
+    from removed where is_watched or owner is not null;
 
     if found then
       perform pg_notify(channel, id::text) from tsunagi_sessions
@@ -216,14 +237,14 @@ begin
     end if;
   end if;
 
-  if p_lease_ms = 0 then delete from tsunagi_sessions where store = p_store and id = p_session; end if;
   if pg_try_advisory_xact_lock(store_lock, 2) then
     delete from tsunagi_changes where store = p_store and version <= (
       select coalesce(min(log_cursor), ${Number.MAX_SAFE_INTEGER}) from tsunagi_sessions where store = p_store);
   end if;
 
   return (select json_build_object('storeId', t.id, 'serverRun', t.server_start, 'joined', s.joined,
-    'subscribed', s.subscribed, 'now', now_ms, 'hasBacklog', cardinality(expired) = ${PAGE_ROWS})
+    'subscribed', s.subscribed, 'now', now_ms, 'hasWatchers', s.has_watchers,
+    'hasBacklog', cardinality(expired) = ${PAGE_ROWS})
     from tsunagi_sessions s join tsunagi_stores t using (store) where store = p_store and s.id = p_session);
 end $$;
 end $schema$`

@@ -1,0 +1,52 @@
+// Private PostgreSQL and Redis servers on loopback, which sync every commit to disk.
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chmodSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { freePort } from './stage.mjs'
+
+/** @typedef {{ url: string, pid: number, stop(): Promise<void> }} Server */
+
+const POSTGRES_PROGRAMS = '/usr/lib/postgresql'
+
+/** @returns {Promise<Server>} */
+export async function startPostgres() {
+  const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
+  const version = Math.max(...readdirSync(POSTGRES_PROGRAMS).map(Number))
+  // PostgreSQL refuses to run as root.
+  const asOwner = process.getuid?.() === 0 ? ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] : ['env']
+  const command = (/** @type {string} */ name) => [...asOwner, `${POSTGRES_PROGRAMS}/${version}/bin/${name}`, '-D', 'data']
+
+  chmodSync(directory, 0o777)
+  const [file = '', ...args] = [...command('initdb'), '-U', 'bench', '-A', 'trust', '--no-sync']
+  execFileSync(file, args, { cwd: directory })
+  const settings = ['-h', '127.0.0.1', '-p', `${port}`, '-k', '', '-N', '200']
+  return start([...command('postgres'), ...settings], directory, `postgres://bench@127.0.0.1:${port}/postgres`)
+}
+
+/** @returns {Promise<Server>} */
+export async function startRedis() {
+  const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
+  const settings = ['--bind', '127.0.0.1', '--port', `${port}`, '--save', '', '--appendonly', 'yes', '--appendfsync', 'always']
+  return start(['redis-server', ...settings], directory, `redis://127.0.0.1:${port}`)
+}
+
+/** @param {string[]} command @param {string} directory @param {string} url @returns {Promise<Server>} */
+async function start([file = '', ...args], directory, url) {
+  const server = spawn(file, args, { cwd: directory })
+  const exited = once(server, 'exit')
+  const interrupt = () => void server.kill('SIGINT')
+  process.on('exit', interrupt)
+
+  await new Promise((resolve, reject) => {
+    for (const output of [server.stdout, server.stderr]) output.on('data', (text) => /ready to accept/i.test(text) && resolve(text))
+    exited.then(() => reject(new Error(`${url} did not start`)), reject)
+  })
+  const stop = async () => {
+    interrupt()
+    await exited
+    rmSync(directory, { recursive: true, force: true })
+  }
+  return { url, pid: Number(server.pid), stop }
+}
