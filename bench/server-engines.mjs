@@ -8,6 +8,7 @@
  */
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { postgres } from '../dist/servers/postgres/index.js'
@@ -24,6 +25,9 @@ const VALUE = 'x'.repeat(200)
 /** @typedef {(key: string) => Promise<unknown>} Write */
 /** @typedef {import('./harness/servers.mjs').Server} Server */
 
+/** Loads the same copy of a client as the engine does. */
+const requireClient = createRequire(new URL('../dist/', import.meta.url))
+
 const KINDS = {
   postgres: {
     baseline: 'upsert',
@@ -31,10 +35,11 @@ const KINDS = {
     start: startPostgres,
     /** @param {string} url */
     async connect(url) {
-      const sql = (await import('postgres')).default(url, { max: 1, onnotice() {} })
+      const sql = requireClient('postgres')(url, { max: 1, onnotice() {} })
       await sql`create table if not exists plain (key text primary key, value text)`
       /** @type {Write} */
-      const write = (key) => sql`insert into plain values (${key}, ${VALUE}) on conflict (key) do update set value = excluded.value`
+      const write = (key) =>
+        sql`insert into plain values (${key}, ${VALUE}) on conflict (key) do update set value = excluded.value`
       return { write, close: () => sql.end() }
     },
   },
@@ -44,9 +49,7 @@ const KINDS = {
     start: startRedis,
     /** @param {string} url */
     async connect(url) {
-      // The same copy of ioredis as the engine's, not the one that the other benchmarks install.
-      const { Redis } = (await import('node:module')).createRequire(new URL('../dist/', import.meta.url))('ioredis')
-      const client = new Redis(url)
+      const client = new (requireClient('ioredis'))(url)
       /** @type {Write} */
       const write = (key) => client.set(key, VALUE)
       return { write, close: () => client.quit() }
@@ -101,7 +104,12 @@ async function measurePuts(name, server, nodes) {
     }
     const ratio = median(own) / median(other)
     const times = `put ${median(own).toFixed(0)} µs, ${baseline} ${median(other).toFixed(0)} µs`
-    report(`${name}, ${nodes} nodes, ${concurrency} at a time: ${times}, ${ratio.toFixed(2)}×`, ratio, MAX_CPU_RATIO, '×')
+    report(
+      `${name}, ${nodes} nodes, ${concurrency} at a time: ${times}, ${ratio.toFixed(2)}×`,
+      ratio,
+      MAX_CPU_RATIO,
+      '×',
+    )
   }
 
   await Promise.all([cluster.close(), ...clients.map(({ close }) => close())])

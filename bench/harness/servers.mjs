@@ -15,8 +15,14 @@ export async function startPostgres() {
   const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
   const version = Math.max(...readdirSync(POSTGRES_PROGRAMS).map(Number))
   // PostgreSQL refuses to run as root.
-  const asOwner = process.getuid?.() === 0 ? ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] : ['env']
-  const command = (/** @type {string} */ name) => [...asOwner, `${POSTGRES_PROGRAMS}/${version}/bin/${name}`, '-D', 'data']
+  const asOwner =
+    process.getuid?.() === 0 ? ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] : ['env']
+  const command = (/** @type {string} */ name) => [
+    ...asOwner,
+    `${POSTGRES_PROGRAMS}/${version}/bin/${name}`,
+    '-D',
+    'data',
+  ]
 
   chmodSync(directory, 0o777)
   const [file = '', ...args] = [...command('initdb'), '-U', 'bench', '-A', 'trust', '--no-sync']
@@ -28,7 +34,18 @@ export async function startPostgres() {
 /** @returns {Promise<Server>} */
 export async function startRedis() {
   const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
-  const settings = ['--bind', '127.0.0.1', '--port', `${port}`, '--save', '', '--appendonly', 'yes', '--appendfsync', 'always']
+  const settings = [
+    '--bind',
+    '127.0.0.1',
+    '--port',
+    `${port}`,
+    '--save',
+    '',
+    '--appendonly',
+    'yes',
+    '--appendfsync',
+    'always',
+  ]
   return start(['redis-server', ...settings], directory, `redis://127.0.0.1:${port}`)
 }
 
@@ -40,7 +57,8 @@ async function start([file = '', ...args], directory, url) {
   process.on('exit', interrupt)
 
   await new Promise((resolve, reject) => {
-    for (const output of [server.stdout, server.stderr]) output.on('data', (text) => /ready to accept/i.test(text) && resolve(text))
+    for (const output of [server.stdout, server.stderr])
+      output.on('data', (text) => /ready to accept/i.test(text) && resolve(text))
     exited.then(() => reject(new Error(`${url} did not start`)), reject)
   })
   const stop = async () => {

@@ -61,10 +61,18 @@ export class ChangeFeed {
     return this.#mirrorOf(key) !== undefined || this.#isWatched(key, Number.POSITIVE_INFINITY)
   }
 
-  /** Resolves when this node has applied the commit with a version or, by default, every commit so far. */
-  async catchUp(version = Number.POSITIVE_INFINITY): Promise<void> {
-    if (!this.isCurrent) await Promise.all(this.#permanent.map((mirror) => this.#loaded(mirror)))
-    if (this.cursor < version) await this.poll()
+  /**
+   * Resolves when this node has applied the commit with a version or, by default, every commit so far.
+   *
+   * @param keys the commit's keys, whose copies must be loaded as well as the permanent ones
+   */
+  async catchUp(version = Number.POSITIVE_INFINITY, keys: readonly string[] = []): Promise<void> {
+    const mirrors = [...new Set([...this.#permanent, ...keys.flatMap((key) => this.#mirrorOf(key) ?? [])])]
+    const isLoading = (): boolean => mirrors.some(({ staging }) => staging !== undefined)
+    do {
+      if (isLoading()) await Promise.all(mirrors.map((mirror) => this.#loaded(mirror)))
+      if (this.cursor < version) await this.poll()
+    } while (isLoading())
   }
 
   /** Marks all copies as out of date. A new session has also missed changes. */

@@ -1,6 +1,6 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { WaitOptions } from '../base/wait.ts'
-import { Op, type Step } from './driver.ts'
+import { isWrite, type Step } from './driver.ts'
 import { type QueuedRequest, RequestQueue } from './request-queue.ts'
 import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
@@ -34,7 +34,7 @@ export class Commits {
     }
 
     const results = this.#queue.add(steps, options)
-    for (const { op, key } of steps) if (op !== Op.begin && op !== Op.check) this.#lastWrites.set(key, results)
+    for (const step of steps) if (isWrite(step)) this.#lastWrites.set(step.key, results)
     try {
       return await results
     } finally {

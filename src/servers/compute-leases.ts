@@ -43,6 +43,7 @@ export class ComputeLeases {
     const { hold = DEFAULT_HOLD_MS, newerThan, wait = true } = options
     const leaseKey = LEASE_PREFIX + key
     const limits = { ...NO_TIMEOUT, signal }
+    const startedAt = this.#session.now()
     let hasWaited = false
 
     for (let delayMs = FIRST_POLL_MS; ; delayMs = Math.min(2 * delayMs, MAX_POLL_MS)) {
@@ -55,9 +56,13 @@ export class ComputeLeases {
         await pause(delayMs, this.#session.context.clock, signal, { keepAlive: true })
         continue
       }
-      if (lease !== undefined && hasWaited) {
+      if (lease !== undefined) {
+        // A failure concerns only the callers that were already waiting. This node's callers have been told directly.
         const [node, message] = decode(lease.bytes) as [string, string]
-        throw new StoreError('ERR_COMPUTE', `${key} could not be computed on ${node}: ${message}`, { key, node })
+        const isRecent = (lease.expiresAt as number) - FAILURE_TTL_MS >= startedAt
+        if (hasWaited || (isRecent && node !== this.#session.context.host.name)) {
+          throw new StoreError('ERR_COMPUTE', `${key} could not be computed on ${node}: ${message}`, { key, node })
+        }
       }
 
       try {

@@ -160,6 +160,10 @@ export interface Driver {
   isRefusal(error: unknown): boolean
 }
 
+export function isWrite({ op }: Step): boolean {
+  return op !== Op.begin && op !== Op.check
+}
+
 /** Whether every node follows a key. */
 export function isSharedKey(key: string): boolean {
   return key.startsWith('\0') && SHARED_PREFIXES.some((prefix) => key.startsWith(prefix))

@@ -115,7 +115,8 @@ export class ServerPool {
   #connect(): Attempt {
     const closer = new AbortController()
     const watchdog = every(WATCHDOG_INTERVAL_MS, this.#clock, () => {
-      for (const { deadline, fail } of attempt.requests) if (this.#clock.now() >= deadline) fail(new Error('it does not respond'))
+      for (const { deadline, fail } of attempt.requests)
+        if (this.#clock.now() >= deadline) fail(new Error('it does not respond'))
     })
     addAbortCallback(closer.signal, () => {
       watchdog.cancel()

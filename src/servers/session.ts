@@ -1,16 +1,18 @@
 import { randomUUID } from 'node:crypto'
 import type { Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
+import { withTimeout } from '../base/wait.ts'
 import type { EngineContext, SessionLease } from '../store/engine.ts'
 import { ownerId } from '../store/stored-entry.ts'
 import { coalesce } from './coalesce.ts'
 import type { Driver, SessionRef, SessionState } from './driver.ts'
-import { ServerPool } from './server-pool.ts'
+import { isRefusal, ServerPool } from './server-pool.ts'
 import { Subscriptions } from './subscriptions.ts'
 
 /** The fraction of a lease that a node relies on, allowing for 10% clock drift. */
 const CLOCK_MARGIN = 0.9
 const MIN_HEARTBEAT_TIMEOUT_MS = 2000
+const LEAVE_TIMEOUT_MS = 2000
 /** How often the change log is read if the server cannot wake this node. */
 const POLL_INTERVAL_MS = 100
 
@@ -52,7 +54,7 @@ export class Session implements SessionLease {
   #isRenewing = false
   #dueAt = 0
   #validUntil = Number.NEGATIVE_INFINITY
-  /** The end of the lease that the last heartbeat asked for. It can be earlier than that of its predecessor. */
+  /** The end of the lease that the last heartbeat asked for. It moves back when an extension ends. */
   #requestedUntil = 0
   #sentAt = 0
   /** The server's time minus this node's monotonic time. */
@@ -117,7 +119,10 @@ export class Session implements SessionLease {
     this.#closer.abort(new TsunagiError('ERR_CLOSED', `the store ${this.context.name} is closed`))
     this.#timer?.cancel()
     this.#validUntil = Number.NEGATIVE_INFINITY
-    if (this.pool.connection !== undefined) await this.renew().catch(() => {})
+    if (this.pool.connection !== undefined) {
+      const limits = { clock: this.context.clock, timeout: LEAVE_TIMEOUT_MS }
+      await withTimeout(limits, 'the session did not end', this.renew()).catch(() => {})
+    }
     this.pool.release(this.ref.id)
   }
 
@@ -157,7 +162,7 @@ export class Session implements SessionLease {
       confirm(state.subscribed)
       this.#renewed(state)
     } catch (error) {
-      this.#dueAt = clock.now() + options.heartbeat / 4
+      this.#dueAt = clock.now() + options.heartbeat / (isRefusal(error) ? 1 : 4)
       if (!this.signal.aborted) this.#listener.changed(error)
       throw error
     } finally {

@@ -1,10 +1,9 @@
-import type { TsunagiError } from '../base/errors.ts'
 import type { Applied, Counter, Delete, Lifetime, Put, SubmitOptions } from '../store/engine.ts'
 import { StoreError } from '../store/store-error.ts'
 import { defaultTimeout } from '../store/timeout.ts'
 import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
-import { Op, type Step } from './driver.ts'
+import { isWrite, Op, type Step } from './driver.ts'
 import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
 import { within } from './request-queue.ts'
 import type { Session } from './session.ts'
@@ -63,10 +62,11 @@ export class Writes {
     const { clock, options: defaults } = this.#session.context
     const startedAt = clock.now()
     const results = await this.#commits.run(steps, options)
-    if (!steps.some((step) => step !== BEGIN && step.op !== Op.check && this.#feed.follows(step.key))) return results
+    const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
+    if (followed.length === 0) return results
 
     const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - (clock.now() - startedAt))
-    const applied = () => this.#feed.catchUp(Number(results[0]))
+    const applied = () => this.#feed.catchUp(Number(results[0]), followed)
     await within(this.#session, { timeout, signal: options.signal }, 'could not read a write back', applied)
     return results
   }
@@ -86,6 +86,6 @@ export class Writes {
   }
 }
 
-function lockLost({ fence }: SubmitOptions): TsunagiError {
+function lockLost({ fence }: SubmitOptions): StoreError {
   return new StoreError('ERR_LOCK_LOST', `no lock is held with the fencing token ${fence}`)
 }

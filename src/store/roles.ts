@@ -172,6 +172,7 @@ export class Roles {
   loaderChanged(name: string | undefined): void {
     this.#candidates.loaderChanged(name)
     this.#scheduleActions()
+    this.#onLeft?.()
   }
 
   holder(kind: RoleKind, name: string): Holder | undefined {

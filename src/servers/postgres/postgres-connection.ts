@@ -9,6 +9,7 @@ import {
   FORMAT_VERSION,
   type Heartbeat,
   isSharedKey,
+  isWrite,
   Op,
   PAGE_BYTES,
   PAGE_ROWS,
@@ -119,7 +120,7 @@ export class PostgresConnection implements Connection {
 
     const keyLocks = new Set(steps.flatMap(({ op, key }) => (op === Op.begin ? [] : [keyLock(key)])))
     const locks = keyLocks.size > MAX_KEY_LOCKS ? null : `{${[...keyLocks].sort((a, b) => a - b)}}`
-    const isShared = steps.some(({ op, key }) => op !== Op.check && isSharedKey(key))
+    const isShared = steps.some((step) => isWrite(step) && isSharedKey(step.key))
     const rows = await this.#query(COMMIT, [store, id, joined, serial, `{${steps.map(stepLiteral)}}`, locks, isShared])
     return (rows[0]?.[0] as string | null) ?? undefined
   }

@@ -8,7 +8,7 @@ import { RedisConnection } from './redis-connection.ts'
 export interface RedisStoreOptions {
   /** The prefix of all keys and channels, so that several clusters can share a server. Default `tsunagi:`. */
   readonly prefix?: string
-  /** Options for ioredis, such as `tls` or `sentinels`. Its options for reconnecting and retrying are ignored. */
+  /** Options for ioredis, such as `tls`. Its options for reconnecting and retrying are ignored. */
   readonly client?: object
 }
 
