@@ -4,9 +4,10 @@ import { isAtom, type Sendable, type Term } from '../term/index.ts'
 import { clear, countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { submitKeepingExpiry } from './conditional-writes.ts'
-import type { Counter, Delete, Entry, Put, SubmitOptions } from './engine.ts'
+import type { Counter, Delete, Put, SubmitOptions } from './engine.ts'
 import { safeSum } from './increment.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
+import { Lookups } from './lookups.ts'
 import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
@@ -15,7 +16,6 @@ import type { Version } from './version.ts'
 import {
   type Changes,
   type CounterOptions,
-  checkComputeOptions,
   checkVersion,
   type DeleteOptions,
   type ExpireOptions,
@@ -43,12 +43,14 @@ const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
 export class Values {
   readonly #core: StoreCore
   readonly #computations: Computations
+  readonly #lookups: Lookups
   readonly #updates: Updates
   readonly #prefix: string
 
   protected constructor(core: StoreCore, computations: Computations, updates: Updates, prefix: string) {
     this.#core = core
     this.#computations = computations
+    this.#lookups = new Lookups(core, computations, prefix)
     this.#updates = updates
     this.#prefix = prefix
   }
@@ -178,15 +180,7 @@ export class Values {
       }
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
 
-      const text = this.#engineKey(key)
-      if (this.#core.remote !== undefined) return this.#getRemote(text, key, compute, options)
-      const entry = this.#core.live(text)
-      if (entry === undefined) return this.#miss(text, key, compute, options)
-      const value = entry.value as T
-      if (value === undefined && entry.missingBytes !== undefined) return this.#fetch(text, key, compute, options)
-
-      this.#hit(text, entry, compute, options)
-      return Promise.resolve(value)
+      return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
     } catch (error) {
       return Promise.reject(error)
     }
@@ -483,67 +477,6 @@ export class Values {
       ...resolveLifetime(this.#core, lifetime),
     }
     return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
-  }
-
-  async #miss<T extends Sendable>(text: string, key: Key, compute: Compute<T> | undefined, options: ComputeOptions) {
-    // Throws if the store is closed, so that a closed store is not mistaken for a cache miss.
-    void this.#core.table
-    const { opening } = this.#core
-    if (opening !== undefined) return this.get(key, compute as Compute<T>, await opening(options))
-    const { synced } = this.#core
-    if (compute === undefined && synced !== undefined) {
-      await synced
-      return this.get<T>(key)
-    }
-    return this.#compute(text, key, compute, options)
-  }
-
-  async #getRemote<T extends Sendable>(
-    text: string,
-    key: Key,
-    compute: Compute<T> | undefined,
-    options: ComputeOptions,
-  ) {
-    const entry = await this.#core.remote?.get(text, options)
-    if (entry === undefined) return this.#compute(text, key, compute, options)
-    this.#hit(text, entry, compute, options)
-    return entry.value as T
-  }
-
-  /** Counts a miss, and computes the value if there is a function for it. */
-  async #compute<T extends Sendable>(text: string, key: Key, compute: Compute<T> | undefined, options: ComputeOptions) {
-    this.#core.counts.misses++
-    if (compute === undefined) return undefined
-    fn(compute, 'compute')
-    checkComputeOptions(options)
-    const entry = await this.#computations.value(text, keyText('', key), compute as Compute, options)
-    return entry.missingBytes === undefined ? (entry.value as T) : this.#fetch(text, key, compute, options)
-  }
-
-  /**
-   * Fetches a value that this node has dropped, then reads the key again because it may have changed during the fetch.
-   */
-  async #fetch<T extends Sendable>(
-    text: string,
-    key: Key,
-    compute: Compute<T> | undefined,
-    options: ComputeOptions,
-  ): Promise<T | undefined> {
-    await this.#core.engine.fetch?.(text, options)
-    return this.get(key, compute as Compute<T>, options)
-  }
-
-  /** Counts a hit, and recomputes the value in the background if it is stale. */
-  #hit<T extends Sendable>(text: string, entry: Entry, compute: Compute<T> | undefined, options: ComputeOptions): void {
-    const { counts } = this.#core
-    counts.hits++
-    if (entry.staleAt === undefined || !this.#core.isStale(entry)) return
-
-    counts.stale++
-    if (compute === undefined) return
-    fn(compute, 'compute')
-    checkComputeOptions(options)
-    this.#computations.refresh(text, text.slice(this.#prefix.length), compute as Compute, entry, options)
   }
 }
 
