@@ -134,7 +134,7 @@ for (const kind of [POSTGRES, REDIS, VALKEY]) {
       const pending = nodes.stores[0].put('k', 1, { timeout: 60_000 }).catch((error: unknown) => error)
 
       await aborted(signal)
-      await nodes[Symbol.asyncDispose]().finally(() => server().resume())
+      await nodes.cluster.close().finally(() => server().resume())
       expect(await pending).toMatchObject({ code: 'ERR_CLOSED' })
     })
 

@@ -3,7 +3,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { connect, isIP, isIPv6, type Socket } from 'node:net'
 import { userInfo } from 'node:os'
 import type { ConnectionOptions } from 'node:tls'
-import { TsunagiError } from '../../base/errors.ts'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { withoutUndefined } from '../../base/options.ts'
@@ -486,12 +486,13 @@ export class NotifyClient {
  */
 function toDiscoveryError(error: unknown): Error {
   if (error instanceof TsunagiError) return error
-  const { code, message, errors } = error as { code?: string; message?: string; errors?: readonly Error[] }
-  // If several servers failed, there are several errors.
+  const { code: ownCode, message, errors } = error as { code?: string; message?: string; errors?: readonly Error[] }
+  // If several servers failed, there are several errors. A code that they all share is kept.
+  const parts = errors?.map(toDiscoveryError)
   const text =
-    errors === undefined
-      ? message || code || String(error)
-      : [...new Set(errors.map((one) => toDiscoveryError(one).message))].join('; ')
+    parts === undefined ? message || ownCode || String(error) : [...new Set(parts.map(errorMessage))].join('; ')
+  const codes = new Set(parts?.map(({ cause }) => (cause as NodeJS.ErrnoException | undefined)?.code))
+  const code = ownCode ?? (codes.size === 1 ? [...codes][0] : undefined)
   const cause = Object.assign(new Error(text), code === undefined ? {} : { code })
   return new TsunagiError('ERR_DISCOVERY', text, { cause })
 }
