@@ -30,7 +30,7 @@ export class QueuedRequest<Input, Output> extends Pending<Output> {
 }
 
 /**
- * Sends requests in groups, one group at a time. Requests that are made while a group is in flight form the next one, so
+ * Sends requests in groups, one group at a time. Requests that are made while a group is in flight form the next group, so
  * they stay in order, and a busier node needs fewer round trips per request.
  */
 export class RequestQueue<Input, Output> {

@@ -196,7 +196,7 @@ class ServerEngine implements StoreEngine {
     return { ...options, timeout: Math.max(0, options.timeout - (clock.now() - startedAt)) }
   }
 
-  /** A refusal ends the wait at once, unless the caller is prepared to wait until an operator has fixed its cause. */
+  /** A refusal ends the wait immediately, unless the caller is prepared to wait until an operator has fixed its cause. */
   #waitUntil(test: () => boolean, options: WaitOptions): Promise<void> {
     const isDone = (): boolean => {
       if (isRefusal(this.#failure) && options.timeout !== Number.POSITIVE_INFINITY) throw this.#failure

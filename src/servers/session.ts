@@ -133,7 +133,7 @@ export class Session implements SessionLease {
     this.#timer = clock.after(intervalMs, () => this.#tick())
 
     if (mustPoll) this.#listener.wake()
-    // Reconnect at once after a connection has closed, because notifications are lost until then.
+    // Reconnect immediately after a connection has closed, because notifications are lost until then.
     const isDue = clock.now() >= this.#dueAt || (this.pool.connection ?? this.pool.failure) === undefined
     if (isDue && !this.#isRenewing) this.renew().catch(() => {})
     if (this.state !== undefined) this.#listener.changed()

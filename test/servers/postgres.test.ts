@@ -45,7 +45,7 @@ describeServer(POSTGRES, 'the driver', (server) => {
     await expect(strict.stores[0].ready({ timeout: 60_000 })).rejects.toThrow(/set it to 'read committed'/)
   })
 
-  it('rejects calls at once if the database does not exist', async () => {
+  it('rejects calls immediately if the database does not exist', async () => {
     await using nodes = await openStores([postgres(`${server().url}_missing`)])
     const refusal = { code: 'ERR_STORE_REFUSED', message: expect.stringContaining('does not exist') }
     await expect(nodes.stores[0].get('k')).rejects.toMatchObject(refusal)

@@ -107,6 +107,16 @@ export const ASYNC_READ_CHECKS: readonly Expectation<StoreTrial>[] = [
     strictEqual(await a.get('failed', () => 'retried', wait), 'retried')
   }),
 
+  keepNoneCheck('serves a stale value while it is recomputed', async ([a, b]) => {
+    await a.put('k', 'old', { ...wait, ttl: 0, stale: HOUR_MS })
+    await using watch = a.watch('k')
+    while ((await watch.next()).value?.type !== 'synced');
+
+    strictEqual(await b.get('k', () => 'new', { ttl: HOUR_MS }), 'old')
+    await withCheckTimeout(watch.next(), 'the value was not recomputed')
+    strictEqual(await a.get('k', never), 'new')
+  }),
+
   keepNoneCheck('receives only the changes that it watches', async ([a, b]) => {
     const changed: string[] = []
     b.on('change', ({ key }) => changed.push(key))

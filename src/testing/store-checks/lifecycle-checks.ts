@@ -5,7 +5,7 @@ import type { StoreOptions } from '../../store/store-options.ts'
 import type { Term } from '../../term/index.ts'
 import type { Expectation } from '../conformance.ts'
 
-import { HeldComputation, never, type StoreTrial, summarize, until, wait } from './trial.ts'
+import { HeldComputation, keepSettings, never, type StoreTrial, summarize, until, wait } from './trial.ts'
 
 /** Expiry, watches, options, and nodes that join or leave. */
 export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
@@ -107,9 +107,11 @@ export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
     async check(trial) {
       if (!trial.capabilities.functions) return
       const from = [0, 1, 2].map((node) => trial.name(node))
-      const [a, b] = await trial.stores({ functions: { from } })
-      await a.define('sum', (x: number, y: number) => x + y)
-      strictEqual(await b.call('sum', [1, 4], never), 5)
+      for (const keep of keepSettings(trial)) {
+        const [a, b] = await trial.stores({ name: `keep ${keep}`, keep, functions: { from } })
+        await a.define('sum', (x: number, y: number) => x + y)
+        strictEqual(await b.call('sum', [1, 4], never), 5)
+      }
     },
   },
   {
