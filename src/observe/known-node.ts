@@ -1,6 +1,7 @@
 import { compareNames } from '../base/node-name.ts'
 import type { BeamIdentity, BeamState } from './beam-node.ts'
-import { computeSample, mapTraffic, type Reading, TrafficMeter } from './report/meters.ts'
+import { KnownActors } from './known-actors.ts'
+import { computeSample, mapTraffic, perSecond, type Reading, TrafficMeter } from './report/meters.ts'
 import type {
   DepartureReport,
   FailureReport,
@@ -89,6 +90,7 @@ export class KnownNode {
   topologies: readonly TopologyView[] = []
   processes: NodeProcesses | undefined
   pubsubs: readonly KnownPubSub[] = []
+  readonly actors = new KnownActors()
   stores: readonly StoreReport[] = []
   /** When the node last reported its stores. */
   storesAt = 0
@@ -186,6 +188,7 @@ export class KnownNode {
     this.tsunagiPeers = new Set(report.links.filter((link) => link.ours).map((link) => link.to))
     this.#applyParts(report, now)
     this.#applyHealth(report)
+    this.actors.apply(report)
     this.#markResponded(now)
   }
 
@@ -388,11 +391,6 @@ export class KnownNode {
       seconds === 0 ? [] : Array.from(deltas, ([to, all]) => [to, mapTraffic((key) => perSecond(all[key], seconds))]),
     )
   }
-}
-
-/** Computes a rate per second to one decimal place. Returns 0 if the counter decreased. */
-function perSecond(count: number, seconds: number): number {
-  return seconds <= 0 ? 0 : rounded(Math.max(0, count) / seconds)
 }
 
 function rounded(rate: number): number {

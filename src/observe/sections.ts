@@ -1,4 +1,5 @@
 import { isCliNode } from '../base/node-name.ts'
+import { buildActors, countActors } from './actors-section.ts'
 import type { Charts } from './charts.ts'
 import type { ClusterModel, OddPairDetector } from './cluster-model.ts'
 import type { KnownNode, KnownPubSub } from './known-node.ts'
@@ -47,6 +48,7 @@ const SECTION_BUILDERS: { readonly [K in SectionName]: (sources: SectionSources)
   processes: ({ model }) => buildProcesses(model),
   pubsub: ({ model }) => buildPubSubs(model),
   store: ({ model }) => buildStores(model),
+  actors: ({ model }) => buildActors(model),
   charts: ({ charts }) => charts.view,
   timeline: ({ timeline }) => timeline.view,
 }
@@ -130,6 +132,7 @@ function buildOverview(model: ClusterModel, facts: OverviewFacts): Overview {
       beam: up.filter((node) => node.isBeam).length,
       missing: nodes.filter((node) => node.state === 'connecting').length,
       links: links.size,
+      actors: countActors(model),
     },
     traffic: model.self.facts.traffic ?? { bytesIn: 0, bytesOut: 0, messagesIn: 0, messagesOut: 0 },
     busiest: findBusiest(model),

@@ -10,6 +10,7 @@
  * **Treat all text from the cluster (names, terms, topics, keys, errors) as untrusted.** Its length is limited, but it
  * can contain any character: render it as text, never as HTML.
  */
+import type { ActorsView } from './actors-view.ts'
 import type { ProblemKind } from './problem-kinds.ts'
 import type {
   eventFields,
@@ -31,6 +32,7 @@ import type {
 import type { topicViewFields } from './report/requests.ts'
 import type { Fields } from './shape.ts'
 
+export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
 export type { ProblemKind } from './problem-kinds.ts'
 
 /**
@@ -56,6 +58,7 @@ export interface View {
   readonly processes: ProcessesView
   readonly pubsub: PubSubsView
   readonly store: StoresView
+  readonly actors: ActorsView
   readonly charts: ChartsView
   readonly timeline: TimelineView
 }
@@ -144,6 +147,8 @@ export interface Overview {
     readonly missing: number
     /** Established links, each counted once. */
     readonly links: number
+    /** Live actors; null if no node hosts actors. */
+    readonly actors: number | null
   }
   /** The total traffic on all of this node's connections. */
   readonly traffic: Traffic

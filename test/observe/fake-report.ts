@@ -52,7 +52,7 @@ export function makeReport(
 }
 
 interface MadeOf
-  extends Partial<Pick<Report, 'departures' | 'refusals' | 'failures' | 'mailboxes' | 'stores' | 'vitals'>> {
+  extends Partial<Pick<Report, 'actors' | 'departures' | 'refusals' | 'failures' | 'mailboxes' | 'stores' | 'vitals'>> {
   readonly at?: number
   readonly loopDelay?: number
   readonly listening?: boolean

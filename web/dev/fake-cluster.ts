@@ -8,6 +8,7 @@ import type {
   Traffic,
   View,
 } from '../../src/observe/view.ts'
+import { fakeActors } from './fake-actors.ts'
 import { NAMES, SCENES, type Scene } from './scenes.ts'
 
 const startedAt = Date.now() - 47 * 60_000
@@ -228,6 +229,10 @@ const EVENTS = CHANGES.map(([kind, severity, text, about, reason = null], index)
 export function fakeView(shown: Scene): View {
   scene = shown
   const { problems } = scene
+  const actors = fakeActors(
+    present().filter((name) => !isBeam(name)),
+    HOSTILE,
+  )
   const times = Array.from({ length: 120 }, (_, index) => Date.now() - (119 - index) * 5_000)
   return {
     overview: {
@@ -252,6 +257,7 @@ export function fakeView(shown: Scene): View {
         beam: present().filter(isBeam).length,
         missing: scene.absent.length,
         links: (present().length * (present().length - 1)) / 2,
+        actors: actors.classes.reduce((sum, it) => sum + it.actors, 0),
       },
       traffic: traffic(SELF),
       busiest: {
@@ -374,6 +380,7 @@ export function fakeView(shown: Scene): View {
       ],
       total: 1,
     },
+    actors,
     charts: {
       step: 5_000,
       times,

@@ -1,4 +1,5 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
+import type { ActorsReport } from '../../actors/report.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { addListeners } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
@@ -123,6 +124,7 @@ export class Metrics {
       topologies: node.topologies(),
       pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
       stores: node.stores().map(({ name, stats, status }) => ({ name, ...status, ...stats })),
+      actors: node.actors(),
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
       viewers,
       refusals,
@@ -193,6 +195,7 @@ export interface Measurement {
   readonly topologies: readonly Topology[]
   readonly pubsubs: readonly ({ readonly name: string } & PubSubStats)[]
   readonly stores: readonly ({ readonly name: string } & EngineStatus & StoreStats)[]
+  readonly actors: ActorsReport
   /** `of`: `own`, or the peer that presented it. */
   readonly certificates: readonly { readonly subject: string; readonly of: string; readonly expires: number }[]
   readonly viewers: Viewers
@@ -228,7 +231,7 @@ function* byKey(label: string, counts: Iterable<readonly [string, number]>, more
 }
 
 /**
- * Defines metrics with one value per link, topology, pub/sub or store, labeled with its name. A metric whose name has
+ * Defines metrics with one value per item, such as a link or a store, labeled with its name. A metric whose name has
  * the suffix `_total` is a counter.
  */
 function metricsPerItem<T extends { readonly name: string }>(
@@ -366,6 +369,23 @@ const STORE_METRICS: readonly MetricRow[] = [
   ),
 ]
 
+/** An actor's id never becomes a label, because the number of ids is unbounded. */
+const ACTOR_METRICS: readonly MetricRow[] = [
+  ...metricsPerItem('class', ({ actors }) => actors.classes, [
+    ['tsunagi_actors', 'Live actors on this node.', (it) => it.actors],
+    ['tsunagi_actor_turns_total', 'Methods, hooks and exclusive functions that have run.', (it) => it.turns],
+    ['tsunagi_actor_queued_calls', 'Calls waiting in the mailboxes of actors.', (it) => it.queued],
+  ]),
+  gauge(
+    'tsunagi_actor_slowest_turn_seconds',
+    'Longest turn of the last minute among the ten slowest actors.',
+    ['class', 'method'],
+    // The slowest actor comes last, so that its sample replaces others with the same labels.
+    ({ actors }) =>
+      actors.slowest.toReversed().map((it): Sample => [{ class: it.class, method: it.method }, it.durationMs / 1000]),
+  ),
+]
+
 const DASHBOARD_METRICS: readonly MetricRow[] = [
   gauge('tsunagi_dashboard_viewers', 'Open event streams of dashboard pages and tails.', [], ({ viewers }) =>
     one(viewers.size),
@@ -388,6 +408,7 @@ export const METRIC_ROWS: readonly MetricRow[] = [
   ...DISCOVERY_METRICS,
   ...PUBSUB_METRICS,
   ...STORE_METRICS,
+  ...ACTOR_METRICS,
   ...DASHBOARD_METRICS,
 ]
 

@@ -291,3 +291,8 @@ export class RoundTripMeter {
     }
   }
 }
+
+/** Computes a rate per second to one decimal place. Returns 0 if the counter decreased. */
+export function perSecond(count: number, seconds: number): number {
+  return seconds <= 0 ? 0 : Math.round((Math.max(0, count) / seconds) * 10) / 10
+}

@@ -7,7 +7,18 @@ import { EventReader, FakeNode } from './support.ts'
 /** Long enough for a busy machine. */
 const POLL_OPTIONS = { timeout: 30_000 }
 
-const SECTIONS = ['overview', 'nodes', 'links', 'matrix', 'discovery', 'processes', 'pubsub', 'store', 'charts']
+const SECTIONS = [
+  'overview',
+  'nodes',
+  'links',
+  'matrix',
+  'discovery',
+  'processes',
+  'pubsub',
+  'store',
+  'actors',
+  'charts',
+]
 
 function names(reader: EventReader): string[] {
   return reader.events.map(({ event }) => event)

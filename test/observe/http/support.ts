@@ -84,6 +84,7 @@ export class FakeNode extends EventEmitter {
   topologies = () => []
   pubsubs = () => []
   stores = () => []
+  actors = () => ({ classes: [], slowest: [] })
   acceptCounts = { established: 0, failed: {}, refused: 0 }
   counts = { processes: 0, names: 0, references: 0, peers: 0 }
 

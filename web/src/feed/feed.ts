@@ -14,6 +14,7 @@ const WHOLE_SECTIONS: readonly WholeSection[] = [
   'processes',
   'pubsub',
   'store',
+  'actors',
 ]
 
 /**

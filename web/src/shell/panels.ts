@@ -1,4 +1,6 @@
 import type { ComponentType } from 'preact'
+import { useSection } from '../feed/use-feed.ts'
+import { ActorsPanel } from '../panels/actors/actors-panel.tsx'
 import { DiscoveryPanel } from '../panels/discovery/discovery-panel.tsx'
 import { LinksPanel } from '../panels/links/links-panel.tsx'
 import { MatrixPanel } from '../panels/matrix/matrix-panel.tsx'
@@ -10,6 +12,7 @@ import { SearchPanel } from '../panels/search/search-panel.tsx'
 import { StorePanel } from '../panels/store/store-panel.tsx'
 import { TimelinePanel } from '../panels/timeline/timeline-panel.tsx'
 import {
+  ActorIcon,
   DiscoveryIcon,
   LinkIcon,
   MapIcon,
@@ -30,8 +33,8 @@ export interface Panel {
   readonly View: ComponentType
 }
 
-/** In navigation order, which also determines the shortcut keys 1 to 9. */
-export const PANELS: readonly Panel[] = [
+/** In navigation order, which also determines the shortcut keys: 1 to 9, then 0. */
+const PANELS: readonly Panel[] = [
   { id: '', title: 'Overview', Icon: MapIcon, View: OverviewPanel },
   { id: 'nodes', title: 'Nodes', Icon: NodeIcon, View: NodesPanel },
   { id: 'links', title: 'Links', Icon: LinkIcon, View: LinksPanel },
@@ -41,7 +44,15 @@ export const PANELS: readonly Panel[] = [
   { id: 'processes', title: 'Processes', Icon: ProcessIcon, View: ProcessesPanel },
   { id: 'pubsub', title: 'Pub/sub', Icon: PubSubIcon, View: PubSubPanel },
   { id: 'store', title: 'Store', Icon: StoreIcon, View: StorePanel },
+  { id: 'actors', title: 'Actors', Icon: ActorIcon, View: ActorsPanel },
 ]
+
+const PANELS_WITHOUT_ACTORS = PANELS.filter(({ id }) => id !== 'actors')
+
+/** The panels in the navigation. The actors panel is listed only while a node hosts actors. */
+export function usePanels(): readonly Panel[] {
+  return typeof useSection('overview')?.counts.actors === 'number' ? PANELS : PANELS_WITHOUT_ACTORS
+}
 
 /** Opened from the search field rather than the navigation. */
 const SEARCH_PANEL: Panel = { id: 'search', title: 'Search', Icon: SearchIcon, View: SearchPanel }

@@ -64,6 +64,13 @@ export const ProcessIcon = () => (
   </Icon>
 )
 
+export const ActorIcon = () => (
+  <Icon>
+    <path d="M4 3.5q6 2 12 0V10c0 4-3 7-6 7s-6-3-6-7Z" />
+    <path d="M7 8.3h.8m4.4 0h.8m-5.4 3.5q2.4 2.2 4.8 0" />
+  </Icon>
+)
+
 export const PubSubIcon = () => (
   <Icon>
     <circle cx="10" cy="10" r="1.6" fill="currentColor" />

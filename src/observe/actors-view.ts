@@ -1,0 +1,40 @@
+/** The actors of the whole cluster. Nodes running Tsunagi 0.3.0 or earlier have no actors, and are not listed. */
+export interface ActorsView {
+  /** By name; at most 100. */
+  readonly classes: readonly ActorClassView[]
+  /** The number of classes before the limit is applied. */
+  readonly total: number
+  /** The actors with the longest turns of the last minute, slowest first; at most 20. */
+  readonly slowest: readonly SlowActorView[]
+}
+
+/** The load on an actor class. A turn is one run of a method, a hook or an exclusive function. */
+export interface ActorLoad {
+  /** Live actors. */
+  readonly actors: number
+  /** Turns per second. */
+  readonly turns: number
+  /** Calls waiting in mailboxes. */
+  readonly queued: number
+}
+
+/** An actor class, with its total load across all hosts. */
+export interface ActorClassView extends ActorLoad {
+  readonly name: string
+  /** This node first, then by name. */
+  readonly nodes: readonly ActorHostView[]
+}
+
+/** The load on an actor class on one host. */
+export interface ActorHostView extends ActorLoad {
+  readonly node: string
+}
+
+/** An actor and its longest recent turn, which may still be running. */
+export interface SlowActorView {
+  readonly node: string
+  readonly class: string
+  readonly id: string
+  readonly method: string
+  readonly durationMs: number
+}

@@ -1,0 +1,24 @@
+import type { ActorsReport } from '../actors/report.ts'
+import type { ActorLoad } from './actors-view.ts'
+import { perSecond } from './report/meters.ts'
+import type { Report } from './report/report.ts'
+
+/** The actors of one node, with rates computed from its consecutive reports. */
+export class KnownActors {
+  classes: readonly (ActorLoad & { readonly name: string })[] = []
+  slowest: ActorsReport['slowest'] = []
+  #previous: { readonly at: number; readonly turns: ReadonlyMap<string, number> } | undefined
+
+  apply({ actors, at }: Pick<Report, 'actors' | 'at'>): void {
+    const previous = this.#previous
+    if (at === previous?.at) return
+
+    const classes = actors?.classes ?? []
+    const seconds = (at - (previous?.at ?? at)) / 1000
+    this.classes = classes.map(({ turns, ...rest }) => {
+      return { ...rest, turns: perSecond(turns - (previous?.turns.get(rest.name) ?? 0), seconds) }
+    })
+    this.slowest = actors?.slowest ?? []
+    this.#previous = { at, turns: new Map(classes.map(({ name, turns }) => [name, turns])) }
+  }
+}
