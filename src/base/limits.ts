@@ -97,4 +97,5 @@ const defaults = {
  */
 export type Limits = { readonly [Name in keyof typeof defaults]: number }
 
+/** The limits that apply unless `startNode({ limits })` overrides them. */
 export const defaultLimits: Limits = Object.freeze(defaults)

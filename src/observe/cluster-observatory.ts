@@ -71,6 +71,7 @@ const PART_BY_SECTION: Readonly<Partial<Record<SectionName, Part>>> = {
  * console.log(observatory.section('overview').verdict.sentence)
  */
 export function openObservatory(node: Promise<ObservedNode>, options?: ObservatoryOptions): Promise<Observatory>
+/** Observes the whole cluster from a node that has already started. The observatory closes with the node. */
 export function openObservatory(node: ObservedNode, options?: ObservatoryOptions): Observatory
 export function openObservatory(
   node: ObservedNode | Promise<ObservedNode>,

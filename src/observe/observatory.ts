@@ -127,6 +127,7 @@ export type PageQuery =
       readonly limit?: number
     }
 
+/** One page of a list, as returned by {@link Observatory.page}. */
 export interface Page<T> {
   readonly items: readonly T[]
   /** The number of matches; null if the node did not search the whole list. */
@@ -144,6 +145,7 @@ export interface SupervisorView extends Fields<typeof supervisorFields> {
   readonly children: readonly ChildView[]
 }
 
+/** A child of a supervisor. */
 export interface ChildView extends Fields<typeof childFields> {}
 
 /** A search result. */
@@ -151,6 +153,7 @@ export interface SearchHit extends Fields<typeof hitFields> {
   readonly node: string
 }
 
+/** The type of page that a query returns, which depends on its `list`. */
 export type PageOf<Q extends PageQuery> = Page<
   Q['list'] extends 'processes'
     ? ProcessView
@@ -191,6 +194,7 @@ export type Action =
       readonly topology: string
     }
 
+/** The outcome of {@link Observatory.act}. */
 export interface ActionResult extends Fields<typeof actionResultFields> {}
 
 /** A message received on a topic. */

@@ -63,6 +63,7 @@ export interface View {
   readonly timeline: TimelineView
 }
 
+/** The name of a section, as passed to `Observatory.section`. */
 export type SectionName = keyof View
 
 /**
@@ -123,6 +124,7 @@ export interface Problem {
   readonly dismissible: readonly string[]
 }
 
+/** The `overview` section: the cluster's health, size and hot spots. */
 export interface Overview {
   /** When this section was computed. A new `at` alone is not treated as a change. */
   readonly at: number
@@ -174,8 +176,10 @@ export interface Busiest {
   }[]
 }
 
+/** The language that a node runs. All Tsunagi nodes are `typescript`. */
 export type Runtime = 'typescript' | 'erlang' | 'elixir' | 'gleam' | 'unknown'
 
+/** The `nodes` section: all known nodes, including those that recently went down. */
 export interface NodesView {
   /** This node first, then by name; at most 500. */
   readonly nodes: readonly NodeView[]
@@ -183,6 +187,7 @@ export interface NodesView {
   readonly total: number
 }
 
+/** A node's connection state, versions and resource usage. */
 export interface NodeView {
   readonly name: string
   /** Whether this is the node that runs the observatory. */
@@ -255,6 +260,7 @@ export interface NodeAnswer {
   readonly reason: string | null
 }
 
+/** The delay and utilization of a node's event loop. */
 export interface EventLoop extends Fields<typeof loopDelayFields> {
   /** The fraction of time the event loop was busy. */
   readonly utilisation: number
@@ -276,6 +282,7 @@ export interface NodeMemory {
   readonly code: number | null
 }
 
+/** A TLS certificate and its expiry time. */
 export interface CertificateView {
   readonly subject: string
   readonly expires: number
@@ -286,6 +293,7 @@ export interface CertificateView {
 /** Per second, except in {@link LinkView.totals}. `in` and `out` are relative to the node that reports the link. */
 export interface Traffic extends Fields<typeof trafficFields> {}
 
+/** The `links` section: the connections that each node reports. */
 export interface LinksView {
   /** Links of this node first, then by `from` and `to`; at most 2,000. */
   readonly links: readonly LinkView[]
@@ -312,8 +320,10 @@ export interface LinkView extends Fields<typeof linkFields> {
   readonly tls: LinkTls | null
 }
 
+/** Why a connection attempt failed or a link was lost. */
 export interface LinkError extends Fields<typeof linkErrorFields> {}
 
+/** A link's TLS parameters and the peer's certificate. */
 export interface LinkTls extends Fields<typeof linkTlsFields> {}
 
 /** Round-trip time in milliseconds. */
@@ -330,6 +340,7 @@ export interface MatrixView {
   readonly total: number
 }
 
+/** One node's connections to the other nodes in a {@link MatrixView}. */
 export interface MatrixRow {
   readonly node: string
   /** Whether the node reports its links. If not, its cells are derived from the reports of other nodes. */
@@ -338,6 +349,7 @@ export interface MatrixRow {
   readonly cells: readonly (MatrixCell | null)[]
 }
 
+/** The connection from one node to another in a {@link MatrixView}. */
 export interface MatrixCell {
   /** Whether the row's node has a link to the column's node; null if unknown. */
   readonly sees: boolean | null
@@ -358,38 +370,45 @@ export interface OddPair {
   readonly since: number
 }
 
+/** The `discovery` section: the topologies of all nodes. */
 export interface DiscoveryView {
   /** The topologies of all nodes that report, by node and name; at most 200. */
   readonly topologies: readonly TopologyView[]
   readonly total: number
 }
 
+/** A topology on one node, and the result of its last lookup. */
 export interface TopologyView extends Fields<typeof topologyFields> {
   readonly node: string
   /** Whether this observatory may refresh, pause and resume it. */
   readonly actions: boolean
 }
 
+/** The `processes` section: a summary of the processes on each node. */
 export interface ProcessesView {
   /** This node first, then by name; at most 100. `Observatory.page` returns more of each node's processes. */
   readonly nodes: readonly NodeProcesses[]
   readonly total: number
 }
 
+/** The process count, registered names and busiest processes of one node. */
 export interface NodeProcesses extends Fields<typeof processesFields> {
   readonly node: string
   /** Processes with the longest mailboxes first, then named ones; at most 20. Empty for BEAM nodes. */
   readonly top: readonly ProcessView[]
 }
 
+/** A process, such as a GenServer, and the length of its mailbox. */
 export interface ProcessView extends Fields<typeof processFields> {}
 
+/** The `pubsub` section: each pub/sub that is open on any node. */
 export interface PubSubsView {
   /** By name; at most 50. */
   readonly pubsubs: readonly PubSubView[]
   readonly total: number
 }
 
+/** A pub/sub, with its nodes and topics across the cluster. */
 export interface PubSubView {
   readonly name: string
   /** `mesh` or `nats`, as this node reports it, or else the first node that does. */
@@ -406,6 +425,7 @@ export interface PubSubView {
   readonly topicCount: number
 }
 
+/** A pub/sub's subscriptions and message rates on one node. */
 export interface PubSubNode {
   readonly node: string
   readonly subscriptions: number
@@ -421,14 +441,17 @@ export interface PubSubNode {
   readonly retained: { readonly topics: number; readonly bytes: number }
 }
 
+/** A topic or pattern, and its subscriber count on each node. */
 export interface TopicView extends Fields<typeof topicViewFields> {}
 
+/** The `store` section: each store that is open on any node. */
 export interface StoresView {
   /** By name; at most 50. */
   readonly stores: readonly StoreView[]
   readonly total: number
 }
 
+/** A store, with its nodes, functions and locks across the cluster. */
 export interface StoreView {
   readonly name: string
   readonly engine: string
@@ -461,10 +484,12 @@ export interface StoreView {
 /** A lock, leader or singleton that a node holds. */
 export interface RoleView extends Fields<typeof roleFields> {}
 
+/** A store's replication state and counters on one node. */
 export interface StoreNode extends Fields<typeof storeStatusFields>, Fields<typeof storeCountFields> {
   readonly node: string
 }
 
+/** A distributed function, and the nodes that have compiled it. */
 export interface FunctionView {
   readonly name: string
   readonly version: string
@@ -505,6 +530,7 @@ export interface ChartsView {
   readonly nodes: readonly ChartNode[]
 }
 
+/** The time series of one node in a {@link ChartsView}. */
 export interface ChartNode {
   readonly node: string
   /** Each series is as long as `times`, with null where data is missing. Metrics without any data are absent. */
@@ -517,8 +543,10 @@ export interface ChartColumn {
   readonly nodes: Readonly<Record<string, Readonly<Partial<Record<Metric, number>>>>>
 }
 
+/** The kind of a timeline event, such as `node-up`. */
 export type EventKind = TimelineEvent['kind']
 
+/** The `timeline` section: recent events from all nodes. */
 export interface TimelineView {
   /** Oldest first; at most 1,000. */
   readonly events: readonly TimelineEvent[]

@@ -43,7 +43,7 @@ export interface LockHandle {
   readonly signal: AbortSignal
 }
 
-/** @deprecated Use {@link LockHandle}. */
+/** The former name of `LockHandle`. @deprecated Use {@link LockHandle}. */
 export type Tenure = LockHandle
 
 /** Options for acquiring a lock. */

@@ -177,6 +177,7 @@ export function tuple(...elements: Sendable[]): Tuple {
   return result
 }
 
+/** Whether a value is a tuple rather than a list or any other term. */
 export function isTuple(value: unknown): value is Tuple {
   return value instanceof Tuple
 }
@@ -230,6 +231,7 @@ export class ImproperList extends TermObject {
 
 /** Converts text to an Erlang charlist (a list of code points), and a charlist to text. */
 export function charlist(text: string): number[]
+/** Converts an Erlang charlist (a list of code points) to a string. */
 export function charlist(list: readonly Term[]): string
 export function charlist(value: string | readonly Term[]): number[] | string {
   if (typeof value === 'string') return Array.from(value, (char) => char.codePointAt(0) as number)

@@ -25,6 +25,7 @@ export const STEPS = [
   'mesh',
 ] as const
 
+/** The name of a diagnosis step, such as `epmd`. */
 export type Step = (typeof STEPS)[number]
 
 /** The result of one step. `skipped`: it does not apply, or an earlier step has failed. */

@@ -23,6 +23,7 @@ export type StandardResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly StandardIssue[] }
 
+/** A validation error reported by a Standard Schema. */
 export interface StandardIssue {
   readonly message: string
   /** The path to the invalid part of the value. */

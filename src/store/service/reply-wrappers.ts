@@ -44,7 +44,7 @@ export function withReplayToken(reply: unknown, token: unknown): Noted {
   return new Noted(reply, token)
 }
 
-/** @deprecated Use {@link withReplayToken}. */
+/** The former name of `withReplayToken`. @deprecated Use {@link withReplayToken}. */
 export function noted(answer: unknown, note: unknown): Noted {
   return withReplayToken(answer, note)
 }
