@@ -316,6 +316,13 @@ describe('a file: URL', () => {
     expect(readdirSync(home.path)).toEqual([])
   })
 
+  it('is suggested for a plain path', async () => {
+    expect(await run('export', home.path)).toMatchObject({
+      code: 2,
+      error: expect.stringContaining(`file:${home.path}`),
+    })
+  })
+
   it('does not import into a directory that is in use', async () => {
     await open('old', { directory: join(home.path, 'data', 'tsunagi_store') })
     await succeed('export', OLD)

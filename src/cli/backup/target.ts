@@ -11,6 +11,7 @@ import type { StoreOptions } from '../../store/store-options.ts'
 import { startNode } from '../../tsunagi.ts'
 import { readStoreUrl } from '../../tsunagi-store-url.ts'
 import { type CliNodeOptions, inProcess, withCliNode } from '../cli-node.ts'
+import { UsageError } from '../usage-error.ts'
 import { checkDirectoryIsFree, copyStoreFiles, findStoreDirectory } from './store-directory.ts'
 
 /** The store that a command exports or imports. */
@@ -28,6 +29,10 @@ type Action<T> = (session: BackupSession, location: string) => Promise<T>
 /** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
 export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
   const { as: name, scratch, store, timeout } = options
+  if (!/[@:]/.test(target)) {
+    throw new UsageError(`${target} is neither a node name nor a URL`, `For a directory, write file:${target}`)
+  }
+
   // A node name has no colon before its `@`.
   if (!/^[^@]*:/.test(target)) {
     return await withCliNode(
