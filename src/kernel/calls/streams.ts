@@ -60,7 +60,7 @@ export class StreamProducer {
   stop(): void {
     if (this.#isStopped) return
     this.#isStopped = true
-    // The consumer is gone or already has an error, so there is nobody to report a failed cleanup to.
+    // The consumer is gone or already has an error, so a failed cleanup cannot be reported.
     closeSource(this.#source, this.#iterator).catch(() => {})
   }
 

@@ -12,7 +12,7 @@
 //     [refused, Id, Reason]  the method did not run
 //     [stream, Id]           the result is a stream
 //     [item, Id, Value]
-//     [closed, Id]           the node is closing, and will not run any call after this one
+//     [closed, Id]           the node is closing, and will not run any call with a higher id
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.

@@ -96,7 +96,7 @@ describe.each([
     expect(await call).toEqual({ items: [1] })
   })
 
-  it('says that no provider was found when it times out, or that the node has closed', async () => {
+  it('reports that no provider was found when it times out, or that the node has closed', async () => {
     const [node] = (await clusterOf(1)).nodes
     const error = await failure(connect(node, { timeout: 10 }).where())
     expect([error.code, error.reason]).toEqual(['ERR_TIMEOUT', atom('no_provider')])

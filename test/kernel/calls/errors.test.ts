@@ -36,7 +36,7 @@ async function caught(thrown: unknown, details: ErrorDetails = {}, errors: reado
 }
 
 describe('a thrown error', () => {
-  it('keeps its name, message and code, and those of its causes, but nothing else', async () => {
+  it('and its causes keep only their name, message and code', async () => {
     const cause = Object.assign(new TypeError('bad row'), { code: 23, query: 'SELECT secret' })
     const error = await caught(new UnknownSku('tea', { cause }))
 
@@ -70,7 +70,7 @@ describe('a thrown error', () => {
     expect(await caught(new TsunagiError('ERR_LIMIT', 'too much'))).toBeInstanceOf(TsunagiError)
   })
 
-  it('has the stack of the caller, and that of the callee only if the callee opts in', async () => {
+  it('has the calling stack, and the throwing stack only if the callee opts in', async () => {
     const throwOnCallee = (): Error => new Error('no')
     const hidden = await caught(throwOnCallee())
     const shown = await caught(throwOnCallee(), { stack: true })
