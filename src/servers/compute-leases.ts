@@ -27,6 +27,8 @@ export class ComputeLeases {
   readonly #session: Session
   readonly #reads: Reads
   readonly #writes: Writes
+  /** The version of the newest failure that this node has reported. A later call must not get it again. */
+  #lastFailure = 0
 
   constructor(session: Session, reads: Reads, writes: Writes) {
     this.#session = session
@@ -43,7 +45,8 @@ export class ComputeLeases {
     const { hold = DEFAULT_HOLD_MS, newerThan, wait = true } = options
     const leaseKey = LEASE_PREFIX + key
     const limits = { ...NO_TIMEOUT, signal }
-    const startedAt = this.#session.now()
+    const startedAt = this.#session.earliestNow()
+    const knownFailure = this.#lastFailure
     let hasWaited = false
 
     for (let delayMs = FIRST_POLL_MS; ; delayMs = Math.min(2 * delayMs, MAX_POLL_MS)) {
@@ -59,8 +62,10 @@ export class ComputeLeases {
       if (lease !== undefined) {
         // A failure concerns only the callers that were already waiting. This node's callers have been told directly.
         const [node, message] = decode(lease.bytes) as [string, string]
-        const isRecent = (lease.expiresAt as number) - FAILURE_TTL_MS >= startedAt
+        const isRecent =
+          (lease.expiresAt as number) - FAILURE_TTL_MS >= startedAt && lease.version.sequence > knownFailure
         if (hasWaited || (isRecent && node !== this.#session.context.host.name)) {
+          this.#lastFailure = Math.max(this.#lastFailure, lease.version.sequence)
           throw new StoreError('ERR_COMPUTE', `${key} could not be computed on ${node}: ${message}`, { key, node })
         }
       }

@@ -59,6 +59,7 @@ export class Session implements SessionLease {
   #sentAt = 0
   /** The server's time minus this node's monotonic time. */
   #clockOffset: number | undefined
+  #lowestClockOffset = Number.POSITIVE_INFINITY
 
   constructor(driver: Driver, context: EngineContext, listener: SessionListener) {
     const store = context.name.replace(/[%{}\0]/g, encodeURIComponent)
@@ -90,6 +91,11 @@ export class Session implements SessionLease {
   now(): number {
     const { clock, wallClock } = this.context
     return this.#clockOffset === undefined ? wallClock() : clock.now() + this.#clockOffset
+  }
+
+  /** A lower bound for the time on the server's clock. Infinite until the first reply. */
+  earliestNow(): number {
+    return this.context.clock.now() + this.#lowestClockOffset
   }
 
   /** Repeats `attempt` while the server is unreachable, until the store closes. */
@@ -176,6 +182,7 @@ export class Session implements SessionLease {
    */
   #adjustClock(serverTime: number): void {
     const [lowest, highest] = [serverTime - this.context.clock.now(), serverTime + 1 - this.#sentAt]
+    this.#lowestClockOffset = lowest
     const drifted = (this.#clockOffset ?? highest) + 1
     this.#clockOffset = drifted < lowest ? highest : Math.min(drifted, highest)
   }

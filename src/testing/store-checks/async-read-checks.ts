@@ -21,7 +21,7 @@ export const ASYNC_READ_CHECKS: readonly Expectation<StoreTrial>[] = [
     name: 'scans, counts and clears the keys with a prefix',
     async check(trial) {
       for (const keep of keepSettings(trial)) {
-        const [a] = await trial.stores({ name: `keep ${keep}`, keep })
+        const [a] = await trial.stores({ name: `keep-${keep}`, keep })
         const long = 'é'.repeat(1500)
         const keys = [...Array.from({ length: 600 }, (_, i) => `user:${i}`), `user:${long}a`, `user:${long}b`]
         await a.putMany(
@@ -47,7 +47,7 @@ export const ASYNC_READ_CHECKS: readonly Expectation<StoreTrial>[] = [
     name: 'reports when a counter expires',
     async check(trial) {
       for (const keep of keepSettings(trial)) {
-        const [a] = await trial.stores({ name: `keep ${keep}`, keep })
+        const [a] = await trial.stores({ name: `keep-${keep}`, keep })
         await a.increment('n', 1, { ...wait, ttl: HOUR_MS })
         const { value, expiresAt = 0 } = await a.increment('n', 2, { ...wait, ttl: 2 * HOUR_MS, withExpiry: true })
         strictEqual(value, 3)

@@ -108,7 +108,7 @@ export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
       if (!trial.capabilities.functions) return
       const from = [0, 1, 2].map((node) => trial.name(node))
       for (const keep of keepSettings(trial)) {
-        const [a, b] = await trial.stores({ name: `keep ${keep}`, keep, functions: { from } })
+        const [a, b] = await trial.stores({ name: `keep-${keep}`, keep, functions: { from } })
         await a.define('sum', (x: number, y: number) => x + y)
         strictEqual(await b.call('sum', [1, 4], never), 5)
       }

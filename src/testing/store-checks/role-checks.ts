@@ -15,7 +15,7 @@ function roleCheck(name: string, check: Check): Expectation<StoreTrial> {
     async check(trial) {
       if (!trial.subject.engine.ephemeral) return
       for (const keep of keepSettings(trial)) {
-        const stores = await trial.stores({ name: `keep ${keep}`, keep })
+        const stores = await trial.stores({ name: `keep-${keep}`, keep })
         await check(stores, trial)
         await Promise.all(stores.map((store) => store.close()))
       }
