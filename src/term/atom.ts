@@ -106,6 +106,8 @@ function sharedTable(): Table {
  * @throws TsunagiError `ERR_ENCODE` if the text is longer than 255 characters or has lone surrogates.
  */
 export function atom<Name extends string = string>(name: NoInfer<Name>): Atom<Name>
+/** Returns the atom with this text. This signature applies when the function is passed as a callback. */
+export function atom(name: string): Atom
 export function atom(name: string): Atom {
   return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? createAtom(name))
 }

@@ -1,3 +1,4 @@
+import type { TypeParameterDeclaration } from 'typescript/unstable/ast'
 import {
   type Checker,
   type Signature,
@@ -70,10 +71,16 @@ export class Compatibility {
   }
 
   *#compare(then: Type, now: Type, way: Way, where: string): Iterable<string> {
+    // Released code passes no argument for a new type parameter.
+    const isGeneric = partsOf(then).some((it) => it.isTypeParameter())
+    const fallback = isGeneric ? undefined : this.#defaultOf(now)
+    if (fallback !== undefined) return yield* this.problems(then, fallback, way, where)
+
     const changed = `${where}: was ${this.#checker.typeToString(then)}, is ${this.#checker.typeToString(now)}`
     if (then.isUnionType() || now.isUnionType()) {
       // Each member of the provided union must match a member of the expected union.
-      const [parts, others] = way === 'got' ? [partsOf(now), partsOf(then)] : [partsOf(then), partsOf(now)]
+      const current = partsOf(now).flatMap((it) => partsOf((isGeneric ? undefined : this.#defaultOf(it)) ?? it))
+      const [parts, others] = way === 'got' ? [current, partsOf(then)] : [partsOf(then), current]
       for (const part of parts) {
         const tried = others.map((other) =>
           way === 'got' ? this.problems(other, part, way, where) : this.problems(part, other, way, where),
@@ -154,6 +161,12 @@ export class Compatibility {
     }
     const [a, b] = [then, now].map((it) => this.#checker.getReturnTypeOfSignature(it))
     if (a !== undefined && b !== undefined) yield* this.problems(a, b, way, `${name}()`)
+  }
+
+  #defaultOf(type: Type): Type | undefined {
+    if (!type.isTypeParameter()) return undefined
+    const declaration = type.getSymbol()?.declarations[0]?.resolve() as TypeParameterDeclaration | undefined
+    return declaration?.defaultType && this.#checker.getTypeFromTypeNode(declaration.defaultType)
   }
 
   #resolved(symbol: TypeSymbol): TypeSymbol {

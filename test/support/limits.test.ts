@@ -78,7 +78,7 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Remembered clients': ['store/replication/bounds', 'only the latest 10,000 client sessions are kept'],
   'Merge data in flight': [
     'store/replication/merge',
-    'is sent in parts, with a limit on those that the leader has not merged yet',
+    'is sent in parts, with a limit on those that the leader has not acknowledged yet',
   ],
   'Remembered loader changes': ['store/replication/bounds', 'a version vector keeps the latest 4,096 terms'],
   'Unread keys per watch': ['store/store', 'throws if too many changes were not read'],
