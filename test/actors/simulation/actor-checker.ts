@@ -1,0 +1,277 @@
+import { ALARM_PREFIX, RECORD_PREFIX } from '../../../src/actors/record.ts'
+import { errorMessage } from '../../../src/base/errors.ts'
+import { decodeValue } from '../../../src/kernel/calls/wire.ts'
+import { SimulatedTime } from '../../store/simulation/simulated-time.ts'
+import { Random } from '../../support/random.ts'
+import { SimulatedLinks } from '../../support/simulated-links.ts'
+import { History, ITEM_STEP, type Observation } from './ledger.ts'
+import { ModelStore } from './model-store.ts'
+import { SimulatedNode, type World } from './simulated-node.ts'
+
+const NAMES = ['a', 'b', 'c']
+const ADDRESSES = ['Ledger:1', 'Ledger:2', 'Ledger:3']
+const METHODS = ['add', 'add', 'addSlowly', 'addIfEven', 'addIfEven', 'addWithAlarm', 'addInBackground', 'last', 'last']
+const FAULTS = ['kill', 'deploy', 'freeze', 'partition', 'mute', 'flap', 'expiry'] as const
+const FAULTS_END_MS = 10_000
+/** Long enough for the backoff of an alarm whose wakes have failed throughout the faults. */
+const RECOVERY_MS = 40_000
+/** Longer than a schedule, so that a call with this timeout must be answered. */
+const LONG_TIMEOUT_MS = 100_000
+/** Promises settle between steps of this length. */
+const STEP_MS = 4
+
+/** Statistics of a schedule. They show whether enough has happened in it to prove something. */
+export interface ActorScheduleReport {
+  readonly answered: number
+  readonly starts: number
+  readonly faults: number
+}
+
+/**
+ * Runs a random schedule: three nodes host and call actors, while they are killed, replaced, frozen and disconnected,
+ * and while the store is slow, reads old values and loses replies.
+ *
+ * It checks that no committed change is lost or applied twice, that a reply follows its commit, that a call that throws
+ * changes nothing, that each caller's calls apply in order, and that every call and alarm completes once the faults stop.
+ *
+ * With an odd seed, leases are worthless: they expire without their holders noticing, as if clocks were wrong. All of the
+ * above must still hold. With an even seed, reads must also reflect every earlier commit.
+ *
+ * @throws Error that names the seed
+ */
+export async function checkActors(seed: number): Promise<ActorScheduleReport> {
+  return await new ActorSchedule(seed).run()
+}
+
+class ActorSchedule implements World {
+  readonly random: Random
+  readonly links: SimulatedLinks
+  readonly store = new ModelStore((key, bytes) => this.#written(key, bytes))
+  readonly nodes = new Map<string, SimulatedNode>()
+  readonly #seed: number
+  readonly #leasesHold: boolean
+  readonly #time = new SimulatedTime()
+  readonly #histories = new Map(ADDRESSES.map((address) => [address, new History()]))
+  readonly #alarms = new Map<string, number | undefined>()
+  readonly #report = { answered: 0, starts: 0, faults: 0 }
+  #violation: string | undefined
+  #incarnations = 0
+  #lastItem = 0
+  #hasRunEvent = false
+
+  constructor(seed: number) {
+    this.#seed = seed
+    this.#leasesHold = seed % 2 === 0
+    this.random = new Random(seed)
+    this.links = new SimulatedLinks({
+      random: this.random,
+      timeline: this,
+      latency: 100,
+      names: () => [...this.nodes.keys()],
+      atEnd: (name) => {
+        const node = this.nodes.get(name)
+        return node && ((run) => node.handle(() => run(node)))
+      },
+    })
+  }
+
+  get now(): number {
+    return this.#time.now
+  }
+
+  get isFaulty(): boolean {
+    return this.now < FAULTS_END_MS
+  }
+
+  at(delay: number, run: () => void): void {
+    this.#time.at(delay, () => {
+      this.#hasRunEvent = true
+      run()
+    })
+  }
+
+  violated(message: string): void {
+    this.#violation ??= message
+  }
+
+  started(id: string, fence: number): void {
+    this.#report.starts++
+    this.#check(() => this.#history(`Ledger:${id}`).started(fence, this.#leasesHold))
+  }
+
+  async run(): Promise<ActorScheduleReport> {
+    for (const name of NAMES) this.#start(name)
+    this.#scheduleFault()
+    await this.#runFor(FAULTS_END_MS)
+
+    this.links.unmuteAll()
+    this.links.unblockAll()
+    do await this.#runFor(3000)
+    while (this.#unfinished() !== undefined && this.now < FAULTS_END_MS + RECOVERY_MS)
+
+    this.#violation ??= this.#unfinished()
+    for (const history of this.#histories.values()) this.#check(() => history.checkEnd())
+    this.#throwIfViolated()
+    return this.#report
+  }
+
+  async #runFor(duration: number): Promise<void> {
+    for (const end = this.now + duration; this.now < end; ) {
+      this.#hasRunEvent = false
+      this.#time.run(this.now + STEP_MS)
+      // A tick runs after all microtasks, including those that they queue.
+      if (this.#hasRunEvent) await new Promise((resolve) => process.nextTick(resolve))
+      this.#throwIfViolated()
+    }
+  }
+
+  #throwIfViolated(): void {
+    if (this.#violation !== undefined) throw new Error(`seed ${this.#seed}, at ${this.now} ms: ${this.#violation}`)
+  }
+
+  /** The code under test catches errors, so a violation is recorded and thrown after the step. */
+  #check(check: () => void): void {
+    try {
+      check()
+    } catch (error) {
+      this.violated(errorMessage(error))
+    }
+  }
+
+  #history(address: string): History {
+    return this.#histories.get(address) as History
+  }
+
+  #unfinished(): string | undefined {
+    for (const [address, history] of this.#histories) if (history.hasAlarm) return `the alarm of ${address} has not fired`
+    for (const node of this.nodes.values()) {
+      if (node.isCalling) return `a call of ${node.incarnation} has no reply`
+      if (node.isLeaving) return `${node.incarnation} has not finished leaving`
+    }
+    return undefined
+  }
+
+  #written(key: string, bytes: Buffer | undefined): void {
+    const value = bytes && decodeValue(bytes.subarray(1))
+    if (key.startsWith(RECORD_PREFIX)) {
+      const [, , , state, sessions] = value as [unknown, unknown, unknown, ...Parameters<History['committed']>]
+      return this.#check(() => this.#history(key.slice(RECORD_PREFIX.length)).committed(state, sessions))
+    }
+
+    const address = key.slice(ALARM_PREFIX.length)
+    this.#alarms.set(address, value as number | undefined)
+    for (const node of this.nodes.values()) {
+      node.after(this.random.below(50), () => node.alarms.changed(address, this.#alarms.get(address)))
+    }
+  }
+
+  // Nodes and their calls
+
+  #start(name: string): void {
+    const node = new SimulatedNode(this, name, ++this.#incarnations, this.random.pick([400, 60_000]))
+    this.nodes.set(name, node)
+    for (const other of this.nodes.keys()) if (other !== name) this.links.connect(name, other)
+    for (const [address, time] of this.#alarms) node.alarms.changed(address, time)
+    node.after(this.random.below(200), () => node.acquireLease())
+    this.#scheduleCalls(node)
+  }
+
+  #scheduleCalls(node: SimulatedNode): void {
+    node.after(this.random.below(900), () => {
+      if (!this.isFaulty) return
+      const address = this.random.pick(ADDRESSES)
+      for (let count = 1 + this.random.below(3); count > 0; count--) this.#call(node, address)
+      this.#scheduleCalls(node)
+    })
+  }
+
+  #call(node: SimulatedNode, address: string): void {
+    const history = this.#history(address)
+    const method = address === ADDRESSES[0] && this.random.chance(0.1) ? 'clear' : this.random.pick(METHODS)
+    const item = (this.#lastItem += ITEM_STEP)
+    const timeout = this.random.chance(0.1) ? this.random.below(500) : LONG_TIMEOUT_MS
+    const call: Observation = { item, caller: node.incarnation, method, committedBefore: history.length, outcome: 'pending' }
+    history.calls.set(item, call)
+
+    node.call(address, method, item, timeout, (end, value) => {
+      this.#report.answered++
+      if (end === 'returned') return this.#check(() => history.returned(call, value, this.#leasesHold))
+
+      call.outcome = end === 'threw' ? 'threw' : 'unknown'
+      const isExpected = end === 'threw' ? method === 'addIfEven' : value === undefined
+      if (!isExpected) this.violated(`${method}(${item}) ${end}: ${(value as Error).message}`)
+    })
+  }
+
+  // Faults
+
+  #scheduleFault(): void {
+    this.at(this.random.below(1500), () => {
+      if (!this.isFaulty) return
+      const node = this.nodes.get(this.random.pick(NAMES))
+      if (node !== undefined) this.#inject(this.random.pick(FAULTS), node)
+      this.#scheduleFault()
+    })
+  }
+
+  #inject(fault: (typeof FAULTS)[number], node: SimulatedNode): void {
+    const { links, random } = this
+    const others = NAMES.filter((name) => name !== node.name)
+    const duration = random.below(4000)
+    this.#report.faults++
+
+    switch (fault) {
+      case 'kill':
+        return this.#exit(node)
+      case 'deploy':
+        return node.handle(() => node.isLeaving || void node.leave().then(() => this.#exit(node)))
+      case 'freeze':
+        return this.#freeze(node, duration)
+      case 'flap':
+        return links.flap(node.name, random.pick(others))
+      case 'expiry':
+        return this.#expire(node, duration)
+      case 'mute':
+        for (const other of others) links.mute(other, node.name)
+        this.#expire(node, random.below(1000))
+        return this.at(duration, () => links.unmuteAll())
+      case 'partition':
+        for (const other of others) links.block(node.name, other)
+        if (random.chance(0.7)) this.#expire(node, duration)
+        return this.at(duration, () => links.unblockAll())
+    }
+  }
+
+  #exit(node: SimulatedNode): void {
+    if (!node.isAlive) return
+    node.isAlive = false
+    this.nodes.delete(node.name)
+    this.links.disconnect(node.name)
+    this.at(this.random.below(300), () => this.store.leases.delete(node.lease ?? ''))
+    this.at(this.random.below(2000), () => this.#start(node.name))
+  }
+
+  /** If leases hold, a node whose lease has ended during a freeze can tell so at once, but evicts its actors later. */
+  #freeze(node: SimulatedNode, duration: number): void {
+    const { lease } = node
+    const expiresAfter = 500 + this.random.below(1500)
+    if (node.isFrozen) return
+
+    node.freeze()
+    this.at(duration, () => node.thaw())
+    if (expiresAfter >= duration) return
+
+    this.at(expiresAfter, () => {
+      this.store.leases.delete(lease ?? '')
+      if (this.#leasesHold) node.expiredLease = lease
+    })
+    node.after(duration + this.random.below(2000), () => node.loseLease(lease))
+  }
+
+  /** A lease that holds is given up by its node first. A worthless one ends in the store long before its node notices. */
+  #expire(node: SimulatedNode, unnoticedFor: number): void {
+    const { lease } = node
+    if (!this.#leasesHold) this.store.leases.delete(lease ?? '')
+    node.after(this.#leasesHold ? 0 : unnoticedFor, () => node.loseLease(lease))
+  }
+}

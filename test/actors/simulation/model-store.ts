@@ -1,0 +1,46 @@
+import { TsunagiError } from '../../../src/base/errors.ts'
+import type { Delete, Entry, Put } from '../../../src/store/engine.ts'
+import { encodeValue } from '../../../src/store/stored-entry.ts'
+import { Version } from '../../../src/store/version.ts'
+
+type ModelEntry = Pick<Entry, 'bytes' | 'version'>
+
+/**
+ * The contract that actors rely on, without replication: atomic batches with compare-and-set, reads that may be one
+ * write behind, and leases. The store's own simulation checks that real stores keep this contract.
+ */
+export class ModelStore {
+  /** The node of each lease. */
+  readonly leases = new Map<string, string>()
+  readonly #entries = new Map<string, ModelEntry>()
+  readonly #previous = new Map<string, ModelEntry | undefined>()
+  readonly #onWrite: (key: string, bytes: Buffer | undefined) => void
+  #sequence = 0
+
+  constructor(onWrite: (key: string, bytes: Buffer | undefined) => void) {
+    this.#onWrite = onWrite
+  }
+
+  read(key: string, isBehind: boolean): ModelEntry | undefined {
+    return (isBehind ? this.#previous : this.#entries).get(key)
+  }
+
+  /** @throws TsunagiError `ERR_VERSION` */
+  apply(writes: readonly (Put | Delete)[]): Version {
+    for (const { key, expected } of writes) {
+      const current = this.#entries.get(key)?.version
+      const isAsExpected = expected === 'absent' ? current === undefined : (expected?.equals(current) ?? true)
+      if (!isAsExpected) throw new TsunagiError('ERR_VERSION', `${key} has another version`)
+    }
+
+    const version = new Version(0, '', ++this.#sequence)
+    for (const write of writes) {
+      const bytes = write.kind === 'put' ? encodeValue(write.value, {}, false) : undefined
+      this.#previous.set(write.key, this.#entries.get(write.key))
+      if (bytes === undefined) this.#entries.delete(write.key)
+      else this.#entries.set(write.key, { bytes, version })
+      this.#onWrite(write.key, bytes)
+    }
+    return version
+  }
+}

@@ -1,0 +1,107 @@
+// The caller's and the callee's side of a typed call, over simulated links.
+import type { RoutedCall } from '../../../src/actors/router.ts'
+import type { Invocation } from '../../../src/actors/turn.ts'
+import type { TsunagiError } from '../../../src/base/errors.ts'
+import type { MethodTable } from '../../../src/kernel/calls/methods.ts'
+import { copyExact } from '../../../src/term/exact.ts'
+import type { Term } from '../../../src/term/index.ts'
+
+/** How a call ended. `failed` means that the caller's own node ended it. */
+export type CallEnd = 'returned' | 'threw' | 'failed'
+
+/** The node that makes a {@link SimulatedCall}. */
+export interface CallingNode {
+  sendCall(host: string, attempt: SimulatedAttempt): void
+  sendCancel(host: string, attempt: SimulatedAttempt): void
+  refused(call: SimulatedCall, host: string, reason: Term): void
+  settled(call: SimulatedCall, end: CallEnd, value: unknown): void
+}
+
+export class SimulatedCall implements RoutedCall {
+  readonly address: string
+  readonly method: string
+  readonly item: number
+  readonly turn = undefined
+  isSettled = false
+  number = 0
+  host: string | undefined
+  mayHaveRun = false
+  declined: Map<string, TsunagiError> | undefined
+  current: SimulatedAttempt | undefined
+  readonly #node: CallingNode
+
+  constructor(node: CallingNode, address: string, method: string, item: number) {
+    this.#node = node
+    this.address = address
+    this.method = method
+    this.item = item
+  }
+
+  attempt(host: string, header: Term): void {
+    this.#cancel()
+    this.current = new SimulatedAttempt(this, host, header)
+    this.#node.sendCall(host, this.current)
+  }
+
+  receive(attempt: SimulatedAttempt, kind: CallEnd | 'refused', value: unknown): void {
+    if (attempt !== this.current) return
+    this.current = undefined
+    if (kind === 'refused') this.#node.refused(this, attempt.host, value as Term)
+    else this.#settle(kind, value)
+  }
+
+  fail(error: unknown): void {
+    this.#cancel()
+    this.#settle('failed', error)
+  }
+
+  #cancel(): void {
+    if (this.current !== undefined) this.#node.sendCancel(this.current.host, this.current)
+    this.current = undefined
+  }
+
+  #settle(end: CallEnd, value: unknown): void {
+    if (this.isSettled) return
+    this.isSettled = true
+    this.#node.settled(this, end, value)
+  }
+}
+
+export class SimulatedAttempt implements Invocation {
+  readonly call: SimulatedCall
+  readonly host: string
+  readonly target: Term
+  readonly method: string
+  isCanceled = false
+  isFinished = false
+  /** Set by the node that receives the attempt. */
+  respond: (kind: CallEnd | 'refused', value: unknown) => void = () => {}
+
+  constructor(call: SimulatedCall, host: string, target: Term) {
+    this.call = call
+    this.host = host
+    this.target = target
+    this.method = call.method
+  }
+
+  run(methods: MethodTable, receiver: object): unknown {
+    return methods.apply(receiver, this.method, [this.call.item], this as never)
+  }
+
+  reply(value: unknown): void {
+    this.#finish('returned', copyExact(value))
+  }
+
+  failAs(description: Term): void {
+    this.#finish('threw', description)
+  }
+
+  refuse(reason: Term): void {
+    this.#finish('refused', reason)
+  }
+
+  #finish(kind: CallEnd | 'refused', value: unknown): void {
+    this.respond(kind, value)
+    this.isFinished = true
+  }
+}

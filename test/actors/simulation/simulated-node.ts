@@ -1,0 +1,285 @@
+import type { ActorNode } from '../../../src/actors/actor.ts'
+import { Alarms } from '../../../src/actors/alarms.ts'
+import type { HostEnvironment } from '../../../src/actors/environment.ts'
+import { ActorHost } from '../../../src/actors/host.ts'
+import { HostedClass } from '../../../src/actors/hosted-class.ts'
+import { WAKE_METHOD } from '../../../src/actors/protocol.ts'
+import { ActorRouter } from '../../../src/actors/router.ts'
+import type { Clock } from '../../../src/base/clock.ts'
+import { TsunagiError } from '../../../src/base/errors.ts'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { pickOwner } from '../../../src/store/rendezvous-hash.ts'
+import type { Term } from '../../../src/term/index.ts'
+import type { Random } from '../../support/random.ts'
+import type { SimulatedLinks } from '../../support/simulated-links.ts'
+import { Ledger, type LedgerWorld } from './ledger.ts'
+import type { ModelStore } from './model-store.ts'
+import { type CallEnd, type CallingNode, type SimulatedAttempt, SimulatedCall } from './simulated-call.ts'
+
+const WAKE_TIMEOUT_MS = 5000
+
+/** What the nodes of a schedule share. */
+export interface World {
+  readonly random: Random
+  readonly links: SimulatedLinks
+  readonly store: ModelStore
+  readonly nodes: ReadonlyMap<string, SimulatedNode>
+  readonly now: number
+  /** Whether the store may be slow, return old values and lose replies. */
+  readonly isFaulty: boolean
+  at(delay: number, run: () => void): void
+  started(id: string, fence: number): void
+  violated(message: string): void
+}
+
+/** One run of a process with the real host, router and alarms, on a simulated clock, network and store. */
+export class SimulatedNode implements CallingNode {
+  readonly name: string
+  readonly incarnation: string
+  readonly host: ActorHost
+  readonly alarms: Alarms
+  isAlive = true
+  isLeaving = false
+  /** The lease that this node believes it holds. */
+  lease: string | undefined
+  /** A lease that this node can tell has expired, by looking at its clock. */
+  expiredLease: string | undefined
+  readonly #world: World
+  readonly #router: ActorRouter
+  readonly #wallOffset: number
+  readonly #peers = new Set<string>()
+  /** The hosts that this node knows of. */
+  #hosts: string[] = []
+  readonly #outgoing = new Map<SimulatedCall, (end: CallEnd, value: unknown) => void>()
+  readonly #incoming = new Map<SimulatedAttempt, string>()
+  readonly #pings = new Map<string, () => void>()
+  /** Defined while the process is frozen: the events that have come due. */
+  #backlog: (() => void)[] | undefined
+  #leases = 0
+
+  constructor(world: World, name: string, incarnation: number, idleTimeout: number) {
+    this.#world = world
+    this.name = name
+    this.incarnation = `${name}#${incarnation}`
+    this.#wallOffset = 1_700_000_000_000 + world.random.below(2000)
+
+    const clock = this.#createClock()
+    const environment = this.#createEnvironment(clock)
+    this.host = new ActorHost(environment)
+    this.host.add(new HostedClass('Ledger', this.#createClass(), { idleTimeout, errors: {} }))
+
+    this.#router = new ActorRouter({
+      caller: this.incarnation,
+      clock,
+      hosts: () => this.#hosts,
+      isConnected: (peer) => peer === name || this.#peers.has(peer),
+      ping: (peer) =>
+        new Promise<void>((resolve) => {
+          this.#pings.set(peer, resolve)
+          this.#send(peer, (node) => node.#send(name, () => resolve()))
+        }),
+    })
+    this.alarms = new Alarms({
+      clock,
+      wallClock: environment.wallClock,
+      isResponsible: (address) => pickOwner(this.#hosts, address) === name,
+      wake: (address) => new Promise((resolve) => this.call(address, WAKE_METHOD, 0, WAKE_TIMEOUT_MS, resolve)),
+    })
+  }
+
+  /** Runs an event in this process: now, when it thaws, or never. */
+  handle(run: () => void): void {
+    if (!this.isAlive) return
+    if (this.#backlog === undefined) run()
+    else this.#backlog.push(run)
+  }
+
+  after(delay: number, run: () => void): void {
+    this.#world.at(delay, () => this.handle(run))
+  }
+
+  freeze(): void {
+    this.#backlog ??= []
+  }
+
+  get isFrozen(): boolean {
+    return this.#backlog !== undefined
+  }
+
+  thaw(): void {
+    const backlog = this.#backlog ?? []
+    this.#backlog = undefined
+    for (const run of backlog) this.handle(run)
+  }
+
+  // Leases
+
+  acquireLease(): void {
+    if (this.lease !== undefined || this.isLeaving) return
+    this.lease = `${this.incarnation}/${++this.#leases}`
+    this.#world.store.leases.set(this.lease, this.name)
+    this.#announce()
+  }
+
+  /** Notices that the lease is lost, unless it has been replaced already. */
+  loseLease(lease: string | undefined): void {
+    if (lease === undefined || lease !== this.lease) return
+    this.lease = undefined
+    this.host.evictAll()
+    this.#announce()
+    this.#world.at(this.#world.random.below(300), () => this.#world.store.leases.delete(lease))
+    this.after(this.#world.random.below(500), () => this.acquireLease())
+  }
+
+  async leave(): Promise<void> {
+    this.isLeaving = true
+    this.#announce()
+    await this.host.leave()
+  }
+
+  // Links
+
+  up(peer: string): void {
+    this.#peers.add(peer)
+    this.#announce()
+  }
+
+  down(peer: string): void {
+    this.#peers.delete(peer)
+    this.#hosts = this.#hosts.filter((host) => host !== peer)
+    this.#pings.get(peer)?.()
+    for (const [attempt, from] of this.#incoming) if (from === peer) attempt.isCanceled = true
+
+    for (const call of [...this.#outgoing.keys()]) {
+      if (call.current?.host !== peer) continue
+      call.current = undefined
+      this.#router.lost(call)
+    }
+  }
+
+  #announce(): void {
+    const isHost = this.lease !== undefined && !this.isLeaving
+    for (const peer of [this.name, ...this.#peers]) {
+      this.#send(peer, (node) => {
+        node.#hosts = node.#hosts.filter((host) => host !== this.name).concat(isHost ? [this.name] : [])
+      })
+    }
+  }
+
+  #send(to: string, deliver: (node: SimulatedNode) => void): void {
+    const { links, nodes } = this.#world
+    const node = nodes.get(to)
+    if (!this.isAlive || node === undefined) return
+    if (node === this) this.after(0, () => deliver(this))
+    else if (this.#peers.has(to)) links.send(this.name, to, () => node.handle(() => deliver(node)))
+  }
+
+  // Calls
+
+  get isCalling(): boolean {
+    return this.#outgoing.size > 0
+  }
+
+  call(address: string, method: string, item: number, timeout: number, done: (end: CallEnd, value: unknown) => void): void {
+    const call = new SimulatedCall(this, address, method, item)
+    this.#outgoing.set(call, done)
+    this.after(timeout, () => call.isSettled || call.fail(undefined))
+    this.#router.dispatch(call)
+  }
+
+  sendCall(host: string, attempt: SimulatedAttempt): void {
+    this.#send(host, (node) => {
+      attempt.respond = (kind, value) => {
+        if (attempt.isFinished) this.#world.violated(`${attempt.call.item} was answered twice`)
+        node.#incoming.delete(attempt)
+        if (!attempt.isCanceled) node.#send(this.name, () => attempt.call.receive(attempt, kind, value))
+      }
+      node.#incoming.set(attempt, this.name)
+      node.host.receive(attempt)
+    })
+  }
+
+  /** TCP can delay the cancellation long after the call itself has arrived. */
+  sendCancel(host: string, attempt: SimulatedAttempt): void {
+    const delay = this.#world.random.chance(0.5) ? 0 : this.#world.random.below(3000)
+    this.#send(host, (node) => node.after(delay, () => (attempt.isCanceled = true)))
+  }
+
+  refused(call: SimulatedCall, host: string, reason: Term): void {
+    this.#router.refused(call, host, reason)
+  }
+
+  settled(call: SimulatedCall, end: CallEnd, value: unknown): void {
+    const done = this.#outgoing.get(call)
+    this.#outgoing.delete(call)
+    this.#router.settled(call)
+    done?.(end, value)
+  }
+
+  // The environment of the host
+
+  #createClock(): Clock {
+    return {
+      now: () => this.#world.now,
+      after: (delay, callback) => {
+        let isCanceled = false
+        this.after(delay, () => isCanceled || callback())
+        return { cancel: () => (isCanceled = true) }
+      },
+    }
+  }
+
+  #createEnvironment(clock: Clock): HostEnvironment {
+    const world = this.#world
+    const { random, store } = world
+    return {
+      node: { name: this.name } as ActorNode,
+      caller: this.incarnation,
+      clock,
+      logger: silentLogger,
+      limits: { actors: 100, actorMailbox: 1000, actorStateBytes: 100_000 },
+      wallClock: () => this.#wallOffset + world.now,
+      later: (run) => this.after(0, run),
+      lease: () => (this.lease === this.expiredLease ? undefined : this.lease),
+      locate: (lease) => this.#askStore(() => store.leases.get(lease)),
+      read: (key) => this.#askStore(() => store.read(key, world.isFaulty && random.chance(0.1))),
+      submit: (writes) => this.#askStore(() => store.apply(writes)),
+      sendProbe: () => {},
+      started: (_, failure) => failure && world.violated(`a start failed: ${failure.error}`),
+    }
+  }
+
+  /** A request may time out, and then still reach the store much later, even after its node has crashed. */
+  #askStore<T>(request: () => T): Promise<T> {
+    const world = this.#world
+    const { random, isFaulty } = world
+    const latency = (): number => random.next() ** 6 * (isFaulty ? 300 : 5)
+    const timesOut = isFaulty && random.chance(0.03)
+
+    return new Promise((resolve, reject) => {
+      if (timesOut) this.after(latency(), () => reject(new TsunagiError('ERR_TIMEOUT', 'no reply from the store')))
+      if (!this.isAlive || (timesOut && random.chance(0.3))) return
+
+      world.at(timesOut ? random.next() ** 3 * 2000 : latency(), () => {
+        try {
+          const result = request()
+          if (!timesOut) this.after(latency(), () => resolve(result))
+        } catch (error) {
+          if (!timesOut) this.after(latency(), () => reject(error))
+        }
+      })
+    })
+  }
+
+  #createClass(): new () => Ledger {
+    const { random } = this.#world
+    const world: LedgerWorld = {
+      pause: () => new Promise((resolve) => this.after(random.next() ** 3 * 200, resolve)),
+      wallClock: () => this.#wallOffset + this.#world.now,
+      started: (id, fence) => this.#world.started(id, fence),
+    }
+    return class extends Ledger {
+      protected readonly world = world
+    }
+  }
+}
