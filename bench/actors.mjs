@@ -1,5 +1,5 @@
 /**
- * `node bench/actors.mjs [--seconds 1] [--rounds 5] [--actors 100000]`: the cost of actors, with their targets. Needs
+ * `node bench/actors.mjs [--calls 30000] [--rounds 5] [--actors 100000]`: the cost of actors, with their targets. Needs
  * `npm run build` in the root first.
  *
  * Three processes host actors on the default store, and a fourth calls them. CPU time is the sum over all four. Each
@@ -53,13 +53,13 @@ class Table extends Actor {
 
 const { values } = parseArgs({
   options: {
-    seconds: { type: 'string', default: '1' },
+    calls: { type: 'string', default: '30000' },
     rounds: { type: 'string', default: '5' },
     actors: { type: 'string', default: '100000' },
     child: { type: 'string' },
   },
 })
-if (values.child === undefined) await measure(1000 * Number(values.seconds), Number(values.rounds), Number(values.actors))
+if (values.child === undefined) await measure(Number(values.calls), Number(values.rounds), Number(values.actors))
 else await serve(JSON.parse(values.child))
 
 function cpuMicroseconds() {
@@ -68,17 +68,16 @@ function cpuMicroseconds() {
 }
 
 /**
- * Runs `call` concurrently, with a rising index, until `isDone`. Returns the number of calls.
+ * Makes `count` calls, several at a time.
  *
- * @param {(index: number) => Promise<unknown>} call @param {(index: number) => boolean} isDone
+ * @param {(index: number) => Promise<unknown>} call @param {number} count
  */
-async function repeat(call, isDone, concurrency = CONCURRENCY) {
+async function repeat(call, count, concurrency = CONCURRENCY) {
   let index = 0
   const loop = async () => {
-    while (!isDone(index)) await call(index++)
+    while (index < count) await call(index++)
   }
   await Promise.all(Array.from({ length: concurrency }, loop))
-  return index
 }
 
 /** @param {{ name: string, epmdPort: number }} setup */
@@ -123,17 +122,14 @@ async function serve({ name, epmdPort }) {
   const commands = {
     cpu: cpuMicroseconds,
     fill: () => Promise.all([small.fill(1), large.fill(1000)]),
-    /** @param {string} workload @param {number} ms */
-    run(workload, ms) {
-      const end = performance.now() + ms
-      return repeat(/** @type {() => Promise<unknown>} */ (workloads[workload]), () => performance.now() > end)
-    },
+    /** @param {string} workload @param {number} calls */
+    run: (workload, calls) => repeat(/** @type {() => Promise<unknown>} */ (workloads[workload]), calls),
     /** Adds to each of `count` actors, and checks that its state has survived. @param {number} count @param {number} sum */
     addToAll(count, sum) {
       const add = async (/** @type {number} */ id) => {
         if ((await counter(`${id}`).add()) < sum) throw new Error(`the actor ${id} has lost a change`)
       }
-      return repeat(add, (index) => index >= count, PROBED_ACTORS)
+      return repeat(add, count, PROBED_ACTORS)
     },
     heap() {
       globalThis.gc?.()
@@ -160,8 +156,8 @@ async function serve({ name, epmdPort }) {
   process.send?.('ready')
 }
 
-/** @param {number} ms @param {number} rounds @param {number} actors */
-async function measure(ms, rounds, actors) {
+/** @param {number} calls @param {number} rounds @param {number} actors */
+async function measure(calls, rounds, actors) {
   const epmdPort = await freePort()
   /** @type {Map<string, import('node:child_process').ChildProcess>} */
   const children = new Map()
@@ -193,7 +189,7 @@ async function measure(ms, rounds, actors) {
     const sample = {}
     for (const workload of WORKLOADS) {
       const before = await totalCpu()
-      const calls = await ask(CALLER, 'run', workload, ms)
+      await ask(CALLER, 'run', workload, calls)
       sample[workload] = ((await totalCpu()) - before) / calls
     }
     if (round > 0) samples.push(sample)

@@ -15,11 +15,12 @@ import { Lifetime } from './lifetime.ts'
 import { AGAIN, INTERRUPTED, REJECTED, REPEATED, refusalWithError, splitAddress, WAKE_METHOD } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
 import { SESSION_TTL_MS } from './sessions.ts'
+import { snapshotState } from './snapshot.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, stoppedError, type Turn } from './turn.ts'
 
 const START = 'onStart'
 const STOP = 'onStop'
-const NO_STATE = encodeValue(undefined)
+const NO_STATE = snapshotState(undefined)
 
 /** The host of an {@link Activation}. */
 export interface ActivationHost {
@@ -153,7 +154,7 @@ export class Activation implements ActorContext {
       const stored = decodeValue(this.#record.state.bytes)
       actor.state = isPlainObject(stored) && isPlainObject(actor.state) ? { ...actor.state, ...stored } : stored
     }
-    this.#snapshot = encodeState(actor)
+    this.#snapshot = snapshotState(actor.state, this.#record.state ?? NO_STATE)
     this.#actor = actor
     return actor
   }
@@ -222,20 +223,28 @@ export class Activation implements ActorContext {
       return turn.abandoned(new TsunagiError('ERR_LIMIT', message))
     }
 
-    this.mailbox.push(turn)
-    if (this.#phase === 'running') this.#drain()
+    const isFree = this.#phase === 'running' && this.running === undefined
+    if (isFree && this.mailbox.length === 0) this.#take(turn)
+    else this.mailbox.push(turn)
+    if (isFree) this.#drain()
   }
 
   #drain(): void {
-    while (this.running === undefined && this.mailbox.length > 0) {
-      // A turn that only reads commits nothing, so only the lease shows that no other host has changed the state.
-      if (this.#host.environment.lease() === undefined) return this.abort()
-
-      const turn = this.mailbox.shift() as Turn | undefined
-      if (turn instanceof LocalTurn || (turn instanceof CallTurn && this.#admit(turn))) this.#run(turn)
-    }
+    if (this.mailbox.length === 0) return
+    while (this.running === undefined && this.mailbox.length > 0) this.#take(this.mailbox.shift() as Turn)
     // An emptied array keeps its capacity, which adds up over many actors.
     if (this.mailbox.length === 0) this.mailbox = []
+  }
+
+  #take(turn: Turn): void {
+    const { environment } = this.#host
+    turn.startedAt = environment.clock.now()
+
+    // A turn that only reads commits nothing, so only the lease shows that no other host has changed the state.
+    if (environment.lease(turn.startedAt) === undefined) {
+      turn.refuse(AGAIN)
+      this.abort()
+    } else if (!(turn instanceof CallTurn) || this.#admit(turn)) this.#run(turn as CallTurn | LocalTurn)
   }
 
   /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
@@ -254,7 +263,6 @@ export class Activation implements ActorContext {
 
   #run(turn: CallTurn | LocalTurn): void {
     this.running = turn
-    turn.startedAt = this.#host.environment.clock.now()
 
     let result: unknown
     try {
@@ -336,8 +344,8 @@ export class Activation implements ActorContext {
 
   /** Returns the current snapshot if the state is unchanged. */
   #encodeWithinLimit(): EncodedTerm {
-    const state = encodeState(this.#actor)
-    if (state.bytes.equals(this.#snapshot.bytes)) return this.#snapshot
+    const state = snapshotState(this.#actor?.state, this.#snapshot)
+    if (state === this.#snapshot) return state
 
     // A state that is over a lowered limit may still shrink.
     const { length } = state.bytes
@@ -399,14 +407,10 @@ export class Activation implements ActorContext {
   }
 }
 
-function encodeState(actor: HostedActor | undefined): EncodedTerm {
-  return actor?.state === undefined ? NO_STATE : encodeValue(actor.state)
-}
-
 /** Whether a failed turn has left the state alone. If so, the object is kept, because the actor may refer to its parts. */
 function hasState(actor: HostedActor, snapshot: EncodedTerm): boolean {
   try {
-    return encodeState(actor).bytes.equals(snapshot.bytes)
+    return snapshotState(actor.state, snapshot) === snapshot
   } catch {
     return false
   }

@@ -32,12 +32,13 @@ export class ActorCall extends TypedCall implements RoutedCall {
   constructor(
     channel: CallChannel,
     router: CallRouter<ActorCall>,
+    className: string,
     address: string,
     method: string,
     args: readonly unknown[],
     settings: CallSettings,
   ) {
-    super(channel, router, address.slice(0, address.indexOf(':')), method, args, settings)
+    super(channel, router, className, method, args, settings)
     this.address = address
     this.#router = router
   }
@@ -52,13 +53,14 @@ export class ActorCall extends TypedCall implements RoutedCall {
 export function callActor(
   channel: CallChannel,
   router: CallRouter<ActorCall>,
+  className: string,
   address: string,
   method: string,
   args: readonly unknown[],
   settings = DEFAULT_CALL_SETTINGS,
 ): Promise<unknown> {
   try {
-    return new ActorCall(channel, router, address, method, args, settings).start()
+    return new ActorCall(channel, router, className, address, method, args, settings).start()
   } catch (error) {
     return asIterable(Promise.reject(error))
   }

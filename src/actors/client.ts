@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
+import { nextTurn } from '../base/turn.ts'
 import type { CallRouter } from '../kernel/calls/outgoing.ts'
 import type { PgScope } from '../kernel/pg/pg-scope.ts'
-import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
 import { type Atom, atom, type Term } from '../term/index.ts'
 import type { ActorNode } from './actor.ts'
 import type { ActorCall } from './actor-call.ts'
-import { HOSTS_SCOPE, splitAddress } from './protocol.ts'
+import { HOSTS_SCOPE } from './protocol.ts'
 import { ActorRouter } from './router.ts'
 import { currentTurn } from './turn.ts'
 
@@ -16,15 +16,13 @@ export class ActorClient implements CallRouter<ActorCall> {
   readonly caller = randomBytes(9).toString('base64url')
   /** Each host joins the groups that are named after its classes. */
   readonly scope: PgScope
-  readonly #node: ActorNode
   readonly #router: ActorRouter
   /** A cache of the groups' members. */
   readonly #hosts = new Map<string, readonly string[]>()
-  #timedOut: ActorCall | undefined
+  readonly #batch: ActorCall[] = []
 
   constructor(node: ActorNode) {
     const { calls, clock } = node.serviceHost
-    this.#node = node
     this.scope = node.pg(HOSTS_SCOPE)
     this.scope.on('join', () => this.#hosts.clear()).on('leave', () => this.#hosts.clear())
 
@@ -36,6 +34,7 @@ export class ActorClient implements CallRouter<ActorCall> {
       ping: async (name) => name === node.name || node.ping(name, { timeout: Number.POSITIVE_INFINITY }),
     })
     node.serviceHost.closeFirst(() => {
+      this.#flush()
       this.#router.close(new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`))
     })
   }
@@ -50,9 +49,18 @@ export class ActorClient implements CallRouter<ActorCall> {
     return hosts
   }
 
+  /**
+   * While other calls are unanswered, a call waits for the end of the event loop turn. Otherwise each batch of replies
+   * from one host would cause a smaller batch of calls to every host, until each call cost its own system calls.
+   */
   dispatch(call: ActorCall): void {
     call.turn = currentTurn()
-    this.#router.dispatch(call)
+    if (this.#router.unanswered === 0 && this.#batch.length === 0) this.#router.dispatch(call)
+    else if (this.#batch.push(call) === 1) nextTurn(() => this.#flush())
+  }
+
+  #flush(): void {
+    for (const call of this.#batch.splice(0)) if (!call.isSettled) this.#router.dispatch(call)
   }
 
   refused(call: ActorCall, node: Atom, reason: Term): void {
@@ -64,21 +72,11 @@ export class ActorClient implements CallRouter<ActorCall> {
   }
 
   settled(call: ActorCall): void {
-    const { conditions } = this.#node
-    if (conditions.has(TIMED_OUT_CALLS) && call !== this.#timedOut)
-      conditions.clear(TIMED_OUT_CALLS, describeClass(call))
     this.#router.settled(call)
   }
 
   timeoutError(call: ActorCall, timeout: number): Error {
-    this.#timedOut = call
-    recordCallTimeout(this.#node.conditions, describeClass(call), timeout, call.host)
-
     const what = `the actor ${call.address} did not answer ${call.target.name.name}() within ${timeout} ms`
     return new TsunagiError('ERR_TIMEOUT', `${what}: ${this.#router.describeDelay(call)}`)
   }
-}
-
-function describeClass({ address }: ActorCall): string {
-  return `actor class ${splitAddress(address)[0]}`
 }

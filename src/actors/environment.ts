@@ -15,8 +15,8 @@ export interface HostEnvironment extends CommitterHost {
   readonly logger: Logger
   readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes'>
   wallClock(): number
-  /** Names this host's lease. Undefined while the host has none, or cannot be sure that it still does. */
-  lease(): string | undefined
+  /** Names this host's lease. Undefined while the host has none, or cannot be sure of it at the time `now`. */
+  lease(now: number): string | undefined
   /** Resolves with the node that holds a lease, or with undefined if the lease has ended. */
   locate(lease: string): Promise<string | undefined>
   /** Reads a key. The result may be out of date. */

@@ -178,7 +178,7 @@ export class ActorHost implements ActivationHost {
   }
 
   #activate(type: HostedClass, { address, flags }: CallHeader): Activation | undefined {
-    const lease = this.environment.lease()
+    const lease = this.environment.lease(this.environment.clock.now())
     if (lease === undefined) return undefined
 
     const activation = new Activation(this, type, address)

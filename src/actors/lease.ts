@@ -4,6 +4,8 @@ import { addAbortCallback, pause, removeAbortCallback } from '../base/wait.ts'
 import type { LockHandle } from '../store/roles.ts'
 import type { StoreInternals } from '../store/store.ts'
 
+/** A holder gives up its lock well before the store can revoke it, so it need not check the lock for every call. */
+const CHECK_INTERVAL_MS = 1
 const RETRY_DELAY_MS = 100
 const MAX_REMEMBERED_LEASES = 1000
 
@@ -23,7 +25,7 @@ export class HostLease {
   /** The leases that are known to have ended, or are being checked. */
   readonly #ended = new Map<string, Promise<void>>()
   readonly #finished: Promise<void>
-  #held: { readonly name: string; readonly lock: string; readonly fence: number } | undefined
+  #held: { readonly name: string; readonly fence: number; checkedAt: number } | undefined
 
   constructor(store: StoreInternals, observer: LeaseObserver) {
     this.#store = store
@@ -31,10 +33,14 @@ export class HostLease {
     this.#finished = this.#keepAcquiring(observer)
   }
 
-  /** The name of this host's lease, if it is certain to hold one. */
-  get name(): string | undefined {
+  /** The name of this host's lease, if it is certain to hold one. `now` is the current time. */
+  nameAt(now: number): string | undefined {
     const held = this.#held
-    return held !== undefined && this.#store.roles.check('lock', held.lock, held.fence) ? held.name : undefined
+    if (held === undefined || now - held.checkedAt < CHECK_INTERVAL_MS) return held?.name
+    if (!this.#store.roles.check('lock', lockName(held.name), held.fence)) return undefined
+
+    held.checkedAt = now
+    return held.name
   }
 
   /** Resolves with the node that holds a lease, or with undefined if the lease has ended. Rejects if that is unknown. */
@@ -91,7 +97,7 @@ export class HostLease {
 
       addAbortCallback(signal, end)
       addAbortCallback(this.#closing.signal, end)
-      this.#held = { name, lock: lockName(name), fence }
+      this.#held = { name, fence, checkedAt: Number.NEGATIVE_INFINITY }
       observer.acquired()
     })
   }

@@ -32,7 +32,7 @@ export class NodeActors implements CallRouter<ActorCall> {
       `RemoteActor<${address}>`,
       (method) =>
         (...args) =>
-          callActor(calls, this.#client ?? this, address, method, args, settings),
+          callActor(calls, this.#client ?? this, className, address, method, args, settings),
     )
   }
 

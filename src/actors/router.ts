@@ -54,7 +54,7 @@ export interface RouterEnvironment {
   ping(node: string): Promise<unknown>
 }
 
-/** The unanswered calls to one actor. */
+/** The unanswered calls to one actor. A route outlives them briefly, so that a busy actor's host is chosen only once. */
 interface Route {
   readonly address: string
   /** Oldest first. */
@@ -75,6 +75,8 @@ interface Route {
  * `Sessions` make sure that each runs once, after the ones before it.
  */
 export class ActorRouter {
+  /** The number of calls without an outcome. */
+  unanswered = 0
   readonly #environment: RouterEnvironment
   readonly #routes = new Map<string, Route>()
   /** The hosts of actors that are not where hashing would put them. */
@@ -91,6 +93,7 @@ export class ActorRouter {
   dispatch(call: RoutedCall): void {
     const { address, turn } = call
     call.number = ++this.#lastNumber
+    this.unanswered++
     if (turn !== undefined) turn.awaited = (turn.awaited ?? new Set<AwaitedCall>()).add(call)
     this.#pingTimer ??= this.#environment.clock.after(PING_INTERVAL_MS, () => this.#pingHosts())
 
@@ -150,12 +153,13 @@ export class ActorRouter {
   settled(call: RoutedCall): void {
     const route = this.#routes.get(call.address)
     if (route === undefined || call.number === 0) return
+    this.unanswered--
     call.turn?.awaited?.delete(call)
 
     if (route.calls[0] === call) route.calls.shift()
     else route.calls.splice(route.calls.indexOf(call), 1)
 
-    if (route.calls.length === 0) {
+    if (route.calls.length === 0 && route.host === undefined) {
       route.timer?.cancel()
       this.#routes.delete(call.address)
     } else if (call.host !== undefined) {
@@ -265,6 +269,7 @@ export class ActorRouter {
     for (const [host, intervals] of this.#pings) this.#pings.set(host, intervals + 1)
 
     for (const route of [...this.#routes.values()]) {
+      if (route.calls.length === 0) this.#routes.delete(route.address)
       const host = route.calls.find((call) => call.host !== undefined)?.host
       if (host === undefined) continue
 

@@ -20,7 +20,7 @@ import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
 import type { HostedClass } from './hosted-class.ts'
 import { HostLease } from './lease.ts'
-import { ACTOR_SERVICE, ACTORS, actorAddress, type Probe, WAKE_METHOD } from './protocol.ts'
+import { ACTOR_SERVICE, ACTORS, actorAddress, type Probe, splitAddress, WAKE_METHOD } from './protocol.ts'
 import { ALARM_PREFIX, RECORD_PREFIX } from './record.ts'
 import type { ActorsReport } from './report.ts'
 
@@ -102,7 +102,7 @@ export class ActorServer {
       caller: this.#client.caller,
       wallClock: () => core.wallClock(),
       later: nextTurn,
-      lease: () => this.#lease.name,
+      lease: (now) => this.#lease.nameAt(now),
       locate: (lease) => this.#lease.locate(lease),
       read: (key) => core.read(key),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
@@ -167,7 +167,8 @@ export class ActorServer {
   }
 
   #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
-    return callActor(this.#node.serviceHost.calls, this.#client, address, method, args)
+    const [className] = splitAddress(address)
+    return callActor(this.#node.serviceHost.calls, this.#client, className, address, method, args)
   }
 
   #sendProbe(node: string, probe: Probe): void {

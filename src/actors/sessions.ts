@@ -69,7 +69,7 @@ export class Sessions {
       return
     }
 
-    if (session.last < oldest) session.replies = [reply]
+    if (session.last < oldest && session.replies.length === 1) session.replies[0] = reply
     else {
       session.replies.push(reply)
       while (session.replies.length > 1 && (session.replies[0] as SavedReply)[0] < oldest) session.replies.shift()

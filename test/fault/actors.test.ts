@@ -41,6 +41,7 @@ const partition: Fault = async (cluster, victim, random) => {
 }
 
 async function injectFaults(kind: 'default' | 'members' | PostgresServer, faults: readonly Fault[]) {
+  const name = typeof kind === 'string' ? kind : 'PostgreSQL'
   const random = new Random(seed)
   await using cluster = new ActorCluster(kind, LEASE_MS)
   await cluster.startAll()
@@ -48,12 +49,9 @@ async function injectFaults(kind: 'default' | 'members' | PostgresServer, faults
   for (let count = 0; count < FAULTS; count++) {
     await faults[count % faults.length]?.(cluster, random.pick(HOSTS), random)
     await cluster.progress()
+    if (count % 20 === 19) console.log(`${name}: ${count + 1} faults`, cluster.audit())
   }
-
-  const audit = cluster.audit()
-  const name = typeof kind === 'string' ? kind : 'PostgreSQL'
-  if (process.env.TSUNAGI_ACTOR_FAULTS !== undefined) console.log(`${FAULTS} faults, ${name}:`, audit)
-  return audit
+  return cluster.audit()
 }
 
 const ALL_FAULTS = [kill, freeze, partition, deploy]
