@@ -164,7 +164,10 @@ async function measure(calls, rounds, actors) {
   const start = async (/** @type {string} */ name) => {
     const args = ['--child', JSON.stringify({ name, epmdPort })]
     const child = fork(fileURLToPath(import.meta.url), args, { execArgv: [...process.execArgv, '--expose-gc'] })
-    children.set(name, child.on('exit', (code) => code && process.exit(code)))
+    children.set(
+      name,
+      child.on('exit', (code) => code && process.exit(code)),
+    )
     await once(child, 'message')
   }
   /** @param {string} name @param {unknown[]} command @returns {Promise<number>} */
@@ -233,7 +236,12 @@ async function measure(calls, rounds, actors) {
     await ask(CALLER, 'addToAll', PROBED_ACTORS, 3)
     const resumedAfter = performance.now() - killedAt
     await ask(CALLER, 'addToAll', actors, 3)
-    print('Longest event-loop stall after `kill -9` of the loader', Math.max(...(await askAll('takeStall'))), 200, ' ms')
+    print(
+      'Longest event-loop stall after `kill -9` of the loader',
+      Math.max(...(await askAll('takeStall'))),
+      200,
+      ' ms',
+    )
     print('Calls resume after that kill', resumedAfter, 1000, ' ms')
   }
   for (const child of children.values()) child.kill()

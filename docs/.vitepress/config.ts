@@ -44,6 +44,7 @@ const sidebar = [
       { text: 'Key-value store', link: '/store' },
       { text: 'Replication and consistency', link: '/replication' },
       { text: 'Locks and leader election', link: '/locks' },
+      { text: 'Actors', link: '/actors' },
       { text: 'Distributed functions', link: '/functions' },
       { text: 'PostgreSQL and Redis', link: '/postgres-and-redis' },
       { text: 'Using NATS', link: '/nats' },

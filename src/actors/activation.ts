@@ -67,7 +67,8 @@ export class Activation implements ActorContext {
 
   /** Whether the actor can be dropped without running or committing anything. */
   get isAtRest(): boolean {
-    return this.#phase === 'running' && this.#isIdle && !this.type.hasStopHook && this.#record.isCommitted
+    const needsCleanup = this.type.hasStopHook || this.#lifetime !== undefined
+    return this.#phase === 'running' && this.#isIdle && !needsCleanup && this.#record.isCommitted
   }
 
   get #isIdle(): boolean {
@@ -241,7 +242,7 @@ export class Activation implements ActorContext {
     turn.startedAt = environment.clock.now()
 
     // A turn that only reads commits nothing, so only the lease shows that no other host has changed the state.
-    if (environment.lease(turn.startedAt) === undefined) {
+    if (environment.lease(turn.startedAt) !== this.#record.owner) {
       turn.refuse(AGAIN)
       this.abort()
     } else if (!(turn instanceof CallTurn) || this.#admit(turn)) this.#run(turn as CallTurn | LocalTurn)

@@ -1,4 +1,4 @@
-import { randomBytes } from 'node:crypto'
+import { randomInt } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTurn } from '../base/turn.ts'
 import type { CallRouter } from '../kernel/calls/outgoing.ts'
@@ -13,7 +13,7 @@ import { currentTurn } from './turn.ts'
 /** Connects an {@link ActorRouter} to a node's typed calls. It finds hosts through `pg`, so it needs no store. */
 export class ActorClient implements CallRouter<ActorCall> {
   /** See `CallHeader.caller`. */
-  readonly caller = randomBytes(9).toString('base64url')
+  readonly caller = randomInt(2 ** 48 - 1)
   /** Each host joins the groups that are named after its classes. */
   readonly scope: PgScope
   readonly #router: ActorRouter

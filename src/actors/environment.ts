@@ -10,7 +10,7 @@ import type { CommitterHost } from './record.ts'
 export interface HostEnvironment extends CommitterHost {
   readonly node: ActorNode
   /** The `CallHeader.caller` of the calls that this node makes. */
-  readonly caller: string
+  readonly caller: number
   readonly clock: Clock
   readonly logger: Logger
   readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes'>

@@ -66,10 +66,11 @@ export function parseHostOptions(
 }
 
 function openStore(node: ActorNode, given: StoreOptions & { readonly name: string }): Store {
-  const isOpen = node.stores().some(({ name }) => name === given.name)
+  const open = node.stores().find(({ name }) => name === given.name)
+  const hasOptions = Object.keys(given).length > 1
   // Hosts hold their live actors in memory, so on a server they need no copy of the other records.
-  const canKeepNone = !isOpen && node.withStoreDefaults(given).engine?.keepNone === true
-  const store = node.store(canKeepNone ? { keep: 'none', ...given } : given)
+  const keep = node.withStoreDefaults(given).engine?.keepNone === true ? { keep: open?.keep ?? 'none' } : {}
+  const store = open !== undefined && !hasOptions ? open : node.store({ ...keep, ...given })
 
   const { core } = storeInternals(store)
   const { maxBytes, maxEntries } = core.options.engineOptions

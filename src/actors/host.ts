@@ -100,8 +100,8 @@ export class ActorHost implements ActivationHost {
   }
 
   /** Drops all actors without a commit, because the lease is lost. */
-  evictAll(): void {
-    for (const activation of [...this.#live.values()]) activation.abort()
+  evictAll(): Promise<void> {
+    return this.#forEach((activation) => activation.abort())
   }
 
   /**
@@ -118,13 +118,13 @@ export class ActorHost implements ActivationHost {
       await this.#forEach((activation) => activation.isAtRest || this.#stopForLeave(activation))
       while (stopping.size > 0) await new Promise<void>((resolve) => (this.#onStopped = resolve))
     } while (![...this.#live.values()].every(({ isAtRest }) => isAtRest))
-    this.evictAll()
+    await this.evictAll()
   }
 
   close(): void {
     this.#stopping ??= new Set()
     this.#sweepTimer?.cancel()
-    this.evictAll()
+    void this.evictAll()
   }
 
   report(): ActorsReport {
@@ -242,12 +242,12 @@ export class ActorHost implements ActivationHost {
     this.#isSweeping = false
   }
 
-  /** Visits every actor, and yields to the event loop between slices. */
+  /** Visits the actors that are live now, and yields to the event loop between slices. */
   async #forEach(visit: (activation: Activation) => void): Promise<void> {
     const { clock, later } = this.environment
     let sliceEndsAt = clock.now() + SLICE_MS
-    for (const activation of this.#live.values()) {
-      visit(activation)
+    for (const activation of [...this.#live.values()]) {
+      if (!activation.isStopped) visit(activation)
       if (clock.now() < sliceEndsAt) continue
 
       await new Promise<void>(later)

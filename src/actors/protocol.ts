@@ -1,6 +1,6 @@
 // Actor calls are typed calls (see `kernel/calls/wire.ts`) to the service `actor`, with this target:
 //
-//   {Address, Caller, Number, Previous, Oldest, Flags}
+//   [Address, Caller, Number, Previous, Oldest, Flags]
 //
 // A host that does not run a call refuses it with one of:
 //
@@ -12,7 +12,7 @@
 //   {declined, Code, Message}   another host may be able to run the call
 //   {rejected, Code, Message}   no host can run the call
 import { describe, type ErrorCode, OptionError } from '../base/errors.ts'
-import { atom, isTuple, type Term, tuple } from '../term/index.ts'
+import { atom, type Term, tuple } from '../term/index.ts'
 
 /** The name of the process that takes `GenServer.call`s and probes. */
 export const ACTORS = 'tsunagi_actors'
@@ -40,14 +40,13 @@ export const REDIRECTED = 2
 export const REPEATED = 4
 
 const MAX_ID_BYTES = 1024
-const MAX_CALLER_LENGTH = 64
 
 /** Identifies a call, and places it among the calls that its node has made to the same actor. */
 export interface CallHeader {
   /** See {@link actorAddress}. */
   readonly address: string
-  /** Identifies the calling node's incarnation. */
-  readonly caller: string
+  /** A random number that identifies the calling node's incarnation. */
+  readonly caller: number
   /** Increases with each call, and stays the same when the call is sent again. */
   readonly number: number
   /** The number of the unanswered call that must run before this one, or 0. */
@@ -58,33 +57,22 @@ export interface CallHeader {
 }
 
 export function encodeHeader({ address, caller, number, previous, oldest, flags }: CallHeader): Term {
-  return tuple(address, caller, number, previous, oldest, flags)
+  return [address, caller, number, previous, oldest, flags]
 }
 
 /** Returns undefined if the term is not a valid header. */
 export function decodeHeader(term: Term): CallHeader | undefined {
-  if (!isTuple(term)) return undefined
-  const header = {
-    address: term[0],
-    caller: term[1],
-    number: term[2],
-    previous: term[3],
-    oldest: term[4],
-    flags: term[5],
-  }
-  const { address, caller, number, previous, oldest, flags } = header
-  if (typeof address !== 'string' || typeof caller !== 'string' || caller.length > MAX_CALLER_LENGTH) return undefined
+  if (!Array.isArray(term) || typeof term[0] !== 'string') return undefined
+  for (let i = 1; i <= 5; i++) if (!Number.isSafeInteger(term[i])) return undefined
 
-  const hasIntegers = isInteger(number) && isInteger(previous) && isInteger(oldest) && isInteger(flags)
-  return hasIntegers ? (header as CallHeader) : undefined
+  const [address, caller, number, previous, oldest, flags] = term
+  return { address, caller, number, previous, oldest, flags } as CallHeader
 }
-
-const isInteger = Number.isSafeInteger
 
 /** Asks whether a call to `address` is waiting for the turn where the probe started. See `cycles.ts`. */
 export type Probe = readonly [
   address: string,
-  caller: string,
+  caller: number,
   number: number,
   /** When the first turn started, on its host's clock. It tells that turn from later ones of the same actor. */
   origin: number,

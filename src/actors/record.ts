@@ -1,6 +1,6 @@
 // An actor has up to two keys in the store:
 //
-//   actor:Class:Id   [1, Owner, Alarm, State, [{Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]}]]
+//   actor:Class:Id   [1, Owner, Alarm, State, [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]]]
 //   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
 //
 // A record is written only by compare-and-set, and an instance claims it with such a write before it runs any code.
@@ -44,7 +44,7 @@ export interface CommitWaiter {
 interface RecordWrites {
   readonly record: ActorRecord
   readonly writes: readonly (Put | Delete)[]
-  readonly bytes: number
+  readonly stateBytes: number
 }
 
 /** The durable part of an actor, and the waiters for its commits. */
@@ -137,19 +137,17 @@ export class ActorRecord {
     this.#queued = undefined
 
     const { alarm } = this
-    const value = encodeValue([FORMAT, this.owner, alarm, this.state, this.sessions.toTerm()])
+    const value = exact([FORMAT, this.owner, alarm, this.state, this.sessions.toStored()] satisfies StoredRecord)
     const expected = this.version ?? 'absent'
     const ttl = this.expires ? SESSION_TTL_MS : undefined
-    const writes: (Put | Delete)[] = [
-      { kind: 'put', key: RECORD_PREFIX + this.#address, value: exact(value), expected, ttl },
-    ]
+    const writes: (Put | Delete)[] = [{ kind: 'put', key: RECORD_PREFIX + this.#address, value, expected, ttl }]
 
     if (alarm !== this.#indexedAlarm) {
       const key = ALARM_PREFIX + this.#address
       writes.push(alarm === null ? { kind: 'delete', key } : { kind: 'put', key, value: alarm })
       this.#indexedAlarm = alarm
     }
-    return { record: this, writes, bytes: value.bytes.length }
+    return { record: this, writes, stateBytes: this.state?.bytes.length ?? 0 }
   }
 
   written(version: Version): void {
@@ -224,7 +222,7 @@ export class Committer {
       const writes = record.takeWrites()
       if (writes === undefined) continue
 
-      bytes += writes.bytes
+      bytes += writes.stateBytes
       if (batch.push(writes) === MAX_BATCH_RECORDS || bytes >= MAX_BATCH_BYTES) break
     }
     return batch

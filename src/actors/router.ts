@@ -45,7 +45,7 @@ export interface RoutedCall extends AwaitedCall {
 
 /** Everything that an {@link ActorRouter} needs from its node. */
 export interface RouterEnvironment {
-  readonly caller: string
+  readonly caller: number
   readonly clock: Clock
   /** The nodes that host a class and are not leaving. */
   hosts(className: string): readonly string[]

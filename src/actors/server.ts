@@ -119,7 +119,7 @@ export class ActorServer {
     const { scope } = this.#client
     this.#hasLease = hasLease
     if (hasLease) this.#ready.resolve()
-    else this.#host.evictAll()
+    else void this.#host.evictAll()
 
     if (scope.closed || this.#process.ended || this.#handover !== undefined) return
     for (const name of this.#host.classes.keys()) scope[hasLease ? 'join' : 'leave'](name, this.#process.pid)

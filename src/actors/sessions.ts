@@ -1,4 +1,4 @@
-import { type Term, tuple } from '../term/index.ts'
+import type { Term } from '../term/index.ts'
 import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
@@ -9,14 +9,14 @@ export type SavedReply = readonly [number: number, isError: boolean, outcome: Te
 
 /** The stored form of a session. */
 export type StoredSession = readonly [
-  caller: string,
+  caller: number,
   usedAtSeconds: number,
   lastStored: number,
   replies: readonly SavedReply[],
 ]
 
 interface Session {
-  readonly caller: string
+  readonly caller: number
   /** On the wall clock. */
   usedAt: number
   /** The number of the last call that has run. */
@@ -85,18 +85,18 @@ export class Sessions {
     if (!this.#sessions.every(isCurrent)) this.#sessions = this.#sessions.filter(isCurrent)
   }
 
-  /** Returns the {@link StoredSession}s to commit with the state. */
-  toTerm(): Term[] {
-    const stored: Term[] = []
+  /** Returns a snapshot of the sessions to commit with the state. */
+  toStored(): StoredSession[] {
+    const stored: StoredSession[] = []
     for (const { caller, usedAt, lastStored, replies } of this.#sessions) {
       if (lastStored === 0) continue
       const needed = replies.filter((reply) => reply[0] <= lastStored)
-      stored.push(tuple(caller, Math.ceil(usedAt / 1000), lastStored, needed))
+      stored.push([caller, Math.ceil(usedAt / 1000), lastStored, needed])
     }
     return stored
   }
 
-  #find(caller: string): Session | undefined {
+  #find(caller: number): Session | undefined {
     for (const session of this.#sessions) if (session.caller === caller) return session
     return undefined
   }

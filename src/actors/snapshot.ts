@@ -30,7 +30,9 @@ export function snapshotState(state: unknown, previous?: EncodedTerm): EncodedTe
 
   const { bytes, position } = writer
   const isUnchanged = previous?.bytes.length === position && startsWith(bytes, previous.bytes)
-  const snapshot = isUnchanged ? previous : new EncodedTerm(Buffer.from(bytes.subarray(0, position)), NO_ATOMS, NO_ATOMS)
+  const snapshot = isUnchanged
+    ? previous
+    : new EncodedTerm(Buffer.from(bytes.subarray(0, position)), NO_ATOMS, NO_ATOMS)
   writer.reset()
   spare = context
   return snapshot

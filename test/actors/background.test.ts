@@ -32,6 +32,10 @@ class Chat extends Actor {
     }
   }
 
+  async *waitForever(): AsyncGenerator<void> {
+    yield await this.waitForState(() => false)
+  }
+
   stop(): void {
     this.#answering?.abort()
   }
@@ -75,7 +79,7 @@ describe('background work', () => {
     await caller.actor<Chat>('Chat', 'a').ask()
     expect(await isAliveAfterAnotherActorStops()).toBe(true)
 
-    const stream = await caller.actor<Chat>('Chat', 'a').read()
+    const stream = await caller.actor<Chat>('Chat', 'a').waitForever()
     ;(await model.promise).close()
     expect(await isAliveAfterAnotherActorStops()).toBe(true)
 

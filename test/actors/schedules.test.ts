@@ -3,7 +3,7 @@ import { ActorHost } from '../../src/actors/host.ts'
 import { REPEATED } from '../../src/actors/protocol.ts'
 import { ActorRecord } from '../../src/actors/record.ts'
 import { Sessions } from '../../src/actors/sessions.ts'
-import { type Term, tuple } from '../../src/term/index.ts'
+import type { Term } from '../../src/term/index.ts'
 import { seed } from '../support/seed.ts'
 import { checkActors } from './simulation/actor-checker.ts'
 import { ModelStore } from './simulation/model-store.ts'
@@ -24,7 +24,7 @@ describe('actors in random schedules', () => {
       seen.faults += report.faults
     }
 
-    if (process.env.TSUNAGI_ACTOR_RUNS !== undefined) console.log(`${RUNS} schedules from seed ${seed}:`, seen)
+    process.stdout.write(`Actors, ${RUNS} schedules from seed ${seed}: ${JSON.stringify(seen)}\n`)
     // Schedules in which nothing happens would prove nothing.
     expect(seen.answered / RUNS).toBeGreaterThan(50)
     expect(seen.starts / RUNS).toBeGreaterThan(10)
@@ -43,7 +43,10 @@ function wrap<T extends object, K extends keyof T>(
   replace: T[K] extends (...args: infer A) => infer R ? (this: T, original: T[K], ...args: A) => R : never,
 ): void {
   const original = prototype[name] as (...args: unknown[]) => unknown
-  vi.spyOn(prototype as Record<string, typeof original>, name as string).mockImplementation(function (this: T, ...args) {
+  vi.spyOn(prototype as Record<string, typeof original>, name as string).mockImplementation(function (
+    this: T,
+    ...args
+  ) {
     return Reflect.apply(replace, this, [original.bind(this), ...args])
   })
 }
@@ -52,45 +55,77 @@ function wrap<T extends object, K extends keyof T>(
 function changeHeader(index: number, change: (value: number) => number): void {
   wrap(ActorHost.prototype, 'receive', (receive, call) => {
     const fields = (call.target as Term[]).map((field, at) => (at === index ? change(field as number) : field))
-    receive(Object.assign(call, { target: tuple(...fields) }))
+    receive(Object.assign(call, { target: fields }))
   })
 }
 
-const MUTATIONS: Readonly<Record<string, readonly [violation: RegExp, mutate: () => void]>> = {
-  'compare-and-set': [
-    /was lost|twice/,
-    () => wrap(ModelStore.prototype, 'apply', (apply, writes) => apply(writes.map((write) => ({ ...write, expected: undefined })))),
-  ],
-  'stored replies': [/twice/, () => wrap(Sessions.prototype, 'toTerm', function (toTerm) {
-    // The history learns of a deletion from its stored reply.
-    return toTerm().map((session) => tuple('nobody', ...(session as Term[]).slice(1)))
-  })],
-  'the order of calls': [/out of order|has no reply/, () => changeHeader(3, () => 0)],
-  'commits for repeated calls that change nothing': [/threw, but changed/, () => changeHeader(5, (flags) => flags & ~REPEATED)],
-  'the wait for the commit': [
-    /before it was committed|not committed/,
-    () => wrap(ActorRecord.prototype, 'afterCommit', function (afterCommit, waiter) {
-      return 'call' in waiter ? waiter.committed() : afterCommit(waiter)
-    }),
-  ],
-  'the lease check before each turn': [
-    /stale/,
-    () => wrap(SimulatedNode.prototype, 'thaw', function (thaw) {
-      this.expiredLease = undefined
-      thaw()
-    }),
-  ],
+interface Mutation {
+  readonly without: string
+  readonly violation: RegExp
+  /** Where the search starts. It only saves time for the rare violations. */
+  readonly firstSeed?: number
+  apply(): void
 }
 
-describe('the checker', { tags: ['long'] }, () => {
-  it.for(Object.entries(MUTATIONS))('finds a violation without %s', async ([, [violation, mutate]]) => {
-    mutate()
+const MUTATIONS: readonly Mutation[] = [
+  {
+    without: 'compare-and-set',
+    violation: /was lost|twice/,
+    apply: () =>
+      wrap(ModelStore.prototype, 'apply', (apply, writes) =>
+        apply(writes.map((write) => ({ ...write, expected: undefined }))),
+      ),
+  },
+  {
+    without: 'stored replies',
+    violation: /twice/,
+    // The replies stay in the record under another caller, because the history learns of a deletion from its reply.
+    apply: () =>
+      wrap(Sessions.prototype, 'toStored', (toStored) =>
+        toStored().map(([, at, last, replies]) => [-1, at, last, replies] as const),
+      ),
+  },
+  { without: 'the order of calls', violation: /out of order|has no reply/, apply: () => changeHeader(3, () => 0) },
+  {
+    without: 'commits for repeated calls that change nothing',
+    violation: /threw, but changed/,
+    firstSeed: 1430,
+    apply: () => changeHeader(5, (flags) => flags & ~REPEATED),
+  },
+  {
+    without: 'the wait for the commit',
+    violation: /before it was committed|not committed/,
+    apply: () =>
+      wrap(ActorRecord.prototype, 'afterCommit', (afterCommit, waiter) =>
+        'call' in waiter ? waiter.committed() : afterCommit(waiter),
+      ),
+  },
+  {
+    without: 'the lease check before each turn',
+    violation: /stale/,
+    firstSeed: 250,
+    apply: () =>
+      wrap(SimulatedNode.prototype, 'thaw', function (thaw) {
+        this.expiredLease = undefined
+        thaw()
+      }),
+  },
+]
 
-    const messages: string[] = []
-    for (let run = 0; run < 2000 && !messages.some((message) => violation.test(message)); run++) {
-      await checkActors(run).catch((error: Error) => messages.push(error.message))
+describe('the checker', { tags: ['long'], timeout: 300_000 }, () => {
+  it.for(MUTATIONS)('finds a violation without $without', async ({ violation, firstSeed = 0, apply }) => {
+    apply()
+
+    let found = ''
+    for (let run = firstSeed; run < firstSeed + 3000 && !violation.test(found); run++) {
+      found = await checkActors(run).then(
+        () => '',
+        (error: Error) => error.message,
+      )
+      // Spies remember their calls.
+      vi.clearAllMocks()
     }
 
-    expect(messages).toContainEqual(expect.stringMatching(violation))
+    expect(found).toMatch(violation)
   })
 })

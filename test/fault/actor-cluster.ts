@@ -80,7 +80,7 @@ class Gate {
   }
 }
 
-/** Three processes that host and call actors, and one that only calls. All connections pass through gates. */
+/** Three processes that host and call actors, and one that only calls. Gates between them cause partitions. */
 export class ActorCluster implements AsyncDisposable {
   readonly #kind: 'default' | 'members' | PostgresServer
   readonly #leaseMs: number
@@ -105,6 +105,12 @@ export class ActorCluster implements AsyncDisposable {
 
     for (const [to, port] of [...this.#ports]) {
       for (const from of NODES.filter((name) => name !== to)) {
+        // On a busy machine, a stalled gate would be a partition, which the default store is not meant to survive.
+        if (this.#kind === 'default') {
+          this.#ports.set(`${from} ${to}`, port)
+          continue
+        }
+
         const gate = new Gate([from, to], port)
         this.#gates.push(gate)
         this.#ports.set(`${from} ${to}`, await gate.listen())
@@ -138,7 +144,8 @@ export class ActorCluster implements AsyncDisposable {
     const { code } = await process.exited
     this.#collect()
     this.#running.delete(name)
-    if (signal === 'SIGTERM' && code !== 0) throw new Error(`${name} did not leave: ${process.output.slice(-20).join('\n')}`)
+    if (signal === 'SIGTERM' && code !== 0)
+      throw new Error(`${name} did not leave: ${process.output.slice(-20).join('\n')}`)
   }
 
   /** Sets the gates between a node and everything else. */
@@ -206,7 +213,8 @@ export class ActorCluster implements AsyncDisposable {
 
   #storeDefaults(name: string): object | string {
     if (this.#kind === 'default') return {}
-    if (this.#kind !== 'members') return `postgres://tsunagi@127.0.0.1:${this.#ports.get(`${name} ${DATABASE}`)}/postgres`
+    if (this.#kind !== 'members')
+      return `postgres://tsunagi@127.0.0.1:${this.#ports.get(`${name} ${DATABASE}`)}/postgres`
     return { members: HOSTS.map((host) => `${host}@127.0.0.1`), directory: join(this.#directory, name) }
   }
 

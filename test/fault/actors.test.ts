@@ -49,7 +49,8 @@ async function injectFaults(kind: 'default' | 'members' | PostgresServer, faults
   for (let count = 0; count < FAULTS; count++) {
     await faults[count % faults.length]?.(cluster, random.pick(HOSTS), random)
     await cluster.progress()
-    if (count % 20 === 19) console.log(`${name}: ${count + 1} faults`, cluster.audit())
+    if (count % 10 === 9)
+      process.stdout.write(`Actors, ${name}, ${count + 1} faults: ${JSON.stringify(cluster.audit())}\n`)
   }
   return cluster.audit()
 }

@@ -56,7 +56,7 @@ class ActorSchedule implements World {
   readonly #report = { answered: 0, starts: 0, faults: 0 }
   #violation: string | undefined
   #incarnations = 0
-  #lastItem = 0
+  #calls = 0
   #hasRunEvent = false
 
   constructor(seed: number) {
@@ -143,7 +143,8 @@ class ActorSchedule implements World {
   }
 
   #unfinished(): string | undefined {
-    for (const [address, history] of this.#histories) if (history.hasAlarm) return `the alarm of ${address} has not fired`
+    for (const [address, history] of this.#histories)
+      if (history.hasAlarm) return `the alarm of ${address} has not fired`
     for (const node of this.nodes.values()) {
       if (node.isCalling) return `a call of ${node.incarnation} has no reply`
       if (node.isLeaving) return `${node.incarnation} has not finished leaving`
@@ -188,9 +189,15 @@ class ActorSchedule implements World {
   #call(node: SimulatedNode, address: string): void {
     const history = this.#history(address)
     const method = address === ADDRESSES[0] && this.random.chance(0.1) ? 'clear' : this.random.pick(METHODS)
-    const item = (this.#lastItem += ITEM_STEP)
+    const item = ITEM_STEP * ++this.#calls
     const timeout = this.random.chance(0.1) ? this.random.below(500) : LONG_TIMEOUT_MS
-    const call: Observation = { item, caller: node.incarnation, method, committedBefore: history.length, outcome: 'pending' }
+    const call: Observation = {
+      item,
+      caller: node.incarnation,
+      method,
+      committedBefore: history.length,
+      outcome: 'pending',
+    }
     history.calls.set(item, call)
 
     node.call(address, method, item, timeout, (end, value) => {

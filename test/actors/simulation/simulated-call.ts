@@ -3,7 +3,7 @@ import type { RoutedCall } from '../../../src/actors/router.ts'
 import type { Invocation } from '../../../src/actors/turn.ts'
 import type { TsunagiError } from '../../../src/base/errors.ts'
 import type { MethodTable } from '../../../src/kernel/calls/methods.ts'
-import { copyExact } from '../../../src/term/exact.ts'
+import { decodeValue, encodeValue } from '../../../src/kernel/calls/wire.ts'
 import type { Term } from '../../../src/term/index.ts'
 
 /** How a call ended. `failed` means that the caller's own node ended it. */
@@ -89,7 +89,7 @@ export class SimulatedAttempt implements Invocation {
   }
 
   reply(value: unknown): void {
-    this.#finish('returned', copyExact(value))
+    this.#finish('returned', decodeValue(encodeValue(value).bytes))
   }
 
   failAs(description: Term): void {

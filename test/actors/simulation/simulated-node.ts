@@ -45,6 +45,7 @@ export class SimulatedNode implements CallingNode {
   /** A lease that this node can tell has expired, by looking at its clock. */
   expiredLease: string | undefined
   readonly #world: World
+  readonly #caller: number
   readonly #router: ActorRouter
   readonly #wallOffset: number
   readonly #peers = new Set<string>()
@@ -61,6 +62,7 @@ export class SimulatedNode implements CallingNode {
     this.#world = world
     this.name = name
     this.incarnation = `${name}#${incarnation}`
+    this.#caller = incarnation
     this.#wallOffset = 1_700_000_000_000 + world.random.below(2000)
 
     const clock = this.#createClock()
@@ -69,7 +71,7 @@ export class SimulatedNode implements CallingNode {
     this.host.add(new HostedClass('Ledger', this.#createClass(), { idleTimeout, errors: {} }))
 
     this.#router = new ActorRouter({
-      caller: this.incarnation,
+      caller: this.#caller,
       clock,
       hosts: () => this.#hosts,
       isConnected: (peer) => peer === name || this.#peers.has(peer),
@@ -125,7 +127,7 @@ export class SimulatedNode implements CallingNode {
   loseLease(lease: string | undefined): void {
     if (lease === undefined || lease !== this.lease) return
     this.lease = undefined
-    this.host.evictAll()
+    void this.host.evictAll()
     this.#announce()
     this.#world.at(this.#world.random.below(300), () => this.#world.store.leases.delete(lease))
     this.after(this.#world.random.below(500), () => this.acquireLease())
@@ -180,7 +182,13 @@ export class SimulatedNode implements CallingNode {
     return this.#outgoing.size > 0
   }
 
-  call(address: string, method: string, item: number, timeout: number, done: (end: CallEnd, value: unknown) => void): void {
+  call(
+    address: string,
+    method: string,
+    item: number,
+    timeout: number,
+    done: (end: CallEnd, value: unknown) => void,
+  ): void {
     const call = new SimulatedCall(this, address, method, item)
     this.#outgoing.set(call, done)
     this.after(timeout, () => call.isSettled || call.fail(undefined))
@@ -234,7 +242,7 @@ export class SimulatedNode implements CallingNode {
     const { random, store } = world
     return {
       node: { name: this.name } as ActorNode,
-      caller: this.incarnation,
+      caller: this.#caller,
       clock,
       logger: silentLogger,
       limits: { actors: 100, actorMailbox: 1000, actorStateBytes: 100_000 },
