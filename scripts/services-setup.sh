@@ -13,6 +13,7 @@ packages=(
   nats-server
   nftables
   openssl
+  pgbouncer
   postgresql
   prometheus
   redis-server
@@ -55,8 +56,11 @@ if [ "${#missing[@]}" -gt 0 ]; then
   apt-get update -qq
   apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null
 fi
-# Debian does not package the Gleam compiler. The Gleam tests are skipped if it is missing.
-if ! command -v gleam >/dev/null && command -v micromamba >/dev/null; then
-  micromamba create -y -q -p /opt/gleam -c conda-forge gleam >/dev/null && ln -sf /opt/gleam/bin/gleam /usr/local/bin/gleam
-fi
+# Debian 12 packages neither the Gleam compiler nor Valkey. Their tests are skipped if they are missing.
+for program in gleam valkey-server; do
+  if ! command -v "$program" >/dev/null && command -v micromamba >/dev/null; then
+    micromamba create -y -q -p "/opt/$program" -c conda-forge "$program" >/dev/null &&
+      ln -sf "/opt/$program/bin/$program" "/usr/local/bin/$program"
+  fi
+done
 echo "Services: ${packages[*]}"

@@ -1,4 +1,6 @@
 import { EventEmitter } from 'node:events'
+import { systemClock } from '../../../src/base/clock.ts'
+import { Conditions } from '../../../src/base/conditions.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import type { LocalNode } from '../../../src/kernel/local-node.ts'
 import type { CallMessage } from '../../../src/store/service/messages.ts'
@@ -28,7 +30,8 @@ export class SimulatedClient {
       },
     }
     const scope = Object.assign(this.#scope, { members: () => this.#members.map(pidFor) })
-    this.service = new ServiceClient({ name: node, serviceHost, pg: () => scope } as unknown as LocalNode, name)
+    const host = { name: node, serviceHost, conditions: new Conditions(systemClock), pg: () => scope }
+    this.service = new ServiceClient(host as unknown as LocalNode, name)
   }
 
   get members(): readonly number[] {
