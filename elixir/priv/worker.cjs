@@ -470,6 +470,10 @@ var EncodeError = class EncodeError extends TsunagiError {
 		EncodeError.prototype.name = "EncodeError";
 	}
 };
+var MAX_ENCODE_DEPTH = 2e3;
+function tooDeep() {
+	return new EncodeError(`a value is nested deeper than ${MAX_ENCODE_DEPTH} levels, or contains itself`);
+}
 var CONTEXT_CHARS = 40;
 (class ParseError extends TsunagiError {
 	offset;
@@ -1246,11 +1250,59 @@ function text(field) {
 	if (typeof field === "string") return field;
 	return isBytes(field) ? asBuffer(field).toString("utf8") : void 0;
 }
+// src/term/utf8.ts
+function readUtf8(bytes, start, end) {
+	const length = end - start;
+	if (length <= 12) {
+		const text = shortAscii(bytes, start, length);
+		if (text !== void 0) return text;
+	} else if (length < 64) {
+		let high = 0;
+		for (let i = start; i < end; i++) high |= bytes[i];
+		if (high < 128) return bytes.latin1Slice(start, end);
+	}
+	if (!(0, node_buffer.isUtf8)(bytes.subarray(start, end))) return void 0;
+	return bytes.utf8Slice(start, end);
+}
+var { fromCharCode } = String;
+function shortAscii(bytes, at, length) {
+	if (length === 0) return "";
+	let text = "";
+	let i = at;
+	const end = at + length;
+	while (i + 4 <= end) {
+		const a = bytes[i];
+		const b = bytes[i + 1];
+		const c = bytes[i + 2];
+		const d = bytes[i + 3];
+		if ((a | b | c | d) > 127) return void 0;
+		text += fromCharCode(a, b, c, d);
+		i += 4;
+	}
+	switch (end - i) {
+		case 3: {
+			const a = bytes[i];
+			const b = bytes[i + 1];
+			const c = bytes[i + 2];
+			return (a | b | c) > 127 ? void 0 : text + fromCharCode(a, b, c);
+		}
+		case 2: {
+			const a = bytes[i];
+			const b = bytes[i + 1];
+			return (a | b) > 127 ? void 0 : text + fromCharCode(a, b);
+		}
+		case 1: {
+			const a = bytes[i];
+			return a > 127 ? void 0 : text + fromCharCode(a);
+		}
+		default: return text;
+	}
+}
 // src/term/decoder.ts
-var float$1 = new Float64Array(1);
-var floatBytes$1 = new Uint8Array(float$1.buffer);
+var float$1 = new DataView(new ArrayBuffer(8));
 var LARGE_BINARY_BYTES = 4096;
 var MAX_BIG_BYTES = 2 ** 27 - 1;
+var PROTO_KEY = atom("__proto__");
 var SET_MEMBERS_FIELD = atom("map");
 var BYTES_FIELD = atom("bytes");
 var Decoder = class {
@@ -1299,6 +1351,9 @@ var Decoder = class {
 		this.position = position + count;
 		return position;
 	}
+	skip(count) {
+		this.#consume(count);
+	}
 	u8() {
 		return this.bytes[this.#consume(1)];
 	}
@@ -1319,11 +1374,11 @@ var Decoder = class {
 		switch (kind) {
 			case 97: return this.u8();
 			case 98: return this.u32() | 0;
-			case 82:
+			case 82: return this.#cachedAtom().value;
 			case 119:
 			case 118:
 			case 100:
-			case 115: return this.#readAtom(kind).value;
+			case 115: return this.#inlineAtom(kind).value;
 			case 109: return this.#binary(this.u32());
 			case 104: return this.#tuple(this.u8(), depth);
 			case 116: return this.#map(this.u32(), depth);
@@ -1356,13 +1411,16 @@ var Decoder = class {
 		return this.#readAtom(this.u8());
 	}
 	#readAtom(kind) {
+		return kind === 82 ? this.#cachedAtom() : this.#inlineAtom(kind);
+	}
+	#cachedAtom() {
+		const index = this.u8();
+		const found = index < this.refCount ? this.refs?.[index] : void 0;
+		if (found === void 0) throw this.fail("the header has no atom for this reference");
+		return found;
+	}
+	#inlineAtom(kind) {
 		switch (kind) {
-			case 82: {
-				const index = this.u8();
-				const found = index < this.refCount ? this.refs?.[index] : void 0;
-				if (found === void 0) throw this.fail("the header has no atom for this reference");
-				return found;
-			}
 			case 119: return this.#utf8Atom(this.u8());
 			case 118: return this.#utf8Atom(this.u16());
 			case 115: return this.#latin1Atom(this.u8());
@@ -1521,10 +1579,9 @@ var Decoder = class {
 		return this.#binaries === "string" ? this.bytes.toString("utf8", at, at + length) : this.#bytes(at, length);
 	}
 	#newFloat() {
-		const at = this.#consume(8);
-		const { bytes } = this;
-		for (let i = 0; i < 8; i++) floatBytes$1[7 - i] = bytes[at + i];
-		return this.#float(float$1[0]);
+		float$1.setUint32(0, this.u32());
+		float$1.setUint32(4, this.u32());
+		return this.#float(float$1.getFloat64(0));
 	}
 	#float(value) {
 		if (!Number.isFinite(value)) throw this.fail("a float is not finite");
@@ -1620,32 +1677,35 @@ var Decoder = class {
 	}
 	#map(pairs, depth) {
 		this.#checkCount(pairs, 2, depth);
-		if (pairs > 1 && this.#skipKeyMark()) return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth);
 		if (this.#maps === "map") {
+			if (pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth);
 			const map = this.#fillMap(new Map(), pairs, depth);
 			if (pairs === 0) unmarkedEmptyMaps.add(map);
 			return map;
 		}
-		const keys = [];
 		const result = {};
+		let seenKeys = 0;
 		for (let i = 0; i < pairs; i++) {
-			const before = this.position;
-			const kind = this.bytes[before];
-			if (kind !== 82 && kind !== 119 && !isAtomTag(kind)) {
+			const kind = this.bytes[this.position];
+			if (!isAtomTag(kind)) {
 				if (this.#maps === "object") return this.#fillObject(result, i, pairs, depth);
-				return this.#fillMap(new Map(keys.map((key) => [key.value, result[key.name]])), pairs - i, depth);
+				const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value]);
+				return this.#fillMap(new Map(pairsSoFar), pairs - i, depth);
 			}
-			this.position = before + 1;
+			this.position++;
 			const key = this.#readAtom(kind);
-			if (i < 9) {
-				for (let j = 0; j < i; j++) if (keys[j] === key) throw this.fail(`a map has the key ${key.name} twice`);
-			} else if (Object.hasOwn(result, key.name)) throw this.fail(`a map has the key ${key.name} twice`);
-			keys.push(key);
+			const bit = 1 << key.id;
+			if ((seenKeys & bit) !== 0 && Object.hasOwn(result, key.name)) throw this.fail(`a map has the key ${key.name} twice`);
+			seenKeys |= bit;
 			const value = this.#term(depth + 1);
-			if (key.name === "__proto__") setProperty(result, key.name, value);
+			if (key === MARK_KEY && value === MARK_VALUE && i === 0) return this.#keyMarked(pairs, depth);
+			if (key === PROTO_KEY) setProperty(result, key.name, value);
 			else result[key.name] = value;
 		}
 		return result;
+	}
+	#keyMarked(pairs, depth) {
+		return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth);
 	}
 	#skipKeyMark() {
 		const { bytes, position } = this;
@@ -1700,53 +1760,6 @@ function setProperty(result, name, value) {
 		enumerable: true,
 		configurable: true
 	});
-}
-function readUtf8(bytes, start, end) {
-	const length = end - start;
-	if (length <= 12) {
-		const text = shortAscii(bytes, start, length);
-		if (text !== void 0) return text;
-	} else if (length < 64) {
-		let high = 0;
-		for (let i = start; i < end; i++) high |= bytes[i];
-		if (high < 128) return bytes.latin1Slice(start, end);
-	}
-	if (!(0, node_buffer.isUtf8)(bytes.subarray(start, end))) return void 0;
-	return bytes.utf8Slice(start, end);
-}
-var { fromCharCode } = String;
-function shortAscii(bytes, at, length) {
-	if (length === 0) return "";
-	let text = "";
-	let i = at;
-	const end = at + length;
-	while (i + 4 <= end) {
-		const a = bytes[i];
-		const b = bytes[i + 1];
-		const c = bytes[i + 2];
-		const d = bytes[i + 3];
-		if ((a | b | c | d) > 127) return void 0;
-		text += fromCharCode(a, b, c, d);
-		i += 4;
-	}
-	switch (end - i) {
-		case 3: {
-			const a = bytes[i];
-			const b = bytes[i + 1];
-			const c = bytes[i + 2];
-			return (a | b | c) > 127 ? void 0 : text + fromCharCode(a, b, c);
-		}
-		case 2: {
-			const a = bytes[i];
-			const b = bytes[i + 1];
-			return (a | b) > 127 ? void 0 : text + fromCharCode(a, b);
-		}
-		case 1: {
-			const a = bytes[i];
-			return a > 127 ? void 0 : text + fromCharCode(a);
-		}
-		default: return text;
-	}
 }
 // src/term/json-values.ts
 function jsonTerm(value) {
@@ -1964,8 +1977,47 @@ function recordParts({ module, name, flags, fields }) {
 		...fields.values()
 	];
 }
+// src/term/map-keys.ts
+var RECENT_KEYS = 64;
+var recentKeys = Array.from({ length: RECENT_KEYS }, () => "");
+var recentKeyAtoms = recentKeys.map((key) => atom(key));
+function keyAtom(key, position) {
+	const slot = position & RECENT_KEYS - 1;
+	if (recentKeys[slot] !== key) {
+		recentKeyAtoms[slot] = atom(key);
+		recentKeys[slot] = key;
+	}
+	return recentKeyAtoms[slot];
+}
+function distinct(values) {
+	const byKey = new Map();
+	try {
+		for (const value of values) byKey.set(beamKey(value), value);
+	} catch (error) {
+		throw hasCode(error, "ERR_LIMIT") ? tooDeep() : error;
+	}
+	return [...byKey.values()];
+}
+function distinctSetStruct(set) {
+	const members = distinct(set);
+	return members.length === set.size ? setStruct(set) : {
+		...setStruct(members),
+		members: [...set]
+	};
+}
+function hasOnlyAtomKeys(map) {
+	for (const key of map.keys()) if (atomName(key) === void 0) return false;
+	return true;
+}
+function hasOtherEncoding(term) {
+	if (typeof term === "number") return Object.is(term, -0);
+	if (typeof term !== "object" || term === null || term instanceof AtomClass || term instanceof Pid) return false;
+	return Array.isArray(term) ? term.some(hasOtherEncoding) : !(term instanceof Uint8Array);
+}
+function duplicateKey(forBeam) {
+	return new EncodeError(`two keys of a Map are the same Erlang term${forBeam ? " (0.0 and -0.0 are the same key until OTP 26)" : ""}`);
+}
 // src/term/encoder.ts
-var MAX_DEPTH = 2e3;
 var BEAM_LIMITS = {
 	integerBytes: 524280,
 	tupleElements: 2 ** 24 - 1,
@@ -1975,8 +2027,8 @@ var TRUE = atom("true");
 var FALSE = atom("false");
 var NIL_ATOM = atom("nil");
 var UNDEFINED = atom("undefined");
-var float = new Float64Array(1);
-var floatBytes = new Uint8Array(float.buffer);
+var hasOwn = Object.prototype.hasOwnProperty;
+var float = new DataView(new ArrayBuffer(8));
 var Encoder = class {
 	out;
 	refs;
@@ -1987,10 +2039,12 @@ var Encoder = class {
 	nativeRecords = false;
 	#isExact = false;
 	#marksWritten = 0;
+	#keysWritten = 0;
 	constructor(out) {
 		this.out = out;
 	}
 	write(value) {
+		this.#keysWritten = 0;
 		this.#term(value, 0);
 	}
 	#term(value, depth) {
@@ -2030,7 +2084,7 @@ var Encoder = class {
 		this.#elements(tuple, depth);
 	}
 	#elements(elements, depth) {
-		if (depth >= MAX_DEPTH) throw tooDeep();
+		if (depth >= 2e3) throw tooDeep();
 		for (let i = 0; i < elements.length; i++) {
 			const element = elements[i];
 			if (element === void 0 && !(i in elements)) throw new EncodeError("an array with holes has no Erlang form");
@@ -2045,7 +2099,7 @@ var Encoder = class {
 				out.bytes[out.position++] = 97;
 				out.bytes[out.position++] = value;
 			} else out.tag32(98, value);
-		} else if (Number.isSafeInteger(value) && value !== 0) this.#bigint(BigInt(value));
+		} else if (Number.isSafeInteger(value) && value !== 0) this.#safeInteger(value);
 		else if (Number.isFinite(value)) this.#float(value);
 		else if (this.markBytes) this.#struct({
 			type: "Number",
@@ -2056,6 +2110,17 @@ var Encoder = class {
 			this.atom(nonFiniteAtom(value));
 		}
 	}
+	#safeInteger(value) {
+		const out = this.out;
+		out.ensure(10);
+		const { bytes, position } = out;
+		let end = position + 3;
+		for (let rest = Math.abs(value); rest > 0; rest = Math.floor(rest / 256)) bytes[end++] = rest;
+		bytes[position] = 110;
+		bytes[position + 1] = end - position - 3;
+		bytes[position + 2] = value < 0 ? 1 : 0;
+		out.position = end;
+	}
 	#mark(count = 1) {
 		if (this.marks === "none") return;
 		for (let i = 0; i < count; i++) this.out.tag32(108, 0);
@@ -2063,12 +2128,9 @@ var Encoder = class {
 	}
 	#float(value) {
 		const out = this.out;
-		out.ensure(9);
-		const { bytes, position } = out;
-		float[0] = value;
-		bytes[position] = 70;
-		for (let i = 0; i < 8; i++) bytes[position + 1 + i] = floatBytes[7 - i];
-		out.position = position + 9;
+		float.setFloat64(0, value);
+		out.tag32(70, float.getInt32(0));
+		out.u32(float.getInt32(4));
 	}
 	#bigint(value) {
 		const out = this.out;
@@ -2118,18 +2180,12 @@ var Encoder = class {
 		return value.isWellFormed();
 	}
 	atom(value, isKey = false) {
+		const index = this.refs === void 0 ? -1 : this.refs.index(value, isKey);
+		if (index >= 0) this.out.u16(20992 | index);
+		else this.#inlineAtom(value);
+	}
+	#inlineAtom({ utf8 }) {
 		const out = this.out;
-		const { refs } = this;
-		if (refs !== void 0) {
-			const index = refs.index(value, isKey);
-			if (index >= 0) {
-				out.ensure(2);
-				out.bytes[out.position++] = 82;
-				out.bytes[out.position++] = index;
-				return;
-			}
-		}
-		const { utf8 } = value;
 		if (utf8.length < 256) {
 			out.ensure(2);
 			out.bytes[out.position++] = 119;
@@ -2218,7 +2274,7 @@ var Encoder = class {
 		}
 	}
 	#struct(struct, depth) {
-		if (depth >= MAX_DEPTH) throw tooDeep();
+		if (depth >= 2e3) throw tooDeep();
 		const fields = Object.entries(struct);
 		if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE]);
 		else this.#mark();
@@ -2238,7 +2294,7 @@ var Encoder = class {
 		this.out.raw(bytes);
 	}
 	#plain(value, depth) {
-		if (depth >= MAX_DEPTH) throw tooDeep();
+		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
 		const at = out.position - out.start;
 		out.tag32(116, 0);
@@ -2246,10 +2302,10 @@ var Encoder = class {
 		let pairs = 0;
 		let keysWellFormed = true;
 		for (const key in value) {
-			if (!Object.hasOwn(value, key)) continue;
+			if (!hasOwn.call(value, key)) continue;
 			pairs++;
 			if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed;
-			else this.atom(atom(key), true);
+			else this.atom(keyAtom(key, this.#keysWritten++), true);
 			this.#term(value[key], depth + 1);
 		}
 		if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same string once their lone surrogates are replaced");
@@ -2265,7 +2321,7 @@ var Encoder = class {
 		this.#pairs(value, depth);
 	}
 	#pairs(value, depth) {
-		if (depth >= MAX_DEPTH) throw tooDeep();
+		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
 		out.tag32(116, value.size);
 		const seen = value.size > 1 ? new Set() : void 0;
@@ -2337,7 +2393,7 @@ var Encoder = class {
 		out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at);
 	}
 	#record(value, depth) {
-		if (depth >= MAX_DEPTH) throw tooDeep();
+		if (depth >= 2e3) throw tooDeep();
 		if (this.forBeam && !this.nativeRecords) throw new EncodeError("native records need OTP 29 or later");
 		const out = this.out;
 		out.tag32(67, value.fields.size);
@@ -2348,26 +2404,6 @@ var Encoder = class {
 		for (const element of value.fields.values()) this.#term(element, depth + 1);
 	}
 };
-function distinct(values) {
-	const byKey = new Map();
-	try {
-		for (const value of values) byKey.set(beamKey(value), value);
-	} catch (error) {
-		throw hasCode(error, "ERR_LIMIT") ? tooDeep() : error;
-	}
-	return [...byKey.values()];
-}
-function distinctSetStruct(set) {
-	const members = distinct(set);
-	return members.length === set.size ? setStruct(set) : {
-		...setStruct(members),
-		members: [...set]
-	};
-}
-function hasOnlyAtomKeys(map) {
-	for (const key of map.keys()) if (atomName(key) === void 0) return false;
-	return true;
-}
 function isByteList(list, keepsBigints) {
 	for (const item of list) if (typeof item === "bigint" ? keepsBigints || item < 0n || item > 255n : !isByte(item)) return false;
 	return true;
@@ -2375,19 +2411,8 @@ function isByteList(list, keepsBigints) {
 function isByte(item) {
 	return typeof item === "number" && (item & 255) === item && (item !== 0 || 1 / item > 0);
 }
-function hasOtherEncoding(term) {
-	if (typeof term === "number") return Object.is(term, -0);
-	if (typeof term !== "object" || term === null || term instanceof AtomClass || term instanceof Pid) return false;
-	return Array.isArray(term) ? term.some(hasOtherEncoding) : !(term instanceof Uint8Array);
-}
 function tooLarge(what, size, limit, unit) {
 	return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`);
-}
-function duplicateKey(forBeam) {
-	return new EncodeError(`two keys of a Map are the same Erlang term${forBeam ? " (0.0 and -0.0 are the same key until OTP 26)" : ""}`);
-}
-function tooDeep() {
-	return new EncodeError(`a value is nested deeper than ${MAX_DEPTH} levels, or contains itself`);
 }
 var ExactValue = class ExactValue {
 	static {
