@@ -197,6 +197,7 @@ export class Activation implements ActorContext {
     if (this.#phase !== 'running') return
     this.#record.sessions.expire(wallTime)
 
+    if (this.mailbox.length > 0) this.#dropCanceledCalls()
     if (!this.#isIdle) this.#usedAt = now
     else if (now - this.#usedAt >= this.type.idleTimeout) return this.stop()
 
@@ -204,6 +205,14 @@ export class Activation implements ActorContext {
       this.#refreshedAt = now
       this.#record.save()
     }
+  }
+
+  /** Behind a method that hangs, calls that have timed out would use up their node's `limits.spawnedPerPeer`. */
+  #dropCanceledCalls(): void {
+    const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled
+    const canceled = this.mailbox.filter(isCanceled)
+    this.mailbox = this.mailbox.filter((turn) => !isCanceled(turn))
+    for (const turn of canceled) turn.refuse(AGAIN)
   }
 
   #release(): void {
@@ -379,7 +388,7 @@ export class Activation implements ActorContext {
     const now = this.#host.environment.wallClock()
     if (turn.isError) turn.outcome = describeError(turn.outcome, this.type.errors)
 
-    // A delayed earlier attempt must not run after this one, even if this one has changed nothing.
+    // A delayed earlier attempt must not run later, even if this attempt has changed nothing.
     const isStored = isChange || (turn.header.flags & REPEATED) !== 0
     if (isStored) record.save()
 

@@ -20,6 +20,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   /** A cache of the groups' members. */
   readonly #hosts = new Map<string, readonly string[]>()
   readonly #batch: ActorCall[] = []
+  #closedError: Error | undefined
 
   constructor(node: ActorNode) {
     const { calls, clock } = node.serviceHost
@@ -35,7 +36,8 @@ export class ActorClient implements CallRouter<ActorCall> {
     })
     node.serviceHost.closeFirst(() => {
       this.#flush()
-      this.#router.close(new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`))
+      this.#closedError = new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
+      this.#router.close(this.#closedError)
     })
   }
 
@@ -54,6 +56,8 @@ export class ActorClient implements CallRouter<ActorCall> {
    * from one host would cause a smaller batch of calls to every host, until each call cost its own system calls.
    */
   dispatch(call: ActorCall): void {
+    if (this.#closedError !== undefined) return call.fail(this.#closedError)
+
     call.turn = currentTurn()
     if (this.#router.unanswered === 0 && this.#batch.length === 0) this.#router.dispatch(call)
     else if (this.#batch.push(call) === 1) nextTurn(() => this.#flush())

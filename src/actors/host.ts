@@ -31,7 +31,7 @@ const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
-/** A failure that repeats, such as that of an alarm handler, is logged once per class in this time. */
+/** A failure that repeats, such as an alarm handler's, is logged once per class in this time. */
 const LOG_INTERVAL_MS = 1000
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */

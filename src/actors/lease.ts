@@ -61,7 +61,7 @@ export class HostLease {
     }
   }
 
-  /** Releases the lease for good. */
+  /** Releases the lease permanently. */
   close(): Promise<void> {
     this.#closing.abort()
     return this.#finished

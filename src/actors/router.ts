@@ -173,14 +173,13 @@ export class ActorRouter {
   describeDelay({ address, declined, host }: RoutedCall): string {
     if (host !== undefined) return `it is waiting on ${host}`
     const [className] = splitAddress(address)
-    if (this.#environment.hosts(className).length === 0)
+    if (this.#environment.hosts(className).length === 0) {
       return `no connected node has called hostActors({ ${className} })`
+    }
 
     const owner = this.#redirects.get(address)
     if (owner !== undefined && !this.#isReachable(owner)) return `its host, ${owner}, is not responding`
-    return (
-      [...(declined?.values() ?? [])].at(-1)?.message ?? "no host could start it. Check the state of the actors' store"
-    )
+    return lastError(declined)?.message ?? "no host could start it. Check the state of the actors' store"
   }
 
   /** Fails all calls. */
@@ -233,7 +232,7 @@ export class ActorRouter {
     route.avoided = undefined
     this.#resumeLater(route)
     for (const call of [...route.calls]) {
-      const error = [...(call.declined?.values() ?? [])].at(-1)
+      const error = lastError(call.declined)
       if (error !== undefined && !call.mayHaveRun) call.fail(error)
     }
   }
@@ -296,4 +295,8 @@ export class ActorRouter {
     route.inFlight = 0
     this.#sendAll(route, host)
   }
+}
+
+function lastError(declined: RoutedCall['declined']): TsunagiError | undefined {
+  return [...(declined?.values() ?? [])].at(-1)
 }

@@ -85,8 +85,8 @@ const defaults = {
   storeLeases: 100_000,
   /** The maximum number of live actors on this node. Further actors start on other hosts. Default 250,000. */
   actors: 250_000,
-  /** The maximum number of calls that wait for one actor. Default 10,000. */
-  actorMailbox: 10_000,
+  /** The maximum number of calls that wait for one actor. Default 5,000. */
+  actorMailbox: 5_000,
   /** The maximum size of an actor's encoded state. Default 1 MiB. */
   actorStateBytes: MiB,
 }

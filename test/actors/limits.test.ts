@@ -30,6 +30,29 @@ describe('a host', () => {
     expect(await blocked.items()).toEqual(range(3))
   })
 
+  it('drops calls that their callers have abandoned behind a method that hangs', async () => {
+    const release = deferred()
+    class Hanging extends Log {
+      hang(): Promise<void> {
+        return release.promise
+      }
+    }
+    const { caller, host } = await startHosts({ Hanging }, { idleTimeout: 200 })
+    const controller = new AbortController()
+    const queued = () => expect.poll(() => host.actors().classes[0]?.queued, EVENTUALLY)
+
+    const hanging = caller.actor<Hanging>('Hanging', 'a').hang()
+    const abandoned = caller.actor<Hanging>('Hanging', 'a', { signal: controller.signal }).add(1)
+    await expect.poll(() => liveActors(host), EVENTUALLY).toBe(1)
+    await queued().toBe(1)
+    controller.abort()
+
+    await expect(abandoned).rejects.toThrow('aborted')
+    await queued().toBe(0)
+    release.resolve()
+    await hanging
+  })
+
   it('rolls back a change that makes the state too large', async () => {
     const { caller } = await startHosts({ Log }, { node: { limits: { actorStateBytes: 1000 } } })
     const log = caller.actor<Log>('Log', 'a')
