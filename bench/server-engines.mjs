@@ -1,5 +1,5 @@
 /**
- * `node bench/server-engines.mjs [--server postgres|redis] [--writes 5000] [--rounds 3] [--sessions 1000000]`: the cost of
+ * `node bench/server-engines.mjs [--server postgres|redis] [--writes 10000] [--rounds 3] [--sessions 1000000]`: the cost of
  * `keep: 'none'` on PostgreSQL and Redis, with its targets. Needs Linux, both servers, and `npm run build` in the root.
  *
  * 4 or 32 connected nodes in one process write values of 200 bytes, each node one or ten at a time. The baseline is the
@@ -60,7 +60,7 @@ const KINDS = {
 const { values } = parseArgs({
   options: {
     server: { type: 'string', multiple: true, default: Object.keys(KINDS) },
-    writes: { type: 'string', default: '5000' },
+    writes: { type: 'string', default: '10000' },
     rounds: { type: 'string', default: '3' },
     sessions: { type: 'string', default: '1000000' },
     'memory-of': { type: 'string' },
@@ -162,12 +162,16 @@ async function measureMemory(name, server, sessions) {
   report(`${name}, ${sessions} sessions: ${sizes}`, full - empty, MAX_EXTRA_MB, ' MB more')
 }
 
-/** Prints the memory of a process that has read some sessions. @param {keyof typeof KINDS} name @param {string} url */
+/** Prints the memory of a process that has served some sessions. @param {keyof typeof KINDS} name @param {string} url */
 async function printMemory(name, url) {
   const cluster = await startCluster(1)
   const store = cluster.nodes[0].store({ name: 'sessions', engine: KINDS[name].engine(url), keep: 'none' })
+  // The work must not depend on the store's contents, because allocation alone grows the young generation.
   for (let first = 0; first < KEYS; first += 20) {
-    await store.getMany(Array.from({ length: 20 }, (_, i) => `session:${first + i}`))
+    const keys = Array.from({ length: 20 }, (_, i) => `visitor:${first + i}`)
+    await store.putMany(keys.map((key) => [key, VALUE]))
+    await store.getMany(keys)
+    await store.deleteMany(keys)
   }
   globalThis.gc?.()
   console.log(process.memoryUsage().rss / 1e6)
