@@ -31,7 +31,7 @@ export const OPTIONAL_PACKAGES: Readonly<Record<string, SupportedVersions>> = {
   'express-rate-limit': { oldest: '6.0.0', newest: 8 },
   'express-session': { oldest: '1.11.0', newest: 1, uses: 'Store' },
   'graphql-subscriptions': { oldest: '1.2.0', newest: 3, uses: 'PubSubEngine' },
-  ioredis: { oldest: '5.0.0', newest: 6 },
+  ioredis: { oldest: '5.3.0', newest: 6 },
   keyv: { oldest: '4.2.0', newest: 6 },
   'node-cron': { oldest: '4.4.1', newest: 4 },
   postgres: { oldest: '3.4.0', newest: 4 },
