@@ -1,5 +1,5 @@
 /**
- * `node bench/actors.mjs [--calls 30000] [--rounds 5] [--actors 100000]`: the cost of actors, with their targets. Needs
+ * `node bench/actors.mjs [--calls 100000] [--rounds 5] [--actors 100000]`: the cost of actors, with their targets. Needs
  * `npm run build` in the root first.
  *
  * Three processes host actors on the default store, and a fourth calls them. CPU time is the sum over all four. Each
@@ -17,7 +17,8 @@ const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
 const CALLER = 'caller@127.0.0.1'
 const CONCURRENCY = 64
 const IDS = 300
-const WORKLOADS = ['proxy', 'read', 'service', 'write', 'small', 'large']
+/** Each workload, and its share of `--calls`. */
+const WORKLOADS = { proxy: 1, read: 1, service: 0.25, write: 0.25, small: 0.25, large: 0.25 }
 const STALL_TIMER_MS = 5
 /** After a host has gone, calls go to this many actors, a third of which were on that host. */
 const PROBED_ACTORS = 300
@@ -53,7 +54,7 @@ class Table extends Actor {
 
 const { values } = parseArgs({
   options: {
-    calls: { type: 'string', default: '30000' },
+    calls: { type: 'string', default: '100000' },
     rounds: { type: 'string', default: '5' },
     actors: { type: 'string', default: '100000' },
     child: { type: 'string' },
@@ -180,8 +181,13 @@ async function measure(calls, rounds, actors) {
   const askAll = (command, names = [...children.keys()]) => Promise.all(names.map((name) => ask(name, command)))
   const totalCpu = async () => (await askAll('cpu')).reduce((sum, time) => sum + time)
 
-  // The first host becomes the store's loader.
-  for (const name of [...HOSTS, CALLER]) await start(name)
+  const startAll = async () => {
+    // The first host becomes the store's loader.
+    for (const name of [...HOSTS, CALLER]) await start(name)
+  }
+  const stopAll = () => Promise.all(Array.from(children.values(), (child) => child.kill() && once(child, 'exit')))
+
+  await startAll()
   await ask(CALLER, 'fill')
 
   /** @type {Record<string, number>[]} */
@@ -190,10 +196,10 @@ async function measure(calls, rounds, actors) {
   for (let round = 0; round <= rounds; round++) {
     /** @type {Record<string, number>} */
     const sample = {}
-    for (const workload of WORKLOADS) {
+    for (const [workload, share] of Object.entries(WORKLOADS)) {
       const before = await totalCpu()
-      await ask(CALLER, 'run', workload, calls)
-      sample[workload] = ((await totalCpu()) - before) / calls
+      await ask(CALLER, 'run', workload, share * calls)
+      sample[workload] = ((await totalCpu()) - before) / (share * calls)
     }
     if (round > 0) samples.push(sample)
   }
@@ -218,6 +224,9 @@ async function measure(calls, rounds, actors) {
   if (actors > 0) {
     const [loader = '', , follower = ''] = HOSTS
     const live = `${actors.toLocaleString('en')} live actors`
+    // New processes, so that the heap does not include the logs of the writes above.
+    await stopAll()
+    await startAll()
     await ask(CALLER, 'addToAll', actors, 1)
     print(`Heap per host with ${live}`, Math.max(...(await askAll('heap', HOSTS))) / 1e6, 100, ' MB')
 
@@ -244,5 +253,5 @@ async function measure(calls, rounds, actors) {
     )
     print('Calls resume after that kill', resumedAfter, 1000, ' ms')
   }
-  for (const child of children.values()) child.kill()
+  await stopAll()
 }

@@ -98,8 +98,9 @@ export class ActorRouter {
     this.#pingTimer ??= this.#environment.clock.after(PING_INTERVAL_MS, () => this.#pingHosts())
 
     const known = this.#routes.get(address)
-    if (known !== undefined) {
-      const previous = known.calls.at(-1)
+    const previous = known?.calls.at(-1)
+    // A route without calls has not been told if its host has gone.
+    if (known !== undefined && (previous !== undefined || this.#isReachable(known.host as string))) {
       known.calls.push(call)
       if (known.host !== undefined) this.#send(known, call, previous)
       return

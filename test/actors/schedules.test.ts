@@ -31,6 +31,10 @@ describe('actors in random schedules', () => {
     expect(seen.faults / RUNS).toBeGreaterThan(8)
   })
 
+  it('send a call elsewhere if the host of the previous call has gone since', async () => {
+    await expect(checkActors(20_261_892)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     expect(await checkActors(seed)).toEqual(await checkActors(seed))
   })
