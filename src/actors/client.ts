@@ -20,6 +20,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   /** A cache of the groups' members. */
   readonly #hosts = new Map<string, readonly string[]>()
   readonly #batch: ActorCall[] = []
+  #lastBatchSize = 0
   #closedError: Error | undefined
 
   constructor(node: ActorNode) {
@@ -52,18 +53,20 @@ export class ActorClient implements CallRouter<ActorCall> {
   }
 
   /**
-   * While other calls are unanswered, a call waits for the end of the event loop turn. Otherwise each batch of replies
+   * While calls are concurrent, a call waits for the end of the event loop turn. Otherwise each batch of replies
    * from one host would cause a smaller batch of calls to every host, until each call cost its own system calls.
    */
   dispatch(call: ActorCall): void {
     if (this.#closedError !== undefined) return call.fail(this.#closedError)
 
     call.turn = currentTurn()
-    if (this.#router.unanswered === 0 && this.#batch.length === 0) this.#router.dispatch(call)
+    const isAlone = this.#router.unanswered === 0 && this.#batch.length === 0 && this.#lastBatchSize <= 1
+    if (isAlone) this.#router.dispatch(call)
     else if (this.#batch.push(call) === 1) nextTurn(() => this.#flush())
   }
 
   #flush(): void {
+    this.#lastBatchSize = this.#batch.length
     for (const call of this.#batch.splice(0)) if (!call.isSettled) this.#router.dispatch(call)
   }
 
