@@ -93,7 +93,7 @@ const MUTATIONS: readonly Mutation[] = [
   {
     without: 'commits for repeated calls that change nothing',
     violation: /threw, but changed/,
-    firstSeed: 1430,
+    firstSeed: 2329,
     apply: () => changeHeader(5, (flags) => flags & ~REPEATED),
   },
   {
