@@ -115,6 +115,25 @@ describe('a deploy', () => {
     expect(await slow.items()).toEqual([false, 'queued'])
   })
 
+  it('finishes the calls that the leaving host has queued at its own actor', async () => {
+    const started = deferred<string>()
+    class Slow extends Log {
+      async addSlowly(item: number): Promise<number> {
+        started.resolve(this.node.name)
+        await sleep(30)
+        return this.add(item)
+      }
+    }
+    const { caller, named } = await startHosts({ Slow }, { hosts: 2 })
+    const host = named(await caller.actor<Slow>('Slow', 'a').where())
+    const calls = range(20).map((item) => host.actor<Slow>('Slow', 'a').addSlowly(item))
+    await started.promise
+
+    await Promise.all([host.leave({ deadline: 30_000 }), ...calls])
+
+    expect(await caller.actor<Slow>('Slow', 'a').items()).toEqual(range(20))
+  })
+
   it('sends a new method to a new host, or names the old host that still runs the actor', async () => {
     class NewLog extends Log {
       version(): number {

@@ -11,8 +11,6 @@ import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE, type WireMessage } fro
 export interface TrackedCall {
   /** The node that the replies must come from. */
   readonly node: Atom | undefined
-  /** Whether the application has its result. True for an open stream. */
-  readonly isSettled: boolean
   receive(kind: Term, value: Term, bytes: number): void
   disconnected(): void
   fail(error: unknown): void
@@ -30,8 +28,9 @@ export class CallChannel implements NodeService {
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
   #lastId = 0
-  /** The latest attempt at the time when the node started leaving. */
-  #lastIdBeforeLeave = 0
+  /** The number of unsettled calls that were made before the node started leaving. */
+  #callsToDrain = 0
+  #isLeaving = false
   #isClosed = false
 
   constructor(core: NodeCore) {
@@ -50,8 +49,20 @@ export class CallChannel implements NodeService {
    * calling would never let it finish.
    */
   get busy(): boolean {
-    if (this.#server.busy) return true
-    return this.#attempts.entries().some(({ id, value: call }) => id <= this.#lastIdBeforeLeave && !call.isSettled)
+    return this.#server.busy || this.#callsToDrain > 0
+  }
+
+  /**
+   * Counts a new call, however many attempts it takes. Returns false if the node is already leaving. Otherwise the call
+   * must report its outcome with {@link CallChannel.callSettled}.
+   */
+  callStarted(): boolean {
+    if (!this.#isLeaving) this.#callsToDrain++
+    return !this.#isLeaving
+  }
+
+  callSettled(): void {
+    this.#callsToDrain--
   }
 
   /** Passes the calls for a service to `handler`, until the returned function is called. */
@@ -75,7 +86,7 @@ export class CallChannel implements NodeService {
   }
 
   leave(): void {
-    this.#lastIdBeforeLeave = this.#lastId
+    this.#isLeaving = true
   }
 
   close(): void {

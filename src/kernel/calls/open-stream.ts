@@ -23,7 +23,6 @@ export interface StreamOrigin {
  */
 export class OpenStream implements TrackedCall, StreamControl {
   readonly node: Atom
-  readonly isSettled = true
   readonly consumer: StreamConsumer = new StreamConsumer(this)
   readonly #channel: CallChannel
   readonly #origin: StreamOrigin

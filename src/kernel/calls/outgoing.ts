@@ -91,6 +91,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #trace: OutgoingCall | undefined
   #stopWatchingSignals: (() => void) | undefined
   #id = 0
+  #delaysLeave = false
 
   /** @param name the module or class, for errors and traces @throws EncodeError */
   constructor(
@@ -138,6 +139,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     else if (isClosed) this.reject(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
     else {
       if (this.#signals.length > 0) this.#stopWatchingSignals = onAnyAbort(this.#signals, (why) => this.giveUp(why))
+      this.#delaysLeave = this.#channel.callStarted()
       deadlines.add(this, this.#settings.timeout)
       this.#router.dispatch(this)
     }
@@ -209,6 +211,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   protected override settled(): void {
     this.queue?.remove(this)
     this.#stopWatchingSignals?.()
+    if (this.#delaysLeave) this.#channel.callSettled()
     this.#router.settled?.(this)
   }
 
