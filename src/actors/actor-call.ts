@@ -9,6 +9,7 @@ import {
   TypedCall,
 } from '../kernel/calls/outgoing.ts'
 import { UNAVAILABLE } from '../kernel/calls/wire.ts'
+import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { atom, type Term } from '../term/index.ts'
 import type { ActorOptions } from './actor.ts'
 import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from './protocol.ts'
@@ -60,6 +61,8 @@ export function callActor(
   settings = DEFAULT_CALL_SETTINGS,
 ): Promise<unknown> {
   try {
+    // A timeout's error needs the name as an atom, and nothing would catch an exception in its timer.
+    checkAtom(method, 'method')
     return new ActorCall(channel, router, className, address, method, args, settings).start()
   } catch (error) {
     return asIterable(Promise.reject(error))

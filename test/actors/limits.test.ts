@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { ACTORS } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor } from '../../src/index.ts'
+import { Actor, atom, tuple } from '../../src/index.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 
 describe('a host', () => {
@@ -51,6 +52,17 @@ describe('a host', () => {
     await queued().toBe(0)
     release.resolve()
     await hanging
+  })
+
+  it('rejects a method name that is not a valid atom, even if no node hosts the class', async () => {
+    const { caller, host } = await startHosts({ Log })
+    const method = 'x'.repeat(256)
+
+    const missing = caller.actor<Log>('Missing', 'a', { timeout: 10 })
+    await expect(missing[method as 'items']()).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+
+    const reply = await caller.call({ name: ACTORS, node: host.name }, tuple('Missing', 'a', method, []))
+    expect(reply).toEqual(tuple(atom('error'), expect.objectContaining({ code: 'ERR_ENCODE' })))
   })
 
   it('rolls back a change that makes the state too large', async () => {
