@@ -84,7 +84,7 @@ export class ActorHost implements ActivationHost {
     const activation = known ?? this.#activate(type, header)
     if (activation === undefined) return call.refuse(UNAVAILABLE)
 
-    const turn = new CallTurn(call, header)
+    const turn = new CallTurn(call, header, type.errors)
     activation.enqueue(turn)
     if ((header.flags & FROM_TURN) !== 0 && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
   }

@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { TsunagiError } from '../base/errors.ts'
 import { deferred } from '../base/wait.ts'
+import type { ErrorDetails } from '../kernel/calls/errors.ts'
 import type { IncomingCall } from '../kernel/calls/incoming.ts'
 import type { Term } from '../term/index.ts'
 import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError } from './protocol.ts'
@@ -53,11 +54,14 @@ export abstract class Turn implements CommitWaiter {
 export class CallTurn extends Turn {
   readonly call: Invocation
   readonly header: CallHeader
+  readonly #errors: ErrorDetails
 
-  constructor(call: Invocation, header: CallHeader) {
+  /** @param errors what the caller learns about an error that ends a stream */
+  constructor(call: Invocation, header: CallHeader, errors: ErrorDetails) {
     super(call.method)
     this.call = call
     this.header = header
+    this.#errors = errors
   }
 
   abandoned(error: TsunagiError | undefined): void {
@@ -70,7 +74,7 @@ export class CallTurn extends Turn {
 
   protected deliver(): void {
     if (this.isError) this.call.failAs(this.outcome as Term)
-    else this.call.reply(this.outcome)
+    else this.call.reply(this.outcome, this.#errors)
   }
 }
 

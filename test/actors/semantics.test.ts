@@ -72,6 +72,20 @@ describe('an actor', () => {
     expect(players).toMatchObject({ value: new Set(['a', 'b']) })
   })
 
+  it('sends the listed fields of an error that ends a stream', async () => {
+    class Feed extends Actor {
+      async *read() {
+        yield 1
+        throw Object.assign(new Error('slow down'), { retryAfter: 5 })
+      }
+    }
+    const { caller } = await startHosts({ Feed }, { errors: { fields: ['retryAfter'] } })
+    const stream = await caller.actor<Feed>('Feed', 'a').read()
+    await stream.next()
+
+    await expect(stream.next()).rejects.toMatchObject({ message: 'slow down', retryAfter: 5 })
+  })
+
   it('replies with the result as it was when the method returned', async () => {
     const { caller } = await startHosts({ Log })
     const log = caller.actor<Log>('Log', 'a')
