@@ -60,6 +60,9 @@ export class Commits {
     let unansweredIn: number | undefined
 
     const attempt = async (): Promise<string> => {
+      // A commit that the server or a proxy answers by closing the connection would block all later ones forever. If an
+      // abandoned commit is still on its way, the server ignores it once it has seen the next serial.
+      if (unansweredIn !== undefined && group.every(({ isSettled }) => isSettled)) return ''
       if (!session.isRegistered) await session.renew()
       const unansweredBefore = unansweredIn
       const results = await session.pool

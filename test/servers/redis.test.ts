@@ -50,6 +50,18 @@ describeServer(REDIS, 'the driver', (server) => {
     await store.put('k', 1)
   })
 
+  it('stops repeating a write that closes the connection once it has timed out', async () => {
+    await using strict = await RedisServer.start({ settings: { 'client-query-buffer-limit': '1mb' } })
+    await using nodes = await readyStores([redis(strict.url)])
+    const [store] = nodes.stores
+
+    const large = store.put('large', 'x'.repeat(4_000_000), { timeout: 1000 })
+    await expect(large).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+
+    await store.put('small', 1, { timeout: 15_000 })
+    expect(await store.get('small')).toBe(1)
+  })
+
   it('reports a wrong password and missing privileges without the password', async () => {
     using client = connect(server().url)
     await client.acl('SETUSER', 'reader', 'on', '>hunter2', '~*', '+@all', '-@scripting')

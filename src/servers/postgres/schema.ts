@@ -164,7 +164,9 @@ begin
     where s.store = p_store and s.id <> p_session and s.channel is not null and (p_is_shared or s.id = any(woken));
   end if;
   result := array_to_string(results, ',');
-  update tsunagi_sessions set last_commit = p_serial, last_results = result where store = p_store and id = p_session;
+  -- The session may have abandoned this commit, and the next one has run in parallel if it has other keys.
+  update tsunagi_sessions set last_commit = p_serial, last_results = result
+  where store = p_store and id = p_session and last_commit < p_serial;
   return result;
 end $$;
 
