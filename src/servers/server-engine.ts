@@ -67,11 +67,13 @@ class ServerEngine implements StoreEngine {
   readonly #leases: ComputeLeases
   readonly #stateListeners = new Callbacks<[]>()
   readonly #nodeKey: string
+  readonly #unregister: () => void
   #isAnnouncing = false
   #hasLoaded = false
   /** The server's address while the session is valid. It takes the place of the loader. */
   #loader: string | undefined
   #failure: StoreError | undefined
+  #handover: 'copying' | 'done' | undefined
   #closing: Promise<void> | undefined
 
   constructor(driver: Driver, context: EngineContext) {
@@ -92,6 +94,12 @@ class ServerEngine implements StoreEngine {
     this.#leases = new ComputeLeases(this.session, reads, this.#writes)
     this.remote =
       context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#writes, this.#feed) : undefined
+    this.#unregister = context.host.serviceHost.data.add({
+      description: `store ${context.name}`,
+      needsQuorum: false,
+      hasCaughtUp: true,
+      handOver: () => this.#handOver(),
+    })
     this.session.start()
   }
 
@@ -173,9 +181,21 @@ class ServerEngine implements StoreEngine {
   }
 
   close(): Promise<void> {
+    this.#unregister()
     this.#loader = undefined
     this.#closing ??= this.session.close()
     return this.#closing
+  }
+
+  /** A leaving node waits for the writes that it has made so far, unless it has lost the server. */
+  #handOver(): 'copying' | 'done' {
+    if (this.#handover === undefined) {
+      this.#handover = 'copying'
+      void this.#commits.flush().then(() => {
+        this.#handover = 'done'
+      })
+    }
+    return this.session.isValid ? this.#handover : 'done'
   }
 
   get #nodes(): string[] {

@@ -1,5 +1,6 @@
 /** @module-tag long */
 import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import type { EngineFactory } from '../../src/store/index.ts'
 import { aborted } from '../../src/store/roles.ts'
@@ -125,6 +126,17 @@ for (const kind of [POSTGRES, REDIS, VALKEY]) {
 
       await Promise.all([once(store, 'recovered'), server().resume()])
       expect(await store.get('k')).toBeUndefined()
+    })
+
+    it('commits the pending writes of a node that leaves', async () => {
+      await using proxy = await FaultyProxy.to(server().url)
+      await using nodes = await readyStores([kind.engine(proxy.url), ...direct(1)], { lease: 60_000 })
+
+      proxy.isolate()
+      const written = nodes.stores[0].put('k', 1)
+      await Promise.all([nodes.cluster.nodes[0].leave(), sleep(500).then(() => proxy.heal()), written])
+
+      expect(await nodes.stores[1].get('k', { consistent: true })).toBe(1)
     })
 
     it('closes while the server is frozen', async () => {
