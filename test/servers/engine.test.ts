@@ -18,6 +18,10 @@ describe('the server engines', () => {
     expect(() => redis('redis://127.0.0.1', { db: 1 } as never)).toThrow(/db/)
   })
 
+  it('reject a Redis URL whose password is not percent-encoded, instead of retrying it forever', () => {
+    expect(() => redis('redis://:hunter/2@127.0.0.1')).toThrow(/^url: expected a valid URL, with a [\w -]+ password$/)
+  })
+
   it('are the same if their settings are', () => {
     const engine = redis('redis://127.0.0.1')
     const others = [

@@ -1,3 +1,4 @@
+import { OptionError } from '../../base/errors.ts'
 import { type Check, plainObject, resolveOptions, string } from '../../base/options.ts'
 import type { EngineFactory } from '../../store/engine.ts'
 import { serverAddress } from '../address.ts'
@@ -32,6 +33,9 @@ const MAX_GROUP_STEPS = 500
  */
 export function redis(url: string | undefined, options: RedisStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['redis', 'rediss'])
+  if (!URL.canParse(url as string)) {
+    throw new OptionError('url', undefined, '', 'url: expected a valid URL, with a percent-encoded password')
+  }
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
 
   return serverEngine({
