@@ -19,7 +19,7 @@ export const SHARED_PREFIXES: readonly string[] = [ROLE_PREFIX, FUNCTION_PREFIX,
 export const SESSION_RETENTION_MS = 60_000
 /** The maximum number of rows that one request scans, reads from the change log, or expires. */
 export const PAGE_ROWS = 500
-/** A page of a scan ends with the value that exceeds this size. */
+/** A page ends with the value that exceeds this size or, in the change log, with that value's command. */
 export const PAGE_BYTES = 8 * 1024 * 1024
 
 /** A key's state on the server, or a change to it. */

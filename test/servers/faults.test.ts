@@ -2,8 +2,11 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
+import { PAGE_BYTES } from '../../src/servers/driver.ts'
+import type { Session } from '../../src/servers/session.ts'
 import type { EngineFactory } from '../../src/store/index.ts'
 import { aborted } from '../../src/store/roles.ts'
+import { storeInternals } from '../../src/store/store.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { describeServer, FAST_LEASE, holdLock, POSTGRES, REDIS, readyStores, VALKEY } from './servers.ts'
 import { EVENTUALLY, Workload } from './workload.ts'
@@ -137,6 +140,24 @@ for (const kind of [POSTGRES, REDIS, VALKEY]) {
       await Promise.all([nodes.cluster.nodes[0].leave(), sleep(500).then(() => proxy.heal()), written])
 
       expect(await nodes.stores[1].get('k', { consistent: true })).toBe(1)
+    })
+
+    it('pages the change log by size for a node that has fallen behind', async () => {
+      await using proxy = await FaultyProxy.to(server().url)
+      await using nodes = await readyStores([...direct(1), kind.engine(proxy.url)], { lease: 120_000 })
+      const [writer, follower] = nodes.stores
+      const { pool, ref } = storeInternals(writer).core.engine.session as Session
+      const keys = ['large:a', 'large:b', 'large:c']
+
+      proxy.isolate()
+      const { sequence } = await writer.put('start', 1)
+      for (const key of keys) await writer.put(key, 'x'.repeat(PAGE_BYTES / 2), { timeout: 60_000 })
+      const page = await pool.request((connection) => connection.changes(ref, sequence, ['large:']))
+      expect(page?.rows.map(({ key }) => key)).toEqual(['large:a', 'large:b'])
+      expect(page?.hasMore).toBe(true)
+
+      proxy.heal()
+      await expect.poll(() => keys.every((key) => follower.has(key)), EVENTUALLY).toBe(true)
     })
 
     it('closes while the server is frozen', async () => {

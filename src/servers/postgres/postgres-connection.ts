@@ -44,8 +44,15 @@ const SCAN_VALUES = scanQuery('value', PAGE_BYTES)
 const SCAN_SIZES = scanQuery('length(value)', Number.MAX_SAFE_INTEGER)
 const CHANGES = `
   with page as (
-    select coalesce(max(version), $4) as last, count(*) = ${PAGE_ROWS} as has_more
-    from (select version from tsunagi_changes where store = $1 and version > $4 order by 1 limit ${PAGE_ROWS}) versions)
+    select coalesce(max(version) filter (where bytes_before < ${PAGE_BYTES}), $4) as last,
+      count(*) = ${PAGE_ROWS} or max(bytes_before) >= ${PAGE_BYTES} as has_more
+    from (
+      select version, sum(bytes) over (order by version rows unbounded preceding) - bytes as bytes_before
+      from (
+        select version, coalesce(length(value), 0) as bytes
+        from tsunagi_changes where store = $1 and version > $4 order by 1 limit ${PAGE_ROWS}
+      ) sizes
+    ) versions)
   select coalesce(long_key, c.id), version, value, stale_at, expires_at, owner, last, has_more
   from tsunagi_sessions s cross join page left join tsunagi_changes c on c.store = $1 and version > $4 and version <= last
     and exists (select from unnest($5::bytea[]) prefix where substr(c.id, 1, length(prefix)) = prefix)

@@ -223,25 +223,34 @@ for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', ARGV[1], ARGV[2], 'BY
 end
 return rows`
 
+/** The log is read in small chunks, because Redis copies each row into the script, and rows can be large. */
+const CHUNK_ROWS = 16
+
 /** Arguments: the session, its `joined`, the cursor, and the prefixes. */
 const CHANGES = `#!lua flags=no-writes
 local log, stored = KEYS[1] .. ':changes', redis.call('HGET', KEYS[1] .. ':sessions', ARGV[1])
 if not stored or cmsgpack.unpack(stored).joined ~= tonumber(ARGV[2]) then return false end
 
-local from = '(' .. ARGV[3]
-local limit = redis.call('ZRANGE', log, from, '+inf', 'BYSCORE', 'LIMIT', ${PAGE_ROWS - 1}, 1, 'WITHSCORES')[2]
-local all, rows, cursor = redis.call('ZRANGE', log, from, limit or '+inf', 'BYSCORE'), {}, tonumber(ARGV[3])
-for _, row in ipairs(all) do
-  local keyBytes = struct.unpack('>I4', row, 5)
-  cursor = struct.unpack('>d', row, 9 + keyBytes)
-  for i = 4, #ARGV do
-    if #ARGV[i] <= keyBytes and string.sub(row, 9, 8 + #ARGV[i]) == ARGV[i] then
-      rows[#rows + 1] = row
-      break
+local start, rows, cursor, count, bytes = redis.call('ZCOUNT', log, '-inf', ARGV[3]), {}, tonumber(ARGV[3]), 0, 0
+repeat
+  local chunk = redis.call('ZRANGE', log, start + count, start + count + ${CHUNK_ROWS - 1})
+  for _, row in ipairs(chunk) do
+    local keyBytes = struct.unpack('>I4', row, 5)
+    local version = struct.unpack('>d', row, 9 + keyBytes)
+    if version ~= cursor and (count >= ${PAGE_ROWS} or bytes >= ${PAGE_BYTES}) then
+      return { rows, string.format('%d', cursor), 1 }
+    end
+
+    cursor, count, bytes = version, count + 1, bytes + #row
+    for i = 4, #ARGV do
+      if #ARGV[i] <= keyBytes and string.sub(row, 9, 8 + #ARGV[i]) == ARGV[i] then
+        rows[#rows + 1] = row
+        break
+      end
     end
   end
-end
-return { rows, string.format('%d', cursor), limit and 1 or 0 }`
+until #chunk < ${CHUNK_ROWS}
+return { rows, string.format('%d', cursor), 0 }`
 
 /**
  * Redis never rolls a script back, so a script with a shebang is refused as a whole if the server is out of memory.
