@@ -2,7 +2,7 @@ import type { WaitOptions } from '../base/wait.ts'
 import type { Entry, EntryPage } from '../store/engine.ts'
 import { FrozenValues, type ValueReader } from '../store/stored-entry.ts'
 import type { Commits } from './commits.ts'
-import type { Row } from './driver.ts'
+import type { Connection, Row } from './driver.ts'
 import { toEntry } from './encoding.ts'
 import { type QueuedRequest, RequestQueue, within } from './request-queue.ts'
 import type { Session } from './session.ts'
@@ -37,7 +37,7 @@ export class Reads {
   async *scan(prefix: string, withValues: boolean, options: WaitOptions = {}, reader = this.reader) {
     const { pool, ref } = this.#session
     for (let after: string | undefined; ; ) {
-      const request = () => pool.request((connection) => connection.scan(ref.store, prefix, after, withValues))
+      const request = () => this.#request((connection) => connection.scan(ref.store, prefix, after, withValues))
       const rows = await within(this.#session, options, 'got no reply', (signal) => pool.retry(request, signal))
       if (rows.length === 0) return
 
@@ -51,7 +51,7 @@ export class Reads {
 
   async #sendGroup(): Promise<void> {
     const group: QueuedRequest<string, Entry | undefined>[] = []
-    const rows = await this.#session.pool.request(async (connection) => {
+    const rows = await this.#request(async (connection) => {
       for (const request of this.#queue.requests) if (group.push(request) === MAX_GROUP_KEYS) break
       const keys = [...new Set(group.map(({ input }) => input))]
       return keys.length === 0 ? [] : connection.get(this.#session.ref.store, keys)
@@ -59,5 +59,12 @@ export class Reads {
 
     const entries = new Map(rows.map((row) => [row.key, toEntry(this.reader, row)]))
     for (const request of group) request.resolve(entries.get(request.input))
+  }
+
+  /** Earlier watches are registered first. Otherwise a change between the read and the registration would be missed. */
+  async #request<T>(send: (connection: Connection) => Promise<T>): Promise<T> {
+    const session = this.#session
+    if (session.subscriptions.isPending) await session.renew()
+    return session.pool.request(send)
   }
 }

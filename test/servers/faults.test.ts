@@ -160,6 +160,24 @@ for (const kind of [POSTGRES, REDIS, VALKEY]) {
       await expect.poll(() => keys.every((key) => follower.has(key)), EVENTUALLY).toBe(true)
     })
 
+    it('reads only after earlier watches are registered, so that no change falls between the two', async () => {
+      await using nodes = await readyStores(direct(2), { lease: 60_000 })
+      const [reader, writer] = nodes.stores
+      const session = storeInternals(reader).core.engine.session as Session
+
+      for (const [key, read] of Object.entries({ a: () => reader.get('a'), b: () => reader.count() })) {
+        // The watch has to wait for this heartbeat before it can send its own.
+        const renewed = session.renew()
+        await using watch = reader.watch(key, { snapshot: false })
+        await read()
+        expect(session.isRegistered).toBe(true)
+
+        const version = await writer.put(key, 1)
+        expect((await watch.next()).value).toMatchObject({ type: 'put', version })
+        await renewed
+      }
+    })
+
     it('closes while the server is frozen', async () => {
       const nodes = await readyStores(direct(1))
       const { signal } = await holdLock(nodes.stores[0], 'job')
