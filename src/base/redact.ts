@@ -17,6 +17,10 @@ export function redactUrl(url: string): string {
   const start = separator + '://'.length
   const rest = url.slice(start).replace(SECRET_PARAMETER, `$1${MASK}`)
   const at = rest.lastIndexOf('@')
+
+  // A password that contains `&key=` looks like a parameter, and masking that has removed the `@` after it.
+  const mayStartWithPassword = /^[^/?&]*:/.test(rest) && url.split('@').length > rest.split('@').length
+  if (mayStartWithPassword) return url.slice(0, start) + MASK
   return url.slice(0, start) + (at === -1 ? rest : MASK + rest.slice(at))
 }
 

@@ -14,6 +14,7 @@ describe('redactUrl', () => {
     ['postgres://shop:se@c/r#e?t ,x@db/shop', 'postgres://***@db/shop'],
     ['postgres://db/shop?user=shop&password=se@cret&port=1', 'postgres://db/shop?user=shop&password=***&port=1'],
     ['postgres://shop:secret@db?sslPassword=secret', 'postgres://***@db?sslPassword=***'],
+    ['postgres://shop:se&key=cret@db/shop', 'postgres://***'],
     ['"postgres://shop:secret@db"', '"postgres://***@db"'],
   ])('masks the credentials in %s', (url, redacted) => {
     expect(redactUrl(url)).toBe(redacted)

@@ -56,7 +56,7 @@ describe('an observatory', () => {
         here: false,
         loader: c.name,
         split: false,
-        size: 0,
+        size: 1,
         nodes: [{ node: c.name, role: 'loader' }],
         functions: [{ name: 'double', nodes: [c.name], errors: [] }],
       },
