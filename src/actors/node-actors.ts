@@ -1,6 +1,7 @@
-import { TsunagiError } from '../base/errors.ts'
+import { hasCode, TsunagiError } from '../base/errors.ts'
 import type { CallRouter } from '../kernel/calls/outgoing.ts'
 import { createProxy } from '../kernel/calls/proxy.ts'
+import type { Store } from '../store/store.ts'
 import type { Atom, Term } from '../term/index.ts'
 import type { ActorNode, ActorOptions } from './actor.ts'
 import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
@@ -17,6 +18,7 @@ export class NodeActors implements CallRouter<ActorCall> {
   #loadingClient: Promise<ActorClient> | undefined
   /** The calls that were made before the client had loaded, in order. */
   #earlyCalls: ActorCall[] = []
+  #store: Store | undefined
   #server: ActorServer | undefined
 
   constructor(node: ActorNode) {
@@ -43,7 +45,10 @@ export class NodeActors implements CallRouter<ActorCall> {
       import('./host-options.ts'),
       this.#loadClient(),
     ])
-    const { types, store } = parseHostOptions(this.#node, classes, options, this.#server?.store)
+    const { types, store } = parseHostOptions(this.#node, classes, options, this.#store)
+    this.#store = store
+    if (this.#server === undefined) await waitUntilWritable(store)
+
     this.#server ??= new ActorServer(this.#node, client, store)
     await this.#server.add(types)
   }
@@ -84,5 +89,16 @@ export class NodeActors implements CallRouter<ActorCall> {
       return client
     })
     return this.#loadingClient
+  }
+}
+
+/** Outlasts an outage, but rejects if the store's server refuses this node, as it does for a wrong password. */
+async function waitUntilWritable(store: Store): Promise<void> {
+  while (true) {
+    try {
+      return await store.ready()
+    } catch (error) {
+      if (!hasCode(error, 'ERR_TIMEOUT')) throw error
+    }
   }
 }

@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { startCluster } from '../../src/testing/index.ts'
 import { describeServer, FAST_LEASE, POSTGRES, REDIS } from '../servers/servers.ts'
 import { EVENTUALLY, Log, range, startHosts } from './hosts.ts'
 
@@ -14,6 +15,13 @@ class Reminder extends Log {
 
 for (const kind of [POSTGRES, REDIS]) {
   describeServer(kind, 'actors', (server) => {
+    it('fail to be hosted if the server rejects the credentials', async () => {
+      const url = Object.assign(new URL(server().url), { username: 'nobody', password: 'wrong' })
+      await using cluster = await startCluster(1, { stores: { engine: kind.engine(url.href) } })
+
+      await expect(cluster.nodes[0].hostActors({ Log })).rejects.toMatchObject({ code: 'ERR_STORE_REFUSED' })
+    })
+
     it('keep their state and alarms in the server, where a new cluster finds them', { tags: ['long'] }, async () => {
       const setup = { hosts: 2, store: FAST_LEASE, node: { stores: { engine: kind.engine(server().url) } } }
       const first = await startHosts({ Reminder }, setup)
