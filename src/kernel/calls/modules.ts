@@ -1,8 +1,9 @@
 import { randomInt } from 'node:crypto'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { plainObject, rejectUnknownOptions } from '../../base/options.ts'
+import { instance, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { type Atom, atom, type Pid, type Term } from '../../term/index.ts'
+import { isPlainObject } from '../../term/type-guards.ts'
 import type { PgScope, PgScopeRegistry } from '../pg/pg-scope.ts'
 import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../rpc/exposed.ts'
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
@@ -175,7 +176,10 @@ export class ModuleDirectory {
 }
 
 function parseModules(given: object, options: ExposeModulesOptions<Record<string, object>>): ExposedModule[] {
-  const entries = Object.entries(plainObject(given, 'modules', 'objects by module name, such as { pricing }'))
+  // Otherwise `expose(new Orders(db))` would expose the instance's fields, such as `db`, instead of its methods.
+  const entries = Object.entries(
+    instance<object>(given, 'modules', 'objects by module name, such as { pricing }', isPlainObject),
+  )
   rejectUnknownOptions(options, ['schemas', 'errors'])
   const errors = checkErrorDetails(options.errors)
   const schemas = plainObject<Record<string, unknown>>(options.schemas ?? {}, 'schemas', 'schemas by module name')

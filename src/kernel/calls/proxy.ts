@@ -6,6 +6,9 @@ import { NOT_REMOTE } from './methods.ts'
 /** A function that calls a remote method. */
 export type Stub = (...args: unknown[]) => unknown
 
+/** The target of every proxy. A plain object would be sent as `{}`, whereas the encoder rejects a class instance. */
+class RemoteProxy {}
+
 /**
  * Creates an object whose every property is a stub for the remote method of the same name.
  *
@@ -13,7 +16,7 @@ export type Stub = (...args: unknown[]) => unknown
  */
 export function createProxy(description: string, createStub: (method: string) => Stub): object {
   const stubs = new Map<string | symbol, Stub>()
-  const target = Object.freeze({ [inspect.custom]: () => description })
+  const target = Object.freeze(Object.assign(new RemoteProxy(), { [inspect.custom]: () => description }))
 
   const get = (_: object, name: string | symbol): unknown => {
     const known = stubs.get(name)
