@@ -110,7 +110,6 @@ describeOtp('control messages', (release) => {
     const sleep = [atom('timer'), atom('sleep')] as const
     send.spawnRequest(id(2), ours, ours, sleep, [0], [])
     const traced = tuple(0, 1, 2, ours, 1)
-    send.peerIsTsunagi()
     send.spawnRequest(id(3), ours, ours, sleep, [0], [], traced)
     const expected = [...always, ...more].sort((a, b) => a - b)
     await expect.poll(() => operationsIn(Buffer.concat(chunks)), { timeout: 10_000 }).toEqual(expected)
