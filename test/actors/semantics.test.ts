@@ -220,7 +220,7 @@ describe('an actor', () => {
       const request = (caller.actor('Open', 'a') as unknown as Record<string, () => Promise<unknown>>)[name]
 
       // A proxy keeps the members of `Object.prototype` to itself.
-      if (name === 'constructor') expect(request).toBe(Object)
+      if (name === 'constructor') expect(request?.name).toBe('RemoteProxy')
       else await expect(request?.()).rejects.toMatchObject({ code: 'ERR_RPC_UNDEF' })
     },
   )
