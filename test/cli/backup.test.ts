@@ -159,6 +159,17 @@ describe('exporting and importing through nodes', () => {
     expect(target.status.sequence).toBe(sequence)
   })
 
+  it('does not replace a backup with an empty one', async () => {
+    const store = await open('old', {})
+    await store.put('cart', 3)
+    await succeed('export', OLD)
+    const before = readFileSync(file, 'utf8')
+    await store.clear()
+
+    expect(await fail('export', OLD)).toContain('is empty, so')
+    expect(readFileSync(file, 'utf8')).toBe(before)
+  })
+
   it('respects the access option', async () => {
     await open('old', { access: 'read' })
     expect(await succeed('export', OLD)).toContain('The store is empty')

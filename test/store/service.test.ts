@@ -132,6 +132,6 @@ describe('a service', () => {
     stores[0].service('count', counter(node))
     await expect(answer).resolves.toMatchObject({ sum: 1 })
     const small = node.store({ name: 'small', maxEntries: 5 })
-    expect(() => small.service('x', counter(node))).toThrow('without `keep`, `maxEntries` and `maxBytes`')
+    expect(() => small.service('x', counter(node))).toThrow("without `keep: 'used'`, `maxEntries` and `maxBytes`")
   })
 })

@@ -51,7 +51,8 @@ export async function writeBackupFile(
   pages: AsyncIterable<readonly BackupEntry[]>,
 ): Promise<number> {
   // Renaming would replace a device such as /dev/stdout.
-  if ((await stat(path).catch(() => undefined))?.isFile() === false) throw backupError(`${path} is not a regular file`)
+  const existing = await stat(path).catch(() => undefined)
+  if (existing?.isFile() === false) throw backupError(`${path} is not a regular file`)
 
   const temporary = `${path}.${randomBytes(4).toString('hex')}.partial`
   const file = await open(temporary, 'wx', 0o600)
@@ -68,6 +69,10 @@ export async function writeBackupFile(
     for await (const page of pages) {
       await append(page)
       entries += page.length
+    }
+    // A server has no list of stores, so a misspelled name looks like an empty store.
+    if (entries === 0 && (existing?.size ?? 0) > 0) {
+      throw backupError(`the store ${header.store} is empty, so ${path} was not replaced. Check the name with --store`)
     }
     await append([{ entries, sha256: hash.copy().digest('hex') }])
 
