@@ -41,6 +41,7 @@ function redactUrl(url) {
 	const start = separator + 3;
 	const rest = url.slice(start).replace(SECRET_PARAMETER, `$1${MASK}`);
 	const at = rest.lastIndexOf("@");
+	if (/^[^/?&]*:/.test(rest) && url.split("@").length > rest.split("@").length) return url.slice(0, start) + MASK;
 	return url.slice(0, start) + (at === -1 ? rest : MASK + rest.slice(at));
 }
 // src/base/errors.ts
@@ -412,7 +413,7 @@ var defaults = {
 	storeRequestBytes: 256 * MiB,
 	storeLeases: 1e5,
 	actors: 25e4,
-	actorMailbox: 1e4,
+	actorMailbox: 5e3,
 	actorStateBytes: MiB
 };
 var defaultLimits = Object.freeze(defaults);
