@@ -15,6 +15,10 @@ const version = hasTool('nats-server') ? execFileSync('nats-server', ['-v'], { e
 /** Debian 12 ships 2.9.10. */
 const losesWrites = /v2\.9\.(1?\d|20)\b/.test(version)
 
+/** Each test needs a different version of the server, so one of them is always left out. */
+const titleFor = (title: string, applies: boolean, needs: string): string =>
+  applies ? title : `${title} (left out, needs nats-server ${needs})`
+
 async function startServers(): Promise<NatsServer[]> {
   const ports = await Promise.all([freePort(), freePort(), freePort()])
   const routes = ports.map((port) => `nats://127.0.0.1:${port}`).join(', ')
@@ -27,23 +31,27 @@ async function startServers(): Promise<NatsServer[]> {
 }
 
 describeTools('a store on a cluster of three NATS servers', ['nats-server'], () => {
-  it.runIf(losesWrites)('rejects an existing replicated bucket before 2.9.21', { timeout: 240_000 }, async () => {
-    const servers = await startServers()
-    await using cluster = await Cluster.create()
-    const connection = await connect({ servers: servers.map(({ address }) => address) })
-    try {
-      // The request fails until JetStream has elected a leader.
-      await vi.waitFor(() => new Kvm(connection).create('tsunagi_store', { history: 1, replicas: 3 }), wait)
-      const store = (await cluster.start('a')).store({ engine: nats({ servers: connection.getServer() }) })
-      await expect(store.ready(wait)).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
-    } finally {
-      await connection.close()
-      await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
-    }
-  })
+  it.runIf(losesWrites)(
+    titleFor('rejects an existing replicated bucket', losesWrites, 'before 2.9.21'),
+    { timeout: 240_000 },
+    async () => {
+      const servers = await startServers()
+      await using cluster = await Cluster.create()
+      const connection = await connect({ servers: servers.map(({ address }) => address) })
+      try {
+        // The request fails until JetStream has elected a leader.
+        await vi.waitFor(() => new Kvm(connection).create('tsunagi_store', { history: 1, replicas: 3 }), wait)
+        const store = (await cluster.start('a')).store({ engine: nats({ servers: connection.getServer() }) })
+        await expect(store.ready(wait)).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
+      } finally {
+        await connection.close()
+        await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
+      }
+    },
+  )
 
   it.skipIf(losesWrites)(
-    'loses no acknowledged write when its server is killed (needs 2.9.21)',
+    titleFor('loses no acknowledged write when its server is killed', !losesWrites, '2.9.21'),
     { timeout: 240_000 },
     async () => {
       const servers = await startServers()

@@ -6,7 +6,7 @@ const REASON = /\((?:left out, )?needs /
 
 /**
  * After a run, lists the skipped groups and their prerequisites. With `TSUNAGI_REQUIRE_INTEROP=1` a skipped test fails
- * the run, except those that need the libraries of the Mix project in `test/interop/phoenix`.
+ * the run, except those that need something that Debian lacks, such as the libraries in `test/interop/phoenix`.
  */
 export class SkippedReporter implements Reporter {
   /** Whether the run was filtered to specific tests, in which case skipped tests are not reported. */
@@ -44,7 +44,9 @@ export class SkippedReporter implements Reporter {
         .map(([group, count]) => `\n  ${group}: ${count} ${count === 1 ? 'test' : 'tests'}`),
     ) as [string[], string[]]
     if (leftOut.length > 0) {
-      process.stdout.write(`\nLEFT OUT without the libraries of test/interop/phoenix, or Gleam:${leftOut.join('')}\n`)
+      process.stdout.write(
+        `\nLEFT OUT, because they need software that the setup scripts do not install:${leftOut.join('')}\n`,
+      )
     }
     if (skipped.length === 0) return
     const why =
