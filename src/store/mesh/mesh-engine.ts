@@ -80,6 +80,8 @@ const STORE_FEATURE = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
 /** Maximum number of snapshot changes delivered per event loop turn. */
 const CHANGES_PER_TURN = 2000
+/** Undelivered changes keep a released table in memory, so they must outpace the snapshot that replaces it. */
+const RELEASED_CHANGES_PER_TURN = 30_000
 /** How long the application has to connect its node after opening a store, before the store may start alone. */
 const CONNECT_GRACE_MS = 50
 /** Shared by all messages, which is safe because sending copies the bytes. */
@@ -432,7 +434,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #flush = (): void => {
     this.#isFlushDue = false
     if (this.#isClosed) return
-    this.#changes.deliver(CHANGES_PER_TURN)
+    this.#changes.deliver(this.#replica.outdated.isReleased ? RELEASED_CHANGES_PER_TURN : CHANGES_PER_TURN)
     this.#replica.flush(this.#context.clock.now())
     this.#executeActions()
     this.#readIndex.advance()
