@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
 import { read } from './pages.ts'
 
-/** The rows of the first table that has a column for small messages, without the separator row. */
+/** The rows of the first table that has a column for the CPU time of a call, without the separator row. */
 function messageTable(page: string): string[][] {
-  const [table = ''] = /^\| \| Small messages\/s[\s\S]*?(?=\n\n)/m.exec(read(page)) ?? []
+  const [table = ''] = /^\| \| CPU per call[\s\S]*?(?=\n\n)/m.exec(read(page)) ?? []
   const rows = table.split('\n').filter((row) => !row.startsWith('|---'))
   return rows.map((row) =>
     row

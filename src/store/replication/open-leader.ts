@@ -368,9 +368,12 @@ export class OpenLeader extends LogLeader {
   #continueMerge(): void {
     if (this.#merge?.isComplete !== true) return
     const { peer, joinId } = this.#merge
+    const wasResolving = this.#isResolvingConflicts
     const { operations, discarded, done } = this.#merge.finish()
     for (const operation of operations) this.appendOwn(operation)
     if (discarded.length > 0) this.replica.send(peer, { kind: 'merge-discarded', joinId, discarded })
+    // The sessions go out with the last part's values. A successor that had only the values would repeat their requests.
+    if (!wasResolving && this.#isResolvingConflicts) return this.#continueMerge()
     if (!done) return
     this.#merge = undefined
     this.#processJoins()

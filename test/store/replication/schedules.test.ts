@@ -35,6 +35,12 @@ describe('random schedules', () => {
     if (!options.voters) expect(seen.conflicts).toBeGreaterThan(0)
   })
 
+  it("never separate a merge's last values from its client sessions", () => {
+    for (const seed of [5068, 6894]) {
+      expect(checkSchedule({ voters: false, durable: false, seed }).acknowledged).toBeGreaterThan(0)
+    }
+  })
+
   it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))
