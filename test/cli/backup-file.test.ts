@@ -68,7 +68,7 @@ test('a failed export keeps the previous file, and a successful one makes it pri
   await expect(writeBackupFile(path, HEADER, failing())).rejects.toThrow('connection lost')
   expect([readdirSync(folder.path), readFileSync(path, 'utf8')]).toEqual([['backup'], 'yesterday'])
 
-  await writeBackupFile(path, HEADER, pages())
+  await writeBackupFile(path, HEADER, pages(entry('apple', 1)))
   expect(statSync(path).mode & 0o777).toBe(0o600)
 })
 
