@@ -107,7 +107,7 @@ export class PostgresServer implements AsyncDisposable {
     for (const name of ['postmaster.pid', `.s.PGSQL.${this.port}.lock`]) rmSync(join(this.#directory, name))
   }
 
-  /** Stops all responses, also on existing connections, until {@link PostgresServer.resume}. */
+  /** Stops all responses, even on existing connections, until {@link PostgresServer.resume}. */
   freezeAll(): void {
     this.freeze()
     this.#signalAll('SIGSTOP')
