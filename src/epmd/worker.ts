@@ -8,6 +8,7 @@ const send = (message: ThreadMessage): void => parentPort?.postMessage(message)
 
 const server = new EpmdServer({
   ...(workerData as ThreadOptions),
+  inherit: true,
   logger: createLogger((level, data, text) => send({ type: 'log', level, data: { ...data, err: undefined }, text })),
 })
 server.on('addresses', (addresses) => send({ type: 'listening', addresses }))

@@ -54,3 +54,20 @@ it('a node that starts next to a frozen one can write before calls time out, but
   await expect.poll(() => b.run(({ node }) => node.isReady()), { timeout: 30_000 }).toBe(true)
   expect(await b.run(({ store }) => [store.peek('cart'), store.peek('meanwhile')])).toEqual([3, 1])
 })
+
+it.each(['SIGKILL', 'close'])('a node finds a busy peer after the process with the EPMD exits (%s)', async (how) => {
+  await using nodes = await StoreNodes.start([B], { ...OPTIONS, lease: 10_000 }, { cluster: 'shop' })
+  const [epmdOwner] = nodes.all as [StoreNode]
+  const a = await nodes.start(A)
+  await a.run(ready, 1)
+  await a.run(async ({ store }) => void (await store.put('cart', 3, { durability: 'all' })))
+
+  a.process.kill('SIGSTOP')
+  if (how === 'close') await epmdOwner.run(({ node }) => node.close())
+  await epmdOwner.process[Symbol.asyncDispose]()
+  const c = await nodes.start({ name: 'c@127.0.0.1' })
+  await expect(c.run(({ store }) => store.ready({ timeout: 2500 }))).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+
+  a.process.kill('SIGCONT')
+  expect(await c.run(({ store }) => store.get('cart'))).toBe(3)
+})

@@ -1,8 +1,10 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { EpmdError } from '../../src/epmd/client.ts'
+import { startEpmd } from '../../src/epmd/server.ts'
 import { type EpmdDirectory, withFailoverRetry } from '../../src/node/epmd-directory.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { Cluster } from './cluster.ts'
 
 const NAMES = [{ name: 'a', port: 4711 }]
 
@@ -50,4 +52,14 @@ it('does not retry a remote EPMD', async () => {
   await expect(directory(clock, clock.now() + 300).names('altair')).rejects.toMatchObject({
     code: 'ERR_EPMD_UNREACHABLE',
   })
+})
+
+it('connects to a local peer while the EPMD is failing over', async () => {
+  await using cluster = await Cluster.create()
+  await using epmd = await startEpmd({ port: cluster.epmdPort })
+  const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+
+  await epmd.close()
+  await a.connect(b.name)
+  expect(a.nodes()).toEqual([b.name])
 })
