@@ -58,6 +58,7 @@ export class OpenReplica extends MergingReplica {
   readonly #guard: LeadershipGuard
   readonly #openedAt: number
   #isLeaving = false
+  #isSealed = false
   /** This replica has joined the store before, so it ranks above empty replicas. */
   #hasData = false
   #highestTerm = 0
@@ -367,6 +368,7 @@ export class OpenReplica extends MergingReplica {
       withData.map(([name]) => name),
       predecessor,
     )
+    if (this.#isSealed) this.leading.seal()
 
     this.startTerm(0)
     this.setLeader(this.options.self)
@@ -421,8 +423,12 @@ export class OpenReplica extends MergingReplica {
     return this.refusal() === undefined ? 'pending' : 'done'
   }
 
-  /** See {@link OpenLeader.seal}. */
+  /**
+   * See {@link OpenLeader.seal}. It also applies if this replica leads later, because it would then acknowledge writes
+   * that it has no time to hand over.
+   */
   seal(): void {
+    this.#isSealed = true
     this.leading?.seal()
   }
 

@@ -24,6 +24,10 @@ describe('random deploys', () => {
     expect(average('startedBesideBusy')).toBeGreaterThan(0.05)
   })
 
+  it.each([5107, 6354])('lose no write when a closing follower becomes the leader (seed %d)', (seed) => {
+    expect(checkDeploys({ seed, durable: true }).acknowledged).toBeGreaterThan(0)
+  })
+
   it.each([
     ['nodes leave without handing over', { handsOver: false }],
     ['a leader closes without waiting for its last writes', { seals: false }],
