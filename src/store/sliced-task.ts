@@ -41,6 +41,24 @@ export function* runWhile<T>(steps: Steps<T>, isWanted: () => boolean): Steps<T 
   }
 }
 
+const roots = new Set<readonly unknown[]>()
+
+/**
+ * Runs steps while large values stay reachable from a global variable.
+ *
+ * The locals of a running generator are on the stack, which V8 scans only in the final pause of a collection. If nothing
+ * else refers to a large value, incremental marking can finish within one slice without having seen it, and the pause
+ * then marks all of it: about 500 ms for a million entries.
+ */
+export function* withRoots<T>(values: readonly unknown[], steps: Steps<T>): Steps<T> {
+  roots.add(values)
+  try {
+    return yield* steps
+  } finally {
+    roots.delete(values)
+  }
+}
+
 /** Runs steps in the background, one slice per turn of the event loop. It keeps the process alive until it is done. */
 export class SlicedTask<T> {
   readonly #steps: Steps<T>

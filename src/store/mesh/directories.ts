@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Saved } from '../replication/actions.ts'
 import { mergeSaved, savedVector } from '../replication/merge-saved.ts'
-import { runToEnd, type Steps } from '../sliced-task.ts'
+import { runToEnd, type Steps, withRoots } from '../sliced-task.ts'
 import { StoreError } from '../store-error.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
@@ -232,10 +232,10 @@ export class Directories {
       try {
         const last = yield* readLastVersion(path, reader)
         if (last === undefined || (saved !== undefined && savedVector(saved).covers(last))) continue
-        const { saved: other } = yield* this.#read(path, saved)
+        const { saved: other } = yield* withRoots([saved], this.#read(path, saved))
         if (other === undefined) continue
         if (saved === undefined || savedVector(other).coversAll(savedVector(saved).copy())) saved = other
-        else saved = yield* mergeSaved(saved, other, `${node}#${randomUUID()}`, reader)
+        else saved = yield* withRoots([saved, other], mergeSaved(saved, other, `${node}#${randomUUID()}`, reader))
       } finally {
         lock.release()
       }

@@ -5,7 +5,7 @@ import { Log, type LogEntry, noTerm } from '../replication/log.ts'
 import type { TableState } from '../replication/snapshot.ts'
 import { Table } from '../replication/table.ts'
 import { TableEntries } from '../replication/table-entries.ts'
-import type { Steps } from '../sliced-task.ts'
+import { type Steps, withRoots } from '../sliced-task.ts'
 import type { StoredEntry, ValueReader } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { takeMergeOrigins, takeOrigin } from './disk-origins.ts'
@@ -61,7 +61,10 @@ export function* readDirectory(directory: string, options: ReadOptions): Steps<D
   let logBytes = 0
   for (const logNumber of logs) {
     const path = join(directory, `${logNumber}.log`)
-    const found = yield* readRecords(path, options.reader, (record) => replay.add(record))
+    const found = yield* withRoots(
+      [replay],
+      readRecords(path, options.reader, (record) => replay.add(record)),
+    )
     logBytes += found?.offset ?? statSync(path).size
     invalid = found && { ...found, logNumber }
     if (invalid !== undefined) break
@@ -103,7 +106,7 @@ function* readTable(path: string, { reader, shareWith }: ReadOptions): Steps<Tab
   let end: Extract<RecordContent, { kind: 'end' }> | undefined
   let count = 0
 
-  const invalid = yield* readRecords(path, reader, (record) => {
+  const reading = readRecords(path, reader, (record) => {
     if (record.kind === 'position') lastIncluded = record.lastIncluded
     if (record.kind === 'end') end = record
     if (record.kind !== 'values') return
@@ -116,6 +119,7 @@ function* readTable(path: string, { reader, shareWith }: ReadOptions): Steps<Tab
     }
   })
 
+  const invalid = yield* withRoots([entries], reading)
   if (invalid !== undefined) throw new DamagedError(`${path} is damaged at byte ${invalid.offset}: ${invalid.reason}`)
   if (lastIncluded === undefined || end?.size !== count) throw new DamagedError(`${path} is incomplete`)
   return { lastIncluded, entries, vector: end.vector, sessions: end.sessions }
