@@ -218,12 +218,23 @@ export class IncomingCall implements CurrentCall {
         this.#send(ITEM, value as unknown as Term)
         return transport.whenWritable(node)
       },
-      end: (failure) => (failure === undefined ? this.#conclude(RESULT, undefined) : this.fail(failure.error, errors)),
+      end: (failure) => {
+        if (failure === undefined) this.#endStream(RESULT, undefined)
+        else this.#endStream(ERROR, describeError(failure.error, errors))
+      },
     })
 
     if (this.#isCanceled) return this.cancel()
     transport.send(node, [STREAM, this.#id])
     this.#producer.start()
+  }
+
+  /** An open stream has no timeout, so its end waits for room on the connection instead of being dropped. */
+  #endStream(kind: Atom, value: Term): void {
+    const { node, transport } = this.#session
+    const congested = this.#isCanceled ? undefined : transport.whenWritable(node)
+    if (congested === undefined) this.#conclude(kind, value)
+    else void congested.then(() => this.#endStream(kind, value))
   }
 
   #send(kind: Atom, value: Term): void {

@@ -54,12 +54,13 @@ export class CallTransport {
     }
   }
 
-  /** Sends a small message that has no failure path. It is dropped if the peer has stopped reading. */
+  /** Sends a small message that has no failure path. If the connection is full, it is sent when there is room. */
   notify(node: Atom, message: WireMessage): void {
     try {
       this.send(node, message)
     } catch (error) {
       if (!hasCode(error, 'ERR_LINK_FULL')) throw error
+      void this.whenWritable(node)?.then(() => this.notify(node, message))
     }
   }
 

@@ -8,6 +8,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { StreamConsumer } from '../../../src/kernel/calls/streams.ts'
 import type { TestClusterOptions } from '../../../src/testing/cluster.ts'
+import type { TsunagiNode } from '../../../src/tsunagi-node.ts'
 import { failure } from '../rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
@@ -213,5 +214,52 @@ describe('a stream', () => {
     const accepted = Array.from({ length: 100 }, (_, i) => consumer.push(i, 1))
 
     expect(accepted.filter(Boolean)).toHaveLength(64)
+  })
+})
+
+describe('a stream over a connection that is full for a while', () => {
+  const limits = { linkHighWater: 10_000, linkMax: 20_000 }
+
+  /** Pauses `to`, and sends to it until the connection rejects messages. */
+  function fill(cluster: { pause(node: TsunagiNode): void }, from: TsunagiNode, to: TsunagiNode): void {
+    cluster.pause(to)
+    expect(() => {
+      for (let i = 0; i < 10_000; i++) from.send({ name: 'nobody', node: to.name }, new Uint8Array(5000))
+    }).toThrow(expect.objectContaining({ code: 'ERR_LINK_FULL' }))
+  }
+
+  it('continues although its acknowledgements could not be sent', async () => {
+    const { cluster, caller, callee, feed, remote } = await setup('another node', { limits })
+    const stream = await remote.count(100)
+    await vi.waitFor(() => expect(feed.produced).toBe(64), 10_000)
+    await roundTrip(caller)
+
+    fill(cluster, caller, callee)
+    for (let i = 0; i < 64; i++) await stream.next()
+    cluster.resume(callee)
+
+    expect(await toArray(stream)).toHaveLength(36)
+  })
+
+  it('ends although the end could not be sent', async () => {
+    const { cluster, caller, callee } = await setup('another node', { limits })
+    const mayEnd = deferred()
+    const single = {
+      async *item() {
+        yield 1
+        await mayEnd.promise
+      },
+    }
+    callee.expose({ single })
+    const stream = await caller.proxy<typeof single>('single').item()
+    await stream.next()
+
+    fill(cluster, callee, caller)
+    mayEnd.resolve()
+    // All microtasks have run by then, so the generator has returned.
+    await setTimeout()
+    cluster.resume(caller)
+
+    expect(await stream.next()).toEqual({ done: true, value: undefined })
   })
 })
