@@ -1,6 +1,6 @@
 // An actor has up to two keys in the store:
 //
-//   actor:Class:Id   [1, Owner, Alarm, State, [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]]]
+//   actor:Class:Id   [1, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]]]
 //   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
 //
 // A record is written only by compare-and-set, and an instance claims it with such a write before it runs any code.
@@ -29,7 +29,8 @@ type StoredRecord = readonly [
   format: number,
   owner: string | null,
   alarm: number | null,
-  state: unknown,
+  /** Empty while the actor has its initial state. A list, because a state can be `undefined`. */
+  state: readonly unknown[],
   sessions: readonly StoredSession[],
 ]
 
@@ -74,10 +75,11 @@ export class ActorRecord {
     committer: Committer,
     activation: { abort(reason: Term): void },
   ) {
-    const [, owner = null, alarm = null, state, sessions = []] = entry === undefined ? [] : parse(address, entry.bytes)
+    const [, owner = null, alarm = null, state = [], sessions = []] =
+      entry === undefined ? [] : parse(address, entry.bytes)
     this.owner = owner
     this.alarm = alarm
-    this.state = state === undefined ? undefined : encodeValue(state)
+    this.state = state.length === 0 ? undefined : encodeValue(state[0])
     this.sessions = new Sessions(sessions)
     this.version = entry?.version
     this.#address = address
@@ -137,7 +139,8 @@ export class ActorRecord {
     this.#queued = undefined
 
     const { alarm } = this
-    const value = exact([FORMAT, this.owner, alarm, this.state, this.sessions.toStored()] satisfies StoredRecord)
+    const state = this.state === undefined ? [] : [this.state]
+    const value = exact([FORMAT, this.owner, alarm, state, this.sessions.toStored()] satisfies StoredRecord)
     const expected = this.version ?? 'absent'
     const ttl = this.expires ? SESSION_TTL_MS : undefined
     const writes: (Put | Delete)[] = [{ kind: 'put', key: RECORD_PREFIX + this.#address, value, expected, ttl }]

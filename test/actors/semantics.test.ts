@@ -194,6 +194,25 @@ describe('an actor', () => {
     expect(host.store({ name: 'tsunagi_actor_store' }).entry('actor:Room:lobby')?.expiresAt).toBeTypeOf('number')
   })
 
+  it('keeps a state of undefined when it moves', async () => {
+    class Seat extends Actor {
+      override state: string | undefined = 'reserved'
+      free() {
+        this.state = undefined
+      }
+      get() {
+        return this.state
+      }
+    }
+    const { caller, host, addHost } = await startHosts({ Seat })
+    await caller.actor<Seat>('Seat', 'a').free()
+
+    await addHost({ Seat })
+    await host.leave()
+
+    expect(await caller.actor<Seat>('Seat', 'a').get()).toBeUndefined()
+  })
+
   it('gets the fields that a new version adds to the initial state', async () => {
     class Tagged extends Log {
       override state = { items: [] as unknown[], tag: 'new' }

@@ -155,7 +155,8 @@ class ActorSchedule implements World {
   #written(key: string, bytes: Buffer | undefined): void {
     const value = bytes && decodeValue(bytes.subarray(1))
     if (key.startsWith(RECORD_PREFIX)) {
-      const [, , , state, sessions] = value as [unknown, unknown, unknown, ...Parameters<History['committed']>]
+      type Committed = Parameters<History['committed']>
+      const [, , , [state], sessions] = value as [unknown, unknown, unknown, [Committed[0]], Committed[1]]
       return this.#check(() => this.#history(key.slice(RECORD_PREFIX.length)).committed(state, sessions))
     }
 
