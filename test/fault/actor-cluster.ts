@@ -8,7 +8,6 @@ import { fileURLToPath } from 'node:url'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
-import type { PostgresServer } from '../support/postgres-server.ts'
 
 export const HOSTS = ['a', 'b', 'c'] as const
 /** A node that only calls, and is never the victim of a fault. */
@@ -20,6 +19,15 @@ const PAUSE_MS = 300
 const POLL_MS = 25
 const PROGRESS_TIMEOUT_MS = 120_000
 const FIXTURE = fileURLToPath(new URL('fixtures/actor-node.mjs', import.meta.url))
+
+/** A database server, and its URL at another port. */
+export interface Database {
+  readonly name: string
+  readonly port: number
+  urlAt(port: number): string
+}
+
+export type StoreKind = 'default' | 'members' | Database
 
 /** One round of a caller: a read and two additions, which were sent together. */
 interface Round {
@@ -82,7 +90,7 @@ class Gate {
 
 /** Three processes that host and call actors, and one that only calls. Gates between them cause partitions. */
 export class ActorCluster implements AsyncDisposable {
-  readonly #kind: 'default' | 'members' | PostgresServer
+  readonly #kind: StoreKind
   readonly #leaseMs: number
   readonly #directory = mkdtempSync(join(tmpdir(), 'tsunagi-actors-'))
   readonly #gates: Gate[] = []
@@ -94,7 +102,7 @@ export class ActorCluster implements AsyncDisposable {
   readonly #progress = new Map<string, number>()
   #starts = 0
 
-  constructor(kind: 'default' | 'members' | PostgresServer, leaseMs: number) {
+  constructor(kind: StoreKind, leaseMs: number) {
     this.#kind = kind
     this.#leaseMs = leaseMs
   }
@@ -213,8 +221,7 @@ export class ActorCluster implements AsyncDisposable {
 
   #storeDefaults(name: string): object | string {
     if (this.#kind === 'default') return {}
-    if (this.#kind !== 'members')
-      return `postgres://tsunagi@127.0.0.1:${this.#ports.get(`${name} ${DATABASE}`)}/postgres`
+    if (this.#kind !== 'members') return this.#kind.urlAt(this.#ports.get(`${name} ${DATABASE}`) as number)
     return { members: HOSTS.map((host) => `${host}@127.0.0.1`), directory: join(this.#directory, name) }
   }
 

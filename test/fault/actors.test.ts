@@ -2,9 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, it } from 'vitest'
 import { missingForPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { Random } from '../support/random.ts'
+import { RedisServer } from '../support/redis-server.ts'
 import { seed } from '../support/seed.ts'
-import { describeSkipped } from '../support/tools.ts'
-import { ActorCluster, HOSTS } from './actor-cluster.ts'
+import { describeSkipped, hasTool } from '../support/tools.ts'
+import { ActorCluster, HOSTS, type StoreKind } from './actor-cluster.ts'
 
 /** The number of faults for each kind of store. `npm run check:actors` injects many more. */
 const FAULTS = Number(process.env.TSUNAGI_ACTOR_FAULTS ?? 4)
@@ -40,8 +41,8 @@ const partition: Fault = async (cluster, victim, random) => {
   cluster.isolate(victim, 'open')
 }
 
-async function injectFaults(kind: 'default' | 'members' | PostgresServer, faults: readonly Fault[]) {
-  const name = typeof kind === 'string' ? kind : 'PostgreSQL'
+async function injectFaults(kind: StoreKind, faults: readonly Fault[]) {
+  const name = typeof kind === 'string' ? kind : kind.name
   const random = new Random(seed)
   await using cluster = new ActorCluster(kind, LEASE_MS)
   await cluster.startAll()
@@ -61,8 +62,18 @@ const FLAWLESS = { lost: 0, doubled: 0, staleReads: 0 }
 function onPostgres(): void {
   it('survive kills, freezes, partitions and deploys', async ({ expect }) => {
     await using server = await PostgresServer.start()
+    const urlAt = (port: number) => `postgres://tsunagi@127.0.0.1:${port}/postgres`
 
-    expect(await injectFaults(server, ALL_FAULTS)).toMatchObject(FLAWLESS)
+    expect(await injectFaults({ name: 'PostgreSQL', port: server.port, urlAt }, ALL_FAULTS)).toMatchObject(FLAWLESS)
+  })
+}
+
+function onRedis(): void {
+  it('survive kills, freezes, partitions and deploys', async ({ expect }) => {
+    await using server = await RedisServer.start()
+    const urlAt = (port: number) => `redis://127.0.0.1:${port}`
+
+    expect(await injectFaults({ name: 'Redis', port: server.port, urlAt }, ALL_FAULTS)).toMatchObject(FLAWLESS)
   })
 }
 
@@ -77,4 +88,7 @@ describe.concurrent('actors in real processes', { tags: ['long'], timeout: 120_0
 
   if (missingForPostgres.length === 0) describe('on PostgreSQL', onPostgres)
   else describeSkipped('on PostgreSQL', missingForPostgres, onPostgres)
+
+  if (hasTool('redis-server')) describe('on Redis', onRedis)
+  else describeSkipped('on Redis', ['redis-server'], onRedis)
 })
