@@ -2,17 +2,17 @@ import { parseArgs } from 'node:util'
 
 export const help = `Usage: npm run bench [-- OPTIONS]
 
-  --only A,B      only these works (send, call, codec, import, idle, process, monitors, mesh, cluster, pubsub,
-                  store)
-                  and these participants (raw, tsunagi, tsunagi-released, tsunagi-erlang, erlang-tsunagi, erlang,
-                  tsunagi-tls and so on, nats, moleculer; of
-                  pubsub: tsunagi, tsunagi-nats, nats, redis, erlang, events; of store: tsunagi, tsunagi-disk, tsunagi-nats, nats,
-                  redis)
-  --quick         three short rounds of the first table, without TLS and brokers, in about two minutes
-  --rounds N      rounds of every participant in sequence (5)
-  --ms N          length of one measurement in ms (600)
-  --markdown FILE write the report into FILE too, between its lines <!-- bench --> and <!-- /bench -->
-  --report        measure nothing: print results/latest.json again
+  --only A,B      run only these workloads and participants
+                    workloads: send, call, codec, import, idle, process, monitors, mesh, cluster, pubsub, store
+                    participants: raw, tsunagi, tsunagi-released, tsunagi-erlang, erlang-tsunagi, erlang,
+                      tsunagi-tls and so on, nats, moleculer
+                    for pubsub: tsunagi, tsunagi-nats, nats, redis, erlang, events
+                    for store: tsunagi, tsunagi-disk, tsunagi-nats, nats, redis
+  --quick         three short rounds of messages and calls, without TLS and brokers (about two minutes)
+  --rounds N      number of rounds (default: 5)
+  --ms N          duration of each measurement in ms (default: 600)
+  --markdown FILE also write the report to FILE, between the lines <!-- bench --> and <!-- /bench -->
+  --report        print results/latest.json again, without measuring
   --help
 `
 

@@ -1,0 +1,57 @@
+/**
+ * `npm run bench:all [-- SECTION …]`: measures every figure in `docs/benchmarks.md`, and writes the reports to
+ * `results/all.md`. Takes about 25 minutes. Exits with 1 if a benchmark fails, or reports a missed target that way.
+ */
+import { spawnSync } from 'node:child_process'
+import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { fileURLToPath } from 'node:url'
+import { describeMachine, describeVersions } from './harness/machine.mjs'
+
+/** @type {Record<string, string>} */
+const COMMANDS = {
+  calls: 'node compare.mjs',
+  actors: 'node actors.mjs',
+  'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
+  'write-cost': 'node cost.mjs --only writes',
+  servers: 'node server-engines.mjs',
+  'consistent-reads': 'node consistent-reads.mjs --seconds 1',
+  'large-store': 'node large-store.mjs',
+  bullmq: 'node bullmq.mjs --only memory,copies,disks --workers 1',
+  'large-queue': 'node large-queue.mjs',
+  elixir: 'elixir elixir.exs 3',
+}
+
+const directory = fileURLToPath(new URL('.', import.meta.url))
+const reportFile = new URL('results/all.md', import.meta.url)
+
+const sections = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(COMMANDS)
+const unknown = sections.find((name) => !Object.hasOwn(COMMANDS, name))
+if (unknown !== undefined) {
+  console.error(`There is no section "${unknown}". Use ${Object.keys(COMMANDS).join(', ')}.`)
+  process.exit(2)
+}
+
+mkdirSync(new URL('.', reportFile), { recursive: true })
+const setup = Object.entries({ ...describeMachine(), ...describeVersions() }).map(
+  ([name, value]) => `- ${name}: ${value}`,
+)
+writeFileSync(reportFile, `# Benchmark results\n\n${setup.join('\n')}\n`)
+
+for (const name of sections) {
+  const command = COMMANDS[name] ?? ''
+  const [program = '', ...args] = command.split(' ')
+  const startedAt = performance.now()
+  const { error, signal, status, stdout } = spawnSync(program, args, {
+    cwd: directory,
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  if (status !== 0) process.exitCode = 1
+
+  const seconds = Math.round((performance.now() - startedAt) / 1000)
+  const outcome =
+    error === undefined ? `exited with ${signal ?? status} after ${seconds} s` : `failed: ${error.message}`
+  const section = `\n## ${name}\n\n\`${command}\` ${outcome}.\n\n${stdout ?? ''}`
+  appendFileSync(reportFile, section)
+  console.log(section)
+}
