@@ -225,6 +225,23 @@ describe('leave()', () => {
     expect(store.status.size).toBe(2 * KEYS)
   })
 
+  it('finishes when two nodes that lead different stores leave together', async () => {
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.join('a'), await cluster.join('b')]
+    await a.store({ name: 'sessions' }).put('cart', 3)
+    await b.store({ name: 'queues' }).put('job', 1)
+    const successor = await cluster.join('new')
+    const open = (node: TsunagiNode) => ['sessions', 'queues'].map((name) => node.store({ name }))
+    await Promise.all([a, b, successor].flatMap(open).map((store) => store.ready({ nodes: 2, ...WAIT_FOR_STORE })))
+    expect(open(successor).map(({ status }) => status.loader)).toEqual([a.name, b.name])
+
+    await Promise.all([a, b].map((node) => node.leave({ deadline: Number.POSITIVE_INFINITY })))
+
+    const [sessions, queues] = open(successor)
+    expect([await sessions?.get('cart'), await queues?.get('job')]).toEqual([3, 1])
+    expect(cluster.lines('error', '')).toEqual([])
+  })
+
   it('waits for another process of the same program to open the store', async () => {
     await using cluster = await Cluster.create()
     const options = { name: undefined, cluster: 'shop' } as unknown as StartOptions

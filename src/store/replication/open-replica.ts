@@ -398,11 +398,11 @@ export class OpenReplica extends MergingReplica {
   // Leaving
 
   /**
-   * Prepares to leave, and reports whether a remaining node has this replica's data. Call it until the result is no
-   * longer `pending`. If a follower and its leader are both leaving, the follower waits for the leader, because it may
-   * have the only other copy.
+   * Prepares to leave, and reports whether a remaining node has this replica's data. Call it until the result is `done`
+   * or `no-successor`. If a follower and its leader are both leaving, the follower `awaits-leader` until that has
+   * closed, because it may have the only other copy.
    */
-  handOver(isStaying: (peer: string) => boolean): 'done' | 'pending' | 'no-successor' {
+  handOver(isStaying: (peer: string) => boolean): 'done' | 'pending' | 'awaits-leader' | 'no-successor' {
     if (!this.#isLeaving) {
       this.#isLeaving = true
       this.#sendHello()
@@ -418,7 +418,8 @@ export class OpenReplica extends MergingReplica {
       leading.prioritizeOneCopy(isConfirmed ? [] : staying)
       return isConfirmed ? 'done' : 'pending'
     }
-    if (this.ready && leader !== undefined && isStaying(leader)) return 'done'
+    if (leader !== undefined && !isStaying(leader)) return 'awaits-leader'
+    if (this.ready) return 'done'
     // Without a node that may lead, nothing can be copied.
     return this.refusal() === undefined ? 'pending' : 'done'
   }

@@ -155,7 +155,7 @@ class Deploys implements SimulationObserver {
     const { name } = process
     const endsAt = simulation.now + HANDOVER_TIMEOUT_MS
     const isStaying = (peer: string): boolean => !this.#announcements.has(`${name} ${peer}`)
-    const isPending = (): boolean => handsOver && replica.handOver(isStaying) === 'pending'
+    const progress = () => (handsOver ? replica.handOver(isStaying) : 'done')
 
     this.#leaving.add(name)
     if (this.#running.some((other) => other.replica.role === 'joining')) this.#report.leftDuringCopy++
@@ -167,13 +167,14 @@ class Deploys implements SimulationObserver {
     const announcedAt = simulation.now
     yield* this.#until(() => unanswered.size === 0 || simulation.now - announcedAt > 1000)
 
-    yield* this.#until(() => !isPending() || simulation.now >= endsAt)
+    yield* this.#until(() => progress() !== 'pending' || simulation.now >= endsAt)
+    const maxWaitMs = progress() === 'awaits-leader' ? Number.POSITIVE_INFINITY : LEASE_MS
     yield this.#random.next() ** 3 * 1000
 
-    const sealedUntil = Math.min(endsAt, simulation.now + LEASE_MS)
+    const sealedUntil = Math.min(endsAt, simulation.now + maxWaitMs)
     while (seals && simulation.now < sealedUntil) {
       replica.seal()
-      if (!isPending()) break
+      if (!['pending', 'awaits-leader'].includes(progress())) break
       yield POLL_MS
     }
     simulation.close(process)
