@@ -54,7 +54,8 @@ export async function withCliNode<T>(
   }
 }
 
-interface ConnectivityOptions {
+/** How far a CLI node connects. */
+export interface ConnectivityOptions {
   /** Aborts the connection attempt. */
   readonly signal?: AbortSignal
   readonly mesh?: boolean

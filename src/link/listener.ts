@@ -3,6 +3,7 @@ import { TsunagiError } from '../base/errors.ts'
 import { FailureBudget } from '../base/failure-budget.ts'
 import { defaultLimits, type Limits } from '../base/limits.ts'
 import type { Logger } from '../base/logger.ts'
+import { isCliNode } from '../base/node-name.ts'
 import type { Carrier } from './carrier.ts'
 import { ConnectError } from './errors.ts'
 import type { AcceptConfig, Decision } from './handshake-state.ts'
@@ -295,10 +296,10 @@ export class FailureLog {
 }
 
 /**
- * Port scans and health checks close without sending anything. If two nodes dial each other, one connection always
- * fails.
+ * Port scans and health checks close without sending anything. The CLI guesses host names, and exits without waiting
+ * for its dials. If two nodes dial each other, one connection always fails.
  */
 export function isHarmless(error: ConnectError): boolean {
-  if (error.code === 'ERR_CONNECT_CLOSED') return error.node === undefined
+  if (error.code === 'ERR_CONNECT_CLOSED') return error.node === undefined || isCliNode(error.node)
   return error.code === 'ERR_CONNECT_SIMULTANEOUS' || error.code === 'ERR_CONNECT_ALREADY_CONNECTED'
 }

@@ -1,7 +1,8 @@
 /** @module-tag long */
 import { networkInterfaces } from 'node:os'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { startNode, type TsunagiNode } from '../../src/tsunagi.ts'
+import { startEpmd } from '../../src/epmd/server.ts'
+import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster } from '../node/cluster.ts'
 import { launch, runCommand } from './support.ts'
 
@@ -106,6 +107,24 @@ describe('tsunagi status', () => {
     const { code, text } = await runCommand(['status', '--cookie', 'another'], other)
     expect(text).toContain('the cookies differ')
     expect(code).toBe(1)
+  })
+
+  it('asks another node if the one that it has found exits, together with the EPMD', async () => {
+    await using deploy = await Cluster.create()
+    await using epmd = await startEpmd({ port: deploy.epmdPort })
+    const [old, staying] = [await deploy.start('old'), await deploy.start('staying')]
+    old.once('nodedown', () => void Promise.all([old.close(), epmd.close()]))
+
+    const { code, text } = await runCommand(['status', '--json', '--timeout', '30000'], deploy)
+    expect([code, text]).toEqual([0, expect.stringContaining(staying.name)])
+  })
+
+  it('causes no warning on a node whose host name it has to guess', async () => {
+    await using other = await Cluster.create()
+    await other.start('', { name: undefined, sname: 'a@localhost' } as unknown as StartOptions)
+
+    expect(await runCommand(['status', '--timeout', '30000'], other)).toMatchObject({ code: 0 })
+    expect(other.lines('warn', '')).toEqual([])
   })
 
   it('explains how to specify a node if there is none on this host', async () => {
