@@ -40,7 +40,7 @@ export interface ServiceReport {
 interface Instance {
   readonly number: number
   readonly process: SimulatedProcess
-  readonly desk: CallProcessor
+  readonly processor: CallProcessor
   readonly merges: MergeDelivery
   readonly writes: Map<number, Parameters<CallProcessorHost['write']>[2]>
 }
@@ -56,7 +56,8 @@ interface Instance {
  * @throws ScheduleError
  */
 export async function checkService(options: RoleScheduleOptions): Promise<ServiceReport> {
-  return await new ServiceSchedule(options).run()
+  using schedule = new ServiceSchedule(options)
+  return await schedule.run()
 }
 
 class ServiceSchedule extends ScheduledCluster {
@@ -94,6 +95,11 @@ class ServiceSchedule extends ScheduledCluster {
     this.#checkEnd()
     const { merged } = this.#ledger
     return { answered: this.#answers, instances: this.#started, merged, faults: this.faults.counts }
+  }
+
+  /** An instance that is left running keeps its `AsyncLocalStorage` enabled, which slows down all later schedules. */
+  [Symbol.dispose](): void {
+    for (const { processor } of this.#instances.values()) processor.end()
   }
 
   async #runUntil(time: number): Promise<void> {
@@ -145,7 +151,7 @@ class ServiceSchedule extends ScheduledCluster {
 
   change(process: SimulatedProcess, { key, entry, version }: TableChange): void {
     const instance = this.#instances.get(process)
-    if (key === PREFIX + HEAD) instance?.desk.headChanged(entry && decode(entry.bytes), version)
+    if (key === PREFIX + HEAD) instance?.processor.headChanged(entry && decode(entry.bytes), version)
     else if (entry !== undefined) instance?.merges.added(key)
   }
 
@@ -166,7 +172,7 @@ class ServiceSchedule extends ScheduledCluster {
 
   #stop(process: SimulatedProcess, key: string): void {
     if (this.#holders.get(process) !== key) return
-    this.#instances.get(process)?.desk.end()
+    this.#instances.get(process)?.processor.end()
     this.#instances.get(process)?.merges.end()
     this.#instances.delete(process)
     this.#holders.delete(process)
@@ -211,12 +217,13 @@ class ServiceSchedule extends ScheduledCluster {
       later,
       lost: () => this.#stop(process, key),
     }
-    const desk = new CallProcessor(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
-    const state = new ServiceState(desk.draft, {}, () => desk.changed(), {
+    const processor = new CallProcessor(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
+    const state = new ServiceState(processor.draft, {}, () => processor.changed(), {
       prefix: PREFIX,
       full: () => undefined,
     })
-    const service: ServiceInstance = this.#ledger.start(state, this.random.chance(0.5))
+    const isStopped = (): boolean => this.#instances.get(process)?.number !== number
+    const service: ServiceInstance = this.#ledger.start(state, this.random.chance(0.5), isStopped)
 
     const merges = new MergeDelivery(
       {
@@ -233,9 +240,9 @@ class ServiceSchedule extends ScheduledCluster {
         later: (run) => this.#after(process, this.random.below(20), run),
         after: (delay, run) => this.#after(process, delay, run),
       },
-      desk,
+      processor,
     )
-    this.#instances.set(process, { number, process, desk, merges, writes })
+    this.#instances.set(process, { number, process, processor, merges, writes })
     merges.start()
   }
 
@@ -298,7 +305,7 @@ class ServiceSchedule extends ScheduledCluster {
     const to = [...this.#instances.values()].find((instance) => instance.number === number)
     if (to === undefined) return
     const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)
-    this.#deliver(from, to.process, () => to.desk.receive(from.client, calls))
+    this.#deliver(from, to.process, () => to.processor.receive(from.client, calls))
   }
 
   #answer(from: SimulatedProcess, name: string, number: number, { isError, value }: ServiceReply): void {

@@ -43,13 +43,15 @@ export class Ledger {
     this.#fail = fail
   }
 
-  start(state: ServiceState, mergesInSteps: boolean): ServiceInstance {
+  start(state: ServiceState, mergesInSteps: boolean, isStopped: () => boolean): ServiceInstance {
     this.#checkCount(state.keys(), state.get('count'))
     const mergeOne = (key: string, value: Term | undefined): void => this.#merge(state, key, value)
     const instance = {
       handleCall: (request: Term) => {
         const call = request as LedgerCall
-        return call[4] ? Promise.resolve().then(() => this.#handle(state, call)) : this.#handle(state, call)
+        if (!call[4]) return this.#handle(state, call)
+        // A stopped instance can read its successor's writes, but commits nothing.
+        return Promise.resolve().then(() => (isStopped() ? undefined : this.#handle(state, call)))
       },
       recall: Number,
     }
