@@ -222,8 +222,13 @@ class ServiceSchedule extends ScheduledCluster {
       prefix: PREFIX,
       full: () => undefined,
     })
-    const isStopped = (): boolean => this.#instances.get(process)?.number !== number
-    const service: ServiceInstance = this.#ledger.start(state, this.random.chance(0.5), isStopped)
+    const firstHead = table.read(PREFIX + HEAD)?.origin
+    const isReplaced = (): boolean => {
+      const head = table.read(PREFIX + HEAD)
+      if (head === undefined || head.origin.equals(firstHead)) return false
+      return (decoded(head.bytes) as Term[])[2] !== number
+    }
+    const service: ServiceInstance = this.#ledger.start(state, this.random.chance(0.5), isReplaced)
 
     const merges = new MergeDelivery(
       {

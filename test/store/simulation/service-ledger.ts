@@ -43,15 +43,18 @@ export class Ledger {
     this.#fail = fail
   }
 
-  start(state: ServiceState, mergesInSteps: boolean, isStopped: () => boolean): ServiceInstance {
+  start(state: ServiceState, mergesInSteps: boolean, isReplaced: () => boolean): ServiceInstance {
     this.#checkCount(state.keys(), state.get('count'))
     const mergeOne = (key: string, value: Term | undefined): void => this.#merge(state, key, value)
+    const handle = (call: LedgerCall): unknown => {
+      // Such an instance reads another one's writes. It must neither commit nor reply, and a client reports this error.
+      if (isReplaced()) throw new Error('a replaced instance has replied')
+      return this.#handle(state, call)
+    }
     const instance = {
       handleCall: (request: Term) => {
         const call = request as LedgerCall
-        if (!call[4]) return this.#handle(state, call)
-        // A stopped instance can read its successor's writes, but commits nothing.
-        return Promise.resolve().then(() => (isStopped() ? undefined : this.#handle(state, call)))
+        return call[4] ? Promise.resolve(call).then(handle) : handle(call)
       },
       recall: Number,
     }
