@@ -1,4 +1,5 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { HEAD } from '../../src/store/replication/service-keys.ts'
 import { CallProcessor, type CallProcessorHost } from '../../src/store/service/call-processor.ts'
 import type { DraftChanges } from '../../src/store/service/draft.ts'
 import { noted, unchanged } from '../../src/store/service/reply-wrappers.ts'
@@ -29,6 +30,7 @@ function scene(handle: (processor: CallProcessor, request: Term) => unknown, sto
   const processor: CallProcessor = new CallProcessor(host, 'absent')
   return {
     answers,
+    host,
     stored,
     writes,
     call: (number: number, request: Term = '', slot = 0) => processor.receive('client', [{ slot, number, request }]),
@@ -62,6 +64,21 @@ describe('the call processor', () => {
     second.call(1)
     second.turn()
     expect([second.answers, second.stored.get('count')]).toEqual([[[1, 'recalled short']], 1])
+  })
+
+  it('does not reply from a state that a merge has replaced, even before it is told of the change', () => {
+    const { answers, call, host, store, stored, turn } = scene((processor, request) =>
+      request === 'count' ? count(processor) : processor.draft.read('count'),
+    )
+    const lost = vi.spyOn(host, 'lost').mockImplementation(() => {})
+    call(1, 'count')
+    turn()
+    store()
+
+    stored.set(HEAD, [2, 1, 2]).set('count', 7)
+    call(2, 'read')
+    turn()
+    expect([answers, lost.mock.calls.length]).toEqual([[[1, 1]], 1])
   })
 
   it('does not store read-only replies, and does not delay early replies', async () => {

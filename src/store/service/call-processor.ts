@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { soon } from '../../base/turn.ts'
 import type { Term } from '../../term/index.ts'
@@ -121,6 +122,8 @@ export class CallProcessor {
   readonly #retries: Attempt[] = []
   /** Callbacks that wait for the next write. */
   #afterWrite: (() => void)[] = []
+  /** The head's value when the instance started. */
+  readonly #firstHead: Term | undefined
   #writes = 0
   #head: HeadVersion
   #isWriting = false
@@ -133,6 +136,7 @@ export class CallProcessor {
   constructor(host: CallProcessorHost, head: HeadVersion) {
     this.#host = host
     this.#head = head
+    this.#firstHead = host.read(HEAD)
     this.draft = new Draft(host)
   }
 
@@ -185,7 +189,7 @@ export class CallProcessor {
 
   /** Handles a change to the stored {@link HEAD}. After a partition, another instance may have written it. */
   headChanged(head: Term | undefined, version: Version): void {
-    if (Array.isArray(head) && head[2] === this.#host.id) this.#head = version
+    if (this.#isOwnHead(head)) this.#head = version
     else this.#lose()
   }
 
@@ -330,7 +334,7 @@ export class CallProcessor {
 
     const changes = this.draft.take()
     // With nothing to write, there is no fenced write to confirm that this is still the only instance.
-    if (changes.size === 0) return host.isCurrent() ? this.#written(callbacks) : this.#lose()
+    if (changes.size === 0) return this.#isCurrent() ? this.#written(callbacks) : this.#lose()
 
     if (this.#head === 'absent') changes.set(CREATED, Math.round(host.wallClock()))
     changes.set(HEAD, [host.fence, ++this.#writes, host.id])
@@ -342,6 +346,16 @@ export class CallProcessor {
       this.#head = version
       this.#written(callbacks)
     })
+  }
+
+  /** After a merge, the state is replaced at once, but {@link CallProcessor.headChanged} may be called many turns later. */
+  #isCurrent(): boolean {
+    const head = this.#host.read(HEAD)
+    return (this.#isOwnHead(head) || isDeepStrictEqual(head, this.#firstHead)) && this.#host.isCurrent()
+  }
+
+  #isOwnHead(head: Term | undefined): boolean {
+    return Array.isArray(head) && head[2] === this.#host.id
   }
 
   #written(callbacks: readonly (() => void)[]): void {
