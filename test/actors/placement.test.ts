@@ -1,7 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/tsunagi-node.ts'
+import { Cluster } from '../node/cluster.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 
 const SHORT_LEASE = { heartbeat: 200, lease: 1500 }
@@ -55,6 +57,25 @@ describe('placement', () => {
     await expect.poll(() => liveActors(host, added), EVENTUALLY).toBe(0)
 
     expect(new Set(await locate(caller, 30))).toEqual(new Set([host.name, added.name]))
+  })
+
+  it('does not wait for a former host that has restarted under the same name and hosts nothing yet', async () => {
+    await using cluster = await Cluster.create()
+    const [old, staying, caller] = [await cluster.join('old'), await cluster.join('staying'), await cluster.join('c')]
+    const addToAll = (node: TsunagiNode) => Promise.all(range(20).map((id) => node.actor<Log>('Log', `${id}`).add(1)))
+    await old.hostActors({ Log })
+    await addToAll(old)
+    await staying.hostActors({ Log })
+    await expect.poll(() => caller.pg(HOSTS_SCOPE).members('Log'), EVENTUALLY).toHaveLength(2)
+    // The caller is redirected to the old host for about half of the actors, and remembers that.
+    await addToAll(caller)
+
+    await old.leave()
+    const restarted = await cluster.start('old')
+    await restarted.connect(caller.name)
+    await caller.ping(restarted.name)
+
+    expect(await addToAll(caller)).toEqual(range(20).map(() => 3))
   })
 
   it('waits for a host, and explains a timeout if there is none', async () => {
