@@ -1,10 +1,13 @@
 import { randomUUID } from 'node:crypto'
+import { lookup } from 'node:dns/promises'
 import { closeSync, constants, fstatSync, openSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
+import { isLoopbackHost } from '../base/node-name.ts'
+import { ownAddresses } from './listener.ts'
 import { decodeMark, encodeRequest, type NodeEntry, RequestParser } from './wire.ts'
 
 /** How long an inherited node is listed. The bound matters if another program has taken over the node's port. */
@@ -118,8 +121,15 @@ function hostOf(entry: NodeEntry): string | undefined {
   return decodeMark(entry.extra)?.host
 }
 
-function isListening(entry: NodeEntry): Promise<boolean> {
-  const socket = connect({ host: hostOf(entry), port: entry.port, timeout: PROBE_TIMEOUT_MS })
+/** Only local addresses are probed. The file can outlive the machine's address, which then belongs to another machine. */
+async function isListening(entry: NodeEntry): Promise<boolean> {
+  const found = await lookup(hostOf(entry) as string, { all: true }).catch(() => [])
+  const local = found.filter(({ address }) => isLoopbackHost(address) || ownAddresses().includes(address))
+  return (await Promise.all(local.map(({ address }) => accepts(address, entry.port)))).includes(true)
+}
+
+function accepts(host: string, port: number): Promise<boolean> {
+  const socket = connect({ host, port, timeout: PROBE_TIMEOUT_MS })
   return new Promise<boolean>((resolve) => {
     socket.on('error', () => resolve(false))
     socket.on('connect', () => resolve(true))

@@ -98,6 +98,15 @@ test('a node that does not register again is dropped after a minute', async () =
   expect(await names()).toEqual([])
 })
 
+test('a node whose host is not an address of this machine is dropped', async () => {
+  const { startNode, restart, names } = await machine()
+  // Connecting to the unspecified address would reach the node on loopback.
+  await startNode('a', { extra: encodeMark({ host: '0.0.0.0', data: new Uint8Array() }) })
+  await restart()
+
+  expect(await names()).toEqual([])
+})
+
 test('only Tsunagi nodes are saved, and the file is removed with the last one', async () => {
   const { startNode, file } = await machine()
   await startNode('erlang', { extra: new Uint8Array() })
