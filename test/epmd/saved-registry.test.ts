@@ -27,7 +27,8 @@ async function machine() {
     await server?.close()
     rmSync(registryFile(port), { force: true, recursive: true })
   })
-  await restart()
+  // A killed process of another test may have left a file for this port.
+  await restart(() => rmSync(registryFile(port), { force: true }))
 
   return {
     port,

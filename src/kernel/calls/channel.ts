@@ -80,11 +80,6 @@ export class CallChannel implements NodeService {
     this.#attempts.delete(id)
   }
 
-  /** A peer may still send calls for an earlier node with this name. They must be refused, not dropped. */
-  up(): void {
-    this.transport.open()
-  }
-
   down(peer: Atom): void {
     this.#server.down(peer)
     for (const { value: call } of this.#attempts.entries()) if (call.node === peer) call.disconnected()

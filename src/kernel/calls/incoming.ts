@@ -44,7 +44,6 @@ export class CallServer {
   }
 
   serve(service: Atom, handler: CallHandler): () => void {
-    this.#transport.open()
     this.#hasServed = true
     this.#handlers.set(service, handler)
     return () => {

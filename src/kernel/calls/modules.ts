@@ -82,7 +82,7 @@ export class ModuleDirectory {
     if (taken !== undefined) throw new TsunagiError('ERR_NAME_TAKEN', `the module ${taken} is already exposed`)
 
     const scope = this.#openScope()
-    const pid = this.#channel.transport.open()
+    const pid = this.#channel.transport.pid
     this.#channel.serve(SERVICE, (call) => this.#handle(call))
     const withdrawals = modules.map((module) => this.#add(module, scope, pid))
 
@@ -118,7 +118,7 @@ export class ModuleDirectory {
 
   #createPool(module: Atom): ModulePool {
     const scope = this.#openScope()
-    const self = [this.#channel.transport.open()]
+    const self = [this.#channel.transport.pid]
     const group = module.value
 
     return {

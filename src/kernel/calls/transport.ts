@@ -15,24 +15,23 @@ type Receiver = (node: Atom, message: WireMessage, bytes: number) => void
  * that a test with one node behaves like production.
  */
 export class CallTransport {
+  /**
+   * The node's process for typed calls. It exists even while the node serves none: a peer may still send calls that are
+   * meant for an earlier node with this name, and those must be refused instead of being dropped.
+   */
+  readonly pid: Pid
   readonly #core: NodeCore
   readonly #receive: Receiver
   /** A local callee must not inherit the `AsyncLocalStorage` context of its caller, or of another caller. */
   readonly #localScope = new AsyncResource('TsunagiCalls')
   #localQueue: Buffer[] = []
-  #pid: Pid | undefined
 
   constructor(core: NodeCore, receive: Receiver) {
     this.#core = core
     this.#receive = receive
-  }
-
-  /** Starts the node's process for typed calls on first use. @throws TsunagiError `ERR_CLOSED` */
-  open(): Pid {
-    this.#pid ??= this.#core.processes.serve(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
+    this.pid = core.processes.serve(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
       if (peer !== undefined && Array.isArray(message)) this.#receive(peer, message, bytes)
     }).pid
-    return this.#pid
   }
 
   isConnected(node: Atom): boolean {
@@ -46,7 +45,7 @@ export class CallTransport {
    */
   send(node: Atom, message: WireMessage): void {
     if (node !== this.#core.self) {
-      this.#core.peers.linkTo(node)?.send.sendToName(this.open(), PROCESS_NAME, message, false)
+      this.#core.peers.linkTo(node)?.send.sendToName(this.pid, PROCESS_NAME, message, false)
     } else if (this.#localQueue.push(encodeValue(message).bytes) === 1) {
       // A loop of local calls must not keep the event loop from reading sockets.
       if (takeTurn()) soon(this.#deliverLocal)
