@@ -29,7 +29,7 @@ export class CallTransport {
   constructor(core: NodeCore, receive: Receiver) {
     this.#core = core
     this.#receive = receive
-    this.pid = core.processes.serve(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
+    this.pid = core.processes.standIn(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
       if (peer !== undefined && Array.isArray(message)) this.#receive(peer, message, bytes)
     }).pid
   }
