@@ -12,7 +12,7 @@ import { alive, entry } from './wire-peer.ts'
 
 const extra = encodeMark({ host: '127.0.0.1', data: Buffer.from('shop') })
 
-/** A series of EPMDs on one port, and nodes that never register again by themselves. */
+/** A series of EPMDs on one port, and nodes that do not re-register automatically. */
 async function machine() {
   const port = await freePort()
   const clock = new FakeClock()

@@ -228,7 +228,7 @@ export class IncomingCall implements CurrentCall {
     this.#producer.start()
   }
 
-  /** An open stream has no timeout, so its end waits for room on the connection instead of being dropped. */
+  /** An open stream has no timeout, so its last message waits for room on the connection instead of being dropped. */
   #endStream(kind: Atom, value: Term): void {
     const { node, transport } = this.#session
     const congested = this.#isCanceled ? undefined : transport.whenWritable(node)
