@@ -23,6 +23,10 @@ jobs:
         with:
           # The last release is built from the Git history.
           fetch-depth: 0
+      # The Kubernetes control plane is installed from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/long
       - uses: actions/upload-artifact@v4
         if: failure()
