@@ -11,7 +11,7 @@ import { appendLogs, putJob, retireId, setParent, settleDependency, withReplacem
 import { isFinished, isFurtherAlong, isNewerScheduler, isSameJob } from './merge-rules.ts'
 import { Operation } from './operation.ts'
 import type { OriginVector } from './origins.ts'
-import { jobKey } from './parents.ts'
+import { jobKey, waitingParent } from './parents.ts'
 import { type Child, type Deduplication, isExpired, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
 import { SortedJobList } from './sorted-job-list.ts'
@@ -96,6 +96,11 @@ class QueueMerge {
   readonly #incoming = new SortedJobList()
   /** For each of the other side's job ids: the job's final id, or undefined if the job is left out. */
   readonly #finalIds = new Map<string, string | undefined>()
+  /**
+   * The final ids of the incoming jobs that this side already had, for example from an interrupted merge. Workers can
+   * finish and remove these jobs between two steps.
+   */
+  readonly #knownIds = new Set<string>()
   /** The next jobs of the schedulers that the other side changed. They are merged only with their scheduler. */
   readonly #scheduledIds = new Set<string>()
   /** The fields of the last `completed` or `failed` event that the other side stored, by job id. */
@@ -235,6 +240,9 @@ class QueueMerge {
     if (planned === undefined) return
 
     this.#incoming.add(planned)
+    const own = this.#op.queue.jobs.get(planned.id)
+    if (own !== undefined && (own.reruns ?? 0) >= (job.reruns ?? 0)) this.#knownIds.add(planned.id)
+
     if (planned.id === job.id) return
     this.#context.renamed.set(jobKey(this.#op, job.id), { queueKey: this.#key, id: planned.id })
     this.#context.summary.renamed++
@@ -276,7 +284,9 @@ class QueueMerge {
   #mergeChild(oldParentId: string, oldKey: string, child: Child | undefined): void {
     const op = this.#op
     const parentId = this.#finalId(oldParentId)
-    if (parentId === undefined || !(this.#finalIds.has(oldParentId) || op.queue.jobs.has(parentId))) return
+    if (parentId === undefined) return
+    const isParentNew = this.#finalIds.has(oldParentId) && !this.#knownIds.has(parentId)
+    if (!isParentNew && !op.queue.jobs.has(parentId)) return
 
     const renamed = this.#context.renamed.get(oldKey)
     const key = renamed === undefined ? oldKey : `${renamed.queueKey}:${renamed.id}`
@@ -296,6 +306,7 @@ class QueueMerge {
     if (own === undefined) {
       // A job that this side knows can have been removed since it was planned.
       if (job.data === undefined || (op.queues.origins.hasSeen(job.origin) && job.reruns === undefined)) return
+      if (this.#knownIds.has(job.id) && waitingParent(op, job) === undefined) return
     } else {
       const hasRunEnded = this.#other.deleted.get('active')?.has(job.id) === true
       if (!isSameJob(own, job) || !isFurtherAlong(job, own, hasRunEnded)) return
@@ -340,8 +351,8 @@ class QueueMerge {
    * flow, results included, while this side changed the parent.
    */
   #isResultNeeded(op: Operation, job: Job): boolean {
-    const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
-    if (parent?.op.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id)) !== 'unprocessed') return false
+    const parent = waitingParent(op, job)
+    if (parent === undefined) return false
 
     const other = this.#context.others.get(parent.op.queue.key)
     return !other?.jobs.has(parent.job.id) && !other?.deleted.get('job')?.has(parent.job.id)

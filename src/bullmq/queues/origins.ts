@@ -21,9 +21,9 @@ export class Origins {
   /** The tag of the server that wrote the restored state, followed by a dot. */
   #predecessorPrefix: string | undefined
 
-  /** The vector to store. This server's own serial number is left at 0, because it changes with every job. */
+  /** The vector to store. It is not stored with every job, so the next server also observes the jobs that remain. */
   get vector(): OriginVector {
-    return [...this.#seen, [this.#tag, 0]]
+    return [...this.#seen, [this.#tag, this.#serial]]
   }
 
   next(): string {
@@ -45,7 +45,7 @@ export class Origins {
   /**
    * Whether the other side of a partition can have had the job with this origin.
    *
-   * @param vector that side's vector. Undefined if it is unchanged, because its server predates the partition
+   * @param vector that side's vector. Undefined if it is unchanged, in which case its server predates the partition
    */
   wasShared(origin: string | undefined, vector: OriginVector | undefined): boolean {
     if (origin === undefined) return true

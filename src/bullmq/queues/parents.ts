@@ -25,7 +25,7 @@ function resume(op: Operation, parent: Job): void {
 }
 
 /** Returns a job's parent if the parent still waits for this child. */
-function waitingParent(op: Operation, job: Job, parentKey = job.parentKey): LocatedJob | undefined {
+export function waitingParent(op: Operation, job: Job, parentKey = job.parentKey): LocatedJob | undefined {
   const parent = parentKey === undefined ? undefined : op.find(parentKey)
   const state = parent?.op.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id))
   return state === 'unprocessed' ? parent : undefined

@@ -130,12 +130,12 @@ function check(random: Random): void {
   const changes = winner.changesOf(loser)
 
   // A crash can interrupt the merge, and the winner keeps serving while it merges.
-  const isBusy = random.chance(0.3)
-  if (random.chance(0.3)) {
+  const workPerStep = random.pick([0, 0, 0.05, 0.5, 1])
+  if (random.chance(0.5)) {
     for (const _ of winner.merging(changes)) if (random.chance(0.02)) break
     failOver(winner)
   }
-  for (const _ of winner.merging(changes)) if (isBusy && random.chance(0.05)) app.work(winner)
+  for (const _ of winner.merging(changes)) if (random.chance(workPerStep)) app.work(winner)
 
   const merged = snapshot(winner)
   failOver(winner)

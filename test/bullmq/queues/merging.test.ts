@@ -12,6 +12,49 @@ describe.each(SIDES)('a merge that %s wins', (winnerName) => {
     return winnerName === SIDES[0] ? { winner: first, loser: second } : { winner: second, loser: first }
   }
 
+  it('does not restore a parent that a previous server has finished and removed', () => {
+    const finishAndRemove = (side: Side) =>
+      side.do('finish', side.take() as string, 'completed', '1', true, 'token', false)
+    const { winner, loser } = partition((side) => {
+      side.flush()
+      side.addFlow('parent', ['a', 'b'])
+      finishAndRemove(side)
+    })
+    finishAndRemove(loser)
+    finishAndRemove(winner)
+    finishAndRemove(winner)
+    winner.takeOver()
+
+    winner.merge(loser)
+
+    expect(winner.runAll()).toEqual([])
+  })
+
+  it('never restores a parent without its inputs, whenever workers finish its flow during a repeated merge', () => {
+    for (let finishAt = 0, steps = 1; finishAt < steps; finishAt++) {
+      const { winner, loser } = partition()
+      loser.addFlow('parent', ['a', 'b'])
+      const changes = winner.changesOf(loser)
+      const runAndRemoveAll = () => {
+        for (let id = winner.take(); id; id = winner.take()) {
+          const inputs = Object.keys(winner.do('getChildren', id, 'processed'))
+          expect(inputs, `step ${finishAt}`).toHaveLength(id === 'parent' ? 2 : 0)
+          winner.do('finish', id, 'completed', '1', true, 'token', false)
+        }
+      }
+
+      // The server crashes before it can record that the merge is complete.
+      winner.merge(loser)
+      winner.takeOver()
+      steps = 0
+      for (const _ of winner.merging(changes)) if (steps++ === finishAt) runAndRemoveAll()
+      runAndRemoveAll()
+
+      const { children, jobs } = winner.queues.get('bull:mails')
+      expect([jobs.size, children.size], `step ${finishAt}`).toEqual([0, 0])
+    }
+  })
+
   it('keeps the jobs of both sides in order and under their ids', () => {
     const { winner, loser } = partition((side) => side.add({}, 'old'))
     const ids = [winner.add({}, 'own'), loser.add({}, 'first'), loser.add({}, 'second')]
