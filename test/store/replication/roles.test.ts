@@ -123,6 +123,10 @@ it('a stale fence is rejected, even if the loader of another partition issued th
   for (const seed of [885, 1640346579]) expect(checkRoles({ voters: false, seed }).refused).toBeGreaterThan(0)
 })
 
+it('a delayed write with a stale fence has no effect after a merge has raised the floor of its session', () => {
+  expect(checkRoles({ voters: false, seed: 1849541623 }).accepted).toBeGreaterThan(0)
+})
+
 /** Four nodes: one holds a lock, and three wait for it. */
 function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
   const names = ['a', 'b', 'c', 'd']

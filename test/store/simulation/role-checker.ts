@@ -234,7 +234,7 @@ export class RoleCluster implements SimulationObserver {
   applied(process: SimulatedProcess, entry: LogEntry): void {
     this.#observer.applied?.(process, entry)
     const [{ client, replica }, { client: from, operation, request }] = [process, entry]
-    if (operation.kind !== 'write' || replica.table.outcome(from, request) !== undefined) return
+    if (operation.kind !== 'write' || replica.table.isOver(from, request)) return
 
     const [write] = operation.writes
     if (write?.bytes === undefined || !write.key.startsWith('data ')) return
