@@ -78,3 +78,8 @@ export function shouldUseColors(
   if (FORCE_COLOR !== undefined) return FORCE_COLOR !== '0' && FORCE_COLOR !== 'false'
   return isTTY === true && !NO_COLOR && !NODE_DISABLE_COLORS && TERM !== 'dumb'
 }
+
+/** Formats a number with its noun, such as `1 key` or `1,000 keys`. */
+export function count(number: number, noun: string): string {
+  return `${number.toLocaleString('en-US')} ${noun}${number === 1 ? '' : 's'}`
+}

@@ -13,7 +13,7 @@ import {
   withCliNode,
 } from './cli-node.ts'
 import { fetchInventory } from './inventory.ts'
-import { columns, type OutputOptions, report } from './output.ts'
+import { columns, count, type OutputOptions, report } from './output.ts'
 import { parseArguments } from './remote.ts'
 import { UsageError } from './usage-error.ts'
 import { interruptible } from './wait.ts'
@@ -43,7 +43,7 @@ export function list(target: string, options: CliNodeOptions): Promise<void> {
     const { stores } = await fetchInventory(cliNode, node, options.timeout)
     const rows = stores.map(({ name, size, engine, keep, loader }) => [
       name,
-      keep === 'none' ? 'keys not counted' : `${size} keys`,
+      keep === 'none' ? 'keys not counted' : count(size, 'key'),
       engine,
       `loader ${loader ?? '–'}`,
     ])

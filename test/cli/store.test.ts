@@ -43,7 +43,7 @@ describe('tsunagi store', () => {
 
   it('lists the stores of a node', async () => {
     const { code, text } = await runCommand(['store', node.name], cluster)
-    expect([code, text]).toEqual([0, expect.stringMatching(/^tsunagi_store +\d+ keys +memory +loader \S+$/)])
+    expect([code, text]).toEqual([0, expect.stringMatching(/^tsunagi_store +\d+ keys? +memory +loader \S+$/)])
     const json = await store('list', '--json')
     expect(JSON.parse(json.text)).toMatchObject({ node: node.name, stores: [{ name: 'tsunagi_store' }] })
     const wrong = await store('get', 'hello', '--store', 'prices')

@@ -3,10 +3,10 @@ import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { printable } from '../../base/terminal-text.ts'
 import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../store/backup/backup-entry.ts'
 import type { BackupSession } from '../../store/backup/backup-session.ts'
-import { report } from '../output.ts'
+import { count, report } from '../output.ts'
 import { onInterrupt } from '../wait.ts'
 import { BackupFile, writeBackupFile } from './backup-file.ts'
-import { count, Progress } from './progress.ts'
+import { Progress } from './progress.ts'
 import { type TargetOptions, withTarget } from './target.ts'
 
 interface ImportOptions extends Omit<TargetOptions, 'store'> {

@@ -1,4 +1,5 @@
 import { monotonicNow } from '../../base/timers.ts'
+import { count } from '../output.ts'
 
 const REDRAW_INTERVAL_MS = 100
 const CLEAR_LINE = '\r\u001b[K'
@@ -17,9 +18,4 @@ export class Progress {
   clear(): void {
     if (Number.isFinite(this.#drawnAt)) process.stderr.write(CLEAR_LINE)
   }
-}
-
-/** Formats a number with its noun, such as `1 key` or `1,000 keys`. */
-export function count(number: number, noun: string): string {
-  return `${number.toLocaleString('en-US')} ${noun}${number === 1 ? '' : 's'}`
 }
