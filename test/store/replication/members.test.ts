@@ -6,14 +6,25 @@ import { Scene } from './scene.ts'
 const RUNS = Math.ceil(Number(process.env.TSUNAGI_STORE_RUNS ?? 60) / 12)
 const three = ['a', 'b', 'c']
 
+/**
+ * The maximum latency, and the longest time that a write may wait, in milliseconds. On the slow network, two candidates
+ * can split the vote several times in a row, and each time the voters wait for a full lease.
+ */
+const NETWORKS = [
+  { latency: 50, maxWait: 1000 },
+  { latency: 400, maxWait: 50_000 },
+] as const
+
 /** A rolling deploy during which all ready nodes write ten times a second. */
 class Deploy {
   readonly #scene: Scene
+  readonly #maxWait: number
   /** The number of writes after each tenth of a second. */
   readonly #written = [0]
 
-  constructor(scene: Scene) {
+  constructor(scene: Scene, maxWait: number) {
     this.#scene = scene
+    this.#maxWait = maxWait
   }
 
   get written(): number {
@@ -44,8 +55,8 @@ class Deploy {
       for (const { name } of scene.all) if (name !== restarted) scene.put(name, `k${written++ % 50}`)
       this.#written.push(written)
       scene.run(100)
-      // No write waits for more than 20 s, although messages take up to 0.4 s, which makes some elections fail.
-      expect(scene.settlements.length).toBeGreaterThanOrEqual(this.#written.at(-200) ?? 0)
+      const due = this.#written.at(-this.#maxWait / 100) ?? 0
+      if (scene.settlements.length < due) throw new Error(`a write has waited for ${this.#maxWait} ms`)
     }
   }
 }
@@ -54,17 +65,22 @@ describe.each([false, true])('members (with disks: %s)', (durable) => {
   it.each([
     ['added', three, [...three, 'd'], ['d', ...three]],
     ['removed', [...three, 'd'], three, [...three, 'd']],
-  ])('can be %s by a rolling deploy, while all other nodes write', (_what, from, to, order) => {
-    for (let run = 0; run < RUNS; run++) {
-      const scene = new Scene({ seed: seed + run, members: from, durable })
-      const deploy = new Deploy(scene)
-      deploy.run(to, order)
-      scene.run(20_000)
-      expect({ seed: seed + run, refused: scene.refusals }).toEqual({ seed: seed + run, refused: [] })
-      expect(scene.settlements).toHaveLength(deploy.written)
-      scene.expectEqual()
-    }
-  })
+  ])(
+    'can be %s by a rolling deploy, while all other nodes write',
+    { timeout: 60_000 + RUNS * 2000 },
+    (_what, from, to, order) => {
+      for (let run = 0; run < RUNS; run++) {
+        const { latency, maxWait } = NETWORKS[(seed + run) % 2 === 0 ? 0 : 1]
+        const scene = new Scene({ seed: seed + run, members: from, durable, latency })
+        const deploy = new Deploy(scene, maxWait)
+        expect(() => deploy.run(to, order), `seed ${seed + run}`).not.toThrow()
+        scene.run(20_000)
+        expect({ seed: seed + run, refused: scene.refusals }).toEqual({ seed: seed + run, refused: [] })
+        expect(scene.settlements).toHaveLength(deploy.written)
+        scene.expectEqual()
+      }
+    },
+  )
 })
 
 describe('a store with members', () => {
@@ -72,7 +88,7 @@ describe('a store with members', () => {
     // In these schedules, d becomes the leader while a starts without d in its list.
     for (const seed of [123, 250, 615]) {
       const scene = new Scene({ seed, members: [...three, 'd'] })
-      new Deploy(scene).run(three, [...three, 'd'])
+      new Deploy(scene, 20_000).run(three, [...three, 'd'])
       scene.run(20_000)
       scene.expectEqual()
     }
