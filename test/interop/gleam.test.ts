@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -58,7 +58,9 @@ function tests(): void {
     shop = await load('shop/shop.mjs')
     gleam = new Gleam(prelude, shop)
     ;[erl, node] = await scene.connected('erl')
-    await erl.eval(`code:add_patha("${folder}/build/dev/erlang/shop/ebin")`)
+    // A release in a chroot cannot read this folder.
+    const beam = readFileSync(join(folder, 'build/dev/erlang/shop/ebin/shop.beam'))
+    await node.rpc(erl.name, 'code', 'load_binary', [atom('shop'), [], beam])
   })
   afterAll(async () => {
     rmSync(folder, { recursive: true, force: true })
