@@ -215,6 +215,8 @@ export class EventLoopMeter {
 /** The number of recent round trips from which percentiles are computed. */
 const RTT_SAMPLE_SIZE = 50
 const PING_TIMEOUT_MS = 5000
+/** All nodes build their reports at the same time. A ping that is sent right then would mostly measure that work. */
+const PING_DELAY_MS = 100
 
 /** A node is reported as unresponsive once a ping has gone unanswered for this long. */
 const UNRESPONSIVE_AFTER_MS = 3000
@@ -252,7 +254,7 @@ export class RoundTripMeter {
         this.#peers.set(name, peer)
       }
       // This method is called about once per interval, sometimes slightly early.
-      if (!peer.isWaiting && now - peer.pingedAt >= interval * 0.9) void this.#ping(name, peer)
+      if (!peer.isWaiting && now - peer.pingedAt >= interval * 0.9) this.#schedulePing(name, peer)
     }
   }
 
@@ -272,16 +274,29 @@ export class RoundTripMeter {
     return silence < UNRESPONSIVE_AFTER_MS ? undefined : silence
   }
 
-  async #ping(name: string, peer: PingedPeer): Promise<void> {
+  #schedulePing(name: string, peer: PingedPeer): void {
     const { clock } = this.#node.serviceHost
     peer.isWaiting = true
     peer.pingedAt = clock.now()
-    peer.silentSince ??= peer.pingedAt
+
+    // The first ping is not delayed, so that a short-lived command gets a result.
+    if (peer.times.length === 0) return void this.#ping(name, peer)
+    clock.after(PING_DELAY_MS, () => {
+      // A ping would reconnect to a node that has left in the meantime.
+      if (this.#node.nodes().includes(name)) void this.#ping(name, peer)
+      else peer.isWaiting = false
+    })
+  }
+
+  async #ping(name: string, peer: PingedPeer): Promise<void> {
+    const { clock } = this.#node.serviceHost
+    const sentAt = clock.now()
+    peer.silentSince ??= sentAt
 
     try {
       const request = tuple(atom('is_auth'), atom(this.#node.name))
       await this.#node.call({ name: 'net_kernel', node: name }, request, { timeout: PING_TIMEOUT_MS })
-      peer.times.push(clock.now() - peer.pingedAt)
+      peer.times.push(clock.now() - sentAt)
       peer.silentSince = undefined
       if (peer.times.length > RTT_SAMPLE_SIZE) peer.times.shift()
     } catch {
