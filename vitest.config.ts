@@ -1,4 +1,5 @@
-import { defineConfig } from 'vitest/config'
+import { configDefaults, defineConfig } from 'vitest/config'
+import { findLongFiles } from './test/support/long-files.ts'
 import { SkippedReporter } from './test/support/skipped-reporter.ts'
 
 // `npm test` runs in this mode, unless everything is asked for.
@@ -17,12 +18,14 @@ export default defineConfig(({ mode }) => {
       ],
       tagsFilter: isShort(mode) ? ['!long'] : [],
       include: ['test/**/*.test.ts'],
+      // The tag filter alone would start a process for each of these files, and import it.
+      exclude: [...configDefaults.exclude, ...(isShort(mode) ? findLongFiles() : [])],
       globalSetup: './test/support/global-setup.ts',
       setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
       // A process per file: tests kill, stop and flood, and start workers of their own.
       pool: 'forks',
-      // Each interop test brings one or two emulators along.
-      maxWorkers: 2,
+      // Many long tests start whole clusters. Short tests spend much of their time waiting for timers.
+      maxWorkers: isShort(mode) ? 3 : 2,
       // For what hangs, not for what is slow: a test that waits fails with its own message long before.
       testTimeout: 60_000,
       hookTimeout: 120_000,
@@ -31,7 +34,7 @@ export default defineConfig(({ mode }) => {
       retry: process.env.CI === 'true' ? 1 : 0,
       expect: { requireAssertions: true },
       typecheck: {
-        enabled: true,
+        enabled: !isShort(mode),
         checker: 'tsc',
         include: ['test/**/*.test-d.ts'],
         tsconfig: './tsconfig.json',

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { Keyv } from 'keyv'
 import { describe, expect, it, vi } from 'vitest'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'

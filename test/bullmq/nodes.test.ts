@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { fileURLToPath } from 'node:url'
 import { type Job, Queue, QueueEvents, Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import type { Job } from 'bullmq'
 import { describe, expect, it } from 'vitest'
 import { type QueueNode, QueueNodes, WAIT } from './queue-nodes.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 // Applications that behaved differently after they had moved from Redis. `test/differential` searches for more.
 import { FlowProducer, type Job, Queue, QueueEvents, Worker, type WorkerOptions } from 'bullmq'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'

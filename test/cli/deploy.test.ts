@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { readFileSync } from 'node:fs'
 import * as client from '@kubernetes/client-node'
 import { describe, expect, it } from 'vitest'

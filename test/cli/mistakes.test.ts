@@ -1,3 +1,4 @@
+/** @module-tag long */
 import type { Argument, Command, Option } from 'commander'
 import { describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../src/base/errors.ts'

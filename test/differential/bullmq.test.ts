@@ -1,3 +1,4 @@
+/** @module-tag long */
 // Runs the same random operations through BullMQ on a real Redis and on Tsunagi, and compares every result, error,
 // event and final state. `TSUNAGI_DIFFERENTIAL_OPS` sets the number of operations, and `TSUNAGI_SEED` the seed.
 // `bullmq/differences.ts` lists the deliberate differences.

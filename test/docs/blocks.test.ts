@@ -1,3 +1,4 @@
+/** @module-tag long */
 /** Checks every code block on every page. See `pages.ts` and CONTRIBUTING.md for the comment directives. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

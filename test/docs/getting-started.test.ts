@@ -1,3 +1,4 @@
+/** @module-tag long */
 /** Follows docs/getting-started.md and the start of README.md to the letter: their files, commands and output. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

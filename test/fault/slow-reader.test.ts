@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../src/base/errors.ts'
 import { atom, Pid, Reference, tuple } from '../../src/term/index.ts'

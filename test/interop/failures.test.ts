@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it, vi } from 'vitest'
 import { atom, tuple } from '../../src/term/index.ts'
 import { event } from '../node/cluster.ts'

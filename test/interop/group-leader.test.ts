@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import { atom, charlist, print } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import type { Process } from '../../src/process/process.ts'
 import { atom, type Pid, type Reference, type Term, tuple } from '../../src/term/index.ts'

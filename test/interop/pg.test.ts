@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { once } from 'node:events'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { LocalNode } from '../../src/kernel/local-node.ts'

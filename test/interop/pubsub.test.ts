@@ -1,3 +1,4 @@
+/** @module-tag long */
 /**
  * Pub/sub tests that do not need Phoenix, using plain Erlang processes in `pg` groups. They use several nodes, so that
  * each message is encoded once for all nodes of the same kind.

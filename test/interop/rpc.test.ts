@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import type { CallContext } from '../../src/kernel/rpc/exposed.ts'
 import { ErlangError } from '../../src/process/exit-reason.ts'

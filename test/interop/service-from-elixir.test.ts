@@ -1,3 +1,4 @@
+/** @module-tag long */
 /** The Elixir package's `Tsunagi.RPC`, against instances that call `node.expose({ pricing })`. */
 import { afterEach, beforeAll, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'

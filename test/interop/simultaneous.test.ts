@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { setTimeout } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { lookupRaw, registerRaw } from '../link/raw-epmd.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 /** One OpenTelemetry trace through Elixir and Node.js, with the Elixir package's `Tsunagi.Trace`. */
 import { context, propagation, SpanKind, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'

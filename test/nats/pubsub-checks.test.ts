@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import { nats } from '../../src/nats/pubsub/index.ts'
 import { pubsubEngineChecks } from '../../src/testing/pubsub-engine-checks.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { print } from '../../src/term/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import { atom } from '../../src/term/index.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'

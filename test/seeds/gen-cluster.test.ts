@@ -1,3 +1,4 @@
+/** @module-tag long */
 // gen_cluster's README, translated: its configurations, and its two behaviours.
 import { describe, expect, it, vi } from 'vitest'
 import { dns, epmd, localEpmd, type PullStrategy, type StrategyContext, staticNodes } from '../../src/cluster/index.ts'

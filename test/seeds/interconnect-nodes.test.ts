@@ -1,3 +1,4 @@
+/** @module-tag long */
 // The interconnect_nodes README, translated: node a runs Elixir, and b and c take turns as the Tsunagi node.
 
 import { tmpdir } from 'node:os'

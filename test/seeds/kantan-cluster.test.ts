@@ -1,3 +1,4 @@
+/** @module-tag long */
 // KantanCluster's README, translated.
 import { describe, expect, it, vi } from 'vitest'
 import { loadConfig } from '../../src/config/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { postgres } from '../../src/servers/postgres/index.ts'
 import { redis } from '../../src/servers/redis/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { nats } from '../../src/nats/store/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { once } from 'node:events'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'

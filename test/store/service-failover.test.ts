@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { type TsunagiNode, tuple } from '../../src/index.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from '../fault/store-nodes.ts'

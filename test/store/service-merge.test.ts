@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import type { TsunagiNode } from '../../src/index.ts'
 import type { Conflict, StartService } from '../../src/store/index.ts'

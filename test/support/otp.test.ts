@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { randomBytes } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { OtpEvalError, startElixir, startEpmd, startErl } from './otp.ts'

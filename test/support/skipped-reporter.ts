@@ -11,31 +11,27 @@ const REASON = /\((?:left out, )?needs /
 export class SkippedReporter implements Reporter {
   /** Whether the run was filtered to specific tests, in which case skipped tests are not reported. */
   #isFiltered = false
+  #isShort = false
 
   onInit({ config }: Vitest): void {
     const { tagsFilter = [], testNamePattern } = config
     this.#isFiltered = testNamePattern !== undefined || tagsFilter.some((filter) => filter !== '!long')
+    this.#isShort = tagsFilter.includes('!long')
   }
 
   onTestRunEnd(modules: readonly TestModule[]): void {
     const groups = new Map<string, number>()
-    let long = 0
     for (const module of modules) {
       for (const test of module.children.allTests('skipped')) {
         const hasReason = REASON.test(test.fullName)
         if (this.#isFiltered && !hasReason) continue
-        if (test.tags.includes('long') && !hasReason) {
-          long++
-          continue
-        }
+        if (test.tags.includes('long') && !hasReason) continue
         const group = groupOf(test)
         groups.set(group, (groups.get(group) ?? 0) + 1)
       }
     }
-    if (long > 0) {
-      process.stdout.write(
-        `\nLEFT OUT of this short run: ${long} long tests. TSUNAGI_TEST=all npm test runs everything.\n`,
-      )
+    if (this.#isShort) {
+      process.stdout.write('\nLEFT OUT of this short run: the long tests. TSUNAGI_TEST=all npm test runs everything.\n')
     }
     if (groups.size === 0) return
     const [leftOut, skipped] = [true, false].map((isLeftOut) =>

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import KeyvRedis from '@keyv/redis'
 import fc from 'fast-check'
 import { Keyv } from 'keyv-5'

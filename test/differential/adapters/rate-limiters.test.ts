@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { ThrottlerStorageRedisService } from '@nest-lab/throttler-storage-redis'
 import fc from 'fast-check'
 import { RedisStore } from 'rate-limit-redis'

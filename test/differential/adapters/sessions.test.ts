@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { promisify } from 'node:util'
 import { RedisStore } from 'connect-redis'
 import expressSession, { type Session, type SessionData } from 'express-session'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import { atom, isTuple, Pid, tuple } from '../../../src/term/index.ts'
 import { Scene, type TestNode } from '../../support/scene.ts'
