@@ -24,8 +24,8 @@ export default defineConfig(({ mode }) => {
       setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
       // A process per file: tests kill, stop and flood, and start workers of their own.
       pool: 'forks',
-      // Many long tests start whole clusters. Short tests spend much of their time waiting for timers.
-      maxWorkers: isShort(mode) ? 3 : 2,
+      // Each interop test brings one or two emulators along.
+      maxWorkers: 2,
       // For what hangs, not for what is slow: a test that waits fails with its own message long before.
       testTimeout: 60_000,
       hookTimeout: 120_000,
