@@ -145,6 +145,21 @@ describe('stalled work', () => {
     await elapse(8)
     expect(reported(a)).toEqual([])
   })
+
+  it("includes a service's state that has a single copy, but not the store's bookkeeping", async () => {
+    const { a, elapse } = await openScene()
+    const copies = () => reported(a).filter((text) => text.includes('only one copy'))
+    a.store().singleton('broken', () => Promise.reject(new Error('no database')))
+    a.store().service('cart', (state) => ({
+      handleCall: (request) => void (request === 'add' ? state.set('item', 1) : state.delete('item')),
+    }))
+
+    await Promise.all([a.service('cart').call('add'), elapse(75)])
+    expect(copies()).toEqual([`store tsunagi_store has only one copy: in the memory of ${a.name}`])
+
+    await Promise.all([a.service('cart').call('remove'), elapse(6)])
+    expect(copies()).toEqual([])
+  })
 })
 
 describe('an observatory', () => {

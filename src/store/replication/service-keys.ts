@@ -46,6 +46,11 @@ export function isServiceKey(key: string): boolean {
   return key.startsWith(SERVICE_PREFIX) || key.startsWith(SET_ASIDE_PREFIX)
 }
 
+/** Whether a key of the store is bookkeeping for a service or a singleton, such as a head or a stored reply. */
+export function isBookkeepingKey(key: string): boolean {
+  return key.startsWith(SERVICE_PREFIX) && isInternal(splitStateKey(key)[1])
+}
+
 /** Whether a key of the store describes the history of a service's state, so that a merge needs its value. */
 export function isHistoryKey(key: string): boolean {
   return key.startsWith(SERVICE_PREFIX) && HISTORY_SUFFIXES.some((suffix) => key.endsWith(suffix))
