@@ -1,46 +1,65 @@
-import { configDefaults, defineConfig } from 'vitest/config'
-import { findLongFiles } from './test/support/long-files.ts'
+import { configDefaults, defineConfig, type TestProjectConfiguration, type TestUserConfig } from 'vitest/config'
 import { SkippedReporter } from './test/support/skipped-reporter.ts'
-
-// `npm test` runs in this mode, unless everything is asked for.
-const isShort = (mode: string): boolean => mode === 'short' && process.env.TSUNAGI_TEST !== 'all'
+import { findTaggedFiles } from './test/support/tagged-files.ts'
 
 const console = ['default', new SkippedReporter()] as const
 const report = process.env.TSUNAGI_TEST_REPORT
 
+const common = {
+  tags: [
+    { name: 'long', description: 'Left out of `npm test`, which must finish within five minutes.' },
+    { name: 'isolated', description: 'Mocks modules, or depends on the state of the whole process.' },
+    { name: 'phoenix', description: 'Needs the libraries of the Mix project in `test/interop/phoenix`.' },
+  ],
+  include: ['test/**/*.test.ts'],
+  setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
+  // Processes rather than threads: tests kill, stop and flood, and start workers of their own.
+  pool: 'forks',
+  // Each interop test starts one or two BEAM nodes.
+  maxWorkers: 2,
+  // These catch hangs. A test that waits for something fails with its own message much earlier.
+  testTimeout: 60_000,
+  hookTimeout: 120_000,
+  // CI machines can stall for seconds. The report names the tests that needed the retry.
+  retry: process.env.CI === 'true' ? 1 : 0,
+  expect: { requireAssertions: true },
+} satisfies TestUserConfig
+
+/** Every test, with a process per file. */
+const fullSuite = {
+  ...common,
+  typecheck: {
+    enabled: true,
+    checker: 'tsc',
+    include: ['test/**/*.test-d.ts'],
+    tsconfig: './tsconfig.json',
+    // `npm run typecheck` reports those.
+    ignoreSourceErrors: true,
+  },
+} satisfies TestUserConfig
+
+/** Most files share a process, because importing and warming up the source for each file doubles the CPU time. */
+function shortSuite(): TestUserConfig {
+  // The tag filter alone would still import these files.
+  const exclude = [...configDefaults.exclude, ...findTaggedFiles('long')]
+  const isolated = findTaggedFiles('isolated')
+  const short = { ...common, tagsFilter: ['!long'] }
+  const projects: TestProjectConfiguration[] = [
+    { test: { ...short, name: 'shared', exclude: [...exclude, ...isolated], isolate: false } },
+    { test: { ...short, name: 'isolated', include: isolated, exclude } },
+  ]
+  return { ...short, projects }
+}
+
 export default defineConfig(({ mode }) => {
-  if (isShort(mode)) process.env.TSUNAGI_OTP ||= 'one'
+  // `npm test` runs in this mode.
+  const isShort = mode === 'short' && process.env.TSUNAGI_TEST !== 'all'
+  if (isShort) process.env.TSUNAGI_OTP ||= 'one'
   return {
     test: {
-      tags: [
-        { name: 'long', description: 'Left out of `npm test`, which is to answer within five minutes.' },
-        { name: 'phoenix', description: 'Needs the libraries of the Mix project in `test/interop/phoenix`.' },
-      ],
-      tagsFilter: isShort(mode) ? ['!long'] : [],
-      include: ['test/**/*.test.ts'],
-      // The tag filter alone would start a process for each of these files, and import it.
-      exclude: [...configDefaults.exclude, ...(isShort(mode) ? findLongFiles() : [])],
+      ...(isShort ? shortSuite() : fullSuite),
       globalSetup: './test/support/global-setup.ts',
-      setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
-      // A process per file: tests kill, stop and flood, and start workers of their own.
-      pool: 'forks',
-      // Each interop test brings one or two emulators along.
-      maxWorkers: 2,
-      // For what hangs, not for what is slow: a test that waits fails with its own message long before.
-      testTimeout: 60_000,
-      hookTimeout: 120_000,
       teardownTimeout: 10_000,
-      // Real processes race in thousands of ways, on machines that stall. The report names what passed only the second time.
-      retry: process.env.CI === 'true' ? 1 : 0,
-      expect: { requireAssertions: true },
-      typecheck: {
-        enabled: !isShort(mode),
-        checker: 'tsc',
-        include: ['test/**/*.test-d.ts'],
-        tsconfig: './tsconfig.json',
-        // `npm run typecheck` reports those.
-        ignoreSourceErrors: true,
-      },
       reporters: report === undefined ? [...console] : [...console, ['json', { outputFile: report }]],
     },
   }

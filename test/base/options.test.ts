@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { describe, expect, it, vi } from 'vitest'
 import { OptionError, describe as picture, TsunagiError } from '../../src/base/errors.ts'
 import * as check from '../../src/base/options.ts'

@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { decode, encode, parse, print } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'

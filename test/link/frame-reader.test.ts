@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { describe, expect, it } from 'vitest'
 import { FrameReader } from '../../src/link/link.ts'
 import { everySplit, type Sink } from '../support/split.ts'

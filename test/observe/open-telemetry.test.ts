@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { context, type propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import {

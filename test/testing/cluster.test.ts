@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { once } from 'node:events'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'

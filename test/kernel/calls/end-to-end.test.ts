@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { setInterval } from 'node:timers/promises'
 import { context, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'

@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { once } from 'node:events'
 import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
