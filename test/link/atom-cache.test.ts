@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { describe, expect, it } from 'vitest'
 import { AtomBudget, IncomingAtomCache, NoAtomCache, OutgoingAtomCache } from '../../src/link/atom-cache.ts'
 import { ProtocolError } from '../../src/link/errors.ts'

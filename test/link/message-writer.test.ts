@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { describe, expect, it } from 'vitest'
 import { NoAtomCache, OutgoingAtomCache } from '../../src/link/atom-cache.ts'
 import { MessageWriter } from '../../src/link/link-sender.ts'
