@@ -3,12 +3,13 @@ import { SkippedReporter } from './test/support/skipped-reporter.ts'
 import { findTaggedFiles } from './test/support/tagged-files.ts'
 
 const console = ['default', new SkippedReporter()] as const
+const isCi = process.env.CI === 'true'
 const report = process.env.TSUNAGI_TEST_REPORT
 
 const common = {
   tags: [
     { name: 'long', description: 'Left out of `npm test`, which must finish within five minutes.' },
-    { name: 'isolated', description: 'Mocks modules, or depends on the state of the whole process.' },
+    { name: 'isolated', description: 'Mocks modules, or depends on process-wide state such as atom ids or a cold JIT.' },
     { name: 'phoenix', description: 'Needs the libraries of the Mix project in `test/interop/phoenix`.' },
   ],
   include: ['test/**/*.test.ts'],
@@ -21,7 +22,7 @@ const common = {
   testTimeout: 60_000,
   hookTimeout: 120_000,
   // CI machines can stall for seconds. The report names the tests that needed the retry.
-  retry: process.env.CI === 'true' ? 1 : 0,
+  retry: isCi ? 1 : 0,
   expect: { requireAssertions: true },
 } satisfies TestUserConfig
 
@@ -38,14 +39,17 @@ const fullSuite = {
   },
 } satisfies TestUserConfig
 
-/** Most files share a process, because importing and warming up the source for each file doubles the CPU time. */
+/**
+ * Most files share a process, because importing and warming up the source for each file doubles the CPU time. CI pays
+ * that cost, so that its results do not depend on the order of the files.
+ */
 function shortSuite(): TestUserConfig {
   // The tag filter alone would still import these files.
   const exclude = [...configDefaults.exclude, ...findTaggedFiles('long')]
   const isolated = findTaggedFiles('isolated')
   const short = { ...common, tagsFilter: ['!long'] }
   const projects: TestProjectConfiguration[] = [
-    { test: { ...short, name: 'shared', exclude: [...exclude, ...isolated], isolate: false } },
+    { test: { ...short, name: 'shared', exclude: [...exclude, ...isolated], isolate: isCi } },
     { test: { ...short, name: 'isolated', include: isolated, exclude } },
   ]
   return { ...short, projects }

@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { expect, it } from 'vitest'
 import {
   atom,

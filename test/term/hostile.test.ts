@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { deflateSync } from 'node:zlib'
 import { expect, it } from 'vitest'
 import { DecodeError, decode, type ExternalDecodeOptions, encode, type Term } from '../../src/term/index.ts'
