@@ -9,7 +9,10 @@ const report = process.env.TSUNAGI_TEST_REPORT
 const common = {
   tags: [
     { name: 'long', description: 'Left out of `npm test`, which must finish within five minutes.' },
-    { name: 'isolated', description: 'Mocks modules, or depends on process-wide state such as atom ids or a cold JIT.' },
+    {
+      name: 'isolated',
+      description: 'Mocks modules, or depends on process-wide state such as atom ids or a cold JIT.',
+    },
     { name: 'phoenix', description: 'Needs the libraries of the Mix project in `test/interop/phoenix`.' },
   ],
   include: ['test/**/*.test.ts'],
