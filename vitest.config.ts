@@ -17,7 +17,7 @@ const common = {
   ],
   include: ['test/**/*.test.ts'],
   setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
-  // Processes rather than threads: tests kill, stop and flood, and start workers of their own.
+  // Processes rather than threads, because tests send signals and start worker threads.
   pool: 'forks',
   // Each interop test starts one or two BEAM nodes.
   maxWorkers: 2,
