@@ -1,5 +1,5 @@
 // The setup and verdict that all scenarios share. run.mjs runs each scenario in its own process, with its settings as JSON.
-import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './servers.mjs'
@@ -9,8 +9,12 @@ export async function openScenario({ timeoutMs = 240_000 } = {}) {
   const { logFile, title } = settings
 
   const home = mkdtempSync(join(tmpdir(), 'scenario-'))
-  // Killed processes may still be writing to the directory.
-  process.on('exit', () => rmSync(home, { recursive: true, force: true, maxRetries: 10 }))
+  process.on('exit', () => {
+    // pm2's workers outlive its daemon briefly. Move the directory first, so that they cannot recreate files in it.
+    const trash = `${home}-trash`
+    renameSync(home, trash)
+    rmSync(trash, { recursive: true, force: true, maxRetries: 10 })
+  })
   writeFileSync(logFile, '')
   const log = (text) => appendFileSync(logFile, `${new Date().toISOString().slice(11, 23)} ${text}\n`)
 
