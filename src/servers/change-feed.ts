@@ -52,7 +52,12 @@ export class ChangeFeed {
 
   /** Whether the table is loaded, and all its changes have been reported. */
   get isCurrent(): boolean {
-    return !this.#isReporting && this.#permanent.every(({ staging }) => staging === undefined)
+    return !this.#isReporting && !this.isLoading
+  }
+
+  /** Whether a permanent mirror is being loaded from the server. */
+  get isLoading(): boolean {
+    return this.#permanent.some(({ staging }) => staging !== undefined)
   }
 
   /** Whether changes to a key reach this node. */

@@ -3,6 +3,7 @@ import type { Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { withTimeout } from '../base/wait.ts'
 import type { EngineContext, SessionLease } from '../store/engine.ts'
+import { PauseDetector } from '../store/pause-detector.ts'
 import { ownerId } from '../store/stored-entry.ts'
 import { coalesce } from './coalesce.ts'
 import type { Driver, SessionRef, SessionState } from './driver.ts'
@@ -39,6 +40,7 @@ export class Session implements SessionLease {
   readonly context: EngineContext
   readonly pool: ServerPool
   readonly subscriptions = new Subscriptions()
+  readonly pauses: PauseDetector
   /** Replaced when the server creates the session. Until the first heartbeat, `joined` is 0. */
   ref: SessionRef
   /** The reply to the last successful heartbeat. */
@@ -66,6 +68,7 @@ export class Session implements SessionLease {
     this.context = context
     this.ref = { store, id: ownerId(randomUUID()), joined: 0 }
     this.#listener = listener
+    this.pauses = new PauseDetector(context.options.lease)
     this.pool = ServerPool.acquire(driver, context, this.ref.id, () => listener.wake())
   }
 
@@ -137,6 +140,7 @@ export class Session implements SessionLease {
     const mustPoll = this.pool.connection?.hasNotifications === false
     const intervalMs = Math.min(options.heartbeat / 4, mustPoll ? POLL_INTERVAL_MS : Number.POSITIVE_INFINITY)
     this.#timer = clock.after(intervalMs, () => this.#tick())
+    this.pauses.tick(clock.now())
 
     if (mustPoll) this.#listener.wake()
     // Reconnect immediately after a connection has closed, because notifications are lost until then.

@@ -389,6 +389,11 @@ export interface StoreEngine {
    * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads.
    */
   catchUp?(signal: AbortSignal): Promise<void>
+  /**
+   * Whether this node's copy may be far out of date and is expected to catch up, for example after a pause. Consistent
+   * reads then wait for `catchUp` beyond `readTimeout`.
+   */
+  readonly isRejoining?: boolean
   /** The number of keys that have a value, including keys in namespaces. */
   readonly size: number
   /**

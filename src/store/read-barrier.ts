@@ -5,6 +5,11 @@ import type { StoreEngine } from './engine.ts'
 
 /** Upper bound for a read on a node that is still receiving a backlog of writes when `readTimeout` expires. */
 const MAX_CATCH_UP_MS = 1000
+/** Upper bound for a read on a node that is rejoining, which can take a copy of the whole store. */
+const MAX_REJOIN_MS = 30_000
+const REJOIN_CHECK_INTERVAL_MS = 250
+
+type Engine = Pick<StoreEngine, 'catchUp' | 'isRejoining' | 'status'>
 
 /**
  * Delays reads until this node has every write that was acknowledged before them, on any node.
@@ -13,12 +18,12 @@ const MAX_CATCH_UP_MS = 1000
  * also covers the writes that this node issued earlier in the turn and did not await.
  */
 export class ReadBarrier {
-  readonly #engine: Pick<StoreEngine, 'catchUp' | 'status'>
+  readonly #engine: Engine
   readonly #clock: Clock
   readonly #timeoutMs: number
   #nextBatch: Deferred<boolean> | undefined
 
-  constructor(engine: Pick<StoreEngine, 'catchUp' | 'status'>, clock: Clock, timeoutMs: number) {
+  constructor(engine: Engine, clock: Clock, timeoutMs: number) {
     this.#engine = engine
     this.#clock = clock
     this.#timeoutMs = timeoutMs
@@ -58,19 +63,26 @@ export class ReadBarrier {
 
   /**
    * Calls `onStalled` after a timeout during which no write arrived. While writes keep arriving, the loader is
-   * responsive and this node is merely behind, so a local read would be known to be stale.
+   * responsive and this node is merely behind, so a local read would be known to be stale. The same is true while
+   * this node is rejoining.
    */
   #whenStalled(onStalled: () => void): Timer {
-    const deadline = this.#clock.now() + MAX_CATCH_UP_MS
+    const rejoinDeadline = this.#clock.now() + MAX_REJOIN_MS
+    let deadline = this.#clock.now() + MAX_CATCH_UP_MS
     let timer: Timer | undefined
 
-    const watch = (sequence: number): void => {
+    const watch = (sequence: number, delayMs = this.#timeoutMs): void => {
       const check = (): void => {
         const current = this.#engine.status().sequence
-        if (current !== sequence && this.#clock.now() < deadline) watch(current)
+        const now = this.#clock.now()
+        if (this.#engine.isRejoining && now < rejoinDeadline) {
+          // The writes that arrived during the rejoin come afterwards.
+          deadline = now + MAX_CATCH_UP_MS
+          watch(current, REJOIN_CHECK_INTERVAL_MS)
+        } else if (current !== sequence && now < deadline) watch(current)
         else onStalled()
       }
-      timer = this.#clock.after(this.#timeoutMs, check, { keepAlive: true })
+      timer = this.#clock.after(delayMs, check, { keepAlive: true })
     }
 
     watch(this.#engine.status().sequence)

@@ -171,10 +171,11 @@ describe('the read barrier', () => {
     const status = { sequence: 0 }
     const requests: AbortSignal[] = []
     const engine = {
+      isRejoining: false,
       status: () => status as EngineStatus,
       catchUp: (signal: AbortSignal) => new Promise<void>(() => requests.push(signal)),
     }
-    return { clock, status, requests, barrier: new ReadBarrier(engine, clock, 25) }
+    return { clock, engine, status, requests, barrier: new ReadBarrier(engine, clock, 25) }
   }
 
   it('sends one request for all reads of a turn, and gives up after the timeout', async () => {
@@ -199,6 +200,33 @@ describe('the read barrier', () => {
       clock.advance(25)
     }
     expect([await read, clock.now()]).toEqual([false, 1000])
+  })
+
+  it('keeps waiting while the node is rejoining, for up to 30 s', async () => {
+    const { barrier, clock, engine, requests } = stalledBarrier()
+    engine.isRejoining = true
+    const read = barrier.wait()
+    await expect.poll(() => requests).toHaveLength(1)
+
+    clock.advance(29_999)
+    expect(requests[0]?.aborted).toBe(false)
+    clock.advance(250)
+    expect(await read).toBe(false)
+  })
+
+  it('waits for the writes that follow a long rejoin', async () => {
+    const { barrier, clock, engine, requests, status } = stalledBarrier()
+    engine.isRejoining = true
+    const read = barrier.wait()
+    await expect.poll(() => requests).toHaveLength(1)
+
+    clock.advance(5025)
+    engine.isRejoining = false
+    status.sequence++
+    clock.advance(250)
+    expect(requests[0]?.aborted).toBe(false)
+    clock.advance(25)
+    expect(await read).toBe(false)
   })
 })
 

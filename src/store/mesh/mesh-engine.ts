@@ -21,6 +21,7 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../engine.ts'
+import { PauseDetector } from '../pause-detector.ts'
 import type { Action, ReplicaOptions } from '../replication/actions.ts'
 import { toFencingToken } from '../replication/ephemeral.ts'
 import type { DataSources } from '../replication/leadership-guard.ts'
@@ -112,6 +113,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
   readonly #calls: PendingCalls
   readonly #fetcher: ValueFetcher
   readonly #readIndex: ReadIndex
+  readonly #pauses: PauseDetector
   readonly #admission: Admission
   readonly #readiness: StoreReadiness
   readonly #capacity: Capacity
@@ -144,6 +146,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#context = context
     this.description = `store ${context.name}`
     this.needsQuorum = options.members !== undefined
+    this.#pauses = new PauseDetector(options.lease)
 
     const isExempt = (key: string): boolean => this.#admission.isGuarded(key)
     // A closed store frees everything.
@@ -246,6 +249,10 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     const caughtUp = this.#readIndex.wait(signal)
     this.#flush()
     return caughtUp
+  }
+
+  get isRejoining(): boolean {
+    return this.#replica.isTransferringState || this.#pauses.wasRecentlyPaused(this.#context.clock.now())
   }
 
   async ready(given: ReadyOptions = {}): Promise<void> {
@@ -435,7 +442,9 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#isFlushDue = false
     if (this.#isClosed) return
     this.#changes.deliver(this.#replica.outdated.isReleased ? RELEASED_CHANGES_PER_TURN : CHANGES_PER_TURN)
-    this.#replica.flush(this.#context.clock.now())
+    const now = this.#context.clock.now()
+    this.#pauses.tick(now)
+    this.#replica.flush(now)
     this.#executeActions()
     this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()

@@ -75,6 +75,10 @@ export abstract class MergingReplica extends Replica {
     this.emit({ kind: 'conflict', conflict: { key: kept.key, discarded: undefined, kept } })
   }
 
+  override get isTransferringState(): boolean {
+    return super.isTransferringState || (this.isUploading && !this.ready)
+  }
+
   /** The leader has asked for this node's state in the current join. */
   protected get isUploading(): boolean {
     return this.#upload !== undefined
