@@ -99,7 +99,7 @@ export interface ReplicaOptions {
   readonly mergedAtOnce?: number | undefined
   /** Whether a merge may accept the peer's state for this key. */
   readonly trusts: (key: string, peer: string) => boolean
-  /** The initial incarnation of a voter without saved state. Must be higher than all of its earlier incarnations. */
+  /** The initial incarnation of a voter without saved state. If it is too low, the voter picks a higher one. */
   readonly incarnation: number
 }
 

@@ -17,6 +17,7 @@ interface VoterLeaderContext extends LeaderContext {
   readonly connectedMembers: number
   enterTerm(term: RaftTerm): void
   commitTo(index: number): void
+  rejectIfOutdated(peer: string, incarnation: number): boolean
 }
 
 /** The leader of a store with members. It commits and applies an entry once a majority of the members has stored it. */
@@ -104,7 +105,7 @@ export class VoterLeader extends LogLeader {
     const { leaderTerm, log, members, options } = this.replica
     const follower = this.followers.get(peer)
     if (follower === undefined || compareTerms(reply.term, leaderTerm) !== 0) return
-    if (members.isOutdated(peer, reply.incarnation)) return
+    if (this.replica.rejectIfOutdated(peer, reply.incarnation)) return
 
     members.learn([[peer, reply.incarnation]])
     // The follower voted for a candidate that lost, or all members have restarted without data. Either way, it can

@@ -42,6 +42,11 @@ import { VoterLeader } from './voter-leader.ts'
  *    longest log of any recovered voter. A new store bootstraps this way, because a voter without data cannot know
  *    whether the store is new. With disks, this happens once; without disks, whenever a majority has restarted.
  *
+ * **Renumbering.** Incarnations come from the wall clock, which can go backward. A dead incarnation that reached only a
+ * minority can therefore have a higher number than its recovered successor, whose votes and acknowledgments are ignored
+ * once that number spreads. Whoever ignores them says so, and the voter picks a higher number. It uses that number only
+ * after a majority knows it, so that its own successor is certain to learn of it.
+ *
  * Non-members follow the leader in the same way, but neither vote nor count toward a majority.
  */
 export class VoterReplica extends Voter {

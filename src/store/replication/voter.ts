@@ -4,6 +4,7 @@ import type { Meta, ReplicaOptions, Saved } from './actions.ts'
 import { compareTerms, laterTerm, noTerm, type RaftTerm } from './log.ts'
 import { Members } from './members.ts'
 import type { Hello, RecoverReply, Vote, VoteRequest } from './messages.ts'
+import { Recovery, type RecoveryProgress } from './recovery.ts'
 import { Replica } from './replica.ts'
 import type { VoterLeader } from './voter-leader.ts'
 
@@ -44,6 +45,8 @@ export abstract class Voter extends Replica {
   #isSavingRecovery = false
   #recovery: Recovery
   #recoveryRequestedAt = Number.NEGATIVE_INFINITY
+  /** The incarnation that this recovered voter is announcing, and the members that know it. */
+  #renumbering: { readonly incarnation: number; readonly knownBy: Set<string> } | undefined
 
   constructor(options: VoterOptions, saved: Saved | undefined) {
     super(options)
@@ -179,6 +182,7 @@ export abstract class Voter extends Replica {
   protected savesLost(): void {
     this.#election = undefined
     this.#isSavingRecovery = false
+    this.#renumbering = undefined
   }
 
   /**
@@ -231,6 +235,7 @@ export abstract class Voter extends Replica {
   protected voteReceived(peer: string, vote: Vote): void {
     const election = this.#election
     this.members.learn(vote.incarnations)
+    if (this.rejectIfOutdated(peer, vote.incarnation)) return
     if (election === undefined || election.preVote !== vote.preVote) return
     if (compareTerms(election.term, vote.term) !== 0) return
     if (!vote.granted) {
@@ -296,19 +301,25 @@ export abstract class Voter extends Replica {
     return this.#incarnation
   }
 
+  /** The incarnation that the other members must learn, if any. */
+  get #announcedIncarnation(): number | undefined {
+    return this.#renumbering?.incarnation ?? (this.isRecovering ? this.#incarnation : undefined)
+  }
+
   protected tickRecovery(): void {
-    if (!this.isRecovering) return
+    if (this.#announcedIncarnation === undefined) return
     if (this.now - this.#recoveryRequestedAt >= this.options.heartbeat) this.#requestRecovery()
   }
 
   protected requestRecoveryFrom(peer: string): void {
-    if (!this.isRecovering || !this.members.has(peer)) return
-    this.send(peer, { kind: 'recover', incarnation: this.#incarnation })
+    const incarnation = this.#announcedIncarnation
+    if (incarnation !== undefined && this.members.has(peer)) this.send(peer, { kind: 'recover', incarnation })
   }
 
   protected recoverReplyReceived(peer: string, reply: RecoverReply): void {
-    if (this.recovered || reply.incarnation !== this.#incarnation) return
+    if (reply.incarnation !== (this.#announcedIncarnation ?? this.#incarnation)) return
     this.members.learn(reply.incarnations)
+    if (this.recovered || this.#isSavingRecovery) return this.#renumber(peer, reply)
     if (reply.known > this.#incarnation) {
       this.#incarnation = reply.known + 1
       this.#recovery = new Recovery(this.members.quorum)
@@ -316,6 +327,27 @@ export abstract class Voter extends Replica {
     }
     const earliest = this.#recovery.replyReceived(peer, reply, this.members.names.includes(peer))
     if (earliest !== undefined && compareTerms(earliest, this.currentTerm) > 0) this.enterTerm(earliest)
+  }
+
+  /** Overtakes a dead incarnation with a higher number, without losing any state: see `VoterReplica`. */
+  #renumber(peer: string, { incarnation, known }: RecoverReply): void {
+    if (known > incarnation) {
+      this.#renumbering = { incarnation: known + 1, knownBy: new Set([this.options.self]) }
+      return this.#requestRecovery()
+    }
+    if (this.#renumbering === undefined || !this.members.names.includes(peer)) return
+    if (this.#renumbering.knownBy.add(peer).size < this.members.quorum) return
+
+    this.#incarnation = incarnation
+    this.#renumbering = undefined
+    this.replies.isDue = true
+  }
+
+  /** Whether a message comes from an outdated incarnation. If so, tells the sender, which may still be running. */
+  rejectIfOutdated(peer: string, incarnation: number): boolean {
+    if (!this.members.isOutdated(peer, incarnation)) return false
+    this.replyToRecover(peer, incarnation)
+    return true
   }
 
   /** Completes the recovery if this voter has caught up. */
@@ -415,64 +447,4 @@ function readSetup(setup: string): readonly [members: readonly string[], loader:
     // Invalid JSON is treated as having no members.
   }
   return [[], undefined]
-}
-
-/** How far a recovering voter has caught up with the leader. */
-export interface RecoveryProgress {
-  /** The term of the leader. */
-  readonly term: RaftTerm
-  /** The index of the first entry of the term. */
-  readonly termStart: number
-  /** The highest index of the leader's log that this voter has stored. */
-  readonly storedIndex: number
-  /** All members elected the leader, this incarnation included. */
-  readonly unanimous: boolean
-}
-
-/** Decides when a voter that lost its state has recovered: see `VoterReplica`. */
-export class Recovery {
-  readonly #quorum: number
-  /** The current terms of recovered voters, from their replies to this incarnation. */
-  readonly #terms = new Map<string, RaftTerm>()
-  /** The voters that know of this incarnation. */
-  readonly #replied = new Set<string>()
-  /** This voter may not follow leaders of earlier terms. */
-  #earliestTerm: RaftTerm | undefined
-  /** The end of the leader's log when the leader learned of this incarnation. */
-  #target: Version | undefined
-
-  constructor(quorum: number) {
-    this.#quorum = quorum
-  }
-
-  /**
-   * Records a reply. Returns the earliest term to follow once a majority has replied.
-   *
-   * @param counts false for a leader that is a member only according to other nodes' lists
-   */
-  replyReceived(
-    voter: string,
-    { recovered, currentTerm, leaderLast }: RecoverReply,
-    counts: boolean,
-  ): RaftTerm | undefined {
-    if (counts) this.#replied.add(voter)
-    if (counts && recovered) this.#terms.set(voter, currentTerm)
-    if (leaderLast !== undefined && (this.#target === undefined || compareTerms(leaderLast, this.#target) > 0)) {
-      this.#target = leaderLast
-    }
-    if (this.#earliestTerm !== undefined || this.#terms.size < this.#quorum) return undefined
-    this.#earliestTerm = [...this.#terms.values()].reduce(laterTerm)
-    return this.#earliestTerm
-  }
-
-  isComplete({ term, termStart, storedIndex, unanimous }: RecoveryProgress): boolean {
-    const [earliest, target] = [this.#earliestTerm, this.#target]
-    const byMajority =
-      earliest !== undefined &&
-      target !== undefined &&
-      compareTerms(target, term) === 0 &&
-      compareTerms(term, earliest) >= 0 &&
-      storedIndex >= target.sequence
-    return byMajority || (unanimous && this.#replied.size + 1 >= this.#quorum && storedIndex >= termStart)
-  }
 }
