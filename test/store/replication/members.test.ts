@@ -86,7 +86,7 @@ describe.each([false, true])('members (with disks: %s)', (durable) => {
 describe('a store with members', () => {
   it('recovers a member although the leader is being removed', () => {
     // In these schedules, d becomes the leader while a starts without d in its list.
-    for (const seed of [123, 250, 615]) {
+    for (const seed of [97, 584, 613]) {
       const scene = new Scene({ seed, members: [...three, 'd'] })
       new Deploy(scene, 20_000).run(three, [...three, 'd'])
       scene.run(20_000)

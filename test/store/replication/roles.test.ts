@@ -116,7 +116,7 @@ it('no second singleton starts after the loader was frozen, even without members
 })
 
 it('a holder keeps its queue position when its rejected write is retried', () => {
-  for (const seed of [1375, 1598, 2386]) expect(checkRoles({ voters: true, seed }).overlap).toBe(0)
+  for (const seed of [265, 1375, 1598]) expect(checkRoles({ voters: true, seed }).overlap).toBe(0)
 })
 
 it('a stale fence is rejected, even if the loader of another partition issued the same number', () => {

@@ -212,8 +212,9 @@ export class ScheduleFaults {
       case 'replace': {
         // A new machine, with a new name and an empty disk, takes the place of another one.
         const victim = anyone()
-        const named = this.#members ?? simulation.options.loader ?? []
-        if (victim === undefined || named.includes(victim.name)) return
+        if (victim === undefined) return
+        if (this.#members?.includes(victim.name)) return this.#replaceTwice(victim, this.#members)
+        if (this.#members === undefined && simulation.options.loader?.includes(victim.name)) return
 
         count()
         simulation.kill(victim)
@@ -249,6 +250,29 @@ export class ScheduleFaults {
         })
       }
     }
+  }
+
+  /** Replaces a member's machine twice. Only one member hears of the first replacement, and misses the second. */
+  #replaceTwice(victim: SimulatedProcess, members: readonly string[]): void {
+    const simulation = this.#simulation
+    const { links } = simulation
+    const { name } = victim
+    if (!this.#canLose(name, true)) return
+
+    this.counts.replace = (this.counts.replace ?? 0) + 1
+    const witness = this.#random.pick(members.filter((member) => member !== name))
+    const others = this.#names.filter((other) => other !== name && other !== witness)
+    for (const other of others) links.block(name, other)
+    this.#end(victim, false, true, 50)
+
+    simulation.at(1500, () => {
+      const replacement = simulation.processes.get(name)
+      if (simulation.now >= this.#until || replacement === undefined || !this.#canLose(name, true)) return
+      this.#end(replacement, false, true, 50)
+      for (const other of others) links.unblock(name, other)
+      for (const other of [name, ...others]) links.block(witness, other)
+    })
+    simulation.at(8000, () => links.unblockAll())
   }
 
   #keepBusy(process: SimulatedProcess, time: number): void {

@@ -114,7 +114,8 @@ export class StoreSimulation {
       cache: this.options.cache,
       reader: { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) },
       trusts: () => true,
-      incarnation: Math.floor(wallOffset + offset + this.now * rate),
+      // Unrelated to the previous incarnation, because a node's clock can be anything after a restart.
+      incarnation: 1_000_000 + offset * 1000 + this.#lives,
     }
     const openReplica = (open: OpenOptions, found: Saved | undefined): Replica =>
       this.options.released?.(open, found) ?? new OpenReplica(open, found)
