@@ -13,6 +13,8 @@ function chosen(wish: string | undefined): number {
   if (wish === undefined) return DEFAULT_SEED
   const number = wish === 'random' ? Math.floor(Math.random() * 0x7fffffff) : Number(wish)
   if (!Number.isSafeInteger(number)) throw new TypeError(`TSUNAGI_SEED is ${wish}: neither a number nor random`)
+  // Vitest reports errors only at the end of a run, which can be hours after the failure.
+  if (wish === 'random') process.stdout.write(`TSUNAGI_SEED=${number}\n`)
   return number
 }
 
