@@ -17,7 +17,10 @@ export abstract class MergingReplica extends Replica {
   protected joinId = 0
   readonly tombstones = new Tombstones()
   readonly #history = new MergeHistory()
-  /** Deleted keys that the current merge has restored, with the versions of their deletions. */
+  /**
+   * Deleted keys that the current merge has restored, and that the history does not show to be conflicts yet. They are
+   * checked again when the merge ends, because a node of version 0.3.0 does not send its history in advance.
+   */
   #restored: { readonly deletion: Version; readonly entry: StoredEntry }[] = []
   #upload: StateUpload | undefined
   /** Values that the leader discarded. They are reported once the leader's snapshot is installed. */
@@ -38,7 +41,11 @@ export abstract class MergingReplica extends Replica {
 
     const deletion = this.tombstones.get(key)
     this.tombstones.delete(key)
-    if (deletion !== undefined && cause === 'merge') this.#restored.push({ deletion, entry })
+    if (deletion === undefined || cause !== 'merge') return
+
+    // Report it now if possible. If the leader is replaced, this node may never see the end of the merge.
+    if (this.#history.isConflict(entry.origin, deletion)) this.#reportDeletion(deletion, entry)
+    else this.#restored.push({ deletion, entry })
   }
 
   /**

@@ -300,6 +300,36 @@ describe('an open store', () => {
     ])
   })
 
+  it('reports a discarded deletion even if the merge never ends', () => {
+    const scene = new Scene({ others, loader: ['a', 'b', 'c'], latency: 1 })
+    const { links } = scene.simulation
+    links.block('a', 'b')
+    links.block('b', 'c')
+    scene.put('a', 'k', 'old')
+    scene.run(3000)
+    scene.simulation.submit(scene.process('a'), { kind: 'write', writes: [deletion] }, 'majority')
+    scene.run(10_000)
+    scene.put('b', 'k', 'new')
+    for (let i = 0; i < 200; i++) {
+      for (const name of ['a', 'b']) scene.put(name, `filler ${name} ${i}`)
+      scene.run(10)
+    }
+    // After that, only c remembers the deletion.
+    scene.simulation.kill(scene.process('a'))
+    scene.simulation.start('a')
+    scene.run(10_000)
+
+    links.unblockAll()
+    const { table } = scene.process('c').replica
+    while (table.read('k') === undefined) scene.run(0.1)
+    for (const name of ['a', 'b']) scene.simulation.kill(scene.process(name))
+    scene.run(10_000)
+    expect(table.read('filler b 199')).toBeUndefined()
+    expect(scene.conflicts).toEqual([
+      { key: 'k', discarded: undefined, kept: expect.objectContaining({ value: 'new' }) },
+    ])
+  })
+
   it('does not restore a value that was overwritten after the connection broke during a merge', () => {
     const scene = new Scene({ others, loader: ['c', 'a', 'b'] })
     const { links } = scene.simulation
