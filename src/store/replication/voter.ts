@@ -225,6 +225,8 @@ export abstract class Voter extends Replica {
     }
     if (!granted || preVote) return reply()
 
+    // Abandon any pre-vote, even for a later term. If it succeeded, this node would depose the leader that it elects.
+    this.#election = undefined
     this.enterTerm(term)
     this.votedTerm = term
     if (this.recovered) this.#leaderSeenAt = this.now

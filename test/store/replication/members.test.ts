@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
+import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
 /** Number of runs of each kind. `npm run check:store` runs many more. */
@@ -37,14 +38,22 @@ class Deploy {
     simulation.members = members
     for (const name of order) {
       const old = simulation.processes.get(name)
-      // A node's pending writes are lost when it exits, so they must complete first.
       this.#scene.run(5000)
-      if (old !== undefined) simulation.close(old)
+      if (old !== undefined) this.#close(old)
       const back = simulation.now + 3000
       this.#writeUntil(name, () => simulation.now > back)
       const { replica } = simulation.start(name)
       this.#writeUntil(name, () => replica.ready)
     }
+  }
+
+  /** A node's pending writes are lost when it exits, so they must complete first. That can take an election. */
+  #close(process: SimulatedProcess): void {
+    for (let time = 0; !process.replica.requests.isEmpty; time += 100) {
+      if (time > this.#maxWait) throw new Error(`a write has waited for ${this.#maxWait} ms`)
+      this.#scene.run(100)
+    }
+    this.#scene.simulation.close(process)
   }
 
   #writeUntil(restarted: string, holds: () => boolean): void {

@@ -196,6 +196,22 @@ describe('a voter', () => {
     )
   })
 
+  it('abandons its pre-vote when it votes for another candidate, even one with an earlier term', () => {
+    const replica = voter()
+    for (const peer of ['b', 'c', 'e']) greet(replica, peer)
+    for (let now = 0; !isCandidate(replica); now += 1000) replica.tick(now)
+    const request = { term: { epoch: 7, loader: 'e' }, last: new Version(7, 'd', 140), transferredFrom: undefined }
+    replica.receive('e', { kind: 'vote-request', preVote: false, ...request }, 6000)
+    expect(act(replica)).toContainEqual(
+      expect.objectContaining({ message: expect.objectContaining({ kind: 'vote', granted: true }) }),
+    )
+
+    const vote = { kind: 'vote', preVote: true, granted: true, recovered: true, incarnation: 1 } as const
+    const rest = { term: { epoch: 8, loader: 'a' }, currentTerm: { epoch: 7, loader: 'd' }, incarnations: [] }
+    for (const peer of ['b', 'c']) replica.receive(peer, { ...vote, ...rest }, 6000)
+    expect(isCandidate(replica)).toBe(false)
+  })
+
   it('ignores a vote from a voter that has since lost its state', () => {
     const replica = voter()
     for (const peer of ['b', 'c', 'd']) greet(replica, peer)
