@@ -6,35 +6,39 @@ const MAX_TOMBSTONES = 100_000
 /** Tombstones are dropped in batches, because finding the first key of a large map is slow after many deletions. */
 const TOMBSTONE_DROP_BATCH = 10_000
 
+export interface Tombstone {
+  readonly version: Version
+  /** Whether a conflict event has reported that a merge discarded the deletion. */
+  isReported: boolean
+}
+
 /**
- * The version of each key's latest deletion. If one side of a partition deletes a key and the other writes it, the
- * value survives the merge. Only a tombstone reveals that this was a conflict.
+ * The latest deletion of each key. If one side of a partition deletes a key and the other writes it, the value survives
+ * the merge. Only a tombstone reveals that this was a conflict.
+ *
+ * A tombstone stays when its key is written again: after the new value expires, nothing else shows that an earlier
+ * value was deleted.
  */
 export class Tombstones {
-  readonly #versions = new Map<string, Version>()
+  readonly #byKey = new Map<string, Tombstone>()
 
   add(key: string, version: Version): void {
-    this.#versions.delete(key)
-    this.#versions.set(key, version)
-    if (this.#versions.size <= MAX_TOMBSTONES) return
+    this.#byKey.delete(key)
+    this.#byKey.set(key, { version, isReported: false })
+    if (this.#byKey.size <= MAX_TOMBSTONES) return
     let left = TOMBSTONE_DROP_BATCH
-    for (const oldest of this.#versions.keys()) {
+    for (const oldest of this.#byKey.keys()) {
       if (left-- === 0) return
-      this.#versions.delete(oldest)
+      this.#byKey.delete(oldest)
     }
   }
 
-  get(key: string): Version | undefined {
-    return this.#versions.get(key)
+  get(key: string): Tombstone | undefined {
+    return this.#byKey.get(key)
   }
 
-  /** Called when a merge restores the key. */
-  delete(key: string): void {
-    this.#versions.delete(key)
-  }
-
-  entries(): IterableIterator<[string, Version]> {
-    return this.#versions.entries()
+  entries(): IterableIterator<[string, Tombstone]> {
+    return this.#byKey.entries()
   }
 }
 

@@ -139,7 +139,7 @@ export class Merge {
     const isSeenHere = vector.covers(origin)
     const own = this.#table.read(key)
     if (own === undefined) {
-      const deletion = this.#tombstones.get(key)
+      const deletion = this.#tombstones.get(key)?.version
       if (isSeenHere) return
       if (deletion !== undefined && !this.#theirs.covers(deletion)) this.#undecided.push(entry)
       else {
@@ -211,7 +211,7 @@ export class Merge {
       return
     }
 
-    const deletion = this.#tombstones.get(key)
+    const deletion = this.#tombstones.get(key)?.version
     if (there.isOutdated(theirs.origin, deletion, here)) merged.delete(key, theirs)
     else merged.take(theirs, deletion && { key, version: deletion, bytes: undefined })
   }

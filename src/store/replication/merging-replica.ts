@@ -1,7 +1,6 @@
 import type { StoredEntry } from '../stored-entry.ts'
-import type { Version } from '../version.ts'
 import { type MergeOperation, type TermProgress, VersionVector } from './log.ts'
-import { MergeHistory, Tombstones } from './merge-history.ts'
+import { MergeHistory, type Tombstone, Tombstones } from './merge-history.ts'
 import type { MergeDiscarded, MergeHistoryVector, MergePartReceived, MergeRequest } from './messages.ts'
 import { Replica } from './replica.ts'
 import { isServiceKey, serviceHeadKey } from './service-keys.ts'
@@ -21,7 +20,7 @@ export abstract class MergingReplica extends Replica {
    * Deleted keys that the current merge has restored, and that the history does not show to be conflicts yet. They are
    * checked again when the merge ends, because a node of version 0.3.0 does not send its history in advance.
    */
-  #restored: { readonly deletion: Version; readonly entry: StoredEntry }[] = []
+  #restored: { readonly tombstone: Tombstone; readonly entry: StoredEntry }[] = []
   #upload: StateUpload | undefined
   /** Values that the leader discarded. They are reported once the leader's snapshot is installed. */
   #discarded: StoredEntry[] = []
@@ -36,16 +35,12 @@ export abstract class MergingReplica extends Replica {
       return
     }
 
-    // Keep the tombstone: after the new value expires, nothing else shows that an earlier value was deleted.
-    if (cause === 'put') return
-
-    const deletion = this.tombstones.get(key)
-    this.tombstones.delete(key)
-    if (deletion === undefined || cause !== 'merge') return
+    const tombstone = cause === 'merge' ? this.tombstones.get(key) : undefined
+    if (tombstone === undefined) return
 
     // Report it now if possible. If the leader is replaced, this node may never see the end of the merge.
-    if (this.#history.isConflict(entry.origin, deletion)) this.#reportDeletion(deletion, entry)
-    else this.#restored.push({ deletion, entry })
+    this.#reportDeletion(tombstone, entry)
+    if (!tombstone.isReported) this.#restored.push({ tombstone, entry })
   }
 
   /**
@@ -54,12 +49,15 @@ export abstract class MergingReplica extends Replica {
    */
   protected override beforeMerge({ discarded, vector }: MergeOperation): void {
     // The leader reports these deletions.
-    for (const { key, bytes } of discarded) if (bytes === undefined) this.tombstones.delete(key)
+    for (const { key, bytes } of discarded) {
+      const tombstone = bytes === undefined ? this.tombstones.get(key) : undefined
+      if (tombstone !== undefined) tombstone.isReported = true
+    }
     // Only the last operation of a merge has a vector.
     if (vector.length === 0) return
     this.#history.add(this.table.vector.copy())
     this.#history.add(vector)
-    for (const { deletion, entry } of this.#restored) this.#reportDeletion(deletion, entry)
+    for (const { tombstone, entry } of this.#restored) this.#reportDeletion(tombstone, entry)
     this.#restored = []
   }
 
@@ -76,9 +74,12 @@ export abstract class MergingReplica extends Replica {
     }
   }
 
-  /** Reports that a deletion was discarded, unless the key's value was written after it. */
-  #reportDeletion(deletion: Version, kept: StoredEntry): void {
-    if (isServiceKey(kept.key) || !this.#history.isConflict(kept.origin, deletion)) return
+  /** Reports once that a deletion was discarded, unless the key's value was written after it. */
+  #reportDeletion(tombstone: Tombstone, kept: StoredEntry): void {
+    // A service merges its own state.
+    tombstone.isReported ||= isServiceKey(kept.key)
+    if (tombstone.isReported || !this.#history.isConflict(kept.origin, tombstone.version)) return
+    tombstone.isReported = true
     this.emit({ kind: 'conflict', conflict: { key: kept.key, discarded: undefined, kept } })
   }
 
@@ -128,11 +129,9 @@ export abstract class MergingReplica extends Replica {
       this.emit({ kind: 'conflict', conflict: { key: discarded.key, discarded, kept } })
     }
 
-    for (const [key, deletion] of this.tombstones.entries()) {
+    for (const [key, tombstone] of this.tombstones.entries()) {
       const kept = this.table.read(key)
-      if (kept === undefined) continue
-      this.tombstones.delete(key)
-      this.#reportDeletion(deletion, kept)
+      if (kept !== undefined) this.#reportDeletion(tombstone, kept)
     }
 
     this.#discarded = []
@@ -150,9 +149,9 @@ export abstract class MergingReplica extends Replica {
       const { key } = discarded
       if (key !== head) this.emit({ kind: 'conflict', conflict: { key, discarded, kept: this.table.read(key) } })
     }
-    for (const [key, deletion] of this.tombstones.entries()) {
-      const kept = serviceHeadKey(key) === head ? this.table.read(key) : undefined
-      if (kept === undefined || upload.known.covers(deletion) || !this.#uploadedVector.covers(kept.origin)) continue
+    for (const [key, { version, isReported }] of this.tombstones.entries()) {
+      const kept = !isReported && serviceHeadKey(key) === head ? this.table.read(key) : undefined
+      if (kept === undefined || upload.known.covers(version) || !this.#uploadedVector.covers(kept.origin)) continue
       this.emit({ kind: 'conflict', conflict: { key, discarded: undefined, kept } })
     }
   }

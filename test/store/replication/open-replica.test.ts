@@ -330,6 +330,46 @@ describe('an open store', () => {
     ])
   })
 
+  it.each(['before', 'after'])(
+    'reports a discarded deletion after a merged value has expired, if its writer was cut off %s the deletion',
+    (moment) => {
+      const scene = new Scene({ others, loader: ['a', 'b', 'c'] })
+      const { links } = scene.simulation
+      const write = (name: string, change: object): void => {
+        scene.simulation.submit(
+          scene.process(name),
+          { kind: 'write', writes: [{ ...deletion, ...change }] },
+          'majority',
+        )
+        scene.run(10_000)
+      }
+      links.block('a', 'c')
+      links.block('b', 'c')
+      if (moment === 'before') links.block('a', 'b')
+      write('a', { bytes: Buffer.from('old') })
+      write('a', {})
+      links.block('a', 'b')
+      write('c', { bytes: Buffer.from('new') })
+      write('b', { bytes: Buffer.from('expiring'), ttl: 30_000 })
+
+      links.unblock('a', 'b')
+      scene.run(10_000)
+      expect(scene.process('a').replica.table.read('k')?.value).toBe('expiring')
+      scene.run(30_000)
+      expect(scene.process('a').replica.table.read('k')).toBeUndefined()
+
+      scene.conflicts.length = 0
+      links.unblockAll()
+      scene.run(10_000)
+      scene.expectEqual()
+      expect(scene.conflicts).toContainEqual({
+        key: 'k',
+        discarded: undefined,
+        kept: expect.objectContaining({ value: 'new' }),
+      })
+    },
+  )
+
   it('does not restore a value that was overwritten after the connection broke during a merge', () => {
     const scene = new Scene({ others, loader: ['c', 'a', 'b'] })
     const { links } = scene.simulation

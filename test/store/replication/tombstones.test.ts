@@ -6,12 +6,12 @@ it('keeps up to 100,000 tombstones, and drops the oldest together', () => {
   const tombstones = new Tombstones()
   for (let i = 0; i < 100_000; i++) tombstones.add(`key ${i}`, new Version(1, 'a', i))
   tombstones.add('key 0', new Version(2, 'a', 1))
-  expect(tombstones.get('key 1')?.sequence).toBe(1)
+  expect(tombstones.get('key 1')?.version.sequence).toBe(1)
   tombstones.add('one more', new Version(2, 'a', 2))
-  expect(tombstones.get('key 0')?.epoch).toBe(2)
+  expect(tombstones.get('key 0')?.version.epoch).toBe(2)
   expect(tombstones.get('key 1')).toBeUndefined()
   expect(tombstones.get('key 10000')).toBeUndefined()
-  expect(tombstones.get('key 10001')?.sequence).toBe(10_001)
+  expect(tombstones.get('key 10001')?.version.sequence).toBe(10_001)
 })
 
 it('a merge history keeps the latest 16 sides of partitions', () => {
