@@ -12,7 +12,7 @@ jobs:
   long:
     name: Long checks on Debian 12
     runs-on: ubuntu-24.04
-    timeout-minutes: 310
+    timeout-minutes: 355
     container:
       image: node:20-bookworm
       # --init reaps orphaned processes, which tests would otherwise see as still running. --privileged is needed for
