@@ -279,6 +279,11 @@ export class OpenLeader extends LogLeader {
     return this.#joins.size > 0 || this.#merge !== undefined
   }
 
+  /** The nodes that may have writes this leader lacks. */
+  get unmergedPeers(): string[] {
+    return [...this.#awaited, ...this.#joins.keys(), ...(this.#merge === undefined ? [] : [this.#merge.peer])]
+  }
+
   /** Whether this leader hands over to the node. */
   isSuccessor(peer: string): boolean {
     return this.#handover.successor === peer

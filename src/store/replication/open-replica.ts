@@ -416,7 +416,9 @@ export class OpenReplica extends MergingReplica {
     if (leading !== undefined) {
       const isConfirmed = staying.some((peer) => leading.isConfirmedBy(peer))
       leading.prioritizeOneCopy(isConfirmed ? [] : staying)
-      return isConfirmed ? 'done' : 'pending'
+      // A leaving peer refuses new connections, so it may never reach the next leader. A sealed log blocks all writes.
+      const awaitsMerge = !this.#isSealed && !leading.unmergedPeers.every(isStaying)
+      return isConfirmed && !awaitsMerge ? 'done' : 'pending'
     }
     if (leader !== undefined && !isStaying(leader)) return 'awaits-leader'
     if (this.ready) return 'done'

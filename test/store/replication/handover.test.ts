@@ -80,4 +80,34 @@ describe('a leader that is leaving', () => {
     expect(joiners.filter((name) => scene.process(name).replica.ready)).toHaveLength(1)
     expect(scene.sentMessages.filter(({ kind }) => kind === 'snapshot').length).toBeLessThan(400)
   })
+
+  // A leaving node refuses new connections, so it may never reach the next leader.
+  it.each([
+    ['waits for the writes of a node that is also leaving', false, true],
+    ['does not wait for the writes of a node that is staying', true, false],
+  ])('%s', (_name, isStaying, hasWrites) => {
+    const scene = new Scene({ others: ['a', 'b', 'c'], latency: 20 })
+    const leader = scene.loader()
+    const replica = leader.replica as OpenReplica
+    const [isolated, successor] = scene.others(leader) as [SimulatedProcess, SimulatedProcess]
+    for (const { name } of [leader, successor]) scene.simulation.links.block(isolated.name, name)
+    scene.run(20_000)
+    for (let i = 0; i < 200; i++) scene.put(isolated.name, `key${i}`, 'x'.repeat(64 * 1024))
+    scene.run(1000)
+    scene.simulation.links.unblockAll()
+    while (!replica.isMerging) scene.run(1)
+
+    const handOver = () => {
+      for (let state = ''; state !== 'done'; scene.run(1)) {
+        scene.simulation.handle(leader, () => {
+          state = replica.handOver((peer) => peer !== isolated.name || isStaying)
+        })
+      }
+    }
+    handOver()
+    replica.seal()
+    handOver()
+
+    expect(successor.replica.table.size).toBe(hasWrites ? 200 : 0)
+  })
 })

@@ -107,7 +107,8 @@ class Deploys implements SimulationObserver {
     this.#spawn(this.#client())
 
     for (let round = 0; round < 2; round++) {
-      const old = this.#running
+      const replaced = this.#running
+      const old = [...replaced]
       const hasProbe = random.chance(0.4)
       // One at a time is a rolling update. All at once is a blue/green deploy.
       const batchSize = 1 + random.below(old.length)
@@ -117,7 +118,7 @@ class Deploys implements SimulationObserver {
         if (random.chance(0.5)) yield* this.#until(() => batch.every(({ alive }) => !alive))
       }
 
-      yield* this.#until(() => this.#running.every(({ name }) => !this.#leaving.has(name)))
+      yield* this.#until(() => replaced.every(({ alive }) => !alive))
     }
     this.#isDone = true
   }
