@@ -33,6 +33,9 @@ export class SilentPeers {
   }
 
   #hasAnswered(link: Link, since: number, onAnswer: () => void): boolean {
+    // Services introduce themselves once they know the peer's features, and the ping must not overtake them.
+    if (!link.hasPeerFeatures) return false
+
     const last = this.#probes.get(link)
     if (last !== undefined && (!last.isAnswered || last.sentAt >= since)) return last.isAnswered
 

@@ -70,8 +70,8 @@ export class Link {
   readonly welcome: AdmissionStatus | undefined
   /** Sends signals to the peer. */
   readonly send: LinkSender
-  /** The features that the peer has announced; see `flags.ts`. Empty until its list arrives. */
-  #features: ReadonlySet<string> = new Set()
+  /** The features that the peer has announced; see `flags.ts`. Undefined until its list arrives. */
+  #features: ReadonlySet<string> | undefined
   /** Whether the peer has listed `bare-call`. Cached, because every call checks it. */
   supportsBareCalls = false
   readonly #options: LinkOptions
@@ -166,14 +166,18 @@ export class Link {
     if (largest !== undefined && Number(largest) > 0) this.send.maxMessageBytes = Number(largest)
   }
 
+  get hasPeerFeatures(): boolean {
+    return this.#features !== undefined
+  }
+
   /** Whether the peer has listed a feature; see `flags.ts`. */
   supports(feature: string): boolean {
-    return this.#features.has(feature)
+    return this.#features?.has(feature) === true
   }
 
   /** Returns the value of the peer's feature with this prefix, or undefined if the peer announced no such feature. */
   featureValue(prefix: string): string | undefined {
-    for (const feature of this.#features) if (feature.startsWith(prefix)) return feature.slice(prefix.length)
+    for (const feature of this.#features ?? []) if (feature.startsWith(prefix)) return feature.slice(prefix.length)
     return undefined
   }
 

@@ -63,6 +63,8 @@ class Deploys implements SimulationObserver {
   readonly #leaving = new Set<string>()
   /** `a b`: a has received b's announcement that it is leaving. */
   readonly #announcements = new Set<string>()
+  /** `a b`: a has sent b a message. */
+  readonly #introductions = new Set<string>()
   #started = 0
   #writes = 0
   #isFilled = false
@@ -210,7 +212,10 @@ class Deploys implements SimulationObserver {
     simulation.at(busyMs, () => simulation.resume(process))
   }
 
-  /** A peer is silent until it has answered a ping. Busy nodes accept connections, and leaving nodes refuse them. */
+  /**
+   * A peer is silent until it has answered a ping that followed this node's hello. Busy nodes accept connections, and
+   * leaving nodes refuse them.
+   */
   #sources(name: string): DataSources {
     const simulation = this.#simulation
     const answeredFor = new Map<string, number>()
@@ -222,7 +227,9 @@ class Deploys implements SimulationObserver {
           answeredFor.get(peer.name) !== since &&
           (!this.#leaving.has(peer.name) || simulation.links.isUp(name, peer.name)),
       )
-      for (const peer of silent) this.#ping(name, peer.name, undefined, () => answeredFor.set(peer.name, since))
+      for (const peer of silent.filter((peer) => this.#introductions.has(`${name} ${peer.name}`))) {
+        this.#ping(name, peer.name, undefined, () => answeredFor.set(peer.name, since))
+      }
       return silent.length > 0 && simulation.clock(self) - since < SILENT_PEER_TIMEOUT_MS
     }
     return { awaitsPeers, awaitsDirectories: () => false }
@@ -268,6 +275,10 @@ class Deploys implements SimulationObserver {
     if (replica.table.size < INITIAL_KEYS) this.#fail(`${name} leads without the data`)
   }
 
+  sent({ name }: SimulatedProcess, to: string): void {
+    this.#introductions.add(`${name} ${to}`)
+  }
+
   applied(): void {}
   change(): void {}
   conflict(): void {}
@@ -275,7 +286,6 @@ class Deploys implements SimulationObserver {
   lease(): void {}
   leaseLost(): void {}
   delivered(): void {}
-  sent(): void {}
   down(): void {}
 
   #fail(message: string): never {
