@@ -9,7 +9,7 @@ import { describeServer, openStores, POSTGRES, readyStores } from './servers.ts'
 import { EVENTUALLY, Workload } from './workload.ts'
 
 function connect(url: string) {
-  const sql = client(url, { max: 2, onnotice() {} })
+  const sql = client(url, { max: 2, fetch_types: false, onnotice() {} })
   return Object.assign(sql, { [Symbol.asyncDispose]: () => sql.end({ timeout: 0 }) })
 }
 

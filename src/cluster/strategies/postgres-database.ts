@@ -295,6 +295,7 @@ export interface NotifyListener {
  * in projects that don't have it installed.
  */
 export interface Sql {
+  readonly options: object
   unsafe(text: string, parameters?: readonly unknown[], options?: { prepare: boolean }): { values(): Promise<SqlRows> }
   listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
   notify(channel: string, payload: string): Promise<unknown>
@@ -355,6 +356,19 @@ async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
   return found.length === 0 ? [server] : found.map(({ address }) => ({ ...server, address }))
 }
 
+/** The SQLSTATE with which a standby rejects `LISTEN`. */
+const READ_ONLY_TRANSACTION = '25006'
+
+/**
+ * Creates a client that sends no queries of its own. The package does not handle their rejection, so a connection that
+ * closed during one would crash the process. With `target_session_attrs` it sends one to servers before PostgreSQL 14.
+ */
+function createClient(postgres: (options: object) => Sql, given: object): Sql {
+  // Only parsed options can turn the setting off, because the package falls back to PGTARGETSESSIONATTRS.
+  const { options } = postgres({ ...given, target_session_attrs: 'primary', fetch_types: false })
+  return postgres({ ...options, target_session_attrs: null })
+}
+
 /**
  * Two connections to one server, as in libcluster_postgres. One listens, and is reconnected by the package when it
  * drops. The other sends notifications.
@@ -387,7 +401,7 @@ export class NotifyClient {
     addAbortCallback(signal, () => void client.close())
 
     try {
-      const sql = postgres(client.#options(options, listener))
+      const sql = createClient(postgres, client.#options(options, listener))
       client.#sql = sql
       const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
       await abortable(Promise.all(listening), signal)
@@ -396,8 +410,7 @@ export class NotifyClient {
     } catch (error) {
       await client.close()
       const { host, port } = server
-      // The package destroys the connection if the server is not a primary.
-      if ((error as { code?: string }).code !== 'CONNECTION_DESTROYED') throw error
+      if ((error as { code?: string }).code !== READ_ONLY_TRANSACTION) throw error
       throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is a standby, which supports neither LISTEN nor NOTIFY`)
     }
   }
@@ -435,11 +448,9 @@ export class NotifyClient {
       host: [host],
       port: [port],
       ...(path === undefined ? {} : { path, ssl: false }),
-      target_session_attrs: 'primary',
       // The connections are permanent.
       idle_timeout: null,
       max_lifetime: null,
-      fetch_types: false,
       // By default, the package prints notices.
       onnotice: () => {},
       onclose: () => {

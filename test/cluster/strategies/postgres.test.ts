@@ -5,7 +5,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import postgresPackage, { type Sql } from 'postgres'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { splitNodeName } from '../../../src/base/node-name.ts'
 import { postgres } from '../../../src/cluster/strategies/postgres.ts'
 import type { StrategyUnderTest } from '../../../src/testing/strategy-checks.ts'
@@ -24,6 +24,9 @@ const A = 'a@127.0.0.1'
 const B = 'b@127.0.0.1'
 const C = 'c@127.0.0.1'
 
+/** With `fetch_types`, a connection that closes during the package's own query causes an unhandled rejection. */
+const CLIENT_OPTIONS = { max: 1, fetch_types: false, onnotice() {} }
+
 let server: PostgresServer
 let channels = 0
 
@@ -38,7 +41,7 @@ class Others implements AsyncDisposable {
 
   constructor(channel: string, names: readonly string[]) {
     this.names = names
-    this.sql = postgresPackage(server.url, { max: 1, backoff: () => 0.05, onnotice() {} })
+    this.sql = postgresPackage(server.url, { ...CLIENT_OPTIONS, backoff: () => 0.05 })
     this.#timer = setInterval(() => {
       for (const name of this.names) void this.say(`NOTIFY "${channel}", '${name}'`).catch(() => {})
     }, 50)
@@ -114,7 +117,7 @@ const checks = (): void => {
     const channel = 'A_cookie_with______which_is_very_very_long__longer_than_identifiers_of_PostgreSQL'
     const heard: string[] = []
     const onnotify = (_: string, payload: string): void => void heard.push(payload)
-    const listener = postgresPackage(server.url, { max: 1, onnotice() {}, onnotify } as object)
+    const listener = postgresPackage(server.url, { ...CLIENT_OPTIONS, onnotify } as object)
     await listener.unsafe(`LISTEN "${channel}"`)
     await using node = new Follower(postgres({ connection: server.url }), { cookie })
     await vi.waitFor(() => expect(heard).toEqual(['self@127.0.0.1']), { timeout: 20_000 })
@@ -395,6 +398,31 @@ const checks = (): void => {
     expect(await ignored.over).toMatchObject({ message: `write CONNECT_TIMEOUT 127.0.0.1:${second}` })
     for (const it of [rude, silent]) it.close()
   })
+
+  // PostgreSQL 13 does not report `in_hot_standby`. If the package asks for it, nothing handles that query's rejection.
+  it.each(['', 'any', 'primary'])(
+    'fails without an unhandled rejection if an old server resets the connection (PGTARGETSESSIONATTRS=%s)',
+    async (target) => {
+      vi.stubEnv('PGTARGETSESSIONATTRS', target)
+      onTestFinished(() => void vi.unstubAllEnvs())
+      const authenticationOk = Buffer.from('R\0\0\0\x08\0\0\0\0')
+      const readyForQuery = Buffer.from('Z\0\0\0\x05I')
+      const queries: string[] = []
+      const old = createServer(async (socket) => {
+        await once(socket, 'data')
+        socket.write(Buffer.concat([authenticationOk, readyForQuery]))
+        queries.push(String(await once(socket, 'data')))
+        socket.resetAndDestroy()
+      })
+      await once(old.listen(0, '127.0.0.1'), 'listening')
+
+      const connection = `postgres://a@127.0.0.1:${(old.address() as AddressInfo).port}/a?sslmode=disable`
+      await using node = new Follower(postgres({ connection, channel: newChannel() }))
+      expect(await node.over).toMatchObject({ code: 'ERR_DISCOVERY' })
+      old.close()
+      expect(queries).toEqual([expect.stringContaining('listen "CHANNEL_')])
+    },
+  )
 
   it('supports Unix sockets, and warns once about ignored settings', async () => {
     const connection = `postgres://tsunagi@/postgres?host=${server.directory}&port=${server.port}&keepalives_count=3`
