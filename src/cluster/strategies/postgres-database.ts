@@ -429,7 +429,7 @@ export class NotifyClient {
     }
   }
 
-  /** Closes both connections, even if they hang, and rejects all pending requests. */
+  /** Closes both connections, even if they hang. The package may leave a queued request unsettled. */
   async close(): Promise<void> {
     if (this.#state === 'closed') return
     this.#state = 'closed'
@@ -437,7 +437,7 @@ export class NotifyClient {
       // The sockets are destroyed below either way.
     })
     // Otherwise the package would keep waiting for an unresponsive server.
-    for (const socket of this.#sockets) socket.destroy()
+    for (const socket of this.#sockets) destroyWithTls(socket)
   }
 
   #options(given: Database['options'], listener: NotifyListener): object {
@@ -489,6 +489,16 @@ export class NotifyClient {
       { host, port },
     )
   }
+}
+
+/**
+ * Destroys a socket, starting with the TLS socket that the package may have wrapped around it. Otherwise a pending TLS
+ * write would fail after the package has removed its `error` listener, and crash the process.
+ */
+function destroyWithTls(socket: Socket): void {
+  // The package does not expose the TLS socket, which destroys itself on this event.
+  if (!socket.destroyed) socket.emit('close', false)
+  socket.destroy()
 }
 
 /**

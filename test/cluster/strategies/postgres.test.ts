@@ -6,8 +6,10 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import postgresPackage, { type Sql } from 'postgres'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { systemClock } from '../../../src/base/clock.ts'
 import { splitNodeName } from '../../../src/base/node-name.ts'
 import { postgres } from '../../../src/cluster/strategies/postgres.ts'
+import { openNotifyClient, readDatabase } from '../../../src/cluster/strategies/postgres-database.ts'
 import type { StrategyUnderTest } from '../../../src/testing/strategy-checks.ts'
 import { Cluster, event } from '../../node/cluster.ts'
 import { makeCertificates } from '../../support/certificates.ts'
@@ -304,6 +306,29 @@ const checks = (): void => {
     expect(await backends('pid in (select pid from pg_stat_ssl where ssl)')).toHaveLength(2)
     await using deceived = new Follower(secured(makeCertificates().ca))
     expect(await deceived.over).toMatchObject({ message: expect.stringContaining('certificate') })
+  })
+
+  it('closes TLS connections with queries in flight without an uncaught exception', async () => {
+    await using secured = await PostgresServer.start()
+    await secured.stop()
+    secured.secure(makeCertificates())
+    await secured.resume()
+    const uncaught = vi.fn()
+    process.on('uncaughtExceptionMonitor', uncaught)
+    onTestFinished(() => void process.off('uncaughtExceptionMonitor', uncaught))
+    const database = await readDatabase(`${secured.url}?sslmode=require`)
+    const listener = { onPayload() {}, onClose() {} }
+
+    // Closing races with the writes, so one round is not enough.
+    for (let round = 0; round < 30; round++) {
+      const context = { signal: new AbortController().signal, clock: systemClock }
+      const client = await openNotifyClient(database, ['channel'], listener, context)
+      await client.notify('channel', 'connected')
+      void Promise.allSettled([A, B, C].map((name) => client.notify('channel', name)))
+      await new Promise(setImmediate)
+      await client.close()
+    }
+    expect(uncaught).not.toHaveBeenCalled()
   })
 
   it('tries TLS first, and connects without it to a server that refuses it', async () => {
