@@ -166,6 +166,7 @@ export class Link {
     if (largest !== undefined && Number(largest) > 0) this.send.maxMessageBytes = Number(largest)
   }
 
+  /** Whether {@link setPeerFeatures} has been called. */
   get hasPeerFeatures(): boolean {
     return this.#features !== undefined
   }

@@ -360,7 +360,7 @@ async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
 const READ_ONLY_TRANSACTION = '25006'
 
 /**
- * Creates a client that sends no queries of its own. The package does not handle their rejection, so a connection that
+ * Creates a client that sends no internal queries. The package does not handle their rejection, so a connection that
  * closed during one would crash the process. With `target_session_attrs` it sends one to servers before PostgreSQL 14.
  */
 function createClient(postgres: (options: object) => Sql, given: object): Sql {
