@@ -41,6 +41,10 @@ describe('random schedules', () => {
     }
   })
 
+  it('need only one conflict event for a deletion that loses in two successive merges', () => {
+    expect(checkSchedule({ voters: false, durable: true, seed: 1035598849 }).conflicts).toBeGreaterThan(0)
+  })
+
   it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))

@@ -135,6 +135,12 @@ export class CounterWatch {
   }
 }
 
+interface Deletion {
+  readonly version: Version
+  /** The value that was deleted, if the key had one. */
+  readonly value: string | undefined
+}
+
 /**
  * Tracks all values of a store without members. Each value is written only once. In the end, it must still exist, or
  * have been overwritten or reported in a conflict event. A deleted value must stay deleted, unless a conflict event
@@ -157,7 +163,7 @@ export class ValueFates {
   /** The loader's version vector at each write. */
   readonly #known = new Map<string, VersionVector>()
   /** The last deletion of each key that a process has applied, if the key has no value since. */
-  readonly #deletions = new Map<SimulatedProcess, Map<string, Version>>()
+  readonly #deletions = new Map<SimulatedProcess, Map<string, Deletion>>()
   /** Values that have replaced a concurrent deletion. */
   readonly #restored: { readonly process: SimulatedProcess; readonly entry: StoredEntry }[] = []
 
@@ -187,16 +193,21 @@ export class ValueFates {
       if (!this.#known.has(write)) this.#known.set(write, VersionVector.of(process.replica.table.vector.copy()))
     }
 
-    const deletions = getOrAdd(this.#deletions, process, () => new Map<string, Version>())
+    const deletions = getOrAdd(this.#deletions, process, () => new Map<string, Deletion>())
     const deletion = deletions.get(key)
-    if (cause === 'delete') deletions.set(key, version)
+    if (cause === 'delete') deletions.set(key, { version, value: previous && textOf(previous) })
     else if (entry !== undefined) deletions.delete(key)
     if (entry === undefined || deletion === undefined || (cause !== 'merge' && cause !== 'resync')) return
 
     const isConcurrent =
-      this.#known.get(`${entry.origin}`)?.covers(deletion) === false &&
-      this.#known.get(`${deletion}`)?.covers(entry.origin) === false
-    if (isConcurrent) this.#restored.push({ process, entry })
+      this.#known.get(`${entry.origin}`)?.covers(deletion.version) === false &&
+      this.#known.get(`${deletion.version}`)?.covers(entry.origin) === false
+    if (!isConcurrent) return
+
+    this.#restored.push({ process, entry })
+    // A discarded deletion is reported once, with the value that replaced it. The deleted value can follow in a later
+    // merge without another event, if a resent request also wrote it on the other side.
+    if (deletion.value !== undefined) this.#deleted.get(process)?.delete(deletion.value)
   }
 
   conflict({ discarded, kept }: TableConflict): void {
