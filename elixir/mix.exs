@@ -4,7 +4,7 @@ defmodule Tsunagi.MixProject do
   def project do
     [
       app: :tsunagi,
-      version: "0.4.0",
+      version: "0.5.0",
       description: "Calls JavaScript functions, npm packages and Node.js services from Elixir.",
       elixir: "~> 1.14",
       # Applications need none. Where they have `:telemetry` or `Jason`, these are used.
