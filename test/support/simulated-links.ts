@@ -115,6 +115,14 @@ export class SimulatedLinks {
     timeline.at(100 + random.below(3000), () => this.connect(a, b))
   }
 
+  /**
+   * Resets a connection on one side only, as a firewall or proxy can. `name` sees it close. `peer` keeps sending into
+   * it for `unnoticedMs`, after which the two reconnect.
+   */
+  reset(name: string, peer: string, unnoticedMs: number): void {
+    this.#cut(this.#links.get(pair(name, peer)), { [peer]: unnoticedMs })
+  }
+
   /** Breaks all current links of a node. */
   disconnect(name: string): void {
     for (const link of this.#of(name)) this.#cut(link)
@@ -169,7 +177,7 @@ export class SimulatedLinks {
   }
 
   /** Each side notices the break at a different time. Messages in flight are lost. */
-  #cut(link: Link | undefined): void {
+  #cut(link: Link | undefined, unnoticedMs: Readonly<Record<string, number>> = {}): void {
     if (!link?.up) return
     const { notice = 100, random, timeline } = this.#host
     link.up = false
@@ -181,7 +189,7 @@ export class SimulatedLinks {
       [b, a],
     ] as const) {
       const at = this.#host.atEnd(name)
-      timeline.at(random.below(notice), () => {
+      timeline.at(unnoticedMs[name] ?? random.below(notice), () => {
         left--
         if (left === 0 && this.#links.get(key) === link) this.#links.delete(key)
         at?.((event) => {
