@@ -3,6 +3,7 @@ import { callbackify } from 'node:util'
 import type { SessionData, Store as SessionStoreType } from 'express-session'
 import { errorMessage } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
+import { rejectPositionalTtl } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import { type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
 import { remainingMs } from './expiry.ts'
@@ -67,6 +68,7 @@ export class TsunagiSessionStore extends SessionStore {
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ConsistentStoreOptions = {}) {
     super()
+    rejectPositionalTtl(options)
     const { ttl, consistent, ...storeOptions } = options
     this.#ttlMs = milliseconds(ttl, 'ttl') ?? DEFAULT_TTL_MS
     this.#access = new OrderedAccess(options)

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { checkPackage } from '../base/optional-package.ts'
+import { rejectPositionalTtl } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, Values } from '../store/index.ts'
 import { toApplicationTime } from './expiry.ts'
@@ -62,6 +63,7 @@ export class KeyvTsunagi extends EventEmitter {
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ConsistentStoreOptions = {}) {
     super()
+    rejectPositionalTtl(options)
     const { consistent, ...storeOptions } = options
     this.#access = new OrderedAccess(options)
     this.#open = openStore(node, { name: 'keyv', ...JSON_TERMS, ...storeOptions })

@@ -1,4 +1,4 @@
-import { fn } from '../base/options.ts'
+import { fn, rejectPositionalTtl } from '../base/options.ts'
 import type { Term } from '../term/index.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import type { Entry } from './engine.ts'
@@ -19,6 +19,7 @@ export class Lookups {
 
   /** May also throw synchronously. @param key the engine's key, which includes the namespace */
   get(key: string, compute: Compute | undefined, options: ComputeOptions): Promise<Term> {
+    rejectPositionalTtl(options)
     if (this.#core.remote !== undefined) return this.#getRemote(key, compute, options)
 
     const entry = this.#core.live(key)

@@ -60,7 +60,11 @@ export class ServiceState {
    * @throws EncodeError if the value is not a term; OptionError for an invalid key; TsunagiError `ERR_LIMIT` if the
    *   changes of one call exceed 63 MiB, or if the key is new and the store is full. The state is then unchanged
    */
-  set(key: Key, value: Sendable): this {
+  set(key: Key, value: Sendable): this
+  set(key: Key, value: Sendable, lifetime?: number | { readonly ttl?: unknown }): this {
+    const ttl = typeof lifetime === 'number' ? lifetime : lifetime?.ttl
+    if (ttl !== undefined) throw new OptionError('ttl', ttl, "no TTL, because a service's state cannot expire")
+
     const text = keyText('', key)
     // A character takes at most three bytes, and counting them is slow.
     if (text.length * 3 > this.#maxKeyBytes && Buffer.byteLength(text) > this.#maxKeyBytes) {
