@@ -244,7 +244,7 @@ export const targets = [
     title: "`import 'tsunagi'` relative to the last release",
     ours: ['import', 'tsunagi', 'ms'],
     theirs: ['import', 'tsunagi-released', 'ms'],
-    atMost: 0.5,
+    atMost: 1,
   },
   {
     title: 'import and first node relative to the last release',

@@ -6,10 +6,12 @@ import { createTsunagiBackend, type TsunagiConnection } from '../../src/bullmq/i
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../node/cluster.ts'
 
+const VERSIONS = ['0.3.0', '0.4.0']
+
 /** Opening a directory writes to it, so each test works on a copy. */
-function copyFixture(name: string): Folder {
+function copyFixture(version: string, name: string): Folder {
   const copy = new Folder()
-  cpSync(new URL(`fixtures/0.3.0/${name}`, import.meta.url), copy.path, { recursive: true })
+  cpSync(new URL(`fixtures/${version}/${name}`, import.meta.url), copy.path, { recursive: true })
   return copy
 }
 
@@ -30,9 +32,11 @@ async function withQueue(
   }
 }
 
-describe('a queue directory written by 0.3.0', () => {
+describe.each(VERSIONS)('a queue directory written by %s', (version) => {
+  const lastId = version === '0.3.0' ? 21 : 23
+
   it('has its jobs in every state, with their results, logs, schedulers and flows', async () => {
-    using copy = copyFixture('queues')
+    using copy = copyFixture(version, 'queues')
 
     // The second round reads whatever today's build wrote while opening the directory.
     for (let round = 0; round < 2; round++) {
@@ -49,8 +53,11 @@ describe('a queue directory written by 0.3.0', () => {
         expect(await queue.getJob('done')).toMatchObject({ data: { name: 'done' }, returnvalue: { sent: true } })
         expect(await queue.getJob('broken')).toMatchObject({ failedReason: 'no such address', attemptsMade: 1 })
         expect(await queue.getJob('later')).toMatchObject({ delay: 946_080_000_000 })
-        expect(await queue.getJob('21')).toMatchObject({ name: 'urgent', priority: 3 })
-        expect(await queue.getJob('7')).toMatchObject({ name: 'welcome', data: { i: 6, to: 'grüße 繋ぎ' } })
+        expect(await queue.getJob(String(lastId))).toMatchObject({ name: 'urgent', priority: 3 })
+        expect(await queue.getJob(String(lastId - 14))).toMatchObject({
+          name: 'welcome',
+          data: { i: 6, to: 'grüße 繋ぎ' },
+        })
         expect(await queue.getJobLogs('done')).toEqual({ logs: ['a line'], count: 1 })
         expect(await queue.getJobSchedulers()).toMatchObject([
           { key: 'yearly', pattern: '0 0 1 1 *', next: 2_713_910_400_000 },
@@ -61,11 +68,11 @@ describe('a queue directory written by 0.3.0', () => {
   })
 
   it('runs its pending jobs in order, and gives new jobs unused ids', async () => {
-    using copy = copyFixture('queues')
+    using copy = copyFixture(version, 'queues')
 
     await withQueue(copy.path, async (queue, connection) => {
       const added = await queue.add('new', {})
-      expect(Number(added.id)).toBeGreaterThan(21)
+      expect(Number(added.id)).toBeGreaterThan(lastId)
 
       const processed: string[] = []
       const worker = new Worker(
@@ -86,9 +93,9 @@ describe('a queue directory written by 0.3.0', () => {
   })
 })
 
-describe('a session directory written by 0.3.0', () => {
+describe.each(VERSIONS)('a session directory written by %s', (version) => {
   it('has its sessions, and keeps them alongside new ones', async () => {
-    using copy = copyFixture('sessions')
+    using copy = copyFixture(version, 'sessions')
     const cookie = { originalMaxAge: 946_080_000_000 }
 
     for (const ids of [['abc'], ['abc', 'new']]) {
@@ -102,9 +109,9 @@ describe('a session directory written by 0.3.0', () => {
   })
 })
 
-describe('a service directory written by 0.3.0', () => {
+describe.each(VERSIONS)('a service directory written by %s', (version) => {
   it('gives the service its state, and keeps later changes', async () => {
-    using copy = copyFixture('shop')
+    using copy = copyFixture(version, 'shop')
 
     for (const left of [96, 95]) {
       await using cluster = await Cluster.create()

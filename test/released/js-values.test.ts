@@ -3,10 +3,10 @@ import { atom, type Term } from '../../src/index.ts'
 import { exact } from '../../src/term/exact.ts'
 import { Cluster } from '../node/cluster.ts'
 import { jsValues } from '../support/js-values.ts'
-import { describeReleased } from './build.ts'
+import { describeEachRelease } from './build.ts'
 
-describeReleased('JavaScript values on a released node', (released) => {
-  it('are read as structs, and survive when that node sends or stores them again', async () => {
+describeEachRelease('JavaScript values on a released node', (released, version) => {
+  it('can be read, and survive when that node sends or stores them again', async () => {
     await using cluster = await Cluster.create()
     const old = await cluster.start('old', {}, released.startNode)
     const oldStore = old.store()
@@ -25,9 +25,11 @@ describeReleased('JavaScript values on a released node', (released) => {
     expect(await store.get('values', { consistent: true })).toStrictEqual({ ...jsValues(), updated: true })
 
     expect(await current.call(echo, jsValues())).toStrictEqual(jsValues())
+    if (version !== '0.3.0') return expect(requests[0]).toStrictEqual(jsValues())
+
     expect(requests[0]).toMatchObject({ date: { __struct__: atom('Elixir.DateTime'), year: 2026 } })
 
-    // These have always been accepted, so the released node must read them as before.
+    // These have always been accepted, so 0.3.0 must read them as before.
     await current.call(echo, [new Map(), new Uint8Array(), exact([7n, new Map([[atom('a'), 1]])])])
     expect(requests[1]).toStrictEqual([{}, '', [7, { a: 1 }]])
   })

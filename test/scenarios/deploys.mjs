@@ -45,14 +45,13 @@ const strategies = {
 
   'pm2-reload': { processes: 2, Manager: Pm2, deploy: (pm2) => pm2.reload() },
 
-  // Processes of the last release do not hand over their data, so only a probe makes the upgrade safe.
-  upgrade: { processes: 2, from: 'released', needsProbe: true, deploy: (orchestrator) => rollOut(orchestrator) },
+  upgrade: { processes: 2, from: 'released', deploy: (orchestrator) => rollOut(orchestrator) },
 }
 
 /** Every combination of a strategy, a readiness probe and a directory, by names such as `deploy/surge+probe`. */
 export const deploys = Object.fromEntries(
   Object.entries(strategies).flatMap(([name, strategy]) =>
-    (strategy.needsProbe ? [true] : [false, true]).flatMap((hasProbe) =>
+    [false, true].flatMap((hasProbe) =>
       [false, true].map((hasDirectory) => [
         `deploy/${name}${hasProbe ? '+probe' : ''}${hasDirectory ? '+directory' : ''}`,
         { Manager: Orchestrator, ...strategy, hasProbe, hasDirectory },

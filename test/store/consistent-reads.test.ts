@@ -7,7 +7,7 @@ import { ReadBarrier } from '../../src/store/read-barrier.ts'
 import { FakeClock } from '../../src/testing/index.ts'
 import { type StartOptions, startNode } from '../../src/tsunagi.ts'
 import { Cluster } from '../node/cluster.ts'
-import { describeReleased } from '../released/build.ts'
+import { describeEachRelease } from '../released/build.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { SlowPort } from '../support/slow-network.ts'
 import { describeTools } from '../support/tools.ts'
@@ -131,7 +131,7 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     await closing
   })
 
-  describeReleased('with a loader of the last release', (released) => {
+  describeEachRelease('with a loader of an earlier release', (released) => {
     it('returns earlier writes too', async () => {
       await using stores = await threeStores({ options, startLoader: released.startNode })
       await expectEarlierWrites([stores.loader, stores.near], stores.far)

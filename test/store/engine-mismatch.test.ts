@@ -5,7 +5,7 @@ import { openObservatory } from '../../src/observe/index.ts'
 import { type EngineFactory, mesh, type Store } from '../../src/store/index.ts'
 import { Cluster } from '../node/cluster.ts'
 import { shows } from '../observe/watching.ts'
-import { describeReleased } from '../released/build.ts'
+import { describeEachRelease } from '../released/build.ts'
 
 const WAIT = { timeout: 30_000 }
 
@@ -87,12 +87,16 @@ describe('a store that connected nodes keep in different places', () => {
   })
 })
 
-describeReleased('a store that a node of the released version keeps on the mesh', (released) => {
+describeEachRelease('a store that a node of the released version keeps on the mesh', (released, version) => {
   it.each(ORDERS)('is logged by the new node, in the order %s, %s, %s', async (...order) => {
     await using cluster = await Cluster.create()
     const { old, next } = await migrateHalf(cluster, order, released.startNode)
     await expect.poll(() => excluded(next.store()), WAIT).toEqual([old.name])
-    expect(cluster.lines('error', '')).toEqual([expect.stringContaining('it uses the mesh engine')])
+    // Version 0.3.0 does not notice the mismatch itself.
+    const engines = version === '0.3.0' ? ['mesh'] : ['fake', 'mesh']
+    await expect
+      .poll(() => cluster.lines('error', '').sort(), WAIT)
+      .toEqual(engines.map((engine) => expect.stringContaining(`it uses the ${engine} engine`)))
   })
 
   it('is a problem that names the server', async () => {

@@ -5,7 +5,7 @@ import { nats } from '../../src/nats/store/index.ts'
 import { type EngineFactory, mesh, type Store, type StoreOptions, type Values } from '../../src/store/index.ts'
 import { atom, type Term } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'
-import { describeReleased } from '../released/build.ts'
+import { describeEachRelease } from '../released/build.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { RedisServer } from '../support/redis-server.ts'
 import { seed } from '../support/seed.ts'
@@ -234,7 +234,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
   })
 })
 
-describeReleased('a store whose loader runs the last release', (released) => {
+describeEachRelease('a store whose loader runs an earlier release', (released, version) => {
   const open = async (cluster: Cluster): Promise<Stores> => {
     const loader = await cluster.start('old', {}, released.startNode)
     const nodes = [loader, await cluster.join('a', {}), await cluster.join('b')]
@@ -242,7 +242,7 @@ describeReleased('a store whose loader runs the last release', (released) => {
     await Promise.all(stores.map((store) => store.ready({ nodes: 2, timeout: 30_000 })))
     return stores.slice(1) as unknown as Stores
   }
-  keyCommands(open, { isExact: false })
+  keyCommands(open, { isExact: version !== '0.3.0' })
 })
 
 describe('key commands', () => {
