@@ -1,15 +1,15 @@
+import { OptionError } from '../base/errors.ts'
 import { getOrAdd } from '../base/maps.ts'
-import { boolean } from '../base/options.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
 
 /** Options of the session store and the Keyv adapter: the options of `node.store`, plus `consistent`. */
 export interface ConsistentStoreOptions extends StoreOptions {
   /**
    * Whether a read returns every write that was acknowledged on any process before it started, which costs a round trip
-   * to the loader. If false, reads use this process's copy, which can be slightly stale. Default: true, unless `lag` is
-   * set.
+   * to the loader. If the loader does not reply, `true` falls back to this process's copy, which can be stale, and
+   * `'strict'` fails with `ERR_TIMEOUT`. If false, reads always use that copy. Default: true, unless `lag` is set.
    */
-  readonly consistent?: boolean
+  readonly consistent?: boolean | 'strict'
 }
 
 type Mode = 'shared' | 'exclusive'
@@ -31,11 +31,16 @@ interface Lock {
  */
 export class OrderedAccess {
   readonly #isConsistent: boolean
+  readonly #readOptions: { readonly consistent: true | 'strict' }
   readonly #locks = new Map<string, Lock>()
 
   /** @throws OptionError */
   constructor({ consistent, lag }: ConsistentStoreOptions) {
-    this.#isConsistent = boolean(consistent ?? !lag, 'consistent')
+    const level = consistent ?? !lag
+    if (typeof level !== 'boolean' && level !== 'strict')
+      throw new OptionError('consistent', level, "true, false or 'strict'")
+    this.#isConsistent = level !== false
+    this.#readOptions = { consistent: level || true }
   }
 
   /** Calls `read` when the local copy of the key is up to date. */
@@ -44,7 +49,7 @@ export class OrderedAccess {
 
     await this.#acquire(key, 'shared')
     try {
-      await store.catchUp()
+      await store.catchUp(this.#readOptions)
       return await read()
     } finally {
       this.#release(key)
@@ -69,7 +74,7 @@ export class OrderedAccess {
 
     await this.#acquire(key, 'exclusive')
     try {
-      await store.catchUp()
+      await store.catchUp(this.#readOptions)
       return write(await read())
     } finally {
       this.#release(key)
@@ -81,7 +86,7 @@ export class OrderedAccess {
     if (!this.#isConsistent) return
 
     await Promise.all(Array.from(this.#locks.keys(), (key) => this.write(key, async () => {})))
-    await store.catchUp()
+    await store.catchUp(this.#readOptions)
   }
 
   #acquire(key: string, mode: Mode): Promise<void> | undefined {

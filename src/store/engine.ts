@@ -386,9 +386,12 @@ export interface StoreEngine {
   fetch?(key: string, options?: WaitOptions): Promise<void>
   /**
    * Resolves when `read` reflects every write that was acknowledged on any node, or submitted on this one, before the
-   * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads.
+   * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads,
+   * and strict reads reject.
+   *
+   * @param isStrict the engine must not rely on a lease. If the promise rejects, the store calls again
    */
-  catchUp?(signal: AbortSignal): Promise<void>
+  catchUp?(signal: AbortSignal, isStrict?: boolean): Promise<void>
   /**
    * Whether this node's copy may be far out of date and is expected to catch up, for example after a pause. Consistent
    * reads then wait for `catchUp` beyond `readTimeout`.

@@ -20,6 +20,7 @@ export type { KeyInfo, KeyPage, KeyPageOptions } from './key-search.ts'
 export type { Key, KeyFilter } from './keys.ts'
 export { Leader, type LeaderEvents, type LeaderOptions } from './leader.ts'
 export { mesh } from './mesh/mesh-engine.ts'
+export type { ReadOptions } from './read-options.ts'
 export type { HoldOptions, LockHandle, Tenure } from './roles.ts'
 export { noted, unchanged, withReplayToken } from './service/reply-wrappers.ts'
 export { Service, type ServiceContext, type ServiceInstance, type StartService } from './service/service.ts'
@@ -32,7 +33,7 @@ export type { StoreEntry, StoreEvent, StoreEvents, StoreStats } from './store-co
 export { StoreError, type StoreErrorCode } from './store-error.ts'
 export type { Access, StoreOptions } from './store-options.ts'
 export { StoreWatch, type WatchEvent, type WatchOptions } from './store-watch.ts'
-export { type ReadOptions, Values } from './values.ts'
+export { Values } from './values.ts'
 export { Version } from './version.ts'
 export type {
   Changes,

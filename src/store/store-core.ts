@@ -3,11 +3,13 @@ import { TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { takeTurn } from '../base/turn.ts'
+import { type WaitOptions, withTimeout } from '../base/wait.ts'
 import type { Sendable, Term } from '../term/index.ts'
 import type { Change, Conflict, Entry, ReadyOptions, RemoteValues, StoreEngine } from './engine.ts'
 import { ReadBarrier } from './read-barrier.ts'
 import type { StoreError } from './store-error.ts'
 import { type ResolvedStoreOptions, unsupported } from './store-options.ts'
+import { defaultTimeout } from './timeout.ts'
 import type { Version } from './version.ts'
 
 /** The result of `store.entry`. */
@@ -96,13 +98,21 @@ export class StoreCore {
   }
   readonly #listeners = new Callbacks<[change: Change]>()
   readonly #closers = new Set<() => void>()
+  readonly #onConsistentRead: (isCurrent: boolean) => void
   #engine: StoreEngine | undefined
   #barrier: ReadBarrier | undefined
   #synced: Promise<void> | undefined
   #isSynced = false
   #closed = false
 
-  constructor(options: ResolvedStoreOptions, clock: Clock, wallClock: () => number) {
+  /** @param onConsistentRead called after each read that may fall back, with false if it did */
+  constructor(
+    options: ResolvedStoreOptions,
+    clock: Clock,
+    wallClock: () => number,
+    onConsistentRead: (isCurrent: boolean) => void,
+  ) {
+    this.#onConsistentRead = onConsistentRead
     this.options = options
     this.clock = clock
     this.wallClock = () => this.#engine?.wallClock?.() ?? wallClock()
@@ -155,13 +165,41 @@ export class StoreCore {
   }
 
   /** See `Values.catchUp`. */
-  async catchUp(): Promise<boolean> {
+  async catchUp({ timeout = Number.POSITIVE_INFINITY, signal }: WaitOptions = {}): Promise<boolean> {
     if (this.engine.remote !== undefined) return true
-    this.#barrier ??= new ReadBarrier(this.engine, this.clock, this.options.readTimeout)
-    const isCurrent = await this.#barrier.wait()
+    let wait = this.#readBarrier.wait()
+    if (timeout !== Number.POSITIVE_INFINITY || signal !== undefined) {
+      wait = withTimeout({ clock: this.clock, timeout, signal }, 'no reply', wait).catch(() => false)
+    }
+
+    const isCurrent = await wait
+    signal?.throwIfAborted()
     if (this.#closed) throw this.closedError()
     if (!isCurrent) this.counts.fallbackReads++
+    this.#onConsistentRead(isCurrent)
     return isCurrent
+  }
+
+  /**
+   * Like {@link StoreCore.catchUp}, but never settles for the local copy.
+   *
+   * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`, `ERR_UNSUPPORTED`; the signal's reason
+   */
+  async catchUpStrictly({ timeout, signal }: WaitOptions = {}): Promise<true> {
+    const { engine, options } = this
+    if (engine.remote !== undefined) return true
+    if (engine.catchUp === undefined) throw unsupported(options.engine.name, "consistent: 'strict'")
+
+    await this.#readBarrier.waitStrictly(timeout ?? defaultTimeout(options.engineOptions), signal)
+    if (this.#closed) throw this.closedError()
+    // A miss is now certain, so it must not wait for the initial sync, beyond the caller's timeout.
+    this.#isSynced = true
+    return true
+  }
+
+  get #readBarrier(): ReadBarrier {
+    this.#barrier ??= new ReadBarrier(this.engine, this.clock, this.options.readTimeout)
+    return this.#barrier
   }
 
   /** The entry of a key, unless it has expired. */
@@ -176,13 +214,13 @@ export class StoreCore {
   }
 
   /** Reads a key's live entry with its value, from the server or another node if necessary. */
-  async read(key: string): Promise<Entry | undefined> {
+  async read(key: string, options?: WaitOptions): Promise<Entry | undefined> {
     // Throws if the store is closed.
     void this.table
-    if (this.remote !== undefined) return this.remote.get(key)
+    if (this.remote !== undefined) return this.remote.get(key, options)
 
     if (this.live(key) === undefined) await this.#loaded()
-    while (this.live(key)?.missingBytes !== undefined) await this.engine.fetch?.(key)
+    while (this.live(key)?.missingBytes !== undefined) await this.engine.fetch?.(key, options)
     return this.live(key)
   }
 

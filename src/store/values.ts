@@ -9,6 +9,7 @@ import { safeSum } from './increment.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
+import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions } from './read-options.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
 import type { Updates } from './updates.ts'
@@ -29,12 +30,6 @@ import {
   WRITE_OPTIONS,
   type WriteLifetime,
 } from './write-options.ts'
-
-/** Options of `store.get` and `store.getMany`. */
-export interface ReadOptions {
-  /** Call {@link Values.catchUp} first, so that the result reflects all earlier writes on any node. Default false. */
-  readonly consistent?: boolean | undefined
-}
 
 const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
 const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
@@ -110,10 +105,10 @@ export class Values {
 
   /** The asynchronous version of {@link Values.entry}, which works with any `keep` setting. */
   async getEntry<T extends Sendable = Term>(key: Key, options: ReadOptions = {}): Promise<StoreEntry<T> | undefined> {
-    rejectUnknownOptions(options, ['consistent'])
+    rejectUnknownOptions(options, READ_OPTIONS)
     const text = this.#engineKey(key)
-    if (boolean(options.consistent ?? false, 'consistent')) await this.catchUp()
-    const entry = await this.#core.read(text)
+    const rest = checkReadOptions(options) ? await catchUpForRead(this.#core, options) : options
+    const entry = await this.#core.read(text, rest)
     this.#core.counts[entry === undefined ? 'misses' : 'hits']++
     return entry && toStoreEntry<T>(entry)
   }
@@ -143,11 +138,15 @@ export class Values {
    * and `delete` that was called on this node, awaited or not. Local reads such as `peek` and `keys` then reflect them.
    * This costs one round trip to the loader, which all callers in one event-loop turn share.
    *
+   * @param options with `consistent: 'strict'`, the call rejects instead of returning false
    * @returns false if the loader did not reply within the store's `readTimeout`; local reads may then be stale
-   * @throws TsunagiError `ERR_CLOSED`
+   * @throws TsunagiError `ERR_CLOSED`, or `ERR_TIMEOUT` if strict; OptionError; the signal's reason
    */
-  catchUp(): Promise<boolean> {
-    return this.#core.catchUp()
+  async catchUp(options: ReadOptions & { readonly consistent?: true | 'strict' | undefined } = {}): Promise<boolean> {
+    rejectUnknownOptions(options, READ_OPTIONS)
+    return await (checkReadOptions(options) === 'strict'
+      ? this.#core.catchUpStrictly(options)
+      : this.#core.catchUp(options))
   }
 
   /**
@@ -175,7 +174,7 @@ export class Values {
   ): Promise<T | undefined> {
     try {
       if (isReadOptions(compute)) {
-        rejectUnknownOptions(compute, ['consistent'])
+        rejectUnknownOptions(compute, READ_OPTIONS)
         return this.get(key, undefined as never, compute)
       }
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
@@ -453,10 +452,11 @@ export class Values {
   async #getConsistent<T extends Sendable>(
     key: Key,
     compute: Compute<T> | undefined,
-    { consistent, ...options }: ComputeOptions & ReadOptions,
+    options: ComputeOptions & ReadOptions,
   ): Promise<T | undefined> {
-    if (boolean(consistent, 'consistent')) await this.catchUp()
-    return this.get(key, compute as Compute<T>, options)
+    const text = this.#engineKey(key)
+    const rest = checkReadOptions(options) ? await catchUpForRead(this.#core, options) : options
+    return this.#lookups.get(text, compute as Compute | undefined, rest) as Promise<T | undefined>
   }
 
   /** Queues a read-modify-write operation behind earlier operations on the same key. */

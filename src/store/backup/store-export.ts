@@ -61,7 +61,9 @@ export async function catchUp(core: StoreCore): Promise<void> {
   if (core.remote !== undefined) return
 
   const limits = { clock, timeout: defaultTimeout(options.engineOptions) }
-  await withTimeout(limits, `the store ${options.name} did not catch up`, async (signal) => engine.catchUp?.(signal))
+  await withTimeout(limits, `the store ${options.name} did not catch up`, async (signal) =>
+    engine.catchUp?.(signal, true),
+  )
 }
 
 async function currentFence({ engine, options }: StoreCore): Promise<number> {

@@ -3,7 +3,7 @@ import type { Timer } from '../../base/clock.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { nextTick } from '../../base/timers.ts'
 import { nextTurn } from '../../base/turn.ts'
-import type { WaitOptions } from '../../base/wait.ts'
+import { deferred, type WaitOptions } from '../../base/wait.ts'
 import type { DataHolder, HandoverState } from '../../kernel/replicated-data.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../term/index.ts'
@@ -40,7 +40,7 @@ import type { PendingOpen } from './opening.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
 import { PendingCalls } from './pending-calls.ts'
-import { ReadIndex } from './read-index.ts'
+import { isReadMessage, ReadIndex } from './read-index.ts'
 import { Storage } from './storage.ts'
 import { StoreReadiness } from './store-readiness.ts'
 import { ValueFetcher } from './value-fetcher.ts'
@@ -183,7 +183,13 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
         ? new Departure(context, replica, this.#storage, (event) => this.#handle(event))
         : undefined
 
-    this.#readIndex = new ReadIndex(context, this.#replica, this.#calls, (to, message) => this.#send(to, message))
+    this.#readIndex = new ReadIndex(replica, {
+      send: (to, message) => this.#send(to, message),
+      supports: (peer, feature) => host.serviceHost.linkTo(atom(peer))?.supports(feature) === true,
+      writeNothing: (signal, { resolve, reject }) => {
+        this.#calls.submit([], { durability: 'local', signal }).then(() => resolve(), reject)
+      },
+    })
     this.#capacity = new Capacity(context, replica, {
       send: (to, notice) => this.#sendNotice(to, notice),
       isLoading: () => this.#storage?.isLoading === true,
@@ -243,12 +249,13 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     return this.#fetcher.fetch(key, options)
   }
 
-  async catchUp(signal: AbortSignal): Promise<void> {
+  async catchUp(signal: AbortSignal, isStrict = false): Promise<void> {
     if (this.#opening !== undefined) await this.#opening.wait({ signal })
     this.#checkOpen()
-    const caughtUp = this.#readIndex.wait(signal)
+    const caughtUp = deferred()
+    this.#readIndex.add(signal, isStrict, caughtUp)
     this.#flush()
-    return caughtUp
+    return caughtUp.promise
   }
 
   get isRejoining(): boolean {
@@ -535,9 +542,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 
     if (unpacked.kind === 'value-request') return this.#fetcher.answer(peer, unpacked)
     if (unpacked.kind === 'value-answer') return this.#fetcher.answerReceived(peer, unpacked)
-    if (unpacked.kind === 'read-index' || unpacked.kind === 'read-index-reply') {
-      return this.#handle(() => this.#readIndex.receive(peer, unpacked))
-    }
+    if (isReadMessage(unpacked)) return this.#handle(() => this.#readIndex.receive(peer, unpacked))
 
     this.#hasReceived = true
     this.#handle((now) => {

@@ -305,6 +305,7 @@ const message = union<WireMessage>('message', {
     id: io.integer(id),
     index: io.version(index),
   }),
+  'voter-read-index': (io, { id, term }) => ({ kind: 'voter-read-index', id: io.integer(id), term: io.term(term) }),
 })
 
 /** @param to the packer to use. The returned bytes are valid until it is reused */

@@ -5,7 +5,7 @@ import type { Refusal, ReplicaOptions } from './actions.ts'
 import { Backlog, type ClientRequests } from './client-requests.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
 import { LruIndex } from './eviction.ts'
-import { type AppendHead, Followers } from './followers.ts'
+import { type AppendHead, type FollowerProgress, Followers } from './followers.ts'
 import { HeldRequests, isLagExempt } from './held-requests.ts'
 import { keepExpiries } from './keep-expiry.ts'
 import { KeyLeases } from './key-leases.ts'
@@ -46,6 +46,12 @@ const INDEXED_PER_TURN = 10_000
 
 /** Properties of the leader's term that are included in every append. */
 export type TermInfo = Pick<AppendHead, 'acceptsWrites' | 'termStart' | 'unanimous'>
+
+/** A read that waits for its index. Pass the same object to every call of {@link LogLeader.readIndexFor}. */
+export interface IndexQuery {
+  /** The reader's `Replica.votingTerm` at some point after the read began. */
+  readonly term?: RaftTerm | undefined
+}
 
 /** The parts of a replica that its leader role uses. See `Replica` for their documentation. */
 export interface LeaderContext {
@@ -201,7 +207,7 @@ export abstract class LogLeader {
    * The last entry of the log, if the log has every acknowledged write and everything that this node has requested.
    * Undefined otherwise, for example during a handover.
    */
-  readIndexFor(node: string): Version | undefined {
+  readIndexFor(node: string, _query: IndexQuery): Version | undefined {
     const isComplete = this.acceptsWrites && this.grantsLeases && this.#heldRequests(node)?.isEmpty === true
     return isComplete ? this.replica.log.last : undefined
   }
@@ -438,11 +444,13 @@ export abstract class LogLeader {
   /**
    * Sends new entries and commit indexes to the followers. The follower with the most recent request goes first,
    * because it is waiting for the result.
+   *
+   * @param needsHeartbeat whether a follower must get a message and reply to it, although no heartbeat is due
    */
-  protected sendToFollowers(): void {
+  protected sendToFollowers(sentAt = this.replica.now, needsHeartbeat?: (follower: FollowerProgress) => boolean): void {
     const { allIndex, commitIndex, leaderTerm: term, log, options, table } = this.replica
     const { lag = 0 } = options
-    const head: AppendHead = { term, commitIndex, allIndex, sentAt: this.replica.now, ...this.facts }
+    const head: AppendHead = { term, commitIndex, allIndex, sentAt, ...this.facts }
     const followers = [...this.followers].sort(([, a], [, b]) => b.lastRequested - a.lastRequested)
     if (this.#waitsForAll) this.awaitAllReplies()
     else this.awaitReplies(this.#waiting)
@@ -450,12 +458,13 @@ export abstract class LogLeader {
     this.#waiting.clear()
 
     for (const [peer, follower] of followers) {
-      const delayMs = this.heartbeatDue || lag === 0 ? 0 : follower.timeToWait(log, head, lag, this.exactIndex)
+      const heartbeat = needsHeartbeat?.(follower) === true || this.heartbeatDue
+      const delayMs = heartbeat || lag === 0 ? 0 : follower.timeToWait(log, head, lag, this.exactIndex)
       if (delayMs > 0) {
         this.replica.wakeAfter(delayMs)
         continue
       }
-      for (const message of follower.nextMessages(log, head, this.heartbeatDue, () => table.snapshot())) {
+      for (const message of follower.nextMessages(log, head, heartbeat, () => table.snapshot())) {
         this.replica.send(peer, message)
       }
     }

@@ -1,6 +1,8 @@
+import type { Version } from '../version.ts'
 import { FollowerProgress } from './followers.ts'
+import { LeadershipCheck } from './leadership-check.ts'
 import { compareTerms, type RaftTerm } from './log.ts'
-import { type LeaderContext, LogLeader, type TermInfo } from './log-leader.ts'
+import { type IndexQuery, type LeaderContext, LogLeader, type TermInfo } from './log-leader.ts'
 import type { Members } from './members.ts'
 import { type Appended, NO_JOIN } from './messages.ts'
 import type { TickScheduler } from './tick-scheduler.ts'
@@ -24,10 +26,14 @@ interface VoterLeaderContext extends LeaderContext {
 export class VoterLeader extends LogLeader {
   declare protected readonly replica: VoterLeaderContext
   #leaseUntil: number
+  readonly #check: LeadershipCheck
+  /** The round that each read waits for. */
+  readonly #rounds = new WeakMap<IndexQuery, number>()
 
   /** @param electedAt when this node requested the votes */
   constructor(replica: VoterLeaderContext, facts: TermInfo, electedAt: number) {
     super(replica, facts)
+    this.#check = new LeadershipCheck(replica.now)
     this.#leaseUntil = electedAt + replica.options.lease * LEASE_SAFETY_FACTOR
     this.heartbeatDue = replica.punctuality.takeHeartbeat(replica.now, true)
     for (const peer of replica.peers.keys()) this.follow(peer)
@@ -45,6 +51,35 @@ export class VoterLeader extends LogLeader {
   /** The table has everything that earlier leaders have committed, because an entry of this term is applied. */
   get ready(): boolean {
     return compareTerms(this.replica.table.lastApplied, this.replica.leaderTerm) === 0
+  }
+
+  override get busy(): boolean {
+    return super.busy || this.#check.isDue
+  }
+
+  override readIndexFor(node: string, query: IndexQuery): Version | undefined {
+    const index = super.readIndexFor(node, query)
+    return index !== undefined && this.#isConfirmed(node, query) ? index : undefined
+  }
+
+  /**
+   * Whether a majority was still in this term after a read began, so that no later leader can have committed anything
+   * before it. If not, asks the voters. A reader that is a voter confirms the term in its request, so with three members
+   * its reads need no round.
+   */
+  #isConfirmed(node: string, query: IndexQuery): boolean {
+    const { counts, leaderTerm } = this.replica
+    const isInTerm = query.term !== undefined && compareTerms(query.term, leaderTerm) === 0
+    const reader = isInTerm ? this.followers.get(node) : undefined
+    const confirmed = this.#quorumValue(
+      (voter) => (voter === reader ? Number.POSITIVE_INFINITY : this.#check.confirmedBy(voter)),
+      counts ? Number.POSITIVE_INFINITY : Number.NEGATIVE_INFINITY,
+    )
+    if (confirmed === Number.POSITIVE_INFINITY) return true
+
+    const round = this.#rounds.get(query) ?? this.#check.begin()
+    this.#rounds.set(query, round)
+    return confirmed >= round
   }
 
   protected hasHeardFromAll(since: number): boolean {
@@ -98,7 +133,7 @@ export class VoterLeader extends LogLeader {
   replicate(): void {
     this.advanceCommit()
     for (const follower of this.followers.values()) follower.commitIfStored = this.#commitWith(follower)
-    this.sendToFollowers()
+    this.sendToFollowers(this.#check.stamp(this.replica.now), (follower) => this.#check.takeProbe(follower))
   }
 
   replyReceived(peer: string, reply: Appended): void {
@@ -115,6 +150,7 @@ export class VoterLeader extends LogLeader {
     follower.countsTowardQuorum = reply.recovered && members.has(peer)
     if (reply.matchIndex === undefined) return follower.mismatched(reply.hint, reply.sentAt)
 
+    this.#check.acknowledged(follower, reply.sentAt)
     follower.contacted(Math.min(reply.sentAt, this.replica.now))
     const hasStoredAll = follower.countsTowardQuorum && reply.matchIndex === reply.hint
     follower.matched(Math.min(reply.matchIndex, log.last.sequence), hasStoredAll)

@@ -23,7 +23,8 @@ import { VoterLeader } from './voter-leader.ts'
  *
  * **Leases.** A voter does not vote for another candidate within `lease` of hearing from its leader. A leader steps
  * down if no majority has acknowledged it for 90% of `lease`, measured from when it sent the acknowledged message.
- * Safety does not depend on clocks: if they drift by more than 10%, only availability suffers.
+ * Safety does not depend on clocks: if they drift by more than 10%, only availability suffers. Reads do not rely on
+ * the lease either: see `LeadershipCheck`.
  *
  * **Loaders.** Only the nodes in the `loader` option accept writes, but any voter can be elected, because those nodes
  * may lack committed entries. A leader that may not accept writes brings a `loader` node up to date, and then transfers

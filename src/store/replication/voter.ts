@@ -294,6 +294,10 @@ export abstract class Voter extends Replica {
     return this.#recovered && !this.persistence.failed
   }
 
+  override get votingTerm(): RaftTerm | undefined {
+    return this.members.includesSelf && this.counts ? this.currentTerm : undefined
+  }
+
   /** This member has lost its state, or never had any. */
   protected get isRecovering(): boolean {
     return this.members.includesSelf && !this.#recovered

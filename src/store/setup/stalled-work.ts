@@ -1,5 +1,5 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
-import { every } from '../../base/clock.ts'
+import { type Clock, every } from '../../base/clock.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
 import { errorMessage } from '../../base/errors.ts'
 import type { LocalNode } from '../../kernel/local-node.ts'
@@ -7,6 +7,7 @@ import type { EngineStatus } from '../engine.ts'
 import type { ResolvedStoreOptions } from '../store-options.ts'
 
 const FAILING_STARTS = 'failing-starts'
+const FALLBACK_READS = 'fallback-reads'
 const LOCK_TIMEOUTS = 'lock-timeouts'
 const SINGLE_COPY = 'single-copy'
 
@@ -14,6 +15,9 @@ const SINGLE_COPY = 'single-copy'
 const FAILING_STARTS_DELAY_MS = 10_000
 /** Covers the longest backoff between two attempts, 30 s, plus an attempt that fails with a slow timeout. */
 const FAILING_STARTS_TTL_MS = 75_000
+/** Under overload, fallbacks alternate with confirmed reads, so one confirmed read does not end the problem. */
+const FALLBACK_RECOVERY_MS = 5000
+const FALLBACK_RAISE_INTERVAL_MS = 250
 const SINGLE_COPY_CHECK_INTERVAL_MS = 5000
 /** Leaves time to replace one of two nodes. */
 const SINGLE_COPY_DELAY_MS = 60_000
@@ -72,6 +76,31 @@ export function recordLockTimeout(
 /** Records that this node has acquired a lock. */
 export function recordLockAcquired(conditions: Conditions, store: string, lock: string): void {
   if (conditions.has(LOCK_TIMEOUTS)) conditions.clear(LOCK_TIMEOUTS, `${store} ${lock}`)
+}
+
+/** Returns a function that takes the result of each consistent read, and reports a store whose reads keep falling back. */
+export function reportFallbackReads(conditions: Conditions, clock: Clock, store: string): (isCurrent: boolean) => void {
+  let raisedAt: number | undefined
+
+  return (isCurrent) => {
+    if (isCurrent) {
+      if (raisedAt === undefined || clock.now() - raisedAt < FALLBACK_RECOVERY_MS) return
+      raisedAt = undefined
+      return conditions.clear(FALLBACK_READS, store)
+    }
+
+    if (raisedAt !== undefined && clock.now() - raisedAt < FALLBACK_RAISE_INTERVAL_MS) return
+    raisedAt = clock.now()
+    conditions.raise({
+      kind: FALLBACK_READS,
+      subject: store,
+      level: 'warning',
+      message: `consistent reads of store ${store} keep falling back to the local copy`,
+      reason: 'the loader or server does not confirm them in time, so they may be stale',
+      advice:
+        "Check its load and the network. Raise `readTimeout` to wait longer, or use `consistent: 'strict'` to fail instead.",
+    })
+  }
 }
 
 /**

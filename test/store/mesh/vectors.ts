@@ -277,6 +277,7 @@ export const messages: readonly Vector<Message>[] = [
   ],
   ['read-index', '1a07', { kind: 'read-index', id: 7 }],
   ['read-index-reply', '1b07030003614068ac02', { kind: 'read-index-reply', id: 7, index: version }],
+  ['voter-read-index', '1c0703000361406800', { kind: 'voter-read-index', id: 7, term }],
 ]
 
 export const meta: Meta = { currentTerm: term, incarnation: 8, incarnations: [['b@h', 7]], recovered: true }
