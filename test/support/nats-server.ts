@@ -8,11 +8,13 @@ import { freePort } from './otp.ts'
 export class NatsServer implements AsyncDisposable {
   readonly port: number
   readonly #directory: string
+  readonly #within: readonly string[]
   #process: OsProcess | undefined
 
-  private constructor(port: number, directory: string) {
+  private constructor(port: number, directory: string, within: readonly string[]) {
     this.port = port
     this.#directory = directory
+    this.#within = within
   }
 
   /** @param settings configuration file lines, such as `max_payload: 1000` */
@@ -22,9 +24,9 @@ export class NatsServer implements AsyncDisposable {
     return server
   }
 
-  /** Creates a server with a port, without starting it. */
-  static async prepare(): Promise<NatsServer> {
-    return new NatsServer(await freePort(), mkdtempSync(join(tmpdir(), 'tsunagi-nats-')))
+  /** Creates a server with a port, without starting it. `within` is a command prefix, such as `ip netns exec NAME`. */
+  static async prepare(within: readonly string[] = []): Promise<NatsServer> {
+    return new NatsServer(await freePort(), mkdtempSync(join(tmpdir(), 'tsunagi-nats-')), within)
   }
 
   get address(): string {
@@ -36,7 +38,8 @@ export class NatsServer implements AsyncDisposable {
     if (this.#process !== undefined) return this.#process.kill('SIGCONT')
     const file = join(this.#directory, 'nats.conf')
     writeFileSync(file, `listen: "${this.address}"\n${settings}\n`)
-    this.#process = new OsProcess('nats-server', ['-c', file], {
+    const [program, ...args] = [...this.#within, 'nats-server', '-c', file]
+    this.#process = new OsProcess(program as string, args, {
       env: { PATH: process.env.PATH ?? '' },
       cwd: this.#directory,
     })

@@ -25,25 +25,34 @@ export class PostgresServer implements AsyncDisposable {
   readonly port: number
   readonly #directory: string
   readonly #settings: Settings
+  readonly #within: readonly string[]
   #process: OsProcess | undefined
 
-  private constructor(port: number, directory: string, settings: Settings) {
+  private constructor(port: number, directory: string, settings: Settings, within: readonly string[]) {
     this.#settings = settings
     this.port = port
     this.#directory = directory
+    this.#within = within
   }
 
-  static async start(settings: Settings = {}): Promise<PostgresServer> {
-    return await PostgresServer.#make('initdb', ['-U', 'tsunagi', '-A', 'trust', '-E', 'UTF8', '--no-sync'], settings)
+  /** @param within a command prefix, such as `ip netns exec NAME` */
+  static async start(settings: Settings = {}, within: readonly string[] = []): Promise<PostgresServer> {
+    const options = ['-U', 'tsunagi', '-A', 'trust', '-E', 'UTF8', '--no-sync']
+    return await PostgresServer.#make('initdb', options, settings, within)
   }
 
-  static async #make(program: string, options: readonly string[], settings: Settings = {}): Promise<PostgresServer> {
+  static async #make(
+    program: string,
+    options: readonly string[],
+    settings: Settings = {},
+    within: readonly string[] = [],
+  ): Promise<PostgresServer> {
     const directory = mkdtempSync(join(tmpdir(), 'tsunagi-postgres-'))
     const { uid, gid } = owner()
     if (uid !== undefined) chownSync(directory, uid, gid as number)
     const [file, args] = asOwner(program, ['-D', directory, ...options])
     execFileSync(file, args, { env, stdio: ['ignore', 'ignore', 'inherit'], cwd: directory })
-    const server = new PostgresServer(await freePort(), directory, settings)
+    const server = new PostgresServer(await freePort(), directory, settings, within)
     await server.resume()
     return server
   }
@@ -83,7 +92,8 @@ export class PostgresServer implements AsyncDisposable {
       ...['-D', this.#directory, '-p', `${this.port}`],
       ...Object.entries(settings).flatMap(([name, value]) => ['-c', `${name}=${value}`]),
     ])
-    this.#process = new OsProcess(file, args, { env, cwd: this.#directory })
+    const [program, ...rest] = [...this.#within, file, ...args]
+    this.#process = new OsProcess(program as string, rest, { env, cwd: this.#directory })
     await this.#process.waitForOutput(/ready to accept/, { timeout: 60_000 })
   }
 

@@ -9,6 +9,8 @@ export interface RedisServerOptions {
   readonly program?: 'redis-server' | 'valkey-server'
   /** Settings of the configuration file. By default, the server has no persistence. */
   readonly settings?: Readonly<Record<string, string>>
+  /** A command prefix, such as `ip netns exec NAME`. */
+  readonly within?: readonly string[]
 }
 
 /** A Redis or Valkey server on loopback. It can be stopped, killed, frozen and restarted. */
@@ -37,10 +39,11 @@ export class RedisServer implements AsyncDisposable {
   /** Starts the server if it is not running, or thaws it. */
   async resume(): Promise<void> {
     if (this.#process !== undefined) return this.#process.kill('SIGCONT')
-    const { program = 'redis-server', settings } = this.#options
+    const { program = 'redis-server', settings, within = [] } = this.#options
     const all = { bind: this.host, port: `${this.port}`, dir: this.#directory, save: '', appendonly: 'no', ...settings }
     const args = Object.entries(all).flatMap(([name, value]) => [`--${name}`, value])
-    this.#process = new OsProcess(program, args, { env: { PATH: process.env.PATH ?? '' } })
+    const [file, ...rest] = [...within, program, ...args]
+    this.#process = new OsProcess(file as string, rest, { env: { PATH: process.env.PATH ?? '' } })
     await this.#process.waitForOutput(/Ready to accept connections/, { timeout: 60_000 })
   }
 
