@@ -1,3 +1,4 @@
+import { bindContext, captureContext, withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { describeError } from '../kernel/calls/errors.ts'
@@ -100,7 +101,7 @@ export class Activation implements ActorContext {
   }
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
-    const turn = new LocalTurn('runExclusive', this.address, work)
+    const turn = new LocalTurn('runExclusive', this.address, work, captureContext())
     this.enqueue(turn)
     return turn.result as Promise<Awaited<T>>
   }
@@ -115,7 +116,7 @@ export class Activation implements ActorContext {
 
     const turn = this.#isInTurn ? this.running : undefined
     if (turn === undefined) start()
-    else turn.afterCommit = [...(turn.afterCommit ?? []), start]
+    else turn.afterCommit = [...(turn.afterCommit ?? []), bindContext(start)]
     return controller
   }
 
@@ -276,7 +277,9 @@ export class Activation implements ActorContext {
 
     let result: unknown
     try {
-      result = runInTurn(turn, this.type.isAsync, () => (turn instanceof CallTurn ? this.#invoke(turn) : turn.work()))
+      const { isAsync } = this.type
+      if (turn instanceof LocalTurn) result = turn.inContext(() => runInTurn(turn, isAsync, turn.work))
+      else result = withoutContext(() => runInTurn(turn, isAsync, () => this.#invoke(turn)))
     } catch (error) {
       return this.#finish(turn, true, error)
     }

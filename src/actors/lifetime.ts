@@ -1,3 +1,4 @@
+import { bindContext, withoutContext } from '../base/async-context.ts'
 import { Callbacks } from '../base/events.ts'
 import { abortable, addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
 import { encodeValue } from '../kernel/calls/wire.ts'
@@ -27,7 +28,7 @@ export class Lifetime {
 
   stop(): void {
     if (this.signal.aborted) return
-    this.#stopping.abort(stoppedError(this.#address))
+    withoutContext(() => this.#stopping.abort(stoppedError(this.#address)))
     this.changes.call()
   }
 
@@ -56,7 +57,7 @@ export class Lifetime {
       this.signal.throwIfAborted()
       return condition()
     }
-    await until(isOver, (check) => this.changes.add(check), signal ?? this.signal)
+    await until(bindContext(isOver), (check) => this.changes.add(check), signal ?? this.signal)
   }
 
   /**

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import type { CallRouter } from '../kernel/calls/outgoing.ts'
 import { createProxy } from '../kernel/calls/proxy.ts'
@@ -83,7 +84,7 @@ export class NodeActors implements CallRouter<ActorCall> {
   #loadClient(): Promise<ActorClient> {
     this.#loadingClient ??= import('./client.ts').then(({ ActorClient }) => {
       if (this.#node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#node.name} is closed`)
-      const client = new ActorClient(this.#node)
+      const client = withoutContext(() => new ActorClient(this.#node))
       this.#client = client
       for (const call of this.#earlyCalls.splice(0)) if (!call.isSettled) client.dispatch(call)
       return client

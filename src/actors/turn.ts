@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { type RunInContext, withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { deferred } from '../base/wait.ts'
 import type { ErrorDetails } from '../kernel/calls/errors.ts'
@@ -81,12 +82,14 @@ export class CallTurn extends Turn {
 /** A turn for a hook or an exclusive function. */
 export class LocalTurn extends Turn {
   readonly work: () => unknown
+  readonly inContext: RunInContext
   readonly #address: string
   readonly #result = deferred<unknown>()
 
-  constructor(name: string, address: string, work: () => unknown) {
+  constructor(name: string, address: string, work: () => unknown, inContext: RunInContext = withoutContext) {
     super(name)
     this.work = work
+    this.inContext = inContext
     this.#address = address
   }
 

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import type { Process, TsunagiNode } from '../index.ts'
 import { atom, type Pid, type Term, type Tuple, tuple } from '../term/index.ts'
 
@@ -59,10 +60,10 @@ export async function openMeshEndpoint(
     const run = async (self: Process): Promise<void> => {
       listener.status('connected')
       resolve(self)
-      for await (const message of self) receive(message).catch(listener.failed)
+      for await (const message of self) withoutContext(() => receive(message)).catch(listener.failed)
       listener.status('disconnected')
     }
-    node.spawn(run, { overflow: 'drop', terms: { binaries: 'string' } })
+    withoutContext(() => node.spawn(run, { overflow: 'drop', terms: { binaries: 'string' } }))
   })
 
   return {

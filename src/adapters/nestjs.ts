@@ -7,6 +7,7 @@ import type {
   Transport,
   WritePacket,
 } from '@nestjs/microservices'
+import { bindContext } from '../base/async-context.ts'
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
@@ -222,7 +223,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
         throw new TsunagiError('ERR_NOPROC', `no node handles the pattern ${this.normalizePattern(packet.pattern)}`)
       }
 
-      this.#requests.set(id, { server, callback })
+      this.#requests.set(id, { server, callback: bindContext(callback) })
       this.#running?.endpoint.monitor(server)
       // As with the Redis transport, every microservice on the chosen node that handles the pattern replies.
       for (const other of servers) if (other.node === server.node) send(other)

@@ -6,6 +6,7 @@ import type {
   ClusterResponse,
   Session,
 } from 'socket.io-adapter'
+import { bindContext } from '../base/async-context.ts'
 import { errorMessage } from '../base/errors.ts'
 import { stderrLogger } from '../base/logger.ts'
 import { checkNode, withNode } from '../base/node-argument.ts'
@@ -218,13 +219,25 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   override async serverSideEmit(packet: unknown[]): Promise<void> {
     const answer = packet.at(-1)
+    if (typeof answer !== 'function') return await super.serverSideEmit(packet)
+
     try {
-      if (typeof answer === 'function') await this.#peersDiscovered
+      await this.#peersDiscovered
     } catch (error) {
       // Socket.IO ignores the promise.
       return (answer as (error: unknown, answers: unknown[]) => void)(error, [])
     }
-    await super.serverSideEmit(packet)
+    await super.serverSideEmit(packet.with(-1, bindContext(answer as () => void)))
+  }
+
+  /** Broadcasts a packet, and reports the acknowledgements in the caller's async context. */
+  override broadcastWithAck(
+    packet: unknown,
+    opts: BroadcastOptions,
+    onClientCount: (count: number) => void,
+    ack: (...args: unknown[]) => void,
+  ): void {
+    super.broadcastWithAck(packet, opts, bindContext(onClientCount), bindContext(ack))
   }
 
   /** Flushes pending messages and unsubscribes from the pub/sub. */

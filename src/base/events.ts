@@ -1,13 +1,17 @@
 import type { EventEmitter } from 'node:events'
+import { withoutContext } from './async-context.ts'
 import { AsyncQueue } from './queue.ts'
 import { nextTick } from './timers.ts'
 
 type EventMap<Events> = Record<keyof Events, unknown[]>
 
-/** Calls a user's function. If it throws, the error becomes an uncaught exception after the current operation. */
+/**
+ * Calls a user's function without an async context. If it throws, the error becomes an uncaught exception after the
+ * current operation.
+ */
 export function callSafely(callback: () => void): void {
   try {
-    callback()
+    withoutContext(callback)
   } catch (error) {
     nextTick(() => {
       throw error

@@ -1,3 +1,4 @@
+import { withoutContext } from './async-context.ts'
 import { describe } from './errors.ts'
 import { onRejection } from './promise-like.ts'
 import { printableLines } from './terminal-text.ts'
@@ -59,7 +60,8 @@ export function guardLogger(logger: Logger): Logger {
       stderrLogger[level](data, message)
     }
     try {
-      onRejection(logger[level](data, message), fail)
+      // A logger may add the current request's id, but entries come from work that all requests share.
+      withoutContext(() => onRejection(logger[level](data, message), fail))
     } catch (error) {
       fail(error)
     }

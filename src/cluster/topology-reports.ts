@@ -1,5 +1,5 @@
-import { channel } from 'node:diagnostics_channel'
 import type { EventEmitter } from 'node:events'
+import { channelWithoutContext } from '../base/async-context.ts'
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { EventHub } from '../base/events.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
@@ -192,12 +192,12 @@ export interface ClusterMessage {
 /** Diagnostics channels that mirror libcluster's telemetry events. */
 const channels = {
   connect: {
-    ok: channel('tsunagi:cluster:connect_node:ok'),
-    error: channel('tsunagi:cluster:connect_node:error'),
+    ok: channelWithoutContext('tsunagi:cluster:connect_node:ok'),
+    error: channelWithoutContext('tsunagi:cluster:connect_node:error'),
   },
   disconnect: {
-    ok: channel('tsunagi:cluster:disconnect_node:ok'),
-    error: channel('tsunagi:cluster:disconnect_node:error'),
+    ok: channelWithoutContext('tsunagi:cluster:disconnect_node:ok'),
+    error: channelWithoutContext('tsunagi:cluster:disconnect_node:error'),
   },
 }
 

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
@@ -144,7 +145,7 @@ export class Link {
     const { carrier, leftover } = this.#options.established
     carrier.open({
       consumes: true,
-      data: (chunk) => this.#data(chunk),
+      data: (chunk) => withoutContext(() => this.#data(chunk)),
       drain: () => this.send.drained(),
       closed: (error) => this.#end('connection_closed', error),
     })

@@ -1,6 +1,7 @@
 import { constants, createHash, createPrivateKey, randomBytes, type X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { createSecureContext, type SecureContext } from 'node:tls'
+import { withoutContext } from '../base/async-context.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
@@ -125,7 +126,7 @@ export class TlsCredentials implements Disposable {
 
   async #load(): Promise<boolean> {
     const { source, listens } = this.#options
-    const resolved = resolveTls(typeof source === 'function' ? await source() : source, listens)
+    const resolved = resolveTls(typeof source === 'function' ? await withoutContext(source) : source, listens)
     const client = await readPemData(resolved.client)
     const server = resolved.server === undefined ? undefined : await readPemData(resolved.server)
 

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { link, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { homeFile } from '../base/home-file.ts'
 import type { Logger } from '../base/logger.ts'
@@ -37,7 +38,7 @@ export class AllowList {
     if (this.#names?.has(name) === true) return true
     if (this.#predicate === undefined) return this.#names === undefined
     try {
-      return syncResult(this.#predicate(name)) === true
+      return syncResult(withoutContext(() => this.#predicate?.(name))) === true
     } catch (error) {
       const reason = `the allow option threw an error for ${name}, so the node is rejected`
       this.#logger.warn({ node: name, err: error }, reason)

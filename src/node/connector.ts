@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import { Backoff } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage } from '../base/errors.ts'
@@ -349,7 +350,9 @@ export class Connector implements DialRequest {
 
     let connection: DialResult
     try {
-      connection = await this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached)
+      connection = await withoutContext(() =>
+        this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached),
+      )
     } catch (error) {
       done()
       this.#lastDialHung = isReached && isTimeout(error)

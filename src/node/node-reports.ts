@@ -1,5 +1,5 @@
-import { channel } from 'node:diagnostics_channel'
 import type { EventEmitter } from 'node:events'
+import { channelWithoutContext } from '../base/async-context.ts'
 import type { ErrorCode } from '../base/errors.ts'
 import { Callbacks, emit } from '../base/events.ts'
 import type { Logger } from '../base/logger.ts'
@@ -47,11 +47,11 @@ export interface LinkMessage {
   readonly node: string
 }
 
-const nodeUp = channel('tsunagi:node:up')
-const nodeDown = channel('tsunagi:node:down')
-const dialError = channel('tsunagi:dial:error')
-const sendError = channel('tsunagi:send:error')
-const acceptError = channel('tsunagi:accept:error')
+const nodeUp = channelWithoutContext('tsunagi:node:up')
+const nodeDown = channelWithoutContext('tsunagi:node:down')
+const dialError = channelWithoutContext('tsunagi:dial:error')
+const sendError = channelWithoutContext('tsunagi:send:error')
+const acceptError = channelWithoutContext('tsunagi:accept:error')
 
 /** Called with the name of each node that connects, and once without a name when this node has closed. */
 type NodeUpListener = (name?: string) => void

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { withoutContext } from '../base/async-context.ts'
 import type { Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { callSafely } from '../base/events.ts'
@@ -80,7 +81,7 @@ export function openObservatory(
   if (isPromiseLike(node)) return withNode(node, (node) => openObservatory(node, options))
   rejectUnknownOptions(options, ['actions', 'tail', 'wallClock'])
   if (node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
-  return new ClusterObservatory(node, options)
+  return withoutContext(() => new ClusterObservatory(node, options))
 }
 
 /**

@@ -1,4 +1,5 @@
 import { channel, subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { captureContext } from '../base/async-context.ts'
 import { onCompletion } from '../base/promise-like.ts'
 import { monotonicNow } from '../base/timers.ts'
 import { atom } from '../term/atom.ts'
@@ -76,6 +77,7 @@ export class OutgoingCall {
   readonly #call: TracedCall
   readonly #span: CallSpan | undefined
   readonly #startedAt = monotonicNow()
+  readonly #inCallerContext = captureContext()
 
   private constructor(call: TracedCall, span: CallSpan | undefined) {
     this.#call = call
@@ -84,7 +86,7 @@ export class OutgoingCall {
 
   /** Returns undefined if there is no tracer and no channel subscriber. That check is cheap. */
   static begin(tracer: CallTracer | undefined, describe: () => TracedCall): OutgoingCall | undefined {
-    if (tracer === undefined && !hasSubscribers(outgoingChannels)) return undefined
+    if (!tracesOutgoing(tracer)) return undefined
     const call = describe()
     outgoingChannels.start.publish(call)
     return new OutgoingCall(call, tracer?.call(call))
@@ -114,8 +116,10 @@ export class OutgoingCall {
   }
 
   end(failure?: { readonly error: unknown }): void {
-    this.#span?.end(failure)
-    publishEnd(outgoingChannels, this.#call, this.#startedAt, failure)
+    this.#inCallerContext(() => {
+      this.#span?.end(failure)
+      publishEnd(outgoingChannels, this.#call, this.#startedAt, failure)
+    })
   }
 }
 
@@ -137,6 +141,11 @@ export function serveCall<T>(
     () => (tracer === undefined ? run() : tracer.serve(call, carrier, run)),
     (failure) => publishEnd(incomingChannels, call, startedAt, failure),
   )
+}
+
+/** Whether a tracer or a diagnostics channel observes outgoing calls. */
+export function tracesOutgoing(tracer: CallTracer | undefined): boolean {
+  return tracer !== undefined || hasSubscribers(outgoingChannels)
 }
 
 function publishEnd(

@@ -1,4 +1,4 @@
-import { channel } from 'node:diagnostics_channel'
+import { channelWithoutContext, withoutContext } from '../base/async-context.ts'
 import type { Clock } from '../base/clock.ts'
 import { warnAboutUnknownOptions } from '../base/options.ts'
 import { type Atom, atom } from '../term/atom.ts'
@@ -41,7 +41,7 @@ import { type Watcher, Watchers } from './watchers.ts'
 const MAILBOX_OVERFLOW = atom('mailbox_overflow')
 
 /** Publishes errors that a process did not catch. */
-const crashChannel = channel('tsunagi:process:crash')
+const crashChannel = channelWithoutContext('tsunagi:process:crash')
 
 /**
  * A process on this node. User code sees it as a {@link Process}; the rest of this folder sees it as a {@link
@@ -193,7 +193,8 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     this.#exited = { reason }
     this.close()
     this.table.remove(this)
-    this.#relations?.controller?.abort(this.endError())
+    const controller = this.#relations?.controller
+    if (controller !== undefined) withoutContext(() => controller.abort(this.endError()))
   }
 
   notifyEnd(): void {

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { describe } from '../base/errors.ts'
 import { duration } from '../base/options.ts'
@@ -204,18 +205,18 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
       let handled: PromiseLike<void> | undefined
       try {
         if (this.#continues !== undefined && this.#continues.length > 0) {
-          handled = ifPromise(this.#handlers.handleContinue?.(this.#continues.shift(), this))
+          handled = ifPromise(withoutContext(() => this.#handlers.handleContinue?.(this.#continues?.shift(), this)))
         } else if (this.#urgent !== undefined) {
-          if (this.#urgent.length > 0) this.#handleUrgent(this.#urgent.shift())
+          if (this.#urgent.length > 0) withoutContext(() => this.#handleUrgent(this.#urgent?.shift()))
           else if (this.#suspended) return this.#becomeIdle()
           else this.#urgent = undefined
         } else if (this.#timeout?.due === true) {
-          handled = this.#handleInfo(this.#takeTimeout())
+          handled = withoutContext(() => this.#handleInfo(this.#takeTimeout()))
         } else if (this.mailbox.length === 0) {
           this.#timeout?.start(this.clock, () => this.wake())
           return this.#becomeIdle()
         } else if (takeTurn()) {
-          handled = this.#handle(this.mailbox.shift())
+          handled = withoutContext(() => this.#handle(this.mailbox.shift()))
         } else {
           return nextTurn(() => this.#run())
         }
@@ -328,7 +329,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   async #terminate(reason: Term): Promise<void> {
-    await this.#handlers.terminate?.(reason, this)
+    await withoutContext(() => this.#handlers.terminate?.(reason, this))
   }
 
   #logAndExit(reason: Term, thrown: unknown): void {

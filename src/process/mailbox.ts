@@ -1,3 +1,4 @@
+import { bindContext } from '../base/async-context.ts'
 import type { Clock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { duration, warnAboutUnknownOptions } from '../base/options.ts'
@@ -369,7 +370,7 @@ export function receive(from: Receiver, match: Match | undefined, options: Recei
 
   if (timeout === 0) return poll(from, match)
 
-  const waiter = new ReceiveWaiter(from, match)
+  const waiter = new ReceiveWaiter(from, match && bindContext(match))
   from.mailbox.wait(waiter)
   if (!waiter.isSettled) {
     waiter.expireAfter(timeout, from.clock, () => waiter.expire(timeout))

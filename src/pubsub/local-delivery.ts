@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import type { Limits } from '../base/limits.ts'
 import { withoutUndefined } from '../base/options.ts'
 import { onRejection } from '../base/promise-like.ts'
@@ -106,7 +107,7 @@ export class LocalDelivery {
 
   #run(first: Dispatch): void {
     this.#busy = true
-    this.delivered += this.#subscribers.dispatch(first)
+    this.delivered += withoutContext(() => this.#subscribers.dispatch(first))
     if (this.#queue.length > 0) this.#drain()
     else this.#busy = false
   }
@@ -119,7 +120,7 @@ export class LocalDelivery {
         return
       }
       this.#queuedBytes -= next.bytes
-      this.delivered += this.#subscribers.dispatch(next)
+      this.delivered += withoutContext(() => this.#subscribers.dispatch(next))
     }
     // `#busy` stays true, so new messages are queued behind the remaining ones.
     setImmediate(this.#drain)

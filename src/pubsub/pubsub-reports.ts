@@ -1,5 +1,5 @@
-import { channel } from 'node:diagnostics_channel'
 import type { EventEmitter } from 'node:events'
+import { channelWithoutContext } from '../base/async-context.ts'
 import type { Clock } from '../base/clock.ts'
 import { EventHub } from '../base/events.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
@@ -11,7 +11,7 @@ import type { DropCause, DropDetail } from './engine.ts'
 import type { Subscription } from './subscription.ts'
 
 /** Publishes each {@link PubSubEvent} together with the names of the node and the pub/sub. */
-const eventChannel = channel('tsunagi:pubsub:event')
+const eventChannel = channelWithoutContext('tsunagi:pubsub:event')
 
 /** The maximum number of queued `dropped` events. Losses beyond this limit are only counted and logged. */
 const MAX_PENDING_EVENTS = 1_000

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { string } from '../base/options.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
@@ -58,7 +59,7 @@ export class PubSubs {
   }
 
   #add(name: string, options: ResolvedPubSubOptions): PubSub {
-    const pubsub = new PubSub(name, options, this.#host, () => this.#open.delete(name))
+    const pubsub = withoutContext(() => new PubSub(name, options, this.#host, () => this.#open.delete(name)))
     this.#open.set(name, pubsub)
     return pubsub
   }

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import { DecodeError, type DecodeOptions, type Term } from '../term/index.ts'
 import { type DecodeAs, type Delivery, LOSSLESS, tryDecode } from './delivery.ts'
 import { Dispatch, type ExcludeFilter } from './local-delivery.ts'
@@ -25,7 +26,10 @@ export class Replay {
       if (message === undefined) continue
       const { topic, stamp, encoded } = kept
       if (message instanceof DecodeError) subscription.drop('undecodable', { topic, node: stamp.node, error: message })
-      else subscription.take({ topic, message, node: stamp.node, replayed: true }, encoded.bytes.length)
+      else
+        withoutContext(() =>
+          subscription.take({ topic, message, node: stamp.node, replayed: true }, encoded.bytes.length),
+        )
     }
   }
 

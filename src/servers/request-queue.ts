@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { duration } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
@@ -63,7 +64,8 @@ export class RequestQueue<Input, Output> {
 
       if (this.#isSending) return
       this.#isSending = true
-      soon(() => void this.#sendAll())
+      // An instrumented driver would attribute every group to the request that started the first one.
+      soon(() => void withoutContext(() => this.#sendAll()))
     })
   }
 

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
+import { withoutContext } from '../base/async-context.ts'
 import { Backoff } from '../base/backoff.ts'
 import { type Clock, every } from '../base/clock.ts'
 import { errorMessage, hasCode } from '../base/errors.ts'
@@ -74,7 +75,7 @@ export class ServerPool {
    */
   request<T>(send: (connection: Connection) => Promise<T>, timeoutMs = REQUEST_TIMEOUT_MS): Promise<T> {
     if (this.#sessions.size === 0) return Promise.reject(this.#toStoreError(new Error('the store is closed')))
-    this.#attempt ??= this.#connect()
+    this.#attempt ??= withoutContext(() => this.#connect())
     const attempt = this.#attempt
 
     return new Promise((resolve, reject) => {

@@ -1,3 +1,4 @@
+import { withoutContext } from '../base/async-context.ts'
 import { errorMessageWithName, TsunagiError } from '../base/errors.ts'
 import { abortable, addAbortCallback, removeAbortCallback, withTimeout } from '../base/wait.ts'
 import type { Sendable, Term } from '../term/index.ts'
@@ -175,7 +176,7 @@ export class Computations {
     const ended = new AbortController()
     const end = (): void => {
       if (lease.signal.aborted) computation.isDecided = true
-      ended.abort(callers.aborted ? callers.reason : lease.signal.reason)
+      withoutContext(() => ended.abort(callers.aborted ? callers.reason : lease.signal.reason))
     }
     for (const signal of [lease.signal, callers]) addAbortCallback(signal, end)
     if (lease.signal.aborted || callers.aborted) end()

@@ -1,3 +1,4 @@
+import { captureContext, type RunInContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { Pending } from '../base/pending.ts'
 import type { Sendable, Term } from '../term/index.ts'
@@ -36,6 +37,7 @@ const GRACE_MS = 1000
 /** A queued {@link UpdateRequest} with its promise and its timeout. */
 export class Update extends Pending<StoreEntry> {
   readonly change: UpdateRequest['change']
+  readonly inCallerContext: RunInContext = captureContext()
   /** For an increment: the amount to add. */
   readonly by: number | undefined
   /** Whether the loader can apply this increment directly. Otherwise this node calls `change`. */

@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto'
+import { withoutContext } from '../base/async-context.ts'
 import { Backoff } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
@@ -107,7 +108,7 @@ export class RoleRequest implements LockHandle {
     this.isAborted = true
     this.#reason = reason
     this.#granted.reject(reason)
-    this.#controller?.abort(reason)
+    withoutContext(() => this.#controller?.abort(reason))
   }
 }
 
@@ -218,7 +219,7 @@ export class Roles {
     const { signal } = options
     signal?.throwIfAborted()
     if (this.#isClosing) throw this.#core.closedError()
-    if (this.#timer === undefined) this.#tick()
+    if (this.#timer === undefined) withoutContext(() => this.#tick())
 
     const request = new RoleRequest(kind, name)
     const key = this.#candidates.join(kind, name)
@@ -415,7 +416,7 @@ export class Candidacy {
     use: (handle: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ) {
-    this.#finished = this.#run(roles, clock, role, use, failed)
+    this.#finished = withoutContext(() => this.#run(roles, clock, role, use, failed))
   }
 
   /** Withdraws the candidacy. Resolves once the result of `use` has settled. */
@@ -436,7 +437,7 @@ export class Candidacy {
     const backoff = new Backoff({ max: 30_000 })
     const hold = (request: RoleRequest): Promise<void> => {
       this.#request = request
-      return use(request)
+      return withoutContext(() => use(request))
     }
 
     while (!signal.aborted) {

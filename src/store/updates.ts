@@ -286,7 +286,7 @@ export class Updates {
     this.#callingKey = key
     try {
       const call = (): Changed | Promise<Term> => update.change(entry?.value, entry)
-      return update.wasSlow ? this.#asyncCallingKey.run(key, call) : call()
+      return update.inCallerContext(update.wasSlow ? () => this.#asyncCallingKey.run(key, call) : call)
     } finally {
       this.#callingKey = outer
     }

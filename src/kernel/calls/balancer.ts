@@ -1,4 +1,4 @@
-import { AsyncResource } from 'node:async_hooks'
+import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { soon } from '../../base/turn.ts'
@@ -65,8 +65,6 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   readonly #core: NodeCore
   readonly #states = new Map<Atom, ProviderState>()
   readonly #waiting = new Set<BalancedCall>()
-  /** Keeps the checks and their pings out of the trace of whichever call happened to start the timer. */
-  readonly #scope = new AsyncResource('TsunagiBalancer')
   #timer: Timer | undefined
   #isClosed = false
 
@@ -187,7 +185,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   }
 
   #scheduleCheck(): void {
-    this.#scope.runInAsyncScope(() => {
+    // The checks and their pings do not belong to the trace of whichever call happened to start the timer.
+    withoutContext(() => {
       this.#timer = this.#core.options.clock.after(CHECK_INTERVAL_MS, () => this.#check(), { keepAlive: true })
     })
   }

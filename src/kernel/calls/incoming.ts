@@ -1,3 +1,4 @@
+import { withoutContext } from '../../base/async-context.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { NodeCore } from '../../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../../process/call-trace.ts'
@@ -64,7 +65,8 @@ export class CallServer {
 
     session.calls.add(id, call)
     try {
-      handler(call)
+      // Calls arrive in batches, and a method may set a context with `enterWith`.
+      withoutContext(() => handler(call))
     } catch (error) {
       call.fail(error)
     }
@@ -204,7 +206,7 @@ export class IncomingCall implements CurrentCall {
   /** Called when the caller gives up or disconnects. */
   cancel(): void {
     this.#isCanceled = true
-    this.#controller?.abort()
+    withoutContext(() => this.#controller?.abort())
     if (this.#producer === undefined) return
     this.#producer.stop()
     this.#finish()

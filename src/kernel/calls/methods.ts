@@ -1,5 +1,5 @@
-import { AsyncResource } from 'node:async_hooks'
 import { EventEmitter } from 'node:events'
+import { bindContext } from '../../base/async-context.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../term/index.ts'
@@ -123,7 +123,7 @@ function bindStream(
   validate?: (item: unknown) => Promise<unknown>,
 ): AsyncIterable<unknown> {
   const iterator = source[Symbol.asyncIterator]()
-  const pull = AsyncResource.bind(() => invoke(iterator, 'next', [], call, undefined) as IteratorResult<unknown>)
+  const pull = bindContext(() => invoke(iterator, 'next', [], call, undefined) as IteratorResult<unknown>)
 
   const next = async (): Promise<IteratorResult<unknown>> => {
     const step = await pull()

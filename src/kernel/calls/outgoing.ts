@@ -1,10 +1,10 @@
-import { AsyncResource } from 'node:async_hooks'
+import { captureContext, type RunInContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { duration, instance } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
 import type { DeadlineQueue, Expiring } from '../../process/call-deadlines.ts'
-import { OutgoingCall, type TracedCall } from '../../process/call-trace.ts'
+import { OutgoingCall, type TracedCall, tracesOutgoing } from '../../process/call-trace.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import { exact } from '../../term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../../term/index.ts'
@@ -87,7 +87,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   readonly #settings: CallSettings
   readonly #promise: Promise<unknown>
   /** The caller's async context, which holds the parent span. */
-  readonly #traceScope: AsyncResource | undefined
+  readonly #inCallerContext: RunInContext | undefined
   #trace: OutgoingCall | undefined
   #stopWatchingSignals: (() => void) | undefined
   #id = 0
@@ -110,7 +110,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#name = name
     this.#method = method
     this.#settings = settings
-    this.#traceScope = channel.core.processes.tracer === undefined ? undefined : new AsyncResource('TsunagiCall')
+    this.#inCallerContext = tracesOutgoing(channel.core.processes.tracer) ? captureContext() : undefined
 
     const copy = copyPlainData(given)
     const split = copy === undefined ? splitSignals(given) : undefined
@@ -252,10 +252,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #startTrace(node: Atom): void {
     const { processes, self } = this.#channel.core
     const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
-    this.#trace =
-      this.#traceScope === undefined
-        ? OutgoingCall.begin(processes.tracer, describe)
-        : this.#traceScope.runInAsyncScope(OutgoingCall.begin, undefined, processes.tracer, describe)
+    this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
   }
 }
 

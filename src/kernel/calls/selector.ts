@@ -1,5 +1,5 @@
-import { AsyncResource } from 'node:async_hooks'
 import { randomInt } from 'node:crypto'
+import { captureContext } from '../../base/async-context.ts'
 import { errorMessage, OptionError } from '../../base/errors.ts'
 import { checkNodeName } from '../../base/node-name.ts'
 import { plainObject, rejectUnknownOptions } from '../../base/options.ts'
@@ -151,7 +151,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   readonly #args: readonly Term[]
   readonly #result: Promise<Term>
   /** The caller's async context, which holds the parent span. */
-  readonly #scope = new AsyncResource('TsunagiCall')
+  readonly #inCallerContext = captureContext()
   #attempt: AbortController | undefined
   #stopWatchingSignals: (() => void) | undefined
 
@@ -205,7 +205,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     const options = { timeout: Number.POSITIVE_INFINITY, signal: attempt.signal, ...(terms && { terms }) }
     const send = (): Promise<Term> => this.#calls.rpc.call(node.name, module.name, name.name, this.#args, options)
 
-    this.#scope.runInAsyncScope(send).then(
+    this.#inCallerContext(send).then(
       (result) => {
         if (attempt.signal.aborted) return
         this.#endAttempt(true)

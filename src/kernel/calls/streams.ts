@@ -1,6 +1,7 @@
 // Streams use window-based flow control. The producer stops when a window's worth of items or bytes is unacknowledged,
 // and the consumer acknowledges whenever it has read half a window. The consumer counts whole messages and the producer
 // only their values, so a consumer that has read everything always owes a blocked producer an acknowledgement.
+import { withoutContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { type Deferred, deferred } from '../../base/wait.ts'
 import type { EncodedTerm } from '../../term/encoder.ts'
@@ -48,12 +49,12 @@ export class StreamProducer {
 
   /** Starts without waiting for the consumer: a Node.js stream that fails while it has no reader crashes the process. */
   start(): void {
-    void this.#pump()
+    void withoutContext(() => this.#pump())
   }
 
   acknowledge(count: number): void {
     for (const size of this.#sizes.splice(0, count)) this.#unackedBytes -= size
-    if (!this.#isPumping) void this.#pump()
+    if (!this.#isPumping) void withoutContext(() => this.#pump())
   }
 
   /** Closes the source, which runs a generator's `finally` blocks. */
@@ -61,7 +62,7 @@ export class StreamProducer {
     if (this.#isStopped) return
     this.#isStopped = true
     // The consumer is gone or already has an error, so a failed cleanup cannot be reported.
-    closeSource(this.#source, this.#iterator).catch(() => {})
+    withoutContext(() => closeSource(this.#source, this.#iterator)).catch(() => {})
   }
 
   async #pump(): Promise<void> {

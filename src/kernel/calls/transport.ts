@@ -1,4 +1,4 @@
-import { AsyncResource } from 'node:async_hooks'
+import { withoutContext } from '../../base/async-context.ts'
 import { hasCode } from '../../base/errors.ts'
 import { nextTurn, soon, takeTurn } from '../../base/turn.ts'
 import type { NodeCore } from '../../node/node-core.ts'
@@ -22,8 +22,6 @@ export class CallTransport {
   readonly pid: Pid
   readonly #core: NodeCore
   readonly #receive: Receiver
-  /** A local callee must not inherit the `AsyncLocalStorage` context of its caller, or of another caller. */
-  readonly #localScope = new AsyncResource('TsunagiCalls')
   #localQueue: Buffer[] = []
 
   constructor(core: NodeCore, receive: Receiver) {
@@ -81,7 +79,7 @@ export class CallTransport {
   readonly #deliverLocal = (): void => {
     const queue = this.#localQueue
     this.#localQueue = []
-    this.#localScope.runInAsyncScope(() => {
+    withoutContext(() => {
       for (const bytes of queue) {
         try {
           this.#receive(this.#core.self, decodeValue(bytes) as WireMessage, bytes.length)

@@ -1,3 +1,4 @@
+import { withoutContext } from '../../base/async-context.ts'
 import { addAbortCallback, removeAbortCallback } from '../../base/wait.ts'
 import type { NodeCore, NodeService } from '../../node/node-core.ts'
 import { serveCall, type TraceCarrier, tracesIncoming } from '../../process/call-trace.ts'
@@ -125,7 +126,7 @@ export class RpcRunner implements NodeService {
 
     this.#calls++
     try {
-      const result = await this.#invoke(application, found, running)
+      const result = await withoutContext(() => this.#invoke(application, found, running))
       return { kind: 'return', value: toOutgoingTerm(result, found.entry.terms ?? this.#core.options.terms) }
     } catch (thrown) {
       return thrownOutcome(thrown, [found.frame])
@@ -154,7 +155,7 @@ export class RpcRunner implements NodeService {
   async run(application: Invocation, running: RunningCall): Promise<Term> {
     const found = this.#find(application)
     if ('kind' in found) return tuple(found.reason, found.stack)
-    await this.#invoke(application, found, running)
+    await withoutContext(() => this.#invoke(application, found, running))
     return undefined
   }
 
@@ -275,7 +276,7 @@ export class RunningCall implements CallContext {
   /** Signals that the result is no longer needed. */
   abandon(): void {
     this.#abandoned = true
-    this.#controller?.abort()
+    withoutContext(() => this.#controller?.abort())
   }
 }
 

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
+import { withoutContext } from '../../base/async-context.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { addListeners } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
@@ -356,7 +357,7 @@ export class Presences {
     if (!capabilities.presence) {
       throw new TsunagiError('ERR_UNSUPPORTED', `the engine of the pub/sub ${name} does not support presence`)
     }
-    const presence = new Presence(options, this.#host, () => this.#open.delete(options.name))
+    const presence = withoutContext(() => new Presence(options, this.#host, () => this.#open.delete(options.name)))
     this.#open.set(options.name, presence)
     return presence
   }

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
+import { withoutContext } from '../../base/async-context.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { soon } from '../../base/turn.ts'
 import type { Term } from '../../term/index.ts'
@@ -176,7 +177,7 @@ export class CallProcessor {
   atomically<T>(code: () => T): T {
     const transaction = new Transaction()
     try {
-      const result = this.draft.run(transaction, code)
+      const result = withoutContext(() => this.draft.run(transaction, code))
       // This code cannot be retried, so keep its changes even if it read from a call that is later rolled back.
       transaction.isDependent = false
       this.draft.finish(transaction)
@@ -217,7 +218,7 @@ export class CallProcessor {
     this.#inFlight.delete(slotKey)
 
     try {
-      const result = this.draft.run(attempt, () => this.#handle(attempt))
+      const result = withoutContext(() => this.draft.run(attempt, () => this.#handle(attempt)))
       if (isPromiseLike(result)) this.#await(attempt, result)
       else this.#complete(attempt, result)
     } catch (error) {

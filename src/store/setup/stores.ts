@@ -1,3 +1,4 @@
+import { withoutContext } from '../../base/async-context.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import type { LocalNode } from '../../kernel/local-node.ts'
 import { Store } from '../store.ts'
@@ -63,7 +64,7 @@ export class Stores {
   }
 
   #add(options: ResolvedStoreOptions): Store {
-    const store = new Store(options, this.#host, () => this.#open.delete(options.name))
+    const store = withoutContext(() => new Store(options, this.#host, () => this.#open.delete(options.name)))
     this.#open.set(options.name, { store, options })
     return store
   }
