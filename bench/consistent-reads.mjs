@@ -1,30 +1,41 @@
 /**
  * `node bench/consistent-reads.mjs [--seconds 2] [--rounds 3]`: the cost of consistent reads for sessions and Keyv,
- * compared with local reads and with Redis. Needs `npm run build` in the root and `npm ci` here first.
+ * compared with local reads, Redis and the last release. Needs `npm run build` in the root and `npm ci` here first, and
+ * `scripts/released-setup.sh` for the last column.
  *
- * One of three processes reads a value of 200 bytes through Keyv, alone or 20 at a time. CPU time is the sum over all
+ * One of four processes reads a value of 200 bytes through Keyv, alone or 20 at a time. CPU time is the sum over all
  * processes, including `redis-server`. Each figure is the median of the rounds, which alternate between the variants.
  */
 import { fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { fileURLToPath } from 'node:url'
+import { existsSync } from 'node:fs'
+import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import KeyvRedis from '@keyv/redis'
 import { Redis } from 'ioredis'
 import { Keyv } from 'keyv'
-import { KeyvTsunagi } from '../dist/adapters/keyv.js'
-import { startNode } from '../dist/index.js'
 import { freePort } from './harness/stage.mjs'
 import { median } from './harness/statistics.mjs'
+import { released } from './participants/nodes.mjs'
 
-const NAMES = ['loader', 'follower', 'other'].map((name) => `${name}@127.0.0.1`)
+const NAMES = ['loader', 'follower', 'other', 'non-member'].map((name) => `${name}@127.0.0.1`)
 const CONCURRENCIES = [1, 20]
-/** The label, the index of the reading process, and the cache that it reads. @type {[string, number, string][]} */
+/** The entry points of this build and of the last release. Each has its own cluster. */
+const BUILDS = [new URL('../dist/index.js', import.meta.url).href]
+if (existsSync(released)) BUILDS.push(pathToFileURL(released).href)
+/**
+ * The label, the index of the reading process, the cache that it reads, and the last release's cache to compare with.
+ *
+ * @type {[string, number, string, string?][]}
+ */
 const VARIANTS = [
   ['Redis', 1, 'redis'],
-  ['consistent, on a follower', 1, 'consistent'],
-  ['consistent, on the loader', 0, 'consistent'],
-  ['consistent, with members', 1, 'members'],
+  ['consistent, on a follower', 1, 'consistent', 'consistent'],
+  ['consistent, on the loader', 0, 'consistent', 'consistent'],
+  ['strict, on a follower', 1, 'strict', 'consistent'],
+  ['strict with members, on a follower', 1, 'strictMembers', 'members'],
+  ['strict with members, on the loader', 0, 'strictMembers', 'members'],
+  ['strict with members, on a non-member', 3, 'strictMembers', 'members'],
   ['local (`consistent: false`)', 1, 'local'],
 ]
 
@@ -41,9 +52,14 @@ const { values } = parseArgs({
 if (values.child === undefined) await measure(1000 * Number(values.seconds), Number(values.rounds))
 else await serve(JSON.parse(values.child))
 
-/** @param {{ name: string, epmdPort: number, redisPort: number }} setup */
-async function serve({ name, epmdPort, redisPort }) {
+/** @param {{ build: string, name: string, epmdPort: number, redisPort: number }} setup */
+async function serve({ build, name, epmdPort, redisPort }) {
   process.on('disconnect', () => process.exit())
+  /** @type {typeof import('../dist/index.js')} */
+  const { startNode } = await import(build)
+  /** @type {typeof import('../dist/adapters/keyv.js')} */
+  const { KeyvTsunagi } = await import(new URL('adapters/keyv.js', build).href)
+  const members = NAMES.slice(0, 3)
   const connectTo = NAMES.filter((other) => other !== name)
   const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo })
   /** @param {string} name @param {object} options */
@@ -53,10 +69,14 @@ async function serve({ name, epmdPort, redisPort }) {
   const caches = {
     redis: new Keyv({ store: new KeyvRedis(`redis://127.0.0.1:${redisPort}`) }),
     consistent: keyv('consistent'),
-    members: keyv('members', { members: NAMES }),
+    members: keyv('members', { members }),
     local: keyv('local', { consistent: false }),
   }
-  await Promise.all(node.stores().map((store) => store.ready({ nodes: 2, timeout: 60_000 })))
+  if (build === BUILDS[0]) {
+    caches.strict = keyv('consistent', { consistent: 'strict' })
+    caches.strictMembers = keyv('members', { members, consistent: 'strict' })
+  }
+  await Promise.all(node.stores().map((store) => store.ready({ nodes: NAMES.length - 1, timeout: 60_000 })))
   for (const cache of Object.values(caches)) await cache.set('key', 'v'.repeat(200))
   const fallbacks = () => node.stores().reduce((sum, { stats }) => sum + stats.fallbackReads, 0)
 
@@ -89,7 +109,7 @@ async function read(cache, { concurrency, ms }) {
 
 /** @param {number} ms @param {number} rounds */
 async function measure(ms, rounds) {
-  const [epmdPort, redisPort] = [await freePort(), await freePort()]
+  const redisPort = await freePort()
   const server = spawn('redis-server', ['--bind', '127.0.0.1', '--port', `${redisPort}`, '--save', ''], {
     stdio: 'ignore',
   })
@@ -98,42 +118,64 @@ async function measure(ms, rounds) {
   await redis.ping()
 
   const script = fileURLToPath(import.meta.url)
-  const children = NAMES.map((name) => fork(script, ['--child', JSON.stringify({ name, epmdPort, redisPort })]))
-  await Promise.all(children.map((child) => once(child, 'message')))
+  /** @type {import('node:child_process').ChildProcess[][]} */
+  const clusters = []
+  for (const build of BUILDS) {
+    const epmdPort = await freePort()
+    const children = NAMES.map((name) =>
+      fork(script, ['--child', JSON.stringify({ build, name, epmdPort, redisPort })]),
+    )
+    await Promise.all(children.map((child) => once(child, 'message')))
+    clusters.push(children)
+  }
 
-  /** @param {number} index @param {Task | 'cpu'} task */
-  const ask = async (index, task) => {
-    const child = /** @type {import('node:child_process').ChildProcess} */ (children[index])
+  /** @param {number} build @param {number} index @param {Task | 'cpu'} task */
+  const ask = async (build, index, task) => {
+    const child = /** @type {import('node:child_process').ChildProcess} */ (clusters[build]?.[index])
     child.send(task)
     return (await once(child, 'message'))[0]
   }
-  const cpuMicroseconds = async () => {
+  const cpuMicroseconds = async (/** @type {number} */ build) => {
     const seconds = [...(await redis.info('cpu')).matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)]
-    const all = await Promise.all(children.map((_, index) => ask(index, 'cpu')))
+    const all = await Promise.all(NAMES.map((_, index) => ask(build, index, 'cpu')))
     return [...all, ...seconds.map((match) => 1e6 * Number(match[1]))].reduce((sum, time) => sum + time)
+  }
+  /** @param {number} build @param {number} index @param {Task} task @returns {Promise<Result & { cpu: number }>} */
+  const sample = async (build, index, task) => {
+    const before = await cpuMicroseconds(build)
+    const result = await ask(build, index, task)
+    return { ...result, cpu: ((await cpuMicroseconds(build)) - before) / result.reads }
   }
 
   const rows = CONCURRENCIES.flatMap((concurrency) =>
-    VARIANTS.map((variant) => ({ variant, concurrency, samples: /** @type {(Result & { cpu: number })[]} */ ([]) })),
+    VARIANTS.map((variant) => ({
+      variant,
+      concurrency,
+      samples: /** @type {(Result & { cpu: number, ratio: number })[]} */ ([]),
+    })),
   )
   // Round 0 warms up.
   for (let round = 0; round <= rounds; round++) {
     for (const { variant, concurrency, samples } of rows) {
-      const before = await cpuMicroseconds()
-      const result = await ask(variant[1], { cache: variant[2], concurrency, ms })
-      if (round > 0) samples.push({ ...result, cpu: ((await cpuMicroseconds()) - before) / result.reads })
+      const [, index, cache, oldCache] = variant
+      const result = await sample(0, index, { cache, concurrency, ms })
+      const old = oldCache && clusters[1] ? await sample(1, index, { cache: oldCache, concurrency, ms }) : undefined
+      if (round > 0) samples.push({ ...result, ratio: old === undefined ? 0 : result.cpu / old.cpu })
     }
   }
 
   console.log(
-    '| Keyv `get` | Concurrency | Reads/s | p50 / p99 (µs) | CPU per read (µs) | Fallbacks |\n|---|--:|--:|--:|--:|--:|',
+    '| Keyv `get` | Concurrency | Reads/s | p50 / p99 (µs) | CPU per read (µs) | Fallbacks | CPU relative to the last release |\n|---|--:|--:|--:|--:|--:|--:|',
   )
   for (const { variant, concurrency, samples } of rows) {
     const middle = (/** @type {keyof (typeof samples)[number]} */ figure) => median(samples.map((it) => it[figure]))
     const rate = Math.round((1000 * middle('reads')) / ms).toLocaleString('en')
     const latency = `${middle('p50').toFixed(0)} / ${middle('p99').toFixed(0)}`
     const fallbacks = samples.reduce((sum, it) => sum + it.fallbacks, 0)
-    console.log(`| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), fallbacks].join(' | ')} |`)
+    const ratio = middle('ratio') === 0 ? '' : `${middle('ratio').toFixed(2)}×`
+    console.log(
+      `| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), fallbacks, ratio].join(' | ')} |`,
+    )
   }
   process.exit()
 }

@@ -1,6 +1,7 @@
 /** @module-tag long */
 import { setImmediate } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { type Deferred, deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/nats/store/index.ts'
 import type { EngineStatus, Store, StoreOptions } from '../../src/store/index.ts'
 import { ReadBarrier } from '../../src/store/read-barrier.ts'
@@ -230,6 +231,66 @@ describe('the read barrier', () => {
   })
 })
 
+describe('the read barrier without a `readTimeout`', () => {
+  /** A barrier on an engine whose requests the test answers. */
+  function manualBarrier() {
+    const clock = new FakeClock()
+    const requests: (Deferred<void> & { signal: AbortSignal })[] = []
+    const catchUp = (signal: AbortSignal): Promise<void> => {
+      const request = { ...deferred(), signal }
+      requests.push(request)
+      return request.promise
+    }
+    const barrier = new ReadBarrier({ catchUp, status: () => ({ sequence: 0 }) as EngineStatus }, clock, undefined)
+
+    /** The time on the fake clock after which an unanswered read falls back. */
+    const fallbackDelay = async (): Promise<number> => {
+      const [startedAt, fellBack] = [clock.now(), vi.fn()]
+      void barrier.wait().then(fellBack)
+      for (await setImmediate(); fellBack.mock.calls.length === 0; await setImmediate()) clock.advance(25)
+      return clock.now() - startedAt
+    }
+    return { barrier, clock, fallbackDelay, requests }
+  }
+
+  it('waits a second, and then only 25 ms until the loader replies, however late', async () => {
+    const { fallbackDelay, requests } = manualBarrier()
+    expect([await fallbackDelay(), await fallbackDelay(), await fallbackDelay()]).toEqual([1000, 25, 25])
+    expect(requests.map(({ signal }) => signal.aborted)).toEqual([false, true, true])
+
+    requests[0]?.resolve()
+    expect(await fallbackDelay()).toBe(1000)
+  })
+
+  it('accepts a reply that arrived while this process was blocked', async () => {
+    const { barrier, clock, requests } = manualBarrier()
+    const read = barrier.wait()
+    await setImmediate()
+
+    vi.spyOn(clock, 'now').mockReturnValue(2000)
+    clock.advance(1000)
+    requests[0]?.resolve()
+    expect(await read).toBe(true)
+  })
+
+  it("retries strict reads until each caller's own timeout, and reports the last error", async () => {
+    const { barrier, clock, requests } = manualBarrier()
+    const [brief, patient] = [barrier.waitStrictly(500), barrier.waitStrictly(5000)]
+    const cause = new Error('no quorum')
+    await setImmediate()
+    requests[0]?.reject(cause)
+    await setImmediate()
+
+    clock.advance(500)
+    await expect(brief).rejects.toMatchObject({ code: 'ERR_TIMEOUT', cause })
+    await setImmediate()
+    expect(requests.map(({ signal }) => signal.aborted)).toEqual([false, false])
+    clock.advance(4500)
+    await expect(patient).rejects.toThrow('after 5000 ms: no quorum')
+    expect(requests[1]?.signal.aborted).toBe(true)
+  })
+})
+
 describeTools('a consistent read on NATS', ['nats-server'], () => {
   it('returns earlier writes, and falls back while the server does not respond', async () => {
     await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
@@ -252,6 +313,11 @@ describeTools('a consistent read on NATS', ['nats-server'], () => {
     nearNetwork.pause()
     expect(await near.get('user', CONSISTENT)).toBe('Ada')
     expect(near.stats.fallbackReads).toBe(1)
+    await expect(near.get('user', { consistent: 'strict', timeout: 100 })).rejects.toMatchObject({
+      code: 'ERR_TIMEOUT',
+    })
+    await far.put('user', 'Grace')
     nearNetwork.resume()
+    expect(await near.get('user', { consistent: 'strict' })).toBe('Grace')
   })
 })
