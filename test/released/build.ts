@@ -11,7 +11,7 @@ export const LAST_RELEASE = '0.4.0'
 const selectedRelease = process.env.TSUNAGI_RELEASE ?? LAST_RELEASE
 
 /** Where `scripts/released-setup.sh` keeps the build of a release. */
-function directoryOf(version: string): string {
+export function directoryOf(version: string): string {
   const last = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'
   return version === LAST_RELEASE ? last : `${last}-${version}`
 }

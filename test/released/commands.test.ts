@@ -22,6 +22,8 @@ const rows: readonly (readonly [command: string, output: RegExp])[] = [
   ['store watch NODE key --once --store app --json ALL', /"key"/],
   ['store delete NODE old --store app ALL', /old/],
   ['store call NODE twice [2] --store app ALL', /^4$/],
+  ['store list NODE ALL', /app/],
+  ['store export NODE app.jsonl --store app ALL', /app\.jsonl/],
   ['doctor NODE --as d@127.0.0.1 ALL', /a@127\.0\.0\.1/],
   ['top NODE --all --interval 500 --sort node --once ALL', /a@127\.0\.0\.1/],
   ['completion bash', /tsunagi/],
@@ -68,7 +70,6 @@ it('every command of the released version runs with its options', async () => {
     const text = running.output.join('\n')
     return code === 0 && output.test(text) ? [] : [`tsunagi ${command}: exit code ${code}\n${text}`]
   }
-  await using sub = start('sub NODE App ne* --pattern --count 1 --json ALL')
   const problems: string[] = []
   const left = rows.values()
   const some = async () => {
@@ -76,6 +77,8 @@ it('every command of the released version runs with its options', async () => {
   }
   await Promise.all([some(), some(), some()])
   expect(problems).toEqual([])
+
+  await using sub = start('sub NODE App ne* --pattern --count 1 --json ALL')
   await sub.waitForOutput(/^\+ a@127\.0\.0\.1$/)
   a.writeLine("node.pubsub('App').broadcast('news', 'heard')")
   await sub.waitForOutput(/heard/)

@@ -1,28 +1,17 @@
 /** @module-tag long */
-import * as bullmq from 'bullmq'
+import type * as bullmq from 'bullmq'
 import { describe, expect, it, vi } from 'vitest'
-import * as sessions from '../../src/adapters/express-session.ts'
 import { deferred } from '../../src/base/wait.ts'
-import * as backend from '../../src/bullmq/index.ts'
-import * as tsunagi from '../../src/index.ts'
+import type * as tsunagi from '../../src/index.ts'
 import { Cluster } from '../node/cluster.ts'
-import { describeReleased, requireReleased } from './build.ts'
+import { type Libraries, loadReleased, today, WAIT } from './application.ts'
+import { describeReleased } from './build.ts'
 
-const today = { ...bullmq, ...backend, ...sessions, startNode: tsunagi.startNode }
-type Build = typeof today
-
-const loadReleased = (): Build =>
-  Object.assign(
-    {},
-    ...['bullmq', 'tsunagi/bullmq', 'tsunagi/express-session', 'tsunagi'].map((id) => requireReleased(id)),
-  )
-
-const WAIT = { timeout: 30_000 }
 const eventually = (check: () => unknown) => vi.waitFor(check, { ...WAIT, interval: 20 })
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i + 1)
 
 /** Starts node `a`, `b` or `c`, connected to the nodes before it. */
-async function join(cluster: Cluster, name: string, build: Build): Promise<tsunagi.TsunagiNode> {
+async function join(cluster: Cluster, name: string, build: Libraries): Promise<tsunagi.TsunagiNode> {
   const connectTo = ['a', 'b'].filter((other) => other < name).map((other) => `${other}@127.0.0.1`)
   const node = await cluster.start(name, { connectTo }, build.startNode)
   await node.ready({ nodes: connectTo.length, ...WAIT })
@@ -30,7 +19,7 @@ async function join(cluster: Cluster, name: string, build: Build): Promise<tsuna
 }
 
 /** A node with the BullMQ classes of its build. */
-async function startQueueNode(cluster: Cluster, name: string, build: Build, options: { serve?: boolean } = {}) {
+async function startQueueNode(cluster: Cluster, name: string, build: Libraries, options: { serve?: boolean } = {}) {
   const node = await join(cluster, name, build)
   const connection = { node, ...options }
   const opened: { close(force?: boolean): Promise<unknown> }[] = []
@@ -57,7 +46,7 @@ async function startQueueNode(cluster: Cluster, name: string, build: Build, opti
 }
 
 /** A node with a store, and the `counter` service if `isHost`. */
-async function startStoreNode(cluster: Cluster, name: string, build: Build, { isHost = false } = {}) {
+async function startStoreNode(cluster: Cluster, name: string, build: Libraries, { isHost = false } = {}) {
   const node = await join(cluster, name, build)
   const store = node.store()
   await store.ready(WAIT)
@@ -240,7 +229,7 @@ describeReleased('applications on a cluster of released and current nodes', () =
 
     it('share sessions, and keep them when the first node leaves', async () => {
       await using cluster = await Cluster.create()
-      const open = async (name: string, build: Build) => {
+      const open = async (name: string, build: Libraries) => {
         const node = await join(cluster, name, build)
         const store = new build.TsunagiSessionStore(node)
         await store.length()

@@ -5,6 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { Folder } from '../config/folder.ts'
 import { Programs } from '../docs/type-script.ts'
+import { describeServer, POSTGRES, REDIS } from '../servers/servers.ts'
 import { Authority } from '../support/certificates.ts'
 import { startNodeProcess } from '../support/child.ts'
 import { NatsServer } from '../support/nats-server.ts'
@@ -44,6 +45,12 @@ describe('programs written for released versions', () => {
 
   const apart = ['nats', 'tls']
   it.each(names.filter((name) => !apart.includes(name)))('run: %s', (name) => run(name))
+
+  for (const kind of [POSTGRES, REDIS]) {
+    describeServer(kind, 'as the store', (server) => {
+      it('run: key-commands', () => run('key-commands', { STORE_URL: server().url }))
+    })
+  }
 
   describeTools('on NATS', ['nats-server'], () => {
     it('run: nats', async () => {

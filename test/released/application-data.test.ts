@@ -1,0 +1,100 @@
+/** @module-tag long */
+import { execFileSync } from 'node:child_process'
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { describe, expect, it } from 'vitest'
+import { runCommand } from '../cli/support.ts'
+import { Folder } from '../config/folder.ts'
+import { Cluster } from '../node/cluster.ts'
+import { describeServer, POSTGRES, REDIS } from '../servers/servers.ts'
+import { RedisServer } from '../support/redis-server.ts'
+import { describeTools } from '../support/tools.ts'
+import { loadReleased, openApplication, STORES, today, VALUES, WAIT, writeData } from './application.ts'
+import { describeRelease, LAST_RELEASE } from './build.ts'
+
+/** Checks what `writeData` wrote, and changes it. Each build runs after the previous one has stopped. */
+async function expectData(stores: string, builds = [today, today]): Promise<void> {
+  for (const [round, build] of builds.entries()) {
+    await using cluster = await Cluster.create()
+    const node = await cluster.start('reader', { stores }, build.startNode)
+    await using app = await openApplication(node, build)
+    const { store, room } = app
+
+    const values: Record<string, unknown> = {}
+    for await (const [key, { value }] of store.namespace('values').scan()) values[key] = value
+    expect(values).toStrictEqual(VALUES)
+    expect((await store.getEntry('later'))?.expiresAt).toBeGreaterThan(2.7e12)
+    expect(await store.increment('visits')).toBe(8 + round)
+    expect(await app.takeTea(1)).toBe(96 - round)
+    expect(await app.sessions.get('abc')).toMatchObject({ user: 'ada' })
+
+    const fence = await app.nextFence()
+    expect(fence).toBeGreaterThan(Number(await store.get('fence')))
+    await store.put('fence', fence)
+
+    expect(await app.queue.getJobCounts()).toMatchObject({ waiting: 2 - round, delayed: 1, completed: 1 + round })
+    expect(await app.processJob()).toEqual({ to: 1 + round })
+
+    const lobby = await room('lobby').read()
+    expect(lobby.players).toEqual(new Set(['ada', 'grace']))
+    expect(await room('lobby').join('ada')).toBe(3 + round)
+    expect((await room('lobby').read()).fence).toBeGreaterThan(lobby.fence)
+    expect((await room('removed').read()).visits).toBe(0)
+    await expect.poll(() => store.get('alarm:sleeper'), WAIT).toBe(node.name)
+  }
+}
+
+describe.each(['0.4.0'])(
+  'values, services, sessions, jobs and actors written by %s',
+  { timeout: 120_000 },
+  (version) => {
+    const fixtures = fileURLToPath(new URL(`fixtures/${version}/application`, import.meta.url))
+
+    it('are read from a directory', async () => {
+      using copy = new Folder()
+      cpSync(join(fixtures, 'directory'), copy.path, { recursive: true })
+      await expectData(`file:${copy.path}`)
+    })
+
+    it('are imported from backup files', async () => {
+      using directory = new Folder()
+      const url = `file:${directory.path}`
+      for (const store of STORES) {
+        const { code, text } = await runCommand(['store', 'import', url, join(fixtures, `backups/${store}.jsonl`)])
+        expect(code, text).toBe(0)
+      }
+      await expectData(url)
+    })
+
+    describeServer(POSTGRES, 'after a restore', (server) => {
+      it('are read from the dump', async () => {
+        execFileSync('psql', ['-X', '-v', 'ON_ERROR_STOP=1', '-f', join(fixtures, 'postgres.sql'), server().url])
+        await expectData(server().url)
+      })
+    })
+
+    describeTools('Redis: after a restore', ['redis-server'], () => {
+      it('are read from the dump', async () => {
+        using copy = new Folder()
+        cpSync(join(fixtures, 'dump.rdb'), join(copy.path, 'dump.rdb'))
+        await using server = await RedisServer.start({ settings: { dir: copy.path } })
+        await expectData(server.url)
+      })
+    })
+  },
+)
+
+// An engine can tell a restored server from one that kept running, so the dumps do not cover this case.
+describeRelease(LAST_RELEASE, 'data on a server that keeps running', () => {
+  for (const kind of [POSTGRES, REDIS]) {
+    describeServer(kind, 'written by the last release', (server) => {
+      it('survives an upgrade and a rollback', async () => {
+        const released = loadReleased(LAST_RELEASE)
+        await using cluster = await Cluster.create()
+        await writeData(await cluster.start('writer', { stores: server().url }, released.startNode), released)
+        await expectData(server().url, [today, released])
+      })
+    })
+  }
+})

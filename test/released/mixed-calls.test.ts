@@ -1,0 +1,61 @@
+import { describe, expect, it } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
+import * as today from '../../src/index.ts'
+import { Cluster } from '../node/cluster.ts'
+import { jsValues } from '../support/js-values.ts'
+import { describeRelease, LAST_RELEASE } from './build.ts'
+
+class SoldOut extends Error {
+  sku = 'tea'
+}
+
+describeRelease(LAST_RELEASE, 'typed calls between the builds', (released) => {
+  describe.each([
+    { title: 'a released provider', providing: released, calling: today },
+    { title: 'a released caller', providing: today, calling: released },
+  ])('with $title', ({ providing, calling }) => {
+    it('carry values, errors, streams and cancellation', async () => {
+      const [isWaiting, isAborted, isStreamClosed] = [deferred(), deferred(), deferred()]
+      const shop = {
+        echo: (values: ReturnType<typeof jsValues>) => values,
+        take: () => Promise.reject(new SoldOut('no tea left', { cause: new RangeError('empty') })),
+        async *count() {
+          try {
+            for (let i = 0; ; i++) yield i
+          } finally {
+            isStreamClosed.resolve()
+          }
+        },
+        wait(signal: AbortSignal) {
+          signal.addEventListener('abort', () => isAborted.resolve())
+          isWaiting.resolve()
+          return isAborted.promise
+        },
+      }
+      await using cluster = await Cluster.create()
+      const provider = await cluster.start('provider', {}, providing.startNode)
+      provider.expose({ shop }, { errors: { fields: ['sku'] } })
+      const caller = await cluster.start('caller', { connectTo: provider.name }, calling.startNode)
+      const proxy = caller.proxy<typeof shop>('shop', { errors: [SoldOut], timeout: 30_000 })
+
+      expect(await proxy.echo(jsValues())).toStrictEqual(jsValues())
+
+      const error = await proxy.take().catch((error: unknown) => error)
+      expect(error).toBeInstanceOf(SoldOut)
+      expect(error).toMatchObject({ message: 'no tea left', sku: 'tea', cause: expect.any(RangeError) })
+
+      // This is more than the provider may send ahead.
+      const items: number[] = []
+      for await (const i of proxy.count()) if (items.push(i) === 200) break
+      expect(items).toEqual([...new Array(200).keys()])
+      await isStreamClosed.promise
+
+      const controller = new AbortController()
+      const waiting = proxy.wait(controller.signal)
+      await isWaiting.promise
+      controller.abort()
+      await expect(waiting).rejects.toThrow(/abort/i)
+      await isAborted.promise
+    })
+  })
+})
