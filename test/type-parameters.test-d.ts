@@ -1,5 +1,6 @@
 import { expectTypeOf, it } from 'vitest'
 import { type Atom, atom, type Term, type TsunagiNode, type Tuple, type TupleOf, tuple } from '../src/index.ts'
+import { deleteKey } from '../src/store/index.ts'
 
 declare const node: TsunagiNode
 interface User {
@@ -12,6 +13,20 @@ it('keeps atoms and tuples wide unless a type is asked for', () => {
   expectTypeOf(atom('ok')).toEqualTypeOf<Atom>()
   expectTypeOf(tuple(atom('ok'), user)).toEqualTypeOf<Tuple>()
   expectTypeOf(['a', 'b'].map(atom)).toEqualTypeOf<Atom[]>()
+})
+
+it('adds undefined to the result of an update only if it may delete its key', async () => {
+  const store = node.store()
+  const kept = await store.update<number>('n', (n = 0) => n + 1)
+  expectTypeOf(kept.value).toEqualTypeOf<number>()
+  const declared = await store.update<number>('n', (n = 0) => (n > 1 ? n - 1 : deleteKey))
+  expectTypeOf(declared.value).toEqualTypeOf<number | undefined>()
+  const awaited = await store.update<User>('user', async (old) => old ?? deleteKey)
+  expectTypeOf(awaited.value).toEqualTypeOf<User | undefined>()
+  const inferred = await store.update('n', (n: number | undefined) => n ?? deleteKey)
+  expectTypeOf(inferred.value).toEqualTypeOf<number | undefined>()
+  await store.update('n', (old) => (old === 1 ? deleteKey : 1))
+  await store.update<number>('n', (_old) => deleteKey)
 })
 
 it('checks the name of a typed atom', () => {

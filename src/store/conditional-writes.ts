@@ -7,10 +7,13 @@ import type { StoreCore } from './store-core.ts'
 import { isConflict, type StoreError } from './store-error.ts'
 import { encodeValue } from './stored-entry.ts'
 import { defaultTimeout } from './timeout.ts'
-import type { Version } from './version.ts'
+import { Version } from './version.ts'
 
 /** How long to wait for a version that the loader has and this node does not. */
 const CATCH_UP_TIMEOUT_MS = 5000
+
+/** A placeholder version for results that were never stored. No key ever has it. */
+export const NO_VERSION = new Version(0, '', 0)
 
 /**
  * Submits a batch in which some writes keep their key's expiry. Each such write is conditional on the version whose
@@ -73,6 +76,31 @@ function withCurrentExpiry(core: StoreCore, write: Put, current: Entry | undefin
 
   const { ttl, stale } = lifetimeAfter(current, {}, core.wallClock())
   return { ...write, ttl, stale, expected }
+}
+
+/**
+ * Resolves when this node's copy of a key reflects every write that was acknowledged before the call.
+ *
+ * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; engine errors
+ */
+export async function catchUpOnKey(core: StoreCore, key: string, timeout: number): Promise<void> {
+  const { engine } = core
+  if (engine.catchUp !== undefined) return void (await core.catchUpStrictly({ timeout }))
+
+  // A write that expects an impossible version changes nothing, and its conflict reports the current version.
+  const known = engine.read(key)?.version
+  try {
+    await engine.submit({ kind: 'delete', key, expected: NO_VERSION }, { timeout })
+  } catch (error) {
+    if (!isConflict(error)) throw error
+    if (isSameVersion((error as StoreError).current, known)) return
+    await awaitConflictingWrite(core, error as StoreError, known)
+  }
+}
+
+/** Compares two versions, where undefined stands for a missing key. */
+export function isSameVersion(a: Version | undefined, b: Version | undefined): boolean {
+  return a === undefined ? b === undefined : a.equals(b)
 }
 
 /**

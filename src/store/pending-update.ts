@@ -12,18 +12,29 @@ export type ChangeValue<T extends Sendable = Term> = (
   entry: StoreEntry<T> | undefined,
 ) => T | Promise<T>
 
-/** Returned by an internal `change` to delete the key. */
-export const DELETE = Symbol('delete')
+/** Returns the new value of a key, or {@link deleteKey}, whose type TypeScript widens to `symbol` in a result. */
+export type ChangeOrDelete<T extends Sendable> = (
+  value: T | undefined,
+  entry: StoreEntry<T> | undefined,
+) => NoInfer<T> | symbol | Promise<NoInfer<T> | symbol>
+
+/**
+ * Return this from the function of `store.update` to delete the key. `undefined` would be stored as a value.
+ *
+ * @example
+ * await store.update<number>('viewers', (count = 0) => (count > 1 ? count - 1 : deleteKey))
+ */
+export const deleteKey: unique symbol = Symbol.for('tsunagi.deleteKey')
 /** Returned by an internal `change` to write the existing value again with a new lifetime. */
 export const KEEP_VALUE = Symbol('keep value')
 
-export type Changed = Term | typeof DELETE | typeof KEEP_VALUE
+export type Changed = Term | typeof deleteKey | typeof KEEP_VALUE
 
 /** A read-modify-write operation on one key. */
 export interface UpdateRequest {
   /** The key as the caller gave it, for error messages. */
   readonly name: string
-  readonly change: (value: Term, entry: StoreEntry | undefined) => Changed | Promise<Term>
+  readonly change: (value: Term, entry: StoreEntry | undefined) => Changed | Promise<Changed>
   readonly lifetime: Lifetime
   /** An existing value keeps its expiry, so `lifetime` applies only to a new key. */
   readonly keepsExpiry?: boolean
@@ -48,6 +59,10 @@ export class Update extends Pending<StoreEntry> {
   /** Its `change` callback took so long that the other updates went ahead without it. */
   wasSlow = false
   isBeingWritten = false
+  /** What the last run of `change` threw. It counts only once the value that `change` saw is confirmed. */
+  failure: { readonly cause: unknown } | undefined
+  /** Whether reads now reflect every write that was acknowledged before this update was requested. */
+  isCaughtUp: boolean
   readonly #core: StoreCore
   readonly #name: string
   readonly #onSettled: () => void
@@ -68,6 +83,7 @@ export class Update extends Pending<StoreEntry> {
     this.change = change
     this.by = by
     this.isForLoader = by !== undefined && core.engine.increment !== undefined
+    this.isCaughtUp = core.remote !== undefined
     this.lifetime = lifetime
     this.keepsExpiry = keepsExpiry
     this.options = options
@@ -112,6 +128,23 @@ export class Update extends Pending<StoreEntry> {
     )
   }
 
+  /** Rejects with the exception from `change`. */
+  confirmFailure(): void {
+    this.reject(this.failure?.cause)
+  }
+
+  rejectWithTimeout(): void {
+    const reason =
+      this.failure === undefined ? '' : ': its function threw on a value that could not be confirmed as current'
+    this.reject(
+      new TsunagiError(
+        'ERR_TIMEOUT',
+        `${this.#name} was not updated within ${this.#timeout} ms${reason}`,
+        this.failure,
+      ),
+    )
+  }
+
   protected override settled(): void {
     this.#onSettled()
   }
@@ -122,6 +155,6 @@ export class Update extends Pending<StoreEntry> {
       this.#remainingMs = GRACE_MS
       return this.startTimeout()
     }
-    this.reject(new TsunagiError('ERR_TIMEOUT', `${this.#name} was not updated within ${this.#timeout} ms`))
+    this.rejectWithTimeout()
   }
 }

@@ -56,6 +56,8 @@ interface HoldLimits extends HoldOptions {
   readonly timeout: number
   /** Called when the wait times out while a node holds the role. */
   readonly onTimeout?: (holder: string) => void
+  /** Whether to wait until this request has left the queue, so that it cannot block a later attempt on another node. */
+  readonly awaitsRelease?: boolean
 }
 
 const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
@@ -122,6 +124,8 @@ export class Roles {
   readonly #listeners = new Callbacks<[queue: string]>()
   /** The number of candidate keys whose deletion is in flight. */
   #pendingDeletes = 0
+  /** The callbacks that wait for the deletion of a candidate's key. */
+  readonly #onDeleted = new Map<string, () => void>()
   /** Called when a role may have been handed over. */
   #onLeft: (() => void) | undefined
   #timer: Timer | undefined
@@ -234,8 +238,11 @@ export class Roles {
     } finally {
       removeAbortCallback(signal, onAbort)
       this.#requests.delete(key)
+      // A caller that has canceled its wait, or could not even join the queue, gets its error without a further delay.
+      const isQueued = request.fence > 0 || (!request.isAborted && this.#core.live(key) !== undefined)
       this.#candidates.leave(key)
       this.#runActions()
+      if (options.awaitsRelease && isQueued) await this.#deletion(key)
     }
 
     // The role was lost before `use` could start, for example because this process was frozen. Queue again.
@@ -285,6 +292,20 @@ export class Roles {
   stop(): void {
     this.#isClosing = true
     this.#timer?.cancel()
+    for (const done of this.#onDeleted.values()) done()
+  }
+
+  /** Resolves when a candidate's key has been deleted, or after one heartbeat. The deletion is retried regardless. */
+  async #deletion(key: string): Promise<void> {
+    const { clock, closed, options } = this.#core
+    if (closed) return
+
+    const { promise, resolve } = deferred()
+    const timer = clock.after(options.engineOptions.heartbeat, resolve, { keepAlive: true })
+    this.#onDeleted.set(key, resolve)
+    await promise
+    this.#onDeleted.delete(key)
+    timer.cancel()
   }
 
   /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
@@ -294,6 +315,9 @@ export class Roles {
     const written = this.#put(key, timeout === 0 ? { durability } : { durability, timeout })
     await Promise.race([request.granted, written])
     if (durability === 'all') await written
+    // While a snapshot's changes are being delivered, the queue is behind the table and may even lack this candidate.
+    if (timeout === 0 && this.#core.engine.isCurrent === false)
+      await Promise.race([request.granted, this.#core.engine.ready()])
     if (request.fence > 0) return
 
     const timeoutError = (): Error => {
@@ -365,6 +389,7 @@ export class Roles {
           const { engine } = this.#core
           await engine.submit({ kind: 'delete', key: action.key }, { timeout: Number.POSITIVE_INFINITY })
           this.#pendingDeletes--
+          this.#onDeleted.get(action.key)?.()
           this.#onLeft?.()
         })
       case 'renew':

@@ -1,12 +1,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Timer } from '../base/clock.ts'
-import { OptionError, TsunagiError } from '../base/errors.ts'
+import { hasCode, OptionError, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import type { Term } from '../term/index.ts'
-import { awaitConflictingWrite } from './conditional-writes.ts'
+import { awaitConflictingWrite, catchUpOnKey, isSameVersion, NO_VERSION } from './conditional-writes.ts'
 import type { Counter, Entry, Lease, Lifetime, Put, SubmitOptions } from './engine.ts'
 import { lifetimeAfter } from './increment.ts'
-import { type Changed, DELETE, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
+import { type Changed, deleteKey, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { isConflict, type StoreError } from './store-error.ts'
 import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
@@ -46,6 +46,9 @@ interface Result {
  * Each node serializes its updates per key, so they never conflict with each other. Updates that arrive during a write
  * are batched into the next write: each `change` receives the previous result, and only the last result is written.
  * When several nodes contend for a key, they take turns through a lease from the loader, so no node starves.
+ *
+ * An exception from `change` is validated like a result, because `change` may have seen an outdated value, or a result
+ * that is never written. The batch's write confirms it, or a strict read if there is nothing to write.
  */
 export class Updates {
   readonly #core: StoreCore
@@ -149,20 +152,28 @@ export class Updates {
     while (count < Math.min(queue.length, MAX_BATCH_SIZE) && first.hasSameOptions(queue[count] as Update)) count++
     const updates = queue.splice(0, count)
 
+    const failed = new Set<Update>()
     let current: Entry | undefined
     try {
       if (first.isForLoader && (await this.#increment(key, updates))) return true
       current = this.#core.engine.read(key)
       if (this.#core.remote !== undefined || current?.missingBytes !== undefined)
         current = await this.#fetch(key, updates)
-      const results = await this.#callAll(key, current, updates, queue)
-      if (results.length > 0) await this.#submit(key, current, results)
+      const results = await this.#callAll(key, current, updates, queue, failed)
+      if (results.length > 0) {
+        await this.#submit(key, current, results)
+        for (const update of failed) update.confirmFailure()
+      } else if (failed.size > 0) queue.unshift(...(await this.#validateFailures(key, current, [...failed])))
       return true
     } catch (error) {
-      const unwritten = updates.filter((update) => update.isBeingWritten && !update.isSettled)
+      const unwritten = updates.filter((update) => (update.isBeingWritten || failed.has(update)) && !update.isSettled)
       for (const update of unwritten) update.isBeingWritten = false
       if (!isConflict(error)) {
-        for (const update of this.#core.closed ? [...updates, ...queue.splice(0)] : unwritten) update.reject(error)
+        const rejected = this.#core.closed
+          ? [...updates, ...queue.splice(0)]
+          : unwritten.filter((it) => !failed.has(it))
+        for (const update of rejected) update.reject(error)
+        queue.unshift(...unwritten.filter(({ isSettled }) => !isSettled))
         return true
       }
 
@@ -170,6 +181,31 @@ export class Updates {
       await awaitConflictingWrite(this.#core, error as StoreError, current?.version)
       return false
     }
+  }
+
+  /**
+   * Rejects updates whose `change` threw on `seen`, if that is still the key's entry. Returns the updates that must run
+   * again. Their next exception needs no validation, so a busy key cannot starve them.
+   */
+  async #validateFailures(key: string, seen: Entry | undefined, failed: readonly Update[]): Promise<Update[]> {
+    const unconfirmed = failed.filter(({ isCaughtUp, isSettled }) => !isCaughtUp && !isSettled)
+    for (const update of failed) if (update.isCaughtUp) update.confirmFailure()
+    if (unconfirmed.length === 0) return []
+
+    try {
+      await catchUpOnKey(this.#core, key, Math.max(...unconfirmed.map(({ timeLeft }) => timeLeft)))
+      const isCurrent = isSameVersion(seen?.version, this.#core.engine.read(key)?.version)
+      for (const update of unconfirmed) {
+        update.isCaughtUp = true
+        if (isCurrent) update.confirmFailure()
+      }
+    } catch (error) {
+      for (const update of unconfirmed) {
+        if (hasCode(error, 'ERR_TIMEOUT')) update.rejectWithTimeout()
+        else update.reject(error)
+      }
+    }
+    return unconfirmed.filter(({ isSettled }) => !isSettled)
   }
 
   /** Sends the increments to the loader as one sum. Returns false if this node has to apply them itself. */
@@ -219,12 +255,17 @@ export class Updates {
     return remoteEntry ?? engine.read(key)
   }
 
-  /** Calls the `change` callbacks in order. Updates behind a slow callback are requeued for the next write. */
+  /**
+   * Calls the `change` callbacks in order. Updates behind a slow callback are requeued for the next write.
+   *
+   * @param failed receives the updates whose callback threw
+   */
   async #callAll(
     key: string,
     current: Entry | undefined,
     updates: readonly Update[],
     queue: Update[],
+    failed: Set<Update>,
   ): Promise<Result[]> {
     const results: Result[] = []
     let entry = current === undefined || this.#core.isExpired(current) ? undefined : toStoreEntry<Term>(current)
@@ -236,7 +277,7 @@ export class Updates {
         const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
         if (!isInTime) {
           const base = results.length === 0 ? { current, entry } : undefined
-          void this.#finishSlow(key, update, result as Promise<Term>, base)
+          void this.#finishSlow(key, update, result as Promise<Changed>, base)
           queue.unshift(...updates.slice(i + 1))
           break
         }
@@ -247,11 +288,17 @@ export class Updates {
         const version = entry?.version ?? NO_VERSION
         entry = next.normalized && { value: next.normalized.value, version, staleAt, expiresAt }
       } catch (error) {
-        update.reject(error)
+        update.failure = { cause: error }
+        failed.add(update)
       }
     }
 
-    // Trailing results whose callers have given up can be dropped, because no other result depends on them.
+    // Trailing results whose callers have given up can be dropped, because no other result depends on them. An
+    // exception may, so the failed updates run again.
+    if (results.at(-1)?.update.isSettled) {
+      queue.unshift(...failed)
+      failed.clear()
+    }
     while (results.at(-1)?.update.isSettled) results.pop()
     return results
   }
@@ -263,7 +310,7 @@ export class Updates {
    */
   #result(update: Update, changed: Changed, entry: StoreEntry | undefined, previous?: Result): Result {
     const { by, keepsExpiry, lifetime } = update
-    if (changed === DELETE) return { update, given: undefined, normalized: undefined, lifetime: {}, keep: undefined }
+    if (changed === deleteKey) return { update, given: undefined, normalized: undefined, lifetime: {}, keep: undefined }
     if (changed === KEEP_VALUE) {
       if (previous !== undefined) return { ...previous, update, lifetime }
       const value = entry?.value
@@ -281,11 +328,12 @@ export class Updates {
     return { update, given: changed, normalized, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
   }
 
-  #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Term> {
+  #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Changed> {
     const outer = this.#callingKey
     this.#callingKey = key
+    update.failure = undefined
     try {
-      const call = (): Changed | Promise<Term> => update.change(entry?.value, entry)
+      const call = (): Changed | Promise<Changed> => update.change(entry?.value, entry)
       return update.inCallerContext(update.wasSlow ? () => this.#asyncCallingKey.run(key, call) : call)
     } finally {
       this.#callingKey = outer
@@ -293,7 +341,7 @@ export class Updates {
   }
 
   /** Whether a `change` callback settles before the other updates stop waiting for it. */
-  async #settlesInTime(update: Update, result: Promise<Term>): Promise<boolean> {
+  async #settlesInTime(update: Update, result: Promise<Changed>): Promise<boolean> {
     const { clock } = this.#core
     if (!update.wasSlow) update.pauseTimeout()
     let timer: Timer | undefined
@@ -322,15 +370,23 @@ export class Updates {
   async #finishSlow(
     key: string,
     update: Update,
-    result: Promise<Term>,
+    result: Promise<Changed>,
     base: { readonly current: Entry | undefined; readonly entry: StoreEntry | undefined } | undefined,
   ): Promise<void> {
+    let next: Result | undefined
     try {
-      const given = await result
-      if (!update.wasSlow) update.startTimeout()
-      update.wasSlow = true
-      const next = this.#result(update, given, base?.entry)
-      if (base !== undefined && !update.isSettled) return await this.#submit(key, base.current, [next])
+      next = this.#result(update, await result, base?.entry)
+    } catch (error) {
+      update.failure = { cause: error }
+    }
+    if (!update.wasSlow) update.startTimeout()
+    update.wasSlow = true
+
+    try {
+      if (base !== undefined && !update.isSettled) {
+        if (next === undefined) await this.#validateFailures(key, base.current, [update])
+        else await this.#submit(key, base.current, [next])
+      }
     } catch (error) {
       if (!isConflict(error)) return update.reject(error)
     }
@@ -381,6 +437,3 @@ export class Updates {
 }
 
 const NEVER_EXPIRES = { staleAt: undefined, expiresAt: undefined }
-
-/** A placeholder version for results that were never stored. No key ever has it. */
-const NO_VERSION = new Version(0, '', 0)

@@ -8,7 +8,7 @@ import type { Counter, Delete, Put, SubmitOptions } from './engine.ts'
 import { safeSum } from './increment.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
-import { type ChangeValue, DELETE, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
+import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions } from './read-options.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
@@ -281,7 +281,7 @@ export class Values {
     let exists = false
     const change: UpdateRequest['change'] = (_value, entry) => {
       exists = entry !== undefined
-      return exists && ttl > 0 ? KEEP_VALUE : DELETE
+      return exists && ttl > 0 ? KEEP_VALUE : deleteKey
     }
     await this.#modify(key, change, { ...options, ttl: Math.max(0, ttl) })
     return exists
@@ -301,7 +301,7 @@ export class Values {
     let taken: Term
     const change: UpdateRequest['change'] = (value) => {
       taken = value
-      return DELETE
+      return deleteKey
     }
     await this.#modify(key, change, options)
     return taken as T | undefined
@@ -346,12 +346,15 @@ export class Values {
   /**
    * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
    * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
-   * node writes the key first.
+   * node writes the key first. It can return {@link deleteKey} to delete the key.
+   *
+   * If `change` throws on an outdated value, it is called again too. If the value cannot be confirmed in time, the
+   * update rejects with `ERR_TIMEOUT`, and the exception is its `cause`.
    *
    * Concurrent updates to a key on one node are combined into a single write. `timeout` does not include the time spent
    * in `change`.
    *
-   * @returns the result of `change`, with its version
+   * @returns the result of `change`, with its version. After a deletion, `value` is undefined
    * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; `ERR_UNSUPPORTED` if
    *   called from a `change` callback for the same key
    * @example
@@ -359,9 +362,14 @@ export class Values {
    */
   update<T extends Term = Term>(key: Key, change: ChangeValue<T>, options?: UpdateOptions): Promise<StoreEntry<T>>
   update<T extends Sendable>(key: Key, change: ChangeValue<T>, options?: UpdateOptions): Promise<StoreEntry<T>>
+  update<T extends Sendable = Term>(
+    key: Key,
+    change: ChangeOrDelete<T>,
+    options?: UpdateOptions,
+  ): Promise<StoreEntry<T | undefined>>
   async update<T extends Sendable>(
     key: Key,
-    change: ChangeValue<T>,
+    change: ChangeOrDelete<T>,
     options: UpdateOptions = {},
   ): Promise<StoreEntry<T>> {
     fn(change, 'change')

@@ -163,6 +163,23 @@ export const VALUE_CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
+    name: 'rejects an update only if its function throws on the current value',
+    async check(trial) {
+      const stores = await trial.stores()
+      const debit = (balance = 0): number => {
+        if (balance === 0) throw new RangeError('insufficient funds')
+        return balance - 1
+      }
+      for (const writer of stores) {
+        for (const other of stores) {
+          await writer.put('balance', 1, wait)
+          await other.update('balance', debit, wait)
+          await rejects(writer.update('balance', debit, wait), RangeError)
+        }
+      }
+    },
+  },
+  {
     name: 'applies each concurrent increment exactly once, and returns each sum',
     async check(trial) {
       const stores = await trial.stores()
