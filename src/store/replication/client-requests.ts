@@ -4,6 +4,9 @@ import type { Action, PeerLimits, Refusal, RequestOptions } from './actions.ts'
 import { type Increment, type LogEntry, type Operation, type Outcome, sizeOf } from './log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, LeaseVerdict, Refused, Request } from './messages.ts'
 
+/** Whether a merge may have undone a write that was applied with this version. */
+type DiscardCheck = (request: Pick<Request, 'operation' | 'fence'>, version: Version) => boolean
+
 interface PendingWrite {
   readonly operation: Operation | Increment
   readonly durability: Durability
@@ -17,6 +20,8 @@ interface PendingWrite {
   written: Uint8Array | undefined
   /** The index at which the outcome was decided, in the log of the current leader. */
   index: number
+  /** See {@link ClientRequests.doubtPending}. */
+  mayBeDiscarded: DiscardCheck | undefined
 }
 
 /**
@@ -87,6 +92,7 @@ export class ClientRequests {
       outcome: undefined,
       written: undefined,
       index: 0,
+      mayBeDiscarded: undefined,
     }
     this.#writes.set(request, { operation, durability, bytes, fence, ...rest })
     this.#unsent.add(request)
@@ -101,6 +107,11 @@ export class ClientRequests {
     this.#writes.delete(request)
     this.#unsent.delete(request)
     this.#applied.delete(request)
+  }
+
+  /** Checks the writes that are pending now before they are acknowledged, and rejects those that may be discarded. */
+  doubtPending(mayBeDiscarded: DiscardCheck): void {
+    for (const write of this.#writes.values()) write.mayBeDiscarded = mayBeDiscarded
   }
 
   requestLease(request: LeaseRequest): void {
@@ -207,10 +218,14 @@ export class ClientRequests {
     if (this.#applied.size > 0) {
       const reached = { local: storedTo('local'), majority: storedTo('majority'), all: storedTo('all') }
       for (const request of this.#applied) {
-        const { outcome, written, index, durability } = this.#writes.get(request) as PendingWrite
+        const write = this.#writes.get(request) as PendingWrite
+        const { outcome, written, index, durability } = write
         if (outcome === undefined || reached[durability] < index) continue
         this.forget(request)
-        this.#emit({ kind: 'settled', request, outcome, written })
+        if (outcome.changed.length > 0 && write.mayBeDiscarded?.(write, outcome.version)) {
+          const message = 'the loader was replaced before the write was replicated, and a merge may have discarded it'
+          this.#emit({ kind: 'refused', request, code: 'ERR_NO_LOADER', message })
+        } else this.#emit({ kind: 'settled', request, outcome, written })
       }
     }
     for (const [request, version] of this.#awaitingValue) {

@@ -42,12 +42,12 @@ export class HeldRequests {
 }
 
 /** Whether a request depends on earlier writes, or determines who holds a role. */
-export function isConditional(request: Request): boolean {
+export function isConditional(request: Pick<Request, 'operation' | 'fence'>): boolean {
   return request.operation.kind === 'increment' || isLagExempt(request)
 }
 
 /** Whether a request has a fence or an expected version, or writes an ephemeral value. */
-export function isLagExempt({ fence, operation }: Request): boolean {
+export function isLagExempt({ fence, operation }: Pick<Request, 'operation' | 'fence'>): boolean {
   if (fence !== undefined) return true
   if (operation.kind !== 'write') return false
   return operation.writes.some((write) => write.expected !== undefined || isEphemeralWrite(write))

@@ -1,4 +1,9 @@
+import type { Version } from '../version.ts'
+import { toFencingToken } from './ephemeral.ts'
 import type { Hello } from './messages.ts'
+
+/** Higher than any time of opening, and than the rank of a leaving node. */
+const MIN_STALE_RANK = 2 ** 48
 
 /**
  * The `openedAt` that a leaving node announces, which steers the choice on nodes of earlier versions too. A follower
@@ -7,6 +12,25 @@ import type { Hello } from './messages.ts'
  */
 export function rankWhileLeaving(isLeader: boolean): number {
   return isLeader ? 0 : 2 ** 47
+}
+
+/**
+ * The `openedAt` that a stale node announces: see `LeadershipGuard`. It ranks below every node that is up to date.
+ * Among stale nodes, the most recent log ranks first, as in Raft. Nodes of earlier versions compare the same numbers, so
+ * they choose the same leader.
+ */
+export function rankWhileStale(lastApplied: Version): number {
+  return Math.max(MIN_STALE_RANK, Number.MAX_SAFE_INTEGER - toFencingToken(lastApplied))
+}
+
+/** Whether a node has announced that it may lack acknowledged writes. */
+export function hasStaleRank({ openedAt }: Pick<Hello, 'openedAt'>): boolean {
+  return openedAt >= MIN_STALE_RANK
+}
+
+/** Whether a node has data, even if it denies that in order to rank lower. */
+export function holdsData(hello: Pick<Hello, 'hasData' | 'openedAt'>): boolean {
+  return hello.hasData || hasStaleRank(hello)
 }
 
 /** A potential leader and its latest hello. */

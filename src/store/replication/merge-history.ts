@@ -1,5 +1,5 @@
 import type { Version } from '../version.ts'
-import { type TermProgress, VersionVector } from './log.ts'
+import { compareTerms, type TermProgress, VersionVector } from './log.ts'
 
 const MAX_TOMBSTONES = 100_000
 
@@ -64,6 +64,12 @@ export class MergeHistory {
   /** Whether some side had seen the write but not the deletion. */
   isConflict(write: Version, deletion: Version): boolean {
     return this.#vectors.some((vector) => vector.covers(write) && !vector.covers(deletion))
+  }
+
+  /** Whether some side went on to another term without the write. */
+  wasBypassed(write: Version): boolean {
+    const isRival = (term: TermProgress): boolean => term.epoch >= write.epoch && compareTerms(term, write) !== 0
+    return this.#vectors.some((vector) => !vector.covers(write) && vector.copy().some(isRival))
   }
 
   /** Returns the vectors that contain writes not covered by `components`. */

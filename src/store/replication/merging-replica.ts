@@ -1,7 +1,9 @@
 import type { StoredEntry } from '../stored-entry.ts'
-import { type MergeOperation, type TermProgress, VersionVector } from './log.ts'
+import type { Version } from '../version.ts'
+import { isConditional } from './held-requests.ts'
+import { compareTerms, type MergeOperation, type TermProgress, VersionVector } from './log.ts'
 import { MergeHistory, type Tombstone, Tombstones } from './merge-history.ts'
-import type { MergeDiscarded, MergeHistoryVector, MergePartReceived, MergeRequest } from './messages.ts'
+import type { MergeDiscarded, MergeHistoryVector, MergePartReceived, MergeRequest, Request } from './messages.ts'
 import { Replica } from './replica.ts'
 import { isServiceKey, serviceHeadKey } from './service-keys.ts'
 import { StateUpload } from './state-upload.ts'
@@ -26,6 +28,23 @@ export abstract class MergingReplica extends Replica {
   #discarded: StoredEntry[] = []
   /** This node's version vector at the start of the upload. */
   #uploadedVector = new VersionVector()
+
+  /**
+   * A leader can apply a write and then pause before it sends the entry. If its successor writes the same key, the merge
+   * discards the first write. A plain write then counts as overwritten. A conditional write must not be acknowledged,
+   * because the successor's write has consumed the same value.
+   */
+  protected mayBeDiscarded(request: Pick<Request, 'operation' | 'fence'>, version: Version): boolean {
+    if (compareTerms(version, this.leaderTerm) === 0 || !isConditional(request)) return false
+    if (!this.#history.wasBypassed(version)) return false
+
+    const { operation } = request
+    const writes = operation.kind === 'write' ? operation.writes : operation.kind === 'increment' ? [operation] : []
+    return writes.some(({ key }) => {
+      const origin = this.table.read(key)?.origin
+      return origin === undefined || compareTerms(origin, version) !== 0
+    })
+  }
 
   protected override tableChanged(change: TableChange): void {
     super.tableChanged(change)

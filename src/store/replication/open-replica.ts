@@ -1,7 +1,14 @@
 import type { Version } from '../version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
 import { HandoverAcceptance, handoverMessages } from './handover.ts'
-import { type Candidate, pickLeader, rankWhileLeaving } from './leader-choice.ts'
+import {
+  type Candidate,
+  hasStaleRank,
+  holdsData,
+  pickLeader,
+  rankWhileLeaving,
+  rankWhileStale,
+} from './leader-choice.ts'
 import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
 import { type LogEntry, noTerm } from './log.ts'
 import { replaySaved } from './merge-saved.ts'
@@ -31,8 +38,8 @@ export interface OpenOptions extends ReplicaOptions {
  *
  * **Leader selection.** All nodes apply the same rule to the same hellos. Nodes that have joined the store before rank
  * first, so an empty node never leads while another has data. Among those, the `loader` option decides. Without that
- * option, the current leader stays, or else the oldest store leads. A node that selects a peer joins it, and a node
- * that selects itself starts a new term.
+ * option, the current leader stays, or else the oldest store that is up to date leads. A node that selects a peer joins
+ * it, and a node that selects itself starts a new term.
  *
  * **Writes** are applied immediately by the leader, and on arrival by followers. `majority` and `all` durability refer
  * to the leader and its current followers.
@@ -61,6 +68,10 @@ export class OpenReplica extends MergingReplica {
   #isSealed = false
   /** This replica has joined the store before, so it ranks above empty replicas. */
   #hasData = false
+  /** The announced rank of a stale replica. It changes only with a hello, so that all nodes compare the same ranks. */
+  #staleRank: number | undefined
+  /** This stale replica announces that it has no data, which is the only way to rank lower in a `loader` list. */
+  #isStandingAside = false
   #highestTerm = 0
   /** The end of the initial discovery period. A node without data cannot lead before then. */
   #discoveryEndsAt: number | undefined
@@ -161,7 +172,10 @@ export class OpenReplica extends MergingReplica {
     super.peerDown(peer, now)
     // This can be the first event after a pause.
     this.checkDeadlines()
-    if (peer === this.#selectedLeader) this.#guard.leaderLost(now)
+    if (peer === this.#selectedLeader) {
+      this.#guard.leaderLost(now)
+      this.#guard.peerFellSilent(now)
+    }
     this.#unresponsive.delete(peer)
     this.#contacts.delete(peer)
     this.leading?.nodeDown(peer)
@@ -185,6 +199,10 @@ export class OpenReplica extends MergingReplica {
   protected checkDeadlines(): void {
     const pause = this.now - this.#lastEventAt
     this.#lastEventAt = this.now
+    if (pause < this.options.heartbeat) return
+    this.#guard.stalled(this.now)
+    this.requests.doubtPending((request, version) => this.mayBeDiscarded(request, version))
+
     if (pause < this.options.lease / 2) return
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
     if (this.#discoveryEndsAt !== undefined) this.#guard.resumed(this.now, pause)
@@ -192,6 +210,7 @@ export class OpenReplica extends MergingReplica {
     this.#probingUntil = this.now + this.options.heartbeat
     this.stopLeading()
     this.setLeader(undefined)
+    this.#updateRank()
     for (const peer of this.peers.keys()) this.send(peer, this.hello(true))
   }
 
@@ -200,10 +219,11 @@ export class OpenReplica extends MergingReplica {
     const { heartbeat, lease } = this.options
     const silence = (peer: string): number => this.now - (this.#contacts.get(peer) ?? this.now)
     const leaderSilenceMs = this.#selectedLeader === undefined ? 0 : silence(this.#selectedLeader)
-    if (leaderSilenceMs >= lease) {
+    if (leaderSilenceMs >= lease && !this.#guard.mustReadFirst(this.now, leaderSilenceMs)) {
       this.#guard.leaderLost(this.now)
       for (const peer of this.peers.keys()) {
         if (silence(peer) < lease / 2) continue
+        this.#guard.peerFellSilent(this.now - silence(peer) + heartbeat)
         this.#unresponsive.add(peer)
         this.#clearLeaderFlag(peer)
       }
@@ -211,7 +231,7 @@ export class OpenReplica extends MergingReplica {
 
     if (this.now - this.#helloSentAt < heartbeat) return
     this.#helloSentAt = this.now
-    const asked = leaderSilenceMs >= lease / 2 ? this.peers.keys() : this.#unresponsive
+    const asked = leaderSilenceMs >= lease / 2 || this.#isStale ? this.peers.keys() : this.#unresponsive
     for (const peer of asked) this.send(peer, this.hello(true))
   }
 
@@ -225,8 +245,9 @@ export class OpenReplica extends MergingReplica {
         return this.leading?.joinReceived(peer, message)
       case 'leave':
         this.leading?.removeFollower(peer)
-        if (peer === this.#selectedLeader) this.#join(peer)
-        return
+        if (peer !== this.#selectedLeader) return
+        if (this.peers.get(peer)?.isLeader) this.#guard.fellBehind(this.now)
+        return this.#join(peer)
       case 'merge-history':
         return this.historyReceived(message)
       case 'merge-part':
@@ -272,8 +293,8 @@ export class OpenReplica extends MergingReplica {
       kind: 'hello',
       setup: JSON.stringify([null, loader]),
       client,
-      openedAt: this.#isLeaving ? rankWhileLeaving(this.leading !== undefined) : this.#openedAt,
-      hasData: this.#hasData,
+      openedAt: this.#staleRank ?? (this.#isLeaving ? rankWhileLeaving(this.leading !== undefined) : this.#openedAt),
+      hasData: this.#hasData && !this.#isStandingAside,
       isLeader: this.leading !== undefined,
       highestTerm: this.#highestTerm,
       wantsReply,
@@ -284,15 +305,46 @@ export class OpenReplica extends MergingReplica {
     for (const peer of this.peers.keys()) this.send(peer, this.hello(false))
   }
 
+  get #isStale(): boolean {
+    return this.#hasData && this.#guard.isStale
+  }
+
+  /** Updates what this node announces about its staleness. Returns whether that has changed. */
+  #updateRank(): boolean {
+    const { loader } = this.options
+    if (!this.#isStale && this.#staleRank === undefined) return false
+    const rivals = this.#responsivePeers.filter(
+      ({ name, hello }) => holdsData(hello) && loader?.includes(name) !== false,
+    )
+    // Every follower is briefly stale after a failover. That matters to nobody while there is a leader.
+    if (this.#isStale && loader === undefined && rivals.some(({ hello }) => hello.isLeader)) return false
+
+    const rank = this.#isStale ? rankWhileStale(this.table.lastApplied) : undefined
+    const standsAside = loader !== undefined && rank !== undefined && rivals.some(({ hello }) => hello.openedAt < rank)
+    const hasChanged = rank !== this.#staleRank || standsAside !== this.#isStandingAside
+    this.#staleRank = rank
+    this.#isStandingAside = standsAside
+    return hasChanged
+  }
+
+  get #responsivePeers(): Candidate[] {
+    return Array.from(this.peers, ([name, hello]) => ({ name, hello })).filter(
+      ({ name }) => !this.#unresponsive.has(name),
+    )
+  }
+
   protected helloReceived(peer: string, hello: Hello, known: Hello | undefined): void {
     this.#highestTerm = Math.max(this.#highestTerm, hello.highestTerm)
-    if (known === undefined && hello.hasData) this.leading?.awaitData(peer)
+    if (known === undefined && holdsData(hello)) this.leading?.awaitData(peer)
     const chosen = this.#selectedLeader
+    const isNewClaim = hello.isLeader && known?.isLeader !== true
     // Two leaders must learn about each other, so that one of them steps down.
-    if (this.leading !== undefined && hello.isLeader && known?.isLeader !== true) {
+    if (this.leading !== undefined && isNewClaim) {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
       this.#sendHello()
     }
+    if (this.leading === undefined && isNewClaim) this.#guard.fellBehind(this.now)
+    if (hasStaleRank(hello)) this.#guard.metStalePeer()
 
     this.#chooseLeader()
     const hasBecomeLeader = hello.isLeader && known?.isLeader === false
@@ -302,6 +354,7 @@ export class OpenReplica extends MergingReplica {
   /** Selects the leader, and then starts leading or joins the selected node. */
   #chooseLeader(): void {
     if (this.#discoveryEndsAt === undefined) return
+    if (this.#updateRank()) this.#sendHello()
     const preferred = this.#preferredLeader()
     const chosen = this.outdated.isReleased && preferred !== this.#selectedLeader ? undefined : preferred
     if (chosen === this.options.self) {
@@ -313,6 +366,7 @@ export class OpenReplica extends MergingReplica {
     this.#switchLeader(chosen)
     if (this.leading !== undefined) {
       this.stopLeading()
+      if (chosen !== undefined && this.peers.get(chosen)?.isLeader) this.#guard.fellBehind(this.now)
       this.#sendHello()
     }
 
@@ -332,21 +386,19 @@ export class OpenReplica extends MergingReplica {
 
   #preferredLeader(): string | undefined {
     const { self, loader } = this.options
-    const candidates: Candidate[] = []
-    for (const [name, hello] of this.peers) if (!this.#unresponsive.has(name)) candidates.push({ name, hello })
+    const candidates = this.#responsivePeers
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
     const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
     const first = pickLeader(possible, loader)?.name
     if (first !== self) return first
+    if (this.#isStandingAside) return undefined
 
     const isTooEarly = !this.#hasData && this.now < (this.#discoveryEndsAt as number)
-    return isTooEarly || this.#guard.mustWait((since) => this.#hasHeardData(since)) ? undefined : self
+    return isTooEarly || this.#guard.mustWait(this.now, (since) => this.#hasHeardData(since)) ? undefined : self
   }
 
   #hasHeardData(since: number): boolean {
-    return [...this.peers].some(
-      ([name, { hasData }]) => hasData && !this.#unresponsive.has(name) && (this.#contacts.get(name) ?? since) > since,
-    )
+    return this.#responsivePeers.some(({ name, hello }) => hello.hasData && (this.#contacts.get(name) ?? since) > since)
   }
 
   /** Clears the peer's leader flag until its next hello. */
@@ -358,14 +410,15 @@ export class OpenReplica extends MergingReplica {
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
     this.#switchLeader(undefined)
-    this.#guard.becameLeader()
+    this.#guard.becameCurrent()
+    this.#updateRank()
     this.#hasData = true
     this.allIndex = 0
 
-    const withData = [...this.peers].filter(([name, { hasData }]) => hasData && !this.#unresponsive.has(name))
+    const withData = this.#responsivePeers.filter(({ hello }) => holdsData(hello))
     this.leading = new OpenLeader(
       this,
-      withData.map(([name]) => name),
+      withData.map(({ name }) => name),
       predecessor,
     )
     if (this.#isSealed) this.leading.seal()
@@ -500,7 +553,11 @@ export class OpenReplica extends MergingReplica {
 
     this.#lastSentAt = append.sentAt
     this.commitIndex = Math.max(this.commitIndex, append.commitIndex)
-    this.#commitIfStored = append.commitIfStored ?? 0
+    if (previous.sequence + entries.length >= append.commitIndex) {
+      this.#guard.reachedCommit(this.now, append.sentAt, term.epoch >= this.#highestTerm)
+    }
+    // The leader of a stale replica may have been replaced, in which case their two copies commit nothing.
+    this.#commitIfStored = this.#guard.isStale ? 0 : (append.commitIfStored ?? 0)
     this.logStored()
     this.allIndex = append.allIndex
 
@@ -510,7 +567,7 @@ export class OpenReplica extends MergingReplica {
     this.leaderTerm = term
     this.applyTo(this.log.last.sequence, peer)
     this.replies.received(append.canWait, this.log.bytes - bytes)
-    if (this.ready) this.#guard.caughtUp(this.now)
+    if (this.ready) this.#guard.caughtUp()
   }
 
   /** Called when the leader replicates to this node. `readyIndex` is how far a new follower must catch up. */
@@ -559,7 +616,7 @@ export class OpenReplica extends MergingReplica {
     this.reportConflicts()
     this.leaderTerm = lastIncluded
     this.#accepted(from, lastIncluded.epoch, lastIncluded.sequence)
-    this.#guard.caughtUp(this.now)
+    this.#guard.caughtUp()
     this.replies.isDue = true
   }
 }

@@ -165,7 +165,7 @@ class Deploys implements SimulationObserver {
     const unanswered = new Set(replica.nodes)
     for (const peer of unanswered) {
       const announce = (): void => void this.#announcements.add(`${peer} ${name}`)
-      this.#ping(name, peer, announce, () => unanswered.delete(peer))
+      simulation.ping(name, peer, announce, () => unanswered.delete(peer))
     }
     const announcedAt = simulation.now
     yield* this.#until(() => unanswered.size === 0 || simulation.now - announcedAt > 1000)
@@ -228,24 +228,11 @@ class Deploys implements SimulationObserver {
           (!this.#leaving.has(peer.name) || simulation.links.isUp(name, peer.name)),
       )
       for (const peer of silent.filter((peer) => this.#introductions.has(`${name} ${peer.name}`))) {
-        this.#ping(name, peer.name, undefined, () => answeredFor.set(peer.name, since))
+        simulation.ping(name, peer.name, undefined, () => answeredFor.set(peer.name, since))
       }
       return silent.length > 0 && simulation.clock(self) - since < SILENT_PEER_TIMEOUT_MS
     }
     return { awaitsPeers, awaitsDirectories: () => false }
-  }
-
-  #ping(from: string, to: string, received: (() => void) | undefined, answered: () => void): void {
-    const simulation = this.#simulation
-    const deliver = (sender: string, receiver: string, run: () => void): void =>
-      simulation.links.send(sender, receiver, () => {
-        const process = simulation.processes.get(receiver)
-        if (process !== undefined) simulation.handle(process, run)
-      })
-    deliver(from, to, () => {
-      received?.()
-      deliver(to, from, answered)
-    })
   }
 
   get #running(): SimulatedProcess[] {

@@ -82,8 +82,10 @@ export class SimulatedProcess {
   resumedAt = Number.NEGATIVE_INFINITY
   diskFailed = false
   request = 0
-  /** Events that came while the process was paused. */
-  readonly held: (() => void)[] = []
+  /** Events that came while the process was paused, each with the peer whose connection it came from. */
+  readonly held: { readonly run: () => void; readonly from?: string | undefined }[] = []
+  /** The process pauses when it is about to send its next message. */
+  pausesBeforeSend = false
   flushing = false
   /** Increases each time the next regular tick is scheduled. Only the latest schedule fires. */
   ticks = 0

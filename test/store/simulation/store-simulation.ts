@@ -182,10 +182,40 @@ export class StoreSimulation {
     process.paused = true
   }
 
-  resume(process: SimulatedProcess): void {
+  /** Pauses a process in the middle of a turn: its replica has acted, but the messages have not been sent. */
+  pauseBeforeSend(process: SimulatedProcess): void {
+    process.pausesBeforeSend = true
+  }
+
+  /**
+   * @param order `arrival` handles the waiting events as they came. `source` handles the timers and each connection in
+   *   random order, as an event loop does
+   */
+  resume(process: SimulatedProcess, order: 'arrival' | 'source' = 'arrival'): void {
     process.paused = false
+    process.pausesBeforeSend = false
     process.resumedAt = this.now
-    for (const run of process.held.splice(0)) run()
+    this.#act(process)
+
+    const events = process.held.splice(0)
+    if (order === 'source') {
+      const ranks = new Map(events.map(({ from }) => [from, this.random.next()]))
+      events.sort((a, b) => (ranks.get(a.from) as number) - (ranks.get(b.from) as number))
+    }
+    for (const { run } of events) run()
+  }
+
+  /** Sends a ping and its reply over the connection that carries the store's messages. */
+  ping(from: string, to: string, received: (() => void) | undefined, answered: () => void): void {
+    const deliver = (sender: string, receiver: string, run: () => void): void =>
+      this.links.send(sender, receiver, () => {
+        const process = this.processes.get(receiver)
+        if (process !== undefined) this.handle(process, run, sender)
+      })
+    deliver(from, to, () => {
+      received?.()
+      deliver(to, from, answered)
+    })
   }
 
   /** Moves a node's wall clock forward or back by the given number of milliseconds. */
@@ -205,10 +235,10 @@ export class StoreSimulation {
   }
 
   /** Runs a function in a process, immediately or when the process is resumed. */
-  handle(process: SimulatedProcess, run: (now: number) => void): void {
+  handle(process: SimulatedProcess, run: (now: number) => void, from?: string): void {
     if (!process.alive) return
     if (process.paused) {
-      process.held.push(() => this.handle(process, run))
+      process.held.push({ run: () => this.handle(process, run, from), from })
       return
     }
 
@@ -228,7 +258,7 @@ export class StoreSimulation {
 
   #flush(process: SimulatedProcess): void {
     if (process.paused) {
-      process.held.push(() => this.#flush(process))
+      process.held.push({ run: () => this.#flush(process) })
       return
     }
     process.flushing = false
@@ -264,6 +294,7 @@ export class StoreSimulation {
 
   #act(process: SimulatedProcess): void {
     const actions = process.replica.actions
+    if (process.pausesBeforeSend && actions.some(({ kind }) => kind === 'send')) return this.pause(process)
     process.replica.actions = []
     for (const action of actions) this.#do(process, action)
   }
@@ -307,10 +338,11 @@ export class StoreSimulation {
     this.links.send(process.name, to, () => {
       const receiver = this.processes.get(to)
       if (receiver === undefined) return
-      this.handle(receiver, (now) => {
+      const receive = (now: number): void => {
         this.#observer.delivered(receiver, process.name, message)
         receiver.replica.receive(process.name, message, now)
-      })
+      }
+      this.handle(receiver, receive, process.name)
     })
   }
 
