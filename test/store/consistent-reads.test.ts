@@ -1,6 +1,7 @@
 /** @module-tag long */
 import { setImmediate } from 'node:timers/promises'
-import { describe, expect, it, vi } from 'vitest'
+import { connect } from '@nats-io/transport-node'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Deferred, deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/nats/store/index.ts'
 import type { EngineStatus, Store, StoreOptions } from '../../src/store/index.ts'
@@ -292,6 +293,34 @@ describe('the read barrier without a `readTimeout`', () => {
 })
 
 describeTools('a consistent read on NATS', ['nats-server'], () => {
+  it('does not trust the state that an outdated replica reports', async () => {
+    await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    await using cluster = await Cluster.create()
+    const connection = await connect({ servers: server.address, maxReconnectAttempts: -1 })
+    onTestFinished(() => connection.close())
+    const store = (await cluster.start('a')).store({ engine: nats({ connection }), ...LONG_READ_TIMEOUT })
+    await store.put('user', 'Ada', { timeout: 30_000 })
+
+    // Make the server look like one of three replicas.
+    const replica = { leader: 'a', hasQuorum: true }
+    const request = connection.request.bind(connection)
+    vi.spyOn(connection, 'request').mockImplementation(async (subject, ...rest) => {
+      if (subject.startsWith('$KV.') && !replica.hasQuorum) return new Promise(() => {})
+      const reply = await request(subject, ...rest)
+      if (!subject.includes('STREAM.INFO')) return reply
+      const info = reply.json<{ config: object }>()
+      const changed = { ...info, config: { ...info.config, num_replicas: 3 }, cluster: { leader: replica.leader } }
+      return Object.create(reply, { data: { value: Buffer.from(JSON.stringify(changed)) } })
+    })
+
+    expect(await store.get('user', { consistent: 'strict' })).toBe('Ada')
+    expect([[...store.keys()], store.stats.dropped]).toEqual([['user'], 0])
+    replica.hasQuorum = false
+    await expect(store.catchUp({ consistent: 'strict', timeout: 200 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+    replica.leader = ''
+    expect(await store.catchUp()).toBe(false)
+  })
+
   it('returns earlier writes, and falls back while the server does not respond', async () => {
     await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
     await using network = await SlowPort.to(server.port, () => LATENCY_MS)

@@ -7,6 +7,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
 import { pause, until } from '../../base/wait.ts'
+import { StoreError } from '../../store/store-error.ts'
 import { type ConnectionSource, type NatsError, NatsSession } from '../connection.ts'
 import {
   type BucketRecord,
@@ -57,6 +58,8 @@ export interface BucketListener {
   failed(error: TsunagiError | undefined): void
 }
 
+/** Holds only deletion markers. No store key maps to it, because a digest is longer. */
+const BARRIER_KEY = '==barrier'
 /** Space reserved in a message for the lease and the headers, in addition to the value and a long key. */
 const MESSAGE_OVERHEAD_BYTES = 512
 /**
@@ -202,11 +205,23 @@ export class Bucket {
     return latest
   }
 
-  /** Brings the entire local copy up to date. @throws nats.js errors */
-  async catchUpAll(signal: AbortSignal): Promise<void> {
-    const { state } = await this.#request(signal, ({ jsm, stream }) => jsm.streams.info(stream))
+  /**
+   * Brings the entire local copy up to date.
+   *
+   * A server that is cut off from the other replicas keeps reporting its own state, at first even as the leader. Only a
+   * write proves that a majority agrees, so a strict read of a replicated bucket waits for a marker of its own.
+   *
+   * @throws StoreError `ERR_NO_LOADER`; nats.js errors
+   */
+  async catchUpAll(signal: AbortSignal, isStrict: boolean): Promise<void> {
+    const { cluster, config, state } = await this.#request(signal, ({ jsm, stream }) => jsm.streams.info(stream))
+    const isReplicated = config.num_replicas > 1
+    if (isReplicated && !cluster?.leader) throw new StoreError('ERR_NO_LOADER', 'the NATS stream has no leader')
+
+    const last =
+      isReplicated && isStrict ? await this.#publish(BARRIER_KEY, undefined, signal, undefined) : state.last_seq
     await this.ready(signal)
-    await this.reached(state.last_seq, signal)
+    await this.reached(last, signal)
   }
 
   async #latest(key: string, signal: AbortSignal): Promise<number> {

@@ -86,8 +86,8 @@ export class NatsStoreEngine implements StoreEngine {
     return this.#entries
   }
 
-  async catchUp(signal: AbortSignal): Promise<void> {
-    await Promise.all([this.bucket.catchUpAll(signal), Promise.allSettled(this.#pendingWrites)])
+  async catchUp(signal: AbortSignal, isStrict = false): Promise<void> {
+    await Promise.all([this.bucket.catchUpAll(signal, isStrict), Promise.allSettled(this.#pendingWrites)])
   }
 
   /** The writes of a batch are sent in order, but are not atomic: if one fails, others may have taken effect. */

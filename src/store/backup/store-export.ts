@@ -61,9 +61,7 @@ export async function catchUp(core: StoreCore): Promise<void> {
   if (core.remote !== undefined) return
 
   const limits = { clock, timeout: defaultTimeout(options.engineOptions) }
-  await withTimeout(limits, `the store ${options.name} did not catch up`, async (signal) =>
-    engine.catchUp?.(signal, true),
-  )
+  await withTimeout(limits, `the store ${options.name} did not catch up`, async (signal) => engine.catchUp?.(signal))
 }
 
 async function currentFence({ engine, options }: StoreCore): Promise<number> {
