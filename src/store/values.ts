@@ -34,7 +34,12 @@ import {
 const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
 const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
 
-/** The values of a store, or of one of its namespaces. */
+/**
+ * The values of a store, or of one of its namespaces.
+ *
+ * Without `members` or a server, operations are atomic only within each side of a network partition, and healing keeps
+ * one side's value for each key. `docs/replication.md` has the consistency model of each operation.
+ */
 export class Values {
   readonly #core: StoreCore
   readonly #computations: Computations
