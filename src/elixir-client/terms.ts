@@ -1,5 +1,6 @@
 // Reads and builds the raw terms behind Elixir's maps and structs.
 import { atom, atomName } from '../term/atom.ts'
+import { UnmarkedMaps } from '../term/js-values.ts'
 import { entries, isList, isMapLike, isTuple, type MapLike, type Term, type Tuple } from '../term/term.ts'
 import { isMap } from '../term/type-guards.ts'
 
@@ -43,7 +44,9 @@ export function isBareMap(term: Term): term is MapLike {
 
 /** Builds a map with atom keys. It is a `Map`, so that the node's `keys` option does not apply to it. */
 export function atomMap(fields: Iterable<readonly [string, Term]>): Map<Term, Term> {
-  return new Map(Array.from(fields, ([name, value]) => [atom(name).value, value]))
+  const map = new Map(Array.from(fields, ([name, value]) => [atom(name).value, value]))
+  UnmarkedMaps.add(map)
+  return map
 }
 
 /** Builds a struct. `module` is atom text. */

@@ -69,6 +69,8 @@ export class StoreServer {
   readonly #core: StoreCore
   /** Term options that pass remote clients' values through without conversion. */
   readonly #terms: TermOptions
+  /** Decodes the values in replies, where bytes must keep the type that they were stored with. */
+  readonly #replyTerms: TermOptions
   readonly #handlers: ReadonlyMap<string, RequestHandler<Term[]>>
   readonly #service: ServiceProcess
   readonly #exposure: AsyncDisposable
@@ -84,6 +86,7 @@ export class StoreServer {
     this.#host = host
     this.#core = core
     this.#terms = { ...terms, atoms: 'atoms', values: 'terms' }
+    this.#replyTerms = terms.binaries === 'buffer' ? { ...this.#terms, binaries: 'auto' } : this.#terms
     this.#handlers = new Map(
       Object.entries(this.#createHandlers(values, functions)).map(([request, { arity, call }]) => [
         request,
@@ -204,7 +207,7 @@ export class StoreServer {
   #entry(key: Key, reply: (value: Term, version: Version) => Term): Reply {
     if (this.#isRemote) {
       const found = this.#core.read(keyText('', key))
-      return found.then((entry) => (entry ? reply(decode(entry.bytes, this.#terms), entry.version) : ERROR))
+      return found.then((entry) => (entry ? reply(decode(entry.bytes, this.#replyTerms), entry.version) : ERROR))
     }
 
     const entry = this.#values.entry(key)
@@ -216,7 +219,7 @@ export class StoreServer {
   /** Returns a key's value as it was written. `value` is the converted form that local readers see. */
   #originalValue(key: Key, value: Term): Term {
     const entry = this.#core.options.terms.atoms === 'strings' ? this.#core.live(keyText('', key)) : undefined
-    return entry === undefined || entry.missingBytes !== undefined ? value : decode(entry.bytes, this.#terms)
+    return entry === undefined || entry.missingBytes !== undefined ? value : decode(entry.bytes, this.#replyTerms)
   }
 
   /** Sends a reply, or an error if the value cannot be encoded for the caller's node. */
@@ -291,7 +294,7 @@ export class StoreServer {
     // The event's value has strings in place of atoms, and only the server has the original.
     const entry = await this.#core.read(keyText('', key))
     if (entry === undefined) return tuple(atom('put'), key, event.value, version.toString())
-    return tuple(atom('put'), key, decode(entry.bytes, this.#terms), entry.version.toString())
+    return tuple(atom('put'), key, decode(entry.bytes, this.#replyTerms), entry.version.toString())
   }
 }
 

@@ -3,7 +3,7 @@ import { defaultLimits, type Limits } from '../base/limits.ts'
 import { type Atom, AtomClass, atom, atomFromUtf8, atomName } from './atom.ts'
 import { DecodeError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { fromStruct, MARK_KEY, MARK_VALUE, nonFiniteNumber, unmarkedEmptyMaps } from './js-values.ts'
+import { fromStruct, MARK_KEY, MARK_VALUE, nonFiniteNumber, UnmarkedMaps } from './js-values.ts'
 import * as tag from './tags.ts'
 import {
   Bitstring,
@@ -22,6 +22,9 @@ const float = new DataView(new ArrayBuffer(8))
 
 /** Binaries of at least this size are copied into uninitialized memory, which `slice` would zero first. */
 const LARGE_BINARY_BYTES = 4096
+
+/** V8 keeps typed arrays up to this size on its heap. Creating a view of one moves it, which is slow. */
+const HEAP_BINARY_BYTES = 64
 
 /** V8 limits a bigint to 2^30 bits. */
 const MAX_BIG_BYTES = 2 ** 27 - 1
@@ -290,8 +293,8 @@ export class Decoder {
     }
     if (kind === tag.BINARY && this.#binaries !== 'string') {
       const length = this.u32()
-      const value = this.#bytes(this.#consume(length), length)
-      return isTwice ? asBuffer(value) : value
+      const at = this.#consume(length)
+      return isTwice && this.#binaries !== 'bytes' ? this.#buffer(at, length) : this.#bytes(at, length)
     }
 
     this.position--
@@ -393,8 +396,14 @@ export class Decoder {
 
   /** Returns a binary as bytes rather than as a string. */
   #bytes(at: number, length: number): Uint8Array {
-    const copy = this.#copy(at, length)
-    return this.#binaries === 'buffer' ? Buffer.from(copy.buffer, copy.byteOffset, length) : copy
+    return this.#binaries === 'buffer' ? this.#buffer(at, length) : this.#copy(at, length)
+  }
+
+  #buffer(at: number, length: number): Buffer {
+    if (length > HEAP_BINARY_BYTES) return asBuffer(this.#copy(at, length))
+    const copy = Buffer.alloc(length)
+    for (let i = 0; i < length; i++) copy[i] = this.bytes[at + i] as number
+    return copy
   }
 
   /** Copies bytes to a plain `Uint8Array`. A view would keep the whole buffer read from the socket in memory. */
@@ -528,7 +537,7 @@ export class Decoder {
     if (this.#maps === 'map') {
       if (pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth)
       const map = this.#fillMap(new Map(), pairs, depth)
-      if (pairs === 0) unmarkedEmptyMaps.add(map)
+      UnmarkedMaps.add(map)
       return map
     }
 

@@ -80,7 +80,7 @@ export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer
 }
 
 /**
- * Like {@link encode}, for bytes that only Tsunagi will decode: an empty `Map` stays a `Map`, and bytes stay bytes
+ * Like {@link encode}, for bytes that only Tsunagi will decode: a `Map` stays a `Map`, and bytes stay bytes
  * unless `markBytes` is false.
  */
 export function encodeMarked(value: Sendable, options: EncodeOptions = {}, markBytes = true): Buffer {

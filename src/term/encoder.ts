@@ -3,7 +3,7 @@ import { type Atom, AtomClass, atom, isAtom } from './atom.ts'
 import { beamKey } from './equal.ts'
 import { EncodeError, MAX_ENCODE_DEPTH, tooDeep } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { MARK_KEY, MARK_VALUE, nonFiniteAtom, type Struct, toStruct, unmarkedEmptyMaps } from './js-values.ts'
+import { MARK_KEY, MARK_VALUE, nonFiniteAtom, type Struct, toStruct, UnmarkedMaps } from './js-values.ts'
 import { distinct, distinctSetStruct, duplicateKey, hasOnlyAtomKeys, hasOtherEncoding, keyAtom } from './map-keys.ts'
 import * as tag from './tags.ts'
 import { Bitstring, ExternalFun, Float, Fun, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
@@ -300,7 +300,8 @@ export class Encoder {
     if (value instanceof ImproperList) {
       out.tag32(tag.LIST, value.elements.length)
       this.#elements(value.elements, depth)
-      return this.#term(value.tail, depth + 1)
+      // A wire mark here would be read as part of the list, and the bytes as text.
+      return isBytes(value.tail) ? this.#bytes(value.tail, false) : this.#term(value.tail, depth + 1)
     }
     if (value instanceof ExternalFun) {
       const { arity } = value
@@ -321,10 +322,14 @@ export class Encoder {
     throw new EncodeError(`an instance of ${value.constructor?.name ?? 'an unknown class'} has no Erlang form`)
   }
 
-  #bytes(value: Uint8Array): void {
+  #bytes(value: Uint8Array, keepsBuffer = Buffer.isBuffer(value)): void {
     const out = this.out
-    const keepsBuffer = this.#isExact && Buffer.isBuffer(value)
-    if (this.markBytes && value.length > 0 && !keepsBuffer) {
+    if (this.markBytes && keepsBuffer) {
+      // These marks are not counted, because Tsunagi nodes tell a key of bytes from a string with the same contents.
+      out.tag32(tag.LIST, 0)
+      out.tag32(tag.LIST, 0)
+      out.tag32(tag.BINARY, value.length)
+    } else if (this.markBytes && value.length > 0) {
       out.tag32(tag.BIT_BINARY, value.length)
       out.u8(8)
     } else {
@@ -405,9 +410,7 @@ export class Encoder {
 
   /** A map whose keys are all atoms is decoded as an object, unless it is marked. */
   #map(value: ReadonlyMap<unknown, unknown>, depth: number): void {
-    const needsMark = this.#isExact
-      ? hasOnlyAtomKeys(value)
-      : value.size === 0 && this.marks === 'all' && !unmarkedEmptyMaps.has(value)
+    const needsMark = hasOnlyAtomKeys(value) && (this.#isExact || (this.marks === 'all' && !UnmarkedMaps.has(value)))
     if (needsMark) this.#mark(2)
     this.#pairs(value, depth)
   }

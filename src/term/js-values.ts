@@ -69,11 +69,31 @@ const VIEW_CLASSES = new Map(
   ].map((name) => [name, Reflect.get(globalThis, name) as ViewConstructor | undefined]),
 )
 
+/** A base class whose subclass adds its private fields to an existing object. */
+class Extension {
+  constructor(target: object) {
+    // biome-ignore lint/correctness/noConstructorReturn: the subclass's `this` must be the target.
+    return target
+  }
+}
+
 /**
- * Empty maps that were decoded as a `Map` only because of `maps: 'map'`. They are encoded without a mark, so that an
- * empty object is still an object after it has been forwarded.
+ * The `Map`s that stand for an Erlang map, such as those decoded with `maps: 'map'`. They are encoded without a mark,
+ * so that an object is still an object after it has been forwarded. Membership is a private field, because a `WeakSet`
+ * doubles the time to decode a small map.
  */
-export const unmarkedEmptyMaps: WeakSet<object> = new WeakSet()
+export class UnmarkedMaps extends Extension {
+  readonly #isMember = true
+
+  /** Call it only once for each map. */
+  static add(map: object): void {
+    new UnmarkedMaps(map)
+  }
+
+  static has(map: object): boolean {
+    return #isMember in map
+  }
+}
 
 /** The atom for `NaN` or an infinity. */
 export function nonFiniteAtom(value: number): Atom {

@@ -45,7 +45,8 @@ export type Term =
 export interface DecodeOptions {
   /**
    * Binaries. `'auto'` (default): a string if the bytes are valid UTF-8, otherwise a `Uint8Array`; `'buffer'`: the
-   * same, with a `Buffer`; `'string'`: always a string; `'bytes'`: always a `Uint8Array`.
+   * same, with a `Buffer`; `'string'`: always a string; `'bytes'`: always a `Uint8Array`. With `'auto'`, a `Buffer` or
+   * `Uint8Array` from a Tsunagi node keeps its type.
    */
   readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes'
   /**

@@ -21,6 +21,7 @@ const CHECKS = `
   true = v.url == URI.parse("https://ada@example.com/a?b=1#c")
   %{type: "RegExp", flags: "giu"} = v.pattern
   true = v.marked === [%{}, "", 7, "hi", %{true => 1}]
+  true = v.buffers === ["", %{true => "hi"}, Map.new(1..40, &{<<&1>>, &1})]
   v.date
 `
 
@@ -34,7 +35,10 @@ describeOtp(
       await node.ready()
 
       const marked = exact([new Map(), new Uint8Array(), 7n, Buffer.from('hi'), new Map([[true, 1]])])
-      const values = { ...jsValues(), equalMembers: new Set([{}, {}]), marked } as unknown as Term
+      // Above 32 keys, the BEAM decodes a map by hashing its keys.
+      const byBuffer = new Map(Array.from({ length: 40 }, (_, i) => [Buffer.of(i + 1), i + 1]))
+      const buffers = [Buffer.alloc(0), new Map([[true, Buffer.from('hi')]]), byBuffer]
+      const values = { ...jsValues(), equalMembers: new Set([{}, {}]), marked, buffers } as unknown as Term
       const result = await node.rpc(elixir.name, 'Elixir.Code', 'eval_string', [CHECKS, [tuple(atom('v'), values)]])
       expect((result as readonly Term[])[0]).toMatchObject({ __struct__: atom('Elixir.DateTime'), year: 2026 })
     })

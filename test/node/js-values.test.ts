@@ -3,7 +3,13 @@ import type { Term, TsunagiNode } from '../../src/index.ts'
 import { jsValues } from '../support/js-values.ts'
 import { Cluster } from './cluster.ts'
 
-const values = { ...jsValues(), emptyMap: new Map(), emptyObject: {}, bytes: [new Uint8Array(), Uint8Array.of(65)] }
+const values = {
+  ...jsValues(),
+  emptyMap: new Map(),
+  emptyObject: {},
+  flags: new Map([[true, { on: 1 }]]),
+  bytes: [new Uint8Array(), Uint8Array.of(65), Buffer.alloc(0), Buffer.from('A')],
+}
 const sent = values as unknown as Term
 
 describe('JavaScript values', () => {

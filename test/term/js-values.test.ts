@@ -11,6 +11,7 @@ import {
   decode,
   encode,
   equal,
+  ImproperList,
   print,
   type Term,
   tuple,
@@ -77,6 +78,13 @@ describe.each([
     },
   )
 
+  it('keep a Buffer and a Map with atom keys, unless the receiver forces a type', () => {
+    const value = new Map([[atom('a'), Buffer.from('A')]])
+    expect(copy(value)).toStrictEqual(value)
+    expect(copy(value, { binaries: 'bytes', maps: 'object' })).toStrictEqual({ a: Uint8Array.of(65) })
+    expect(copy(value, { binaries: 'string', maps: 'object' })).toStrictEqual({ a: 'A' })
+  })
+
   it('keep equal members of a Set, and an invalid Date', () => {
     expect([...(copy(new Set([{}, 'a', {}])) as Set<unknown>)]).toEqual([{}, 'a', {}])
     expect(String(copy(new Date(Number.NaN)))).toBe('Invalid Date')
@@ -121,6 +129,24 @@ describe.each([
       [tuple(1), 'b'],
     ])
     expect(() => write(exact(keys))).toThrow(/the same Erlang term/)
+  })
+})
+
+describe('a Buffer', () => {
+  const bytes = Buffer.from('A')
+
+  it('is a different Map key than the same string, between Tsunagi nodes', () => {
+    const map = new Map<Term, Term>().set('A', 1).set(bytes, 2)
+    expect(decode(encodeForTsunagi(map))).toStrictEqual(map)
+    expect(() => encodeForBeam(map)).toThrow(/the same Erlang term/)
+  })
+
+  it('does not become text as the tail of an improper list', () => {
+    expect(decode(encodeForTsunagi(new ImproperList([1], bytes)))).toEqual(new ImproperList([1], Uint8Array.of(65)))
+  })
+
+  it('has no mark in the standard encoding', () => {
+    expect(encode(new Map([[atom('a'), bytes]]))).toEqual(encode({ a: 'A' }))
   })
 })
 

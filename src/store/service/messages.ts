@@ -2,7 +2,8 @@
 
 import { hasCode, TsunagiError } from '../../base/errors.ts'
 import type { Limits } from '../../base/limits.ts'
-import { decode, encode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../term/index.ts'
+import { encodeMarked } from '../../term/encode.ts'
+import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../term/index.ts'
 import { toOutgoingTerm } from '../../term/json-values.ts'
 
 /** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
@@ -32,7 +33,7 @@ export interface Payload {
 export function toPayload(given: Sendable, terms: TermOptions, limits: Limits): Payload {
   const value = toOutgoingTerm(given, terms)
   // Strings always encode, so skip the costly trial encoding.
-  const bytes = typeof value === 'string' ? undefined : encode(value)
+  const bytes = typeof value === 'string' ? undefined : encodeMarked(value)
   const size = bytes?.length ?? Buffer.byteLength(value as string)
 
   const maxSize = limits.fragmentedBytes - ENVELOPE_BYTES
