@@ -640,7 +640,7 @@ function isAtomTag(kind: number): boolean {
   )
 }
 
-function isIntegerTag(kind: number): boolean {
+export function isIntegerTag(kind: number): boolean {
   return kind === tag.SMALL_INTEGER || kind === tag.INTEGER || kind === tag.SMALL_BIG || kind === tag.LARGE_BIG
 }
 

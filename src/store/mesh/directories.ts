@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Saved } from '../replication/actions.ts'
+import type { Discarded } from '../replication/log.ts'
 import { mergeSaved, savedVector } from '../replication/merge-saved.ts'
 import { runToEnd, type Steps, withRoots } from '../sliced-task.ts'
 import { StoreError } from '../store-error.ts'
@@ -36,6 +37,8 @@ export interface DirectoryOptions {
   readonly reader: ValueReader
   /** Called when damaged files have been repaired, in this process's directory or in a free one. */
   readonly onDamage: (directory: string, damage: Damage) => void
+  /** Called after a free directory has been merged in, with the values that lost a conflict. */
+  readonly onDiscarded: (values: readonly Discarded[]) => void
 }
 
 /** The file that names the member whose voting state is in this directory. */
@@ -220,7 +223,7 @@ export class Directories {
 
   /** Merges in the writes that only other free directories have. */
   *#mergeFree(found: Saved | undefined, paths: readonly string[]): Steps<Saved | undefined> {
-    const { node, reader } = this.#options
+    const { node, reader, onDiscarded } = this.#options
     const read: string[] = []
     let saved = found
     for (const path of paths) {
@@ -235,7 +238,10 @@ export class Directories {
         const { saved: other } = yield* withRoots([saved], this.#read(path, saved))
         if (other === undefined) continue
         if (saved === undefined || savedVector(other).coversAll(savedVector(saved).copy())) saved = other
-        else saved = yield* withRoots([saved, other], mergeSaved(saved, other, `${node}#${randomUUID()}`, reader))
+        else {
+          const merge = mergeSaved(saved, other, `${node}#${randomUUID()}`, reader, onDiscarded)
+          saved = yield* withRoots([saved, other], merge)
+        }
       } finally {
         lock.release()
       }

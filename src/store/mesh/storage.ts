@@ -1,6 +1,7 @@
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { requestCollection } from '../../base/heap.ts'
+import { ConflictWarnings, type DiscardedWrite } from '../conflict-warnings.ts'
 import type { EngineContext } from '../engine.ts'
 import type { Saved } from '../replication/actions.ts'
 import { replaySaved } from '../replication/merge-saved.ts'
@@ -72,7 +73,12 @@ export class Storage {
     this.#path = path
     this.#reader = reader
     const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
-    this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage })
+    const onDiscarded = (values: readonly DiscardedWrite[]): void => {
+      const warnings = new ConflictWarnings(store, context.logger, context.clock)
+      for (const value of values) warnings.add(value)
+      warnings.flush()
+    }
+    this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage, onDiscarded })
     this.#handle = handle
   }
 

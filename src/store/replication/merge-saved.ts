@@ -2,10 +2,11 @@ import { runToEnd, type Steps } from '../sliced-task.ts'
 import type { ValueReader } from '../stored-entry.ts'
 import { Version } from '../version.ts'
 import type { Saved } from './actions.ts'
-import { type Operation, sizeOf, VersionVector } from './log.ts'
+import { type Discarded, type Operation, sizeOf, VersionVector } from './log.ts'
 import { Merge } from './merge.ts'
 import { Tombstones } from './merge-history.ts'
 import type { Join } from './messages.ts'
+import { isRoleKey } from './role-rules.ts'
 import type { TableState } from './snapshot.ts'
 import { MERGE_BATCH_ENTRIES, StateUpload } from './state-upload.ts'
 import { Table } from './table.ts'
@@ -29,8 +30,15 @@ export function savedVector({ state, entries }: Saved): VersionVector {
  * concurrently, the value in `first` wins. `first` is not modified.
  *
  * @param client a unique name for the term of the merge
+ * @param onDiscarded called at the end with the values that lost a conflict
  */
-export function* mergeSaved(first: Saved, second: Saved, client: string, reader: ValueReader): Steps<Saved> {
+export function* mergeSaved(
+  first: Saved,
+  second: Saved,
+  client: string,
+  reader: ValueReader,
+  onDiscarded: (values: readonly Discarded[]) => void,
+): Steps<Saved> {
   const table = yield* replay({ ...first, state: first.state && (yield* copy(first.state)) }, reader)
   const other = yield* replay(second, reader)
 
@@ -50,13 +58,17 @@ export function* mergeSaved(first: Saved, second: Saved, client: string, reader:
       yield STEP_BYTES
     }
   }
+
+  const discarded: Discarded[] = []
   for (let done = false; !done; ) {
     const step = merge.finish()
     for (const operation of step.operations) apply(operation)
+    discarded.push(...step.discarded.filter(({ key }) => !isRoleKey(key)))
     done = step.done
     yield STEP_BYTES
   }
 
+  onDiscarded(discarded)
   const currentTerm = { epoch, loader: client }
   return { meta: { ...first.meta, currentTerm }, state: table.state(), entries: [] }
 }

@@ -1,4 +1,5 @@
 import { getOrAdd } from '../../base/maps.ts'
+import { isIntegerTag } from '../../term/decoder.ts'
 import { extractOwnerId, type StoredEntry } from '../stored-entry.ts'
 import type { Version } from '../version.ts'
 import { type Discarded, type MergedWrite, type Operation, type SessionState, VersionVector } from './log.ts'
@@ -206,8 +207,8 @@ export class Merge {
     const own = this.#table.read(key)
     const { here, there } = this.#requests
     if (own !== undefined) {
-      if (this.#prefersTheirs(own, theirs)) merged.take(theirs, own)
-      else merged.keep(own, theirs)
+      if (this.#prefersTheirs(own, theirs)) merged.take(theirs, isDuplicate(own, theirs, here, there) ? undefined : own)
+      else merged.keep(own, isDuplicate(theirs, own, there, here) ? undefined : theirs)
       return
     }
 
@@ -271,6 +272,21 @@ export class Merge {
   }
 }
 
+type Value = Pick<MergeEntry, 'key' | 'bytes' | 'origin'>
+
+/**
+ * Whether nothing is lost when a value gives way to a concurrent one. Equal bytes do not prove that: two sides that each
+ * sell the last ticket both write 0. The winning side must also have received the request that wrote the losing value.
+ */
+function isDuplicate(lost: Value, kept: Value, loser: AppliedRequests, winner: AppliedRequests): boolean {
+  if (lost.bytes === undefined || kept.bytes === undefined || Buffer.compare(lost.bytes, kept.bytes) !== 0) return false
+  // Reserved keys, such as those of functions, never depend on their previous value.
+  if (lost.origin.equals(kept.origin) || lost.key.startsWith('\0')) return true
+  if (!winner.isOver(loser.requestOf(lost.origin))) return false
+  // The sum that a resent increment wrote can include increments that only the losing side has applied.
+  return !isIntegerTag(lost.bytes[1] ?? 0) || loser.isSubsetOf(winner)
+}
+
 /** The merge result for a batch of keys: their new state, and the values that were discarded. */
 class MergedValues {
   readonly discarded: Discarded[] = []
@@ -292,7 +308,7 @@ class MergedValues {
 
   #add(write: MergedWrite, lost: Discarded | undefined): void {
     this.#writes.push(write)
-    if (lost === undefined || (lost.bytes && write.bytes && Buffer.compare(lost.bytes, write.bytes) === 0)) return
+    if (lost === undefined) return
     const { key, version, bytes } = lost
     this.discarded.push({ key, version, bytes })
   }
@@ -309,7 +325,7 @@ class MergedValues {
         at++
       ) {
         const write = writes[at] as MergedWrite
-        bytes += write.bytes?.length ?? 0
+        bytes += (write.bytes?.length ?? 0) + (lost.get(write.key)?.bytes?.length ?? 0)
         isEphemeral = extractOwnerId(write.staleAt, write.expiresAt) !== undefined
         // Each ephemeral value needs a distinct version, because the version is its fencing token.
         if (isEphemeral) break
@@ -332,6 +348,7 @@ interface RequestId {
 class AppliedRequests {
   readonly #sessions: ReadonlyMap<string, SessionState>
   readonly #ids = new Map<string, RequestId>()
+  #isSubset: boolean | undefined
 
   constructor(sessions: readonly SessionState[]) {
     this.#sessions = new Map(sessions.map((session) => [session.client, session]))
@@ -350,6 +367,12 @@ class AppliedRequests {
     const session = id && this.#sessions.get(id.client)
     if (session === undefined || id === undefined) return false
     return id.request < session.floor || session.outcomes.some(([request]) => request === id.request)
+  }
+
+  /** Whether the other side has finished all of these requests. A session always has its client's latest one. */
+  isSubsetOf(there: AppliedRequests): boolean {
+    this.#isSubset ??= [...this.#ids.values()].every((id) => there.isOver(id))
+    return this.#isSubset
   }
 
   /**

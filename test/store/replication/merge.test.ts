@@ -6,6 +6,7 @@ import { StateUpload } from '../../../src/store/replication/state-upload.ts'
 import { Table } from '../../../src/store/replication/table.ts'
 import { StoredEntry } from '../../../src/store/stored-entry.ts'
 import { Version } from '../../../src/store/version.ts'
+import { encode } from '../../../src/term/index.ts'
 
 const reader = { read: () => ({ value: 1, shared: true }) }
 
@@ -31,8 +32,8 @@ function tableWith(writes: readonly [version: Version, request: number][]): Tabl
   return table
 }
 
-/** Merges one side's whole state into the other side's table. */
-function mergeInto(own: Table, theirs: Table, term: number): void {
+/** Merges one side's whole state into the other side's table, and returns the keys with conflicts. */
+function mergeInto(own: Table, theirs: Table, term: number): string[] {
   const join = { kind: 'join', joinId: 7, lastApplied: theirs.lastApplied, vector: theirs.vector.copy() } as const
   const merge = new Merge('b', join, own, new Tombstones(), () => true, 0)
   const upload = new StateUpload(theirs, { kind: 'merge-request', joinId: 7, vector: own.vector.copy() })
@@ -43,12 +44,43 @@ function mergeInto(own: Table, theirs: Table, term: number): void {
     }
   }
   for (const part of upload.nextParts()) merge.add(part)
+  const conflicts: string[] = []
   for (let done = false; !done; ) {
     const finished = merge.finish()
     apply(finished.operations)
+    conflicts.push(...finished.discarded.map(({ key }) => key))
     done = finished.done
   }
+  return conflicts
 }
+
+describe('equal values on both sides', () => {
+  /** Each client's first request writes the next sum. */
+  function counter(loader: string, clients: readonly string[], key = 'k'): Table {
+    const table = Table.detached(reader, undefined)
+    for (const [i, client] of clients.entries()) {
+      const writes = [{ key, bytes: encode(i + 1), ttl: undefined, stale: 0, expected: undefined }]
+      const version = new Version(3, loader, i + 1)
+      table.apply({ version, at: 0, client, request: 1, floor: 1, operation: { kind: 'write', writes } })
+    }
+    return table
+  }
+
+  it.each([
+    ['conflict if different requests wrote them', ['x'], ['y'], ['k']],
+    ['do not conflict if the requests were resent', ['x', 'y'], ['x', 'y'], []],
+    ['do not conflict if the requests were resent in another order', ['x', 'y'], ['y', 'x'], []],
+    ['conflict if only the last increment was resent', ['x', 'z'], ['y', 'z'], ['k']],
+  ])('%s', (_title, first, second, conflicts) => {
+    expect(mergeInto(counter('a', first), counter('b', second), 4)).toEqual(conflicts)
+    expect(mergeInto(counter('b', second), counter('a', first), 4)).toEqual(conflicts)
+  })
+
+  it('do not conflict if they define the same function', () => {
+    const key = '\0function\0sum'
+    expect(mergeInto(counter('a', ['x'], key), counter('b', ['y'], key), 4)).toEqual([])
+  })
+})
 
 describe('a write that two loaders have applied', () => {
   const [first, second] = [new Version(3, 'a', 1), new Version(3, 'b', 1)]

@@ -162,6 +162,7 @@ class Schedule implements SimulationObserver {
     simulation.run(STARTUP + FAULTS + RECOVERY)
     this.#checkAnswered()
     this.#checkEqual()
+    for (const { replica } of simulation.processes.values()) this.#counter.check(replica.table.read(COUNTER))
     this.#own.check(simulation.processes.values())
     if (this.#members === undefined) this.#fates.check(simulation.processes.values())
     else this.#history.check(this.#settled, simulation.processes.values(), this.#highestAcknowledged)
@@ -298,10 +299,12 @@ class Schedule implements SimulationObserver {
 
     this.#shown.set(place, version)
     this.#own.change(process, change)
+    if (this.#members === undefined && key === COUNTER) this.#counter.change(process, change)
     if (this.#members === undefined && hasFate(key)) this.#fates.change(process, change)
   }
 
   conflict(_process: SimulatedProcess, conflict: TableConflict): void {
+    if (conflict.key === COUNTER) this.#counter.conflict(conflict)
     if (hasFate(conflict.key)) this.#fates.conflict(conflict)
   }
 

@@ -85,7 +85,8 @@ export class LeaseWatch {
 
 /**
  * Checks that each increment adds to the value that its key has, that no value contains an increment twice, and that
- * the requesting node gets the sum.
+ * the requesting node gets the sum. Without members, a merge may discard a value only with a conflict event, even if
+ * the other side has reached the same sum. The exception is a value whose acknowledged increments were all resent.
  */
 export class CounterWatch {
   /** The number of increments that had an effect. */
@@ -96,6 +97,14 @@ export class CounterWatch {
   /** The increments in each value, by the version in which it was first written. */
   readonly #contained = new Map<string, ReadonlySet<string>>()
   readonly #sums = new Map<string, number>()
+  readonly #acknowledged = new Set<string>()
+  /** The origins of the values that each process has received. */
+  readonly #held = new Map<SimulatedProcess, Set<string>>()
+  /** The origin of each version. */
+  readonly #origins = new Map<string, string>()
+  readonly #overwritten = new Set<string>()
+  /** The origins of the values that have expired, or are in a conflict event. */
+  readonly #ended = new Set<string>()
 
   constructor(fail: (message: string) => never) {
     this.#fail = fail
@@ -130,8 +139,39 @@ export class CounterWatch {
 
   settled(id: string, { version, changed }: Outcome, written: Uint8Array | undefined): void {
     if (!this.#requested.has(id) || changed.length === 0 || written === undefined) return
+    this.#acknowledged.add(id)
     const sum = this.#sums.get(`${version}`)
     if (decode(written) !== sum) this.#fail(`${id} returns ${decode(written)}, but the sum is ${sum}`)
+  }
+
+  change(process: SimulatedProcess, { previous, entry, cause }: TableChange): void {
+    if (entry !== undefined) {
+      getOrAdd(this.#held, process, () => new Set()).add(`${entry.origin}`)
+      this.#origins.set(`${entry.version}`, `${entry.origin}`)
+    }
+    if (previous !== undefined && cause !== 'merge' && cause !== 'resync') this.#overwritten.add(`${previous.origin}`)
+    // An increment after the expiry starts again at zero.
+    const restarts = cause === 'put' && this.#contained.get(`${entry?.origin}`)?.size === 1
+    if (previous !== undefined && (cause === 'expire' || restarts)) this.#ended.add(`${previous.origin}`)
+  }
+
+  conflict({ discarded }: TableConflict): void {
+    const origin = this.#origins.get(`${discarded?.version}`)
+    if (origin !== undefined) this.#ended.add(origin)
+  }
+
+  /** Called after the faults. Values that only a dead process had may be lost. */
+  check(last: StoredEntry | undefined): void {
+    const incrementsIn = (origin: string): string[] => [...(this.#contained.get(origin) ?? [])]
+    const accounted = new Set([...this.#ended, `${last?.origin}`].flatMap(incrementsIn))
+    for (const [{ alive, client }, held] of this.#held) {
+      for (const origin of alive ? held : []) {
+        if (this.#overwritten.has(origin)) continue
+        const lost = incrementsIn(origin).find((id) => this.#acknowledged.has(id) && !accounted.has(id))
+        if (lost !== undefined)
+          this.#fail(`the increment ${lost} was on ${client}, and is lost without a conflict event`)
+      }
+    }
   }
 }
 
@@ -211,6 +251,9 @@ export class ValueFates {
   }
 
   conflict({ discarded, kept }: TableConflict): void {
+    if (discarded !== undefined && kept !== undefined && textOf(discarded) === textOf(kept)) {
+      this.#fail(`the resent write of ${textOf(kept)} is reported as a conflict with itself`)
+    }
     if (discarded !== undefined) this.#conflicted.add(textOf(discarded))
     if (kept !== undefined) this.#kept.add(textOf(kept))
   }
