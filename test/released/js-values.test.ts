@@ -33,4 +33,26 @@ describeEachRelease('JavaScript values on a released node', (released, version) 
     await current.call(echo, [new Map(), new Uint8Array(), exact([7n, new Map([[atom('a'), 1]])])])
     expect(requests[1]).toStrictEqual([{}, '', [7, { a: 1 }]])
   })
+
+  if (version === '0.3.0') return
+
+  it("include today's Buffers and Maps, which can replace the values that it has stored", async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    const value = [Buffer.from('A'), new Map([[true, 1]])]
+    await old.store().put('key', value)
+    const current = await cluster.join('current')
+    const store = current.store()
+    await store.ready({ nodes: 1 })
+
+    const entry = await store.getEntry('key', { consistent: 'strict' })
+    expect(entry?.value).toStrictEqual([Uint8Array.of(65), { true: 1 }])
+    await store.put('key', value, { expected: entry?.version, durability: 'all' })
+    expect(old.store().peek('key')).toStrictEqual(value)
+
+    const requests: Term[] = []
+    await old.start({ handleCall: (request) => requests.push(request) }, { name: 'sink' })
+    await current.call({ name: 'sink', node: old.name }, value)
+    expect(requests).toStrictEqual([value])
+  })
 })
