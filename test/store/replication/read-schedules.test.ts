@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import type { Message } from '../../../src/store/replication/messages.ts'
 import { Version } from '../../../src/store/version.ts'
 import { seed } from '../../support/seed.ts'
+import { checkPauses } from '../simulation/pause-checker.ts'
 import { checkReads, type ReadScheduleOptions } from '../simulation/read-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -30,6 +31,10 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
     ['loaders that are known to trust their lease', { trustsLease: 'openly' }],
   ])('are linearizable with %s', (_name, options) => {
     expect(countReads(RUNS, options) / RUNS).toBeGreaterThan(5)
+  })
+
+  it('include every acknowledged write on the default store, however many nodes pause', () => {
+    for (let run = 0; run < RUNS; run++) checkPauses({ seed: seed + run, durable: run % 2 === 0, reads: true })
   })
 
   it.each<Kind>([

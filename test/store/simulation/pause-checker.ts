@@ -1,9 +1,11 @@
 import type { DataSources } from '../../../src/store/replication/leadership-guard.ts'
 import type { Outcome } from '../../../src/store/replication/log.ts'
+import type { Message } from '../../../src/store/replication/messages.ts'
 import type { Version } from '../../../src/store/version.ts'
 import { decode } from '../../../src/term/index.ts'
 import { Random } from '../../support/random.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
+import { SimulatedReads } from './simulated-reads.ts'
 import { ScheduleError } from './store-checker.ts'
 import { StoreSimulation } from './store-simulation.ts'
 
@@ -11,6 +13,8 @@ import { StoreSimulation } from './store-simulation.ts'
 export interface PauseOptions extends Pick<SimulationOptions, 'seed' | 'durable' | 'mutation'> {
   /** Whether the `loader` option lists the nodes. Default false. */
   readonly listsLoaders?: boolean
+  /** Whether the nodes also make strict reads, which must include every acknowledged increment. Default false. */
+  readonly reads?: boolean
   /** How long all nodes with the latest write may be paused. The default is within the guarantee. */
   readonly maxOutageMs?: number
 }
@@ -51,6 +55,7 @@ class Pauses implements SimulationObserver {
   readonly #options: PauseOptions
   readonly #random: Random
   readonly #simulation: StoreSimulation
+  readonly #reads: SimulatedReads
   readonly #report: PauseReport = { acknowledged: 0, rejected: 0, pauses: 0, loaders: 0 }
   readonly #resumesAt = new Map<SimulatedProcess, number>()
   readonly #sums = new Set<number>()
@@ -66,6 +71,7 @@ class Pauses implements SimulationObserver {
     const [latency, logEntries] = [this.#random.pick([2, 50]), this.#random.pick([20, 1000])]
     const sources = (name: string): DataSources => this.#sources(name)
     this.#simulation = new StoreSimulation({ ...options, ...cluster, latency, logEntries, sources }, this)
+    this.#reads = new SimulatedReads(this.#simulation, (message) => this.#fail(message))
   }
 
   run(): PauseReport {
@@ -78,12 +84,14 @@ class Pauses implements SimulationObserver {
       this.#resumeDue(processes)
       if (random.chance(pauseChance)) for (const process of processes) if (random.chance(0.4)) this.#pause(process)
       if (random.chance(writeChance)) this.#increment(random.pick(processes))
+      if (this.#options.reads) this.#reads.read(random.pick(processes))
       simulation.run(simulation.now + POLL_MS)
     }
     for (const process of processes) this.#resume(process)
     simulation.run(simulation.now + RECOVERY_MS)
 
     for (const process of processes) this.#checkTotal(process)
+    this.#reads.checkAnswered()
     return this.#report
   }
 
@@ -147,14 +155,23 @@ class Pauses implements SimulationObserver {
     this.#fail(`${name} reads ${total} after ${acknowledged} acknowledged and ${rejected} rejected increments`)
   }
 
-  settled({ name }: SimulatedProcess, _request: number, outcome: Outcome, written: Uint8Array | undefined): void {
+  started(process: SimulatedProcess): void {
+    this.#reads.started(process)
+  }
+
+  delivered(process: SimulatedProcess, from: string, message: Message): void {
+    this.#reads.delivered(process, from, message)
+  }
+
+  settled(process: SimulatedProcess, request: number, outcome: Outcome, written: Uint8Array | undefined): void {
     if (outcome.changed.length === 0) return
+    this.#reads.settled(process, request, outcome.version)
     this.#report.acknowledged++
     if (this.#latest === undefined || outcome.version.compare(this.#latest) > 0) this.#latest = outcome.version
     if (written === undefined) return
 
     const sum = Number(decode(written))
-    if (this.#sums.has(sum)) this.#fail(`an increment on ${name} returns ${sum}, as an earlier one did`)
+    if (this.#sums.has(sum)) this.#fail(`an increment on ${process.name} returns ${sum}, as an earlier one did`)
     this.#sums.add(sum)
   }
 
@@ -174,7 +191,6 @@ class Pauses implements SimulationObserver {
   conflict(): void {}
   lease(): void {}
   leaseLost(): void {}
-  delivered(): void {}
   sent(): void {}
   down(): void {}
 
