@@ -233,7 +233,7 @@ describe('a sender', () => {
     const fields = { arity: 0, uniq: Buffer.alloc(16), index: 0, module: atom('m'), oldIndex: 0, oldUniq: 0, pid: from }
     expect(() => a.link.send.sendToPid(from, to, new Fun({ ...fields, free }))).toThrow('symbol')
     a.link.send.sendToPid(from, to, Buffer.from('text'))
-    expect((await b.received.count(1))[0]?.[2]).toEqual(new Uint8Array(Buffer.from('text')))
+    expect((await b.received.count(1))[0]?.[2]).toEqual(Buffer.from('text'))
   })
 
   it('refuses values that a BEAM node cannot hold, with their path, and sends them to Tsunagi nodes', async () => {
