@@ -55,8 +55,8 @@ export const COMPUTATION_CHECKS: readonly Expectation<StoreTrial>[] = [
       const [slow, given, held] = [new HeldComputation(), new HeldComputation(), new HeldComputation()]
       const tooLate = rejects(a.get('slow', slow.run, { ...wait, computeTimeout: 50 }), { code: 'ERR_COMPUTE_TIMEOUT' })
       await slow.begun.promise
-      strictEqual(await b.get('slow', () => 'by b', wait), 'by b')
-      await tooLate
+      // If the new value arrived before the first caller noticed its timeout, that caller would get the value instead.
+      strictEqual(await b.get('slow', () => tooLate.then(() => 'by b'), wait), 'by b')
 
       const controller = new AbortController()
       const gaveUp = rejects(a.get('given', given.run, { ...wait, signal: controller.signal }), /enough/)
