@@ -1,6 +1,6 @@
 /** @module-tag long */
-// Tests the supported libraries, in the oldest and newest documented versions. Each program uses the package as users
-// get it: packed, and installed alongside the library.
+// Tests the supported libraries, in the oldest supported and the newest published versions. Each program uses the package
+// as users get it: packed, and installed alongside the library.
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -8,32 +8,17 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { OPTIONAL_PACKAGES } from '../../src/base/optional-package.ts'
 import { KubeApi, pod } from '../cluster/strategies/kube-api.ts'
+import { describeServer, POSTGRES, REDIS } from '../servers/servers.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
 import { describeTools } from '../support/tools.ts'
+import { newest, oldest } from './versions.ts'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 const programs = fileURLToPath(new URL('programs/', import.meta.url))
 const work = mkdtempSync(join(tmpdir(), 'tsunagi-libraries-'))
-
-const supported = Object.entries(OPTIONAL_PACKAGES)
-const nest = ['common', 'core', 'platform-express', 'platform-socket.io', 'websockets']
-const oldest = [
-  ...supported.map(([name, { oldest }]) => `${name}@${oldest}`),
-  ...nest.map((name) => `@nestjs/${name}@11.0.0`),
-  ...['@opentelemetry/sdk-trace-base@1.0.1', 'cache-manager@6.0.0', 'express@4.18.0', 'graphql@15.7.2'],
-  ...['reflect-metadata@0.1.13', 'rxjs@7.1.0', 'socket.io@4.6.0', 'socket.io-client@4'],
-]
-const newest = [
-  ...supported.map(([name, { newest }]) => `${name}@${newest}`),
-  ...nest.map((name) => `@nestjs/${name}@12`),
-  ...['@opentelemetry/sdk-trace-base@2', 'cache-manager@7', 'express@5', 'graphql@16', 'reflect-metadata@0.2'],
-  ...['rxjs@7', 'socket.io@4', 'socket.io-client@4'],
-]
-/** Some of the newest versions need a newer Node.js than Tsunagi. */
-const [age, packages] = process.version.startsWith('v20.') ? ['oldest', oldest] : ['newest', newest]
 
 /** The package's entry points that depend on another library. */
 const adapters = {
@@ -115,25 +100,36 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
     expect((await run('node adapters.cjs', project)).split('\n')).toEqual(refusals)
   })
 
-  describe(`works with the ${age} versions of`, () => {
+  describe.each([
+    ['oldest', oldest, '--prefer-offline'],
+    ['newest', newest, '--prefer-online'],
+  ])('works with the %s versions of', (age, dependencies, cacheMode) => {
     const project = join(work, age)
 
     beforeAll(async () => {
       cpSync(programs, project, { recursive: true })
-      writeFileSync(join(project, 'package.json'), '{ "private": true }')
-      await run(
-        `npm install --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error ${packed} ${packages.join(' ')}`,
-        project,
-      )
-    })
+      // The OpenTelemetry SDK accepts a new minor version of the API only some time after its release.
+      const overrides = { '@opentelemetry/api': '$@opentelemetry/api' }
+      writeFileSync(join(project, 'package.json'), JSON.stringify({ private: true, dependencies, overrides }))
+      await run(`npm install ${cacheMode} --ignore-scripts --no-audit --no-fund --loglevel=error ${packed}`, project)
+      process.stdout.write(`${await run('npm ls', project)}\n`)
+    }, 600_000)
 
     it.each(
       readdirSync(programs)
         .map((file) => basename(file, '.mjs'))
-        .filter((program) => program !== 'nodes'),
+        .filter((program) => !['nodes', 'engines'].includes(program)),
     )('%s', async (program) => {
       const ERL_EPMD_PORT = String(await freePort())
       expect(await run(`node ${program}.mjs`, project, { ...environment, ERL_EPMD_PORT })).not.toMatch(/Error/)
     })
+
+    for (const kind of [POSTGRES, REDIS]) {
+      describeServer(kind, 'its client', (server) => {
+        it('passes the engine conformance suite', { timeout: 300_000 }, async () => {
+          await run('node engines.mjs', project, { STORE_URL: server().url })
+        })
+      })
+    }
   })
 })
