@@ -5,7 +5,6 @@
 // There is a single CommonJS build, so that `import`, `require` and Jest get the same classes. Each entry point also
 // has an ES module wrapper that exports the same names.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'vite'
@@ -32,7 +31,7 @@ for (const [name, program] of Object.entries(threads)) {
   const output = await bundle({ [`threads/${name}`]: program }, { codeSplitting: false })
   texts[name] = output[0].code
 }
-await bundle(Object.fromEntries([...entries, ...programs].map((name) => [name, name])), {}, [
+const chunks = await bundle(Object.fromEntries([...entries, ...programs].map((name) => [name, name])), {}, [
   // Files that a module reads from the package directory when run from source are inlined into the build.
   replace('base/thread-programs.ts', `export const threadPrograms = ${JSON.stringify(texts)}`),
   replace('observe/version.ts', `export const version = ${JSON.stringify(manifest.version)}`),
@@ -40,10 +39,9 @@ await bundle(Object.fromEntries([...entries, ...programs].map((name) => [name, n
 ])
 
 write('package.json', '{ "type": "commonjs" }\n')
-const require = createRequire(import.meta.url)
 for (const entry of entries) {
   const name = entry.split('/').at(-1)
-  const names = Object.keys(require(`${top}dist/${entry}.js`)).join(', ')
+  const names = chunks.find(({ fileName }) => fileName === `${entry}.js`).exports.join(', ')
   write(`${entry}.mjs`, `import tsunagi from './${name}.js'\n\nexport const { ${names} } = tsunagi\n`)
   write(`${entry}.d.mts`, `export * from './${name}.js'\n`)
 }
@@ -96,6 +94,8 @@ async function bundle(names, output, plugins = []) {
       minify: false,
       rolldownOptions: {
         input: Object.fromEntries(Object.entries(names).map(([file, name]) => [file, `${top}src/${name}.ts`])),
+        // Vite would replace an optional package that is not installed with a stub that throws.
+        external: Object.keys(manifest.peerDependencies),
         treeshake: false,
         // An entry point exports only its public names, not internals that other chunks import from it.
         preserveEntrySignatures: 'strict',
