@@ -177,5 +177,7 @@ async function measure(ms, rounds) {
       `| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), fallbacks, ratio].join(' | ')} |`,
     )
   }
+  // Before Redis stops, which its clients would report as an error.
+  for (const child of clusters.flat()) child.kill('SIGKILL')
   process.exit()
 }
