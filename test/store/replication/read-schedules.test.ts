@@ -34,7 +34,9 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
   })
 
   it('include every acknowledged write on the default store, however many nodes pause', () => {
-    for (let run = 0; run < RUNS; run++) checkPauses({ seed: seed + run, durable: run % 2 === 0, reads: true })
+    for (let run = 0; run < RUNS; run++) {
+      expect(() => checkPauses({ seed: seed + run, durable: run % 2 === 0, reads: true })).not.toThrow()
+    }
   })
 
   it.each<Kind>([
