@@ -80,7 +80,8 @@ it('every command of the released version runs with its options', async () => {
 
   await using sub = start('sub NODE App ne* --pattern --count 1 --json ALL')
   await sub.waitForOutput(/^\+ a@127\.0\.0\.1$/)
-  a.writeLine("node.pubsub('App').broadcast('news', 'heard')")
+  // The command reports the connection before the node has learned of its subscription.
+  a.writeLine("void setInterval(() => node.pubsub('App').broadcast('news', 'heard'), 100)")
   await sub.waitForOutput(/heard/)
   expect((await sub.exited).code).toBe(0)
 }, 180_000)
