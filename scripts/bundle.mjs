@@ -97,6 +97,7 @@ async function bundle(names, output, plugins = []) {
         // Vite would replace an optional package that is not installed with a stub that throws.
         external: Object.keys(manifest.peerDependencies),
         treeshake: false,
+        checks: { bundlerTimings: false },
         // An entry point exports only its public names, not internals that other chunks import from it.
         preserveEntrySignatures: 'strict',
         output: {

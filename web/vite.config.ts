@@ -27,5 +27,7 @@ export default defineConfig(({ mode }) => ({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
+    // On a busy machine, this check prints profiling advice.
+    rolldownOptions: { checks: { bundlerTimings: false } },
   },
 }))
