@@ -16,35 +16,56 @@ import { type Channel, channel } from 'node:diagnostics_channel'
 /** Calls `work` synchronously in a particular context. */
 export type RunInContext = <T>(work: () => T) => T
 
-/** The symbols under which a resource holds its context: one per storage before Node.js 24, and one for all since. */
-const CONTEXT_SYMBOLS: readonly (string | undefined)[] = ['kResourceStore', 'context_frame']
-
 /** An explicit trigger id saves a lookup that costs more than the rest of the constructor. */
-const createResource = (): AsyncResource => new AsyncResource('Tsunagi', 0)
+const createResource = (type = 'Tsunagi'): AsyncResource => new AsyncResource(type, 0)
 
-// The package itself may be loaded during a request, and Node.js has no public way to leave all contexts. On a runtime
-// that stores them differently, the root keeps the context in which the package was loaded.
+// The package itself may be loaded during a request, and Node.js has no public way to leave all contexts. So we clear
+// the symbols under which a resource holds them: one per storage before Node.js 24, and one frame for all since.
 const root = createResource()
-for (const symbol of Object.getOwnPropertySymbols(root)) {
-  if (CONTEXT_SYMBOLS.includes(symbol.description)) Reflect.set(root, symbol, undefined)
+const symbolsNamed = (name: string): symbol[] =>
+  Object.getOwnPropertySymbols(root).filter((it) => it.description === name)
+const [frame] = symbolsNamed('context_frame')
+for (const symbol of [...symbolsNamed('kResourceStore'), ...symbolsNamed('context_frame')])
+  Reflect.set(root, symbol, undefined)
+
+/** On any other runtime, only public APIs are used, and the root keeps the context in which the package was loaded. */
+const isKnownRuntime =
+  symbolsNamed('async_id_symbol').length > 0 && (frame !== undefined || Number.parseInt(process.versions.node, 10) < 24)
+
+let hasSeenContext = !isKnownRuntime
+
+/** Switching contexts takes longer than delivering a local message, so it starts only once there is a context. */
+function usesContexts(): boolean {
+  if (hasSeenContext) return true
+  try {
+    // Without frames, a storage enables async hooks, and only then does Node.js reject an empty type.
+    const probe = createResource('') as unknown as Record<symbol, unknown>
+    hasSeenContext = frame !== undefined && probe[frame] !== undefined
+  } catch {
+    hasSeenContext = true
+  }
+  return hasSeenContext
 }
 
 /** Calls `work` synchronously, with no value in any `AsyncLocalStorage`. */
 export function withoutContext<T>(work: () => T): T {
+  if (!usesContexts()) return work()
   // Before Node.js 24, `run` and `enterWith` write to the current resource, so `work` must not run on the root itself.
-  return root.runInAsyncScope(createResource).runInAsyncScope(work)
+  const resource: AsyncResource = isKnownRuntime ? Object.create(root) : root.runInAsyncScope(createResource)
+  return resource.runInAsyncScope(work)
 }
 
 /** Like `AsyncLocalStorage.snapshot`, which is too slow for hot paths. */
 export function captureContext(): RunInContext {
+  if (!usesContexts()) return withoutContext
   const resource = createResource()
   return (work) => resource.runInAsyncScope(work)
 }
 
 /** Like `AsyncLocalStorage.bind`, which is too slow for hot paths. It does not pass on `this`. */
 export function bindContext<Args extends unknown[], T>(callback: (...args: Args) => T): (...args: Args) => T {
-  const resource = createResource()
-  return (...args) => resource.runInAsyncScope(callback, undefined, ...args)
+  const inContext = captureContext()
+  return (...args) => inContext(() => callback(...args))
 }
 
 /** Opens a diagnostics channel for events that belong to no request. */

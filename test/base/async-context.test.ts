@@ -1,7 +1,21 @@
+import { execFile } from 'node:child_process'
 import { setImmediate } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { withoutContext } from '../../src/base/async-context.ts'
 import { ContextProbe } from '../support/context-probe.ts'
+
+/** The module depends on whether its process has ever had a context, which the test runner's may have. */
+async function runInNewProcess(program: string): Promise<string> {
+  const path = fileURLToPath(new URL('../../src/base/async-context.ts', import.meta.url))
+  const script = `
+    const storage = new (require('node:async_hooks').AsyncLocalStorage)()
+    const print = () => console.log(String(storage.getStore()))
+    const load = () => require(${JSON.stringify(path)})
+    ${program}`
+  return (await promisify(execFile)(process.execPath, ['--require', 'tsx/cjs', '-e', script])).stdout
+}
 
 describe('withoutContext', () => {
   it('clears the context across awaits, and restores it for the caller', async () => {
@@ -13,19 +27,22 @@ describe('withoutContext', () => {
     await probe.verify()
   })
 
-  it('does not keep a context that earlier or enclosing work has set', async () => {
-    using probe = new ContextProbe()
-    withoutContext(() => probe.storage.enterWith('acme'))
-    withoutContext(probe.none('next'))
-    withoutContext(() => probe.as('acme', () => withoutContext(probe.none('nested'))))
-    await probe.verify()
-  })
-
-  it('clears the context of the request that loaded the package', async () => {
-    using probe = new ContextProbe()
-    const copy = '../../src/base/async-context.ts?loaded-in-request'
-    const loaded = await probe.as('acme', () => import(copy))
-    loaded.withoutContext(probe.none('work'))
-    await probe.verify()
+  it.each([
+    [
+      'the first context of the process',
+      "const { withoutContext } = load(); withoutContext(() => {}); storage.run('acme', () => withoutContext(print))",
+    ],
+    ['the request that loaded the package', "storage.run('acme', () => load().withoutContext(print))"],
+    [
+      'earlier work',
+      "const { withoutContext } = load(); for (const tenant of 'ab') withoutContext(() => storage.enterWith(tenant)); withoutContext(print)",
+    ],
+    [
+      'enclosing work',
+      "const { withoutContext } = load(); storage.run('a', () => withoutContext(() => storage.run('b', () => withoutContext(print))))",
+    ],
+    ['a context that is newer than a bound callback', "storage.run('acme', load().bindContext(print))"],
+  ])('inherits nothing from %s', async (_, program) => {
+    expect(await runInNewProcess(program)).toBe('undefined\n')
   })
 })
