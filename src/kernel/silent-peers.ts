@@ -1,5 +1,7 @@
+import { getOrAdd } from '../base/maps.ts'
 import type { Link } from '../link/link.ts'
 import type { NodeCore } from '../node/node-core.ts'
+import { hasTsunagiFlags } from './mesh/mesh.ts'
 
 interface Probe {
   readonly sentAt: number
@@ -10,6 +12,8 @@ interface Probe {
 export class SilentPeers {
   readonly #core: NodeCore
   readonly #probes = new WeakMap<Link, Probe>()
+  /** The pings to peers that had not identified themselves as Tsunagi nodes. */
+  readonly #identityProbes = new WeakMap<Link, Probe>()
 
   constructor(core: NodeCore) {
     this.#core = core
@@ -26,10 +30,18 @@ export class SilentPeers {
     return [...this.#core.peers.connectors]
       .filter((connector) => {
         const { link, ours } = connector
-        if (link !== undefined) return ours && !this.#hasAnswered(link, time, onAnswer)
+        if (link !== undefined) return ours ? !this.#hasAnswered(link, time, onAnswer) : this.#mayBeOurs(link, onAnswer)
         return connector.isUnresponsive || (includeUntried && connector.awaitsFirstAttempt)
       })
       .map(({ peer }) => peer.name)
+  }
+
+  /**
+   * The handshake does not tell a Tsunagi node from a BEAM node. A Tsunagi node lists its features before anything else,
+   * so a peer that answers a ping without having done so is not one.
+   */
+  #mayBeOurs(link: Link, onAnswer: () => void): boolean {
+    return hasTsunagiFlags(link) && !getOrAdd(this.#identityProbes, link, () => this.#ping(link, onAnswer)).isAnswered
   }
 
   #hasAnswered(link: Link, since: number, onAnswer: () => void): boolean {
@@ -39,13 +51,17 @@ export class SilentPeers {
     const last = this.#probes.get(link)
     if (last !== undefined && (!last.isAnswered || last.sentAt >= since)) return last.isAnswered
 
+    this.#probes.set(link, this.#ping(link, onAnswer))
+    return false
+  }
+
+  #ping(link: Link, onAnswer: () => void): Probe {
     const probe: Probe = { sentAt: this.#core.options.clock.now(), isAnswered: false }
-    this.#probes.set(link, probe)
     const settle = (): void => {
       probe.isAnswered = true
       onAnswer()
     }
     this.#core.ping(link.peer, { timeout: Number.POSITIVE_INFINITY }).then(settle, settle)
-    return false
+    return probe
   }
 }
