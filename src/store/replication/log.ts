@@ -216,6 +216,8 @@ export interface Outcome {
   readonly changed: readonly boolean[]
   /** The first key that failed its version check, and its actual version. */
   readonly refused: { readonly key: string; readonly current: Version | undefined } | undefined
+  /** The version that the first write expected. It is not sent or saved, so only nodes that applied the entry know it. */
+  readonly expected?: Write['expected']
 }
 
 /** The applied requests of one client. */

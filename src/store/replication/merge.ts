@@ -207,7 +207,8 @@ export class Merge {
     const own = this.#table.read(key)
     const { here, there } = this.#requests
     if (own !== undefined) {
-      if (this.#prefersTheirs(own, theirs)) merged.take(theirs, isDuplicate(own, theirs, here, there) ? undefined : own)
+      const takesTheirs = this.#prefersTheirs(own, theirs) && !this.#includesUnseenIncrements(own, theirs)
+      if (takesTheirs) merged.take(theirs, isDuplicate(own, theirs, here, there) ? undefined : own)
       else merged.keep(own, isDuplicate(theirs, own, there, here) ? undefined : theirs)
       return
     }
@@ -225,6 +226,19 @@ export class Merge {
     // The lower version wins, as it does when sessions are merged, so that the origin still identifies the request.
     if (isRepeated) return theirs.origin.compare(own.origin) < 0
     return here.isOutdated(own.origin, theirs.origin, there) && !here.isOver(other)
+  }
+
+  /**
+   * Whether this side has applied a resent increment on top of writes that the other side lacks. The sum is then more
+   * than a repetition, and the earlier leader's sum must not replace it.
+   */
+  #includesUnseenIncrements(own: StoredEntry, theirs: MergeEntry): boolean {
+    if (!isIntegerTag(own.bytes[1] ?? 0) || own.origin.compare(theirs.origin) < 0) return false
+    const { here, there } = this.#requests
+    for (let base = here.baseOf(own.origin); base && !this.#theirs.covers(base); base = here.baseOf(base)) {
+      if (!there.isOver(here.requestOf(base))) return true
+    }
+    return false
   }
 
   /** The requests that each side has applied. Valid only after all parts have arrived. */
@@ -348,18 +362,27 @@ interface RequestId {
 class AppliedRequests {
   readonly #sessions: ReadonlyMap<string, SessionState>
   readonly #ids = new Map<string, RequestId>()
+  readonly #bases = new Map<string, Version>()
   #isSubset: boolean | undefined
 
   constructor(sessions: readonly SessionState[]) {
     this.#sessions = new Map(sessions.map((session) => [session.client, session]))
     for (const { client, outcomes } of sessions) {
-      for (const [request, { version }] of outcomes) this.#ids.set(`${version}`, { client, request })
+      for (const [request, { version, expected }] of outcomes) {
+        this.#ids.set(`${version}`, { client, request })
+        if (typeof expected === 'object' && expected.compare(version) < 0) this.#bases.set(`${version}`, expected)
+      }
     }
   }
 
   /** Returns the request that wrote a version, if its session still has the outcome. */
   requestOf(version: Version): RequestId | undefined {
     return this.#ids.get(`${version}`)
+  }
+
+  /** Returns the earlier version that a conditional write replaced, if it is known. */
+  baseOf(version: Version): Version | undefined {
+    return this.#bases.get(`${version}`)
   }
 
   /** Whether a request was applied, or abandoned by its client. */

@@ -29,18 +29,24 @@ export abstract class MergingReplica extends Replica {
   /** This node's version vector at the start of the upload. */
   #uploadedVector = new VersionVector()
 
+  /** Called when this node or its leader may have been paused. */
+  protected doubtPendingWrites(): void {
+    this.requests.doubtPending((request, version) => this.#mayBeDiscarded(request, version))
+  }
+
   /**
    * A leader can apply a write and then pause before it sends the entry. If its successor writes the same key, the merge
    * discards the first write. A plain write then counts as overwritten. A conditional write must not be acknowledged,
    * because the successor's write has consumed the same value.
    */
-  protected mayBeDiscarded(request: Pick<Request, 'operation' | 'fence'>, version: Version): boolean {
+  #mayBeDiscarded(request: Pick<Request, 'operation' | 'fence'>, version: Version): boolean {
     if (compareTerms(version, this.leaderTerm) === 0 || !isConditional(request)) return false
     if (!this.#history.wasBypassed(version)) return false
 
     const { operation } = request
-    const writes = operation.kind === 'write' ? operation.writes : operation.kind === 'increment' ? [operation] : []
-    return writes.some(({ key }) => {
+    // Even if an increment has survived, the successor may have returned the same sum.
+    if (operation.kind !== 'write') return true
+    return operation.writes.some(({ key }) => {
       const origin = this.table.read(key)?.origin
       return origin === undefined || compareTerms(origin, version) !== 0
     })

@@ -201,7 +201,7 @@ export class OpenReplica extends MergingReplica {
     this.#lastEventAt = this.now
     if (pause < this.options.heartbeat) return
     this.#guard.stalled(this.now)
-    this.requests.doubtPending((request, version) => this.mayBeDiscarded(request, version))
+    this.doubtPendingWrites()
 
     if (pause < this.options.lease / 2) return
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
@@ -221,6 +221,7 @@ export class OpenReplica extends MergingReplica {
     const leaderSilenceMs = this.#selectedLeader === undefined ? 0 : silence(this.#selectedLeader)
     if (leaderSilenceMs >= lease && !this.#guard.mustReadFirst(this.now, leaderSilenceMs)) {
       this.#guard.leaderLost(this.now)
+      this.doubtPendingWrites()
       for (const peer of this.peers.keys()) {
         if (silence(peer) < lease / 2) continue
         this.#guard.peerFellSilent(this.now - silence(peer) + heartbeat)

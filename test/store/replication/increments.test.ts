@@ -9,6 +9,34 @@ function countOnAll(scene: Scene): void {
   for (const process of scene.all) scene.simulation.submit(process, increment, 'majority')
 }
 
+describe('an increment that a paused loader has applied but not sent', () => {
+  /** The writer's increment reaches only the loader. Its successor then applies one increment of its own first. */
+  function pauseInIncrement(writer: string) {
+    const scene = new Scene({ others: ['a', 'b', 'c'], loader: ['a', 'b'], latency: 1 })
+    const { simulation } = scene
+    simulation.submit(scene.process(writer), increment, 'majority')
+    simulation.pauseBeforeSend(scene.process('a'))
+    scene.run(100)
+    expect(scene.all.map(({ replica }) => replica.table.size)).toEqual([1, 0, 0])
+
+    simulation.submit(scene.process('b'), increment, 'majority')
+    scene.run(10_000)
+    simulation.resume(scene.process('a'))
+    scene.run(10_000)
+    scene.expectEqual()
+    const sum = decode(scene.loader().replica.table.read('n')?.bytes as Uint8Array)
+    return { sum, acknowledged: scene.settlements.sort(), refusals: scene.refusals }
+  }
+
+  it('is rejected if the merge discards it', () => {
+    expect(pauseInIncrement('a')).toEqual({ sum: 1, acknowledged: ['b'], refusals: ['a ERR_NO_LOADER'] })
+  })
+
+  it('does not replace the sum that it wrote when it was resent', () => {
+    expect(pauseInIncrement('c')).toEqual({ sum: 2, acknowledged: ['b', 'c'], refusals: [] })
+  })
+})
+
 describe('increments from several nodes', () => {
   it('are acknowledged in sequence, without waiting for a heartbeat', () => {
     const scene = new Scene({ members: ['a', 'b', 'c'], others: ['d'], latency: 5 })

@@ -13,6 +13,7 @@ describe('random pauses', () => {
   it.each<[string, Partial<PauseOptions>]>([
     ['without disks', {}],
     ['with disks', { durable: true }],
+    ['with a list of loaders', { listsLoaders: true }],
   ])('lose no acknowledged increment %s', { timeout: 60_000 + RUNS * 500 }, (_name, options) => {
     const reports = Array.from({ length: RUNS }, (_, run) =>
       checkPauses({ seed: seed + run, durable: false, ...options }),
