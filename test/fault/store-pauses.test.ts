@@ -1,0 +1,128 @@
+/** @module-tag long */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { Cluster } from '../node/cluster.ts'
+import { Random } from '../support/random.ts'
+import { seed } from '../support/seed.ts'
+import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
+
+/** A round takes about 15 s, mostly asleep, so several clusters share the rounds. */
+const ROUNDS = Number(process.env.TSUNAGI_PAUSE_ROUNDS ?? 2)
+const CLUSTERS = Math.min(6, ROUNDS)
+/** How long all nodes with the latest writes may be frozen. The rest of the 8 s is a margin for a loaded machine. */
+const MAX_OUTAGE_MS = 6000
+
+type Round = (nodes: readonly StoreNode[], random: Random) => Promise<void>
+
+/** Runs on a node: increments a counter a few times a second, and records the results. */
+function startCounting({ store, kept }: StoreScene): void {
+  Object.assign(kept, { sums: [], rejected: 0, isCounting: true })
+  kept.increment = () =>
+    store.increment('n', 1, { timeout: 50_000 }).then(
+      (sum) => kept.sums.push(sum),
+      () => kept.rejected++,
+    )
+  kept.counting = (async () => {
+    while (kept.isCounting) {
+      await kept.increment()
+      await new Promise((resolve) => setTimeout(resolve, 200))
+    }
+  })()
+}
+
+/** Resolves once an increment is acknowledged, which proves that the node has the latest writes. */
+function catchUp(node: StoreNode): Promise<void> {
+  return node.run(async ({ kept }) => {
+    for (let before = -1; before !== kept.rejected; await kept.increment()) before = kept.rejected
+  })
+}
+
+/** Freezes a node while it applies a write. If it is the loader, no other node has that write. */
+async function freezeInWrite(node: StoreNode): Promise<void> {
+  const from = node.process.output.length
+  await node.run(({ store, say }) => {
+    const freeze = (): void => {
+      say('freezing')
+      process.kill(process.pid, 'SIGSTOP')
+    }
+    // This call must be answered first.
+    setImmediate(() => store.once('change', freeze))
+  })
+  await node.process.waitForOutput(/^freezing$/, { from, timeout: 60_000 })
+}
+
+async function resumeAfter(node: StoreNode, delayMs: number): Promise<void> {
+  await sleep(delayMs)
+  node.process.kill('SIGCONT')
+}
+
+/** One node goes on alone, and is then frozen itself while the stale nodes resume. */
+const survivorFreezes: Round = async (nodes, random) => {
+  const survivor = random.pick(nodes)
+  const others = nodes.filter((node) => node !== survivor)
+  const writer = random.pick(others)
+  await freezeInWrite(writer)
+  // If the writer were stopped just before it stops itself, it would do so after it is resumed.
+  for (const node of others) if (node !== writer) node.process.kill('SIGSTOP')
+  await sleep(5000 + random.below(2000))
+  await catchUp(survivor)
+
+  survivor.process.kill('SIGSTOP')
+  await Promise.all(nodes.map((node) => resumeAfter(node, random.below(node === survivor ? MAX_OUTAGE_MS : 2000))))
+}
+
+/** Each node freezes twice, at random times. */
+const overlappingFreezes: Round = async (nodes, random) => {
+  await Promise.all(
+    nodes.map(async (node) => {
+      for (let count = 0; count < 2; count++) {
+        await sleep(1000 + random.below(2000))
+        node.process.kill('SIGSTOP')
+        await resumeAfter(node, MAX_OUTAGE_MS * (1 - random.next() ** 2))
+      }
+    }),
+  )
+}
+
+async function runCluster(index: number) {
+  const random = new Random(seed + index)
+  // This process serves the EPMD, so that it keeps answering.
+  await using cluster = await Cluster.create()
+  await cluster.start('epmd')
+  const places = ['a', 'b', 'c', 'd'].slice(0, 3 + (index % 2)).map((name) => ({ name: `${name}@127.0.0.1` }))
+  await using nodes = await StoreNodes.start(places, {}, { epmd: { port: cluster.epmdPort } })
+  await Promise.all(nodes.all.map((node) => node.run(startCounting)))
+
+  for (let round = index; round < ROUNDS; round += CLUSTERS) {
+    await random.pick([survivorFreezes, survivorFreezes, overlappingFreezes])(nodes.all, random)
+    await Promise.all(nodes.all.map(catchUp))
+  }
+
+  const sums: number[] = []
+  let rejected = 0
+  for (const node of nodes.all) {
+    const result = await node.run(async ({ kept }) => {
+      kept.isCounting = false
+      await kept.counting
+      return { sums: kept.sums as number[], rejected: kept.rejected as number }
+    })
+    sums.push(...result.sums)
+    rejected += result.rejected
+  }
+  const total = await random.pick(nodes.all).run(async ({ store }) => (await store.increment('n', 1)) - 1)
+  return { acknowledged: sums.length, repeated: sums.length - new Set(sums).size, rejected, total }
+}
+
+it('the default store loses no increment in random pauses', { timeout: 180_000 + ROUNDS * 10_000 }, async () => {
+  const runs = Array.from({ length: CLUSTERS }, (_, index) => runCluster(index))
+  // Every cluster must stop its processes, even if another has failed.
+  await Promise.allSettled(runs)
+  const results = await Promise.all(runs)
+  process.stdout.write(`Pauses, ${ROUNDS} rounds: ${JSON.stringify(results)}\n`)
+
+  for (const { acknowledged, repeated, rejected, total } of results) {
+    expect(repeated).toBe(0)
+    expect(total).toBeGreaterThanOrEqual(acknowledged)
+    expect(total).toBeLessThanOrEqual(acknowledged + rejected)
+  }
+})
