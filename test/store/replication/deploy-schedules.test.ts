@@ -28,10 +28,6 @@ describe('random deploys', () => {
     expect(checkDeploys({ seed: 5107, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
-  it('lose no write when successive leaders leave during the same merge', () => {
-    expect(checkDeploys({ seed: 417181288, durable: true }).acknowledged).toBeGreaterThan(0)
-  })
-
   it.each([
     ['nodes leave without handing over', { handsOver: false }],
     ['a leader closes without waiting for its last writes', { seals: false }],

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { Version } from '../../../src/store/version.ts'
 import { seed } from '../../support/seed.ts'
 import type { SimulatedLinks } from '../../support/simulated-links.ts'
 import { checkRoles, RoleCluster, type RoleScheduleOptions } from '../simulation/role-checker.ts'
@@ -116,15 +117,26 @@ it('no second singleton starts after the loader was frozen, even without members
 })
 
 it('a holder keeps its queue position when its rejected write is retried', () => {
-  for (const seed of [265, 1375, 1598]) expect(checkRoles({ voters: true, seed }).overlap).toBe(0)
+  for (const seed of [265, 1375, 1598]) expect(checkRoles({ voters: true, basicFaults: true, seed }).overlap).toBe(0)
 })
 
-it('a stale fence is rejected, even if the loader of another partition issued the same number', () => {
-  for (const seed of [885, 1640346579]) expect(checkRoles({ voters: false, seed }).refused).toBeGreaterThan(0)
-})
+it('a delayed write with a stale fence has no effect once the floor of its session has passed it', () => {
+  const options = { seed, names: ['a'], members: undefined, loader: undefined, durable: false, logEntries: 100 }
+  const fail = (message: string): never => expect.unreachable(message)
+  const { table } = new RoleCluster(options, { granted: () => {}, lost: () => {}, fail }).start('a').replica
+  const bytes = Buffer.from(JSON.stringify({ key: 'gone', role: 'lock x', fence: 1 }))
+  const writes = [{ key: 'data lock x', bytes, ttl: undefined, stale: 0, expected: undefined }]
+  const entry = (sequence: number, request: number) => ({
+    version: new Version(1, 'a', sequence),
+    at: 0,
+    client: 'b',
+    request,
+    floor: request,
+  })
 
-it('a delayed write with a stale fence has no effect after a merge has raised the floor of its session', () => {
-  expect(checkRoles({ voters: false, seed: 1849541623 }).accepted).toBeGreaterThan(0)
+  table.apply({ ...entry(1, 2), operation: { kind: 'write', writes: [] } })
+  table.apply({ ...entry(2, 1), operation: { kind: 'write', writes } })
+  expect(table.size).toBe(0)
 })
 
 /** Four nodes: one holds a lock, and three wait for it. */

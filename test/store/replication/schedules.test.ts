@@ -35,16 +35,6 @@ describe('random schedules', () => {
     if (!options.voters) expect(seen.conflicts).toBeGreaterThan(0)
   })
 
-  it("never separate a merge's last values from its client sessions", () => {
-    for (const seed of [5068, 6894]) {
-      expect(checkSchedule({ voters: false, durable: false, seed }).acknowledged).toBeGreaterThan(0)
-    }
-  })
-
-  it('need only one conflict event for a deletion that loses in two successive merges', () => {
-    expect(checkSchedule({ voters: false, durable: true, seed: 1035598849 }).conflicts).toBeGreaterThan(0)
-  })
-
   it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))

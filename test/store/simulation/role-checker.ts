@@ -5,7 +5,7 @@ import { ROLE_PREFIX } from '../../../src/store/replication/role-rules.ts'
 import type { TableChange } from '../../../src/store/replication/table.ts'
 import { NO_EXPIRY_MS } from '../../../src/store/stored-entry.ts'
 import { Random } from '../../support/random.ts'
-import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
+import { type FaultOptions, randomCluster, ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
 import { ScheduleError } from './store-checker.ts'
 import { StoreSimulation } from './store-simulation.ts'
@@ -319,7 +319,7 @@ export class RoleCluster implements SimulationObserver {
 }
 
 /** Options of {@link checkRoles}. */
-export interface RoleScheduleOptions {
+export interface RoleScheduleOptions extends Pick<FaultOptions, 'basicFaults'> {
   readonly seed: number
   /** Whether the store has members. */
   readonly voters: boolean
@@ -390,13 +390,13 @@ export abstract class ScheduledCluster implements RoleObserver {
   /** @param salt lets schedules of different kinds with the same seed differ */
   constructor(options: RoleScheduleOptions, salt: number) {
     this.options = options
-    const { seed, voters, mutation } = options
+    const { seed, voters, mutation, basicFaults } = options
     const random = new Random(seed ^ salt)
     const cluster = randomCluster(random, voters)
     this.random = random
     this.cluster = new RoleCluster({ seed, mutation, ...cluster }, this, random.chance(0.5))
     const { simulation } = this.cluster
-    this.faults = new ScheduleFaults({ simulation, random, ...cluster })
+    this.faults = new ScheduleFaults({ simulation, random, basicFaults, ...cluster })
     for (const name of cluster.names) simulation.at(random.below(2000), () => this.cluster.start(name))
   }
 

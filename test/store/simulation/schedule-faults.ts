@@ -9,7 +9,42 @@ export interface FaultOptions {
   readonly names: readonly string[]
   readonly members: readonly string[] | undefined
   readonly durable: boolean
+  /** Uses only the basic faults. Pinned seeds set this, so that a new kind of fault does not change their schedules. */
+  readonly basicFaults?: boolean | undefined
 }
+
+/** Do not change this list: see {@link FaultOptions.basicFaults}. A repeated kind is more likely. */
+const BASIC_FAULTS = [
+  'kill',
+  'kill',
+  'kill-loader',
+  'pause',
+  'partition',
+  'partition',
+  'regroup',
+  'regroup',
+  'heal',
+  'flap',
+  'close',
+  'disk',
+  'all',
+  'kill-voter',
+  'old-loader',
+  'late',
+  'late',
+  'replace',
+  'clock',
+] as const
+const ALL_FAULTS = [
+  ...BASIC_FAULTS,
+  'reset',
+  'one-way',
+  'bridge',
+  'pause-several',
+  'clocks',
+  'change-members',
+  'restart-all',
+] as const
 
 /** Nodes for a schedule of roles or services. With `voters`, some or all of them are members. */
 export function randomCluster(random: Random, voters: boolean) {
@@ -21,9 +56,9 @@ export function randomCluster(random: Random, voters: boolean) {
 }
 
 /**
- * Causes random faults in a simulation: kills, pauses, partitions, late messages, replaced machines, clocks that are
- * set, and restarts with and without the contents of the disks. A majority of the members always keeps its state,
- * because a store cannot survive more.
+ * Causes random faults in a simulation: kills, pauses, partitions, connection resets, late messages, replaced machines,
+ * member changes, clock jumps, and restarts with and without the contents of the disks. A majority of the members
+ * always keeps its state, because a store cannot survive more.
  */
 export class ScheduleFaults {
   /** The number of faults of each kind. */
@@ -32,6 +67,8 @@ export class ScheduleFaults {
   readonly #random: Random
   /** The nodes that run after the faults. */
   readonly #names: string[]
+  readonly #kinds: readonly (typeof ALL_FAULTS)[number][]
+  /** The members at the start. */
   readonly #members: readonly string[] | undefined
   readonly #durable: boolean
   /** Members that have lost their state and not recovered it yet. */
@@ -40,7 +77,8 @@ export class ScheduleFaults {
   #killsNextVoter = false
   #until = 0
 
-  constructor({ simulation, random, names, members, durable }: FaultOptions) {
+  constructor({ simulation, random, names, members, durable, basicFaults }: FaultOptions) {
+    this.#kinds = basicFaults ? BASIC_FAULTS : ALL_FAULTS
     this.#simulation = simulation
     this.#random = random
     this.#names = [...names]
@@ -71,27 +109,7 @@ export class ScheduleFaults {
     const simulation = this.#simulation
     const processes = [...simulation.processes.values()]
     const names = processes.map(({ name }) => name)
-    const kind = random.pick([
-      'kill',
-      'kill',
-      'kill-loader',
-      'pause',
-      'partition',
-      'partition',
-      'regroup',
-      'regroup',
-      'heal',
-      'flap',
-      'close',
-      'disk',
-      'all',
-      'kill-voter',
-      'old-loader',
-      'late',
-      'late',
-      'replace',
-      'clock',
-    ] as const)
+    const kind = random.pick(this.#kinds)
     const loader = processes.find(({ replica }) => replica.acceptsWrites)
     const anyone = (): SimulatedProcess | undefined => (processes.length === 0 ? undefined : random.pick(processes))
     const count = (): void => {
@@ -99,6 +117,56 @@ export class ScheduleFaults {
     }
 
     switch (kind) {
+      case 'reset': {
+        // Only one side sees its connections close.
+        const victim = random.chance(0.7) ? loader : anyone()
+        if (victim === undefined) return
+        count()
+        const isUnaware = random.chance(0.7)
+        for (const other of random.chance(0.7) ? names : [random.pick(names)]) {
+          const [aware, unaware] = isUnaware ? [other, victim.name] : [victim.name, other]
+          simulation.links.reset(aware, unaware, 500 + random.below(8000))
+        }
+        return
+      }
+      case 'one-way': {
+        // One group hears the other, but is not heard.
+        count()
+        const unheard = names.filter(() => random.chance(0.5))
+        for (const from of unheard) for (const to of names) if (!unheard.includes(to)) simulation.links.mute(from, to)
+        return simulation.at(1000 + random.below(12_000), () => simulation.links.unmuteAll())
+      }
+      case 'bridge': {
+        // Two groups cannot reach each other, but one node reaches both.
+        if (names.length < 3) return
+        count()
+        const bridge = random.pick(names)
+        const left = names.filter((name) => name !== bridge)
+        const right = left.splice(1 + random.below(left.length - 1))
+        for (const a of left) for (const b of right) simulation.links.block(a, b)
+        return simulation.at(1000 + random.below(12_000), () => simulation.links.unblockAll())
+      }
+      case 'pause-several': {
+        count()
+        const sharedMs = 500 + random.below(10_000)
+        for (const process of processes) {
+          if (!process.paused && random.chance(0.7)) this.#pause(process, sharedMs + random.below(1500))
+        }
+        return
+      }
+      case 'clocks':
+        count()
+        for (const process of processes) simulation.setClock(process, random.below(120_000) - 60_000)
+        return
+      case 'change-members':
+        if (this.#changeMembers()) count()
+        return
+      case 'restart-all':
+        // Unlike `all`, this includes stores without members, and graceful shutdowns.
+        if (!this.#durable || !random.chance(0.5)) return
+        count()
+        for (const process of processes) this.#end(process, random.chance(0.5), false, 300 + random.below(3000))
+        return
       case 'kill':
       case 'kill-loader':
       case 'close': {
@@ -214,6 +282,7 @@ export class ScheduleFaults {
         const victim = anyone()
         if (victim === undefined) return
         if (this.#members?.includes(victim.name)) return this.#replaceTwice(victim, this.#members)
+        if (simulation.members?.includes(victim.name)) return
         if (this.#members === undefined && simulation.options.loader?.includes(victim.name)) return
 
         count()
@@ -250,6 +319,39 @@ export class ScheduleFaults {
         })
       }
     }
+  }
+
+  /**
+   * Adds or removes a member with a rolling restart, while other faults go on. Lists may differ by only one name, so a
+   * schedule has at most one change. Returns whether it has begun.
+   */
+  #changeMembers(): boolean {
+    const simulation = this.#simulation
+    const members = this.#members
+    if (members === undefined || members !== simulation.members || members.length < 3) return false
+
+    const changed = this.#random.pick(this.#names)
+    const isAdded = !members.includes(changed)
+    this.#forgetRecovered()
+    if (this.#lost.size > 0 || simulation.options.loader?.includes(changed)) return false
+    if (!isAdded && members.length === 3) return false
+
+    const others = members.filter((name) => name !== changed)
+    simulation.members = isAdded ? [...others, changed] : others
+    if (isAdded) this.#lost.add(changed)
+    this.#restartInTurn(isAdded ? [changed, ...others] : [...others, changed])
+    return true
+  }
+
+  #restartInTurn(names: readonly string[]): void {
+    const simulation = this.#simulation
+    const [name, ...rest] = names
+    if (name === undefined || simulation.now >= this.#until) return
+
+    const process = simulation.processes.get(name)
+    const canRestart = this.#canLose(name, false)
+    if (process !== undefined && canRestart) this.#end(process, true, false, 300)
+    simulation.at(2000, () => this.#restartInTurn(canRestart ? rest : names))
   }
 
   /** Replaces a member's machine twice. Only one member hears of the first replacement, and misses the second. */
@@ -291,14 +393,22 @@ export class ScheduleFaults {
 
   /** Whether a majority of the members keeps its state if this node is killed. */
   #canLose(name: string, losesDisk: boolean): boolean {
-    if (this.#members === undefined || !this.#members.includes(name)) return true
-    if (this.#durable && !losesDisk) return true
+    if (!this.#isMember(name) || (this.#durable && !losesDisk)) return true
+    this.#forgetRecovered()
+    const { size } = new Set(this.#lost).add(name)
+    return [this.#members, this.#simulation.members].every((members = []) => size < members.length / 2)
+  }
+
+  /** Whether a node is a member before or after a change. */
+  #isMember(name: string): boolean {
+    return [this.#members, this.#simulation.members].some((members) => members?.includes(name))
+  }
+
+  #forgetRecovered(): void {
     for (const lost of this.#lost) {
       const replica = this.#simulation.processes.get(lost)?.replica
       if (replica instanceof VoterReplica && replica.recovered) this.#lost.delete(lost)
     }
-    const after = new Set(this.#lost).add(name)
-    return after.size <= Math.floor((this.#members.length - 1) / 2)
   }
 
   /** A vote has arrived. If its voter is to be killed, it restarts soon after. */
@@ -321,7 +431,7 @@ export class ScheduleFaults {
     else simulation.kill(process)
     if (!this.#durable || losesDisk) {
       simulation.loseDisk(name)
-      if (this.#members?.includes(name)) this.#lost.add(name)
+      if (this.#isMember(name)) this.#lost.add(name)
     }
     simulation.at(downtime, () => this.#startIfEnded(name))
   }

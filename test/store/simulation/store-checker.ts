@@ -4,13 +4,13 @@ import type { TableChange, TableConflict } from '../../../src/store/replication/
 import type { VoterReplica } from '../../../src/store/replication/voter-replica.ts'
 import type { Version } from '../../../src/store/version.ts'
 import { Random } from '../../support/random.ts'
-import { ScheduleFaults } from './schedule-faults.ts'
+import { type FaultOptions, ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'
 import { CounterWatch, LeaseWatch, OwnKeys, SHORTEST_HOLD, StoreHistory, ValueFates } from './store-guarantees.ts'
 import { StoreSimulation } from './store-simulation.ts'
 
 /** Options of {@link checkSchedule}. */
-export interface ScheduleOptions {
+export interface ScheduleOptions extends Pick<FaultOptions, 'basicFaults'> {
   readonly seed: number
   /** Whether the store has members. */
   readonly voters: boolean
@@ -135,9 +135,9 @@ class Schedule implements SimulationObserver {
       this,
     )
 
-    const { durable } = options
+    const { durable, basicFaults } = options
     const [simulation, names, members] = [this.#simulation, this.#names, this.#members]
-    this.#faults = new ScheduleFaults({ simulation, random, names, members, durable })
+    this.#faults = new ScheduleFaults({ simulation, random, names, members, durable, basicFaults })
 
     const fail = (message: string): never => this.#fail(message)
     this.#leases = new LeaseWatch((process) => simulation.clock(process), fail)
