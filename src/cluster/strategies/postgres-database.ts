@@ -498,7 +498,8 @@ export class NotifyClient {
 function destroyWithTls(socket: Socket): void {
   // The package does not expose the TLS socket, which destroys itself on this event.
   if (!socket.destroyed) socket.emit('close', false)
-  socket.destroy()
+  // That event also makes the package remove all listeners, and fails any write that is waiting for the connection.
+  socket.on('error', () => {}).destroy()
 }
 
 /**

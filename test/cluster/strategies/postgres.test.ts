@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { type AddressInfo, createServer, type Socket } from 'node:net'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import postgresPackage, { type Sql } from 'postgres'
@@ -328,6 +328,25 @@ const checks = (): void => {
       await new Promise(setImmediate)
       await client.close()
     }
+    expect(uncaught).not.toHaveBeenCalled()
+  })
+
+  it('closes a socket that is still connecting without an uncaught exception', async () => {
+    const uncaught = vi.fn()
+    process.on('uncaughtExceptionMonitor', uncaught)
+    onTestFinished(() => void process.off('uncaughtExceptionMonitor', uncaught))
+    // The lookup never finishes, so the first write stays queued, as it does when packets are dropped.
+    const socket = connect({ host: 'localhost', port: server.port, lookup() {} })
+    const database = await readDatabase({ host: '127.0.0.1', port: server.port, socket: () => socket })
+    const controller = new AbortController()
+    const context = { signal: controller.signal, clock: systemClock }
+
+    const opening = openNotifyClient(database, ['channel'], { onPayload() {}, onClose() {} }, context)
+    await vi.waitUntil(() => socket.writableLength > 0, { timeout: 20_000 })
+    controller.abort()
+    await expect(opening).rejects.toThrow()
+    await vi.waitUntil(() => socket.closed, { timeout: 20_000 })
+    await new Promise(setImmediate)
     expect(uncaught).not.toHaveBeenCalled()
   })
 
