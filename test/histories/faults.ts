@@ -1,0 +1,119 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Random } from '../support/random.ts'
+import { type Cluster, SERVER_HOST } from './cluster.ts'
+
+type Nodes = readonly [victim: number, ...others: number[]]
+
+/** Disrupts the cluster, and resolves when the disruption is over. */
+type Fault = (cluster: Cluster, nodes: Nodes, random: Random) => Promise<unknown>
+
+/** Long enough for a failover, but within the 8 s after which the default store treats a pause as a partition. */
+const MAX_PAUSE_MS = 7000
+
+const FAULTS = {
+  partition: blocking(({ network }, [victim, ...others]) => network.split([victim], others, 'drop')),
+  reset: blocking(({ network }, [victim, ...others]) => network.split([victim], others, 'reset')),
+  /** The others see their connections close, while the victim sees only silence. */
+  oneSidedReset: blocking(({ network }, [victim, ...others]) => network.block(others, [victim], 'abort')),
+  oneWay: blocking(({ network }, [victim, ...others], random) => {
+    if (random.chance(0.5)) network.block([victim], others, 'drop')
+    else network.block(others, [victim], 'drop')
+  }),
+  /** One node still reaches both sides. */
+  bridge: blocking(({ network }, [victim, , ...others], random) => {
+    network.split([victim], others, random.pick(['drop', 'reset']))
+  }),
+
+  /** Too short for a failover. */
+  shortPause: (cluster, [victim], random) => cluster.pause(victim, random.below(1500)),
+  pause: (cluster, [victim], random) => cluster.pause(victim, MAX_PAUSE_MS - random.below(4000)),
+  longPause: (cluster, [victim], random) => cluster.pause(victim, 9000 + random.below(4000)),
+  /** All nodes but one freeze, and resume while the only node with the latest writes stalls. */
+  pauseMany: (cluster, nodes, random) =>
+    Promise.all([
+      ...nodes.slice(0, -1).map((node) => cluster.pause(node, MAX_PAUSE_MS - random.below(300))),
+      sleep(MAX_PAUSE_MS - 400, random.below(3000)).then((ms) => cluster.pause(nodes.at(-1) as number, ms)),
+    ]),
+  /** Every node stalls independently, as under CPU starvation. */
+  stutter: (cluster, nodes, random) =>
+    Promise.all(
+      nodes.map((node) => sleep(random.below(5000), random.below(MAX_PAUSE_MS)).then((ms) => cluster.pause(node, ms))),
+    ),
+
+  /** Clocks stay within the 5 minutes of each other that actors require. */
+  async clockJump(cluster, nodes, random) {
+    for (const node of nodes) cluster.setClock(node, random.below(240) - 120)
+  },
+
+  kill: (cluster, [victim]) => restart(cluster, [victim], 'SIGKILL'),
+  leave: (cluster, [victim]) => restart(cluster, [victim], 'SIGTERM'),
+  killAll: (cluster, nodes) => restart(cluster, nodes, 'SIGKILL'),
+  async wipe(cluster, [victim]) {
+    await cluster.stop([victim], 'SIGKILL')
+    cluster.wipe(victim)
+    await cluster.start([victim])
+  },
+  /** Follows the documented procedure: an added member restarts first, and a removed member last. */
+  async changeMembers(cluster, nodes, random) {
+    const [victim, ...others] = nodes
+    const added = nodes.find((node) => !cluster.members?.includes(node))
+    cluster.members = (added === undefined ? others : nodes).toSorted()
+    for (const node of added === undefined ? [...others, victim] : moveToFront(added, nodes)) {
+      await restart(cluster, [node], random.pick(['SIGKILL', 'SIGTERM']))
+    }
+  },
+
+  cutServer: blocking(({ network }, [victim], random) => {
+    network.split([victim], [SERVER_HOST], random.pick(['drop', 'reset']))
+  }),
+  oneSidedServerReset: blocking(({ network }, [victim]) => network.block([SERVER_HOST], [victim], 'abort')),
+  loseServerReplies: blocking(({ network }, [victim]) => network.block([victim], [SERVER_HOST], 'drop')),
+  async killServer({ server }, _nodes, random) {
+    await server?.kill()
+    await sleep(1000 + random.below(3000))
+    await server?.resume()
+  },
+} satisfies Record<string, Fault>
+
+export type FaultName = keyof typeof FAULTS
+
+/** Injects `count` faults, and uses every kind before it repeats one. The cluster must recover from each. */
+export async function injectFaults(cluster: Cluster, kinds: readonly FaultName[], count: number, random: Random) {
+  let queue: FaultName[] = []
+  for (let injected = 0; injected < count; injected++) {
+    await sleep(1500 + random.below(2500))
+    if (queue.length === 0) queue = shuffle(kinds, random)
+    const name = queue.pop() as FaultName
+
+    const hosts = shuffle(cluster.hosts, random)
+    const preferred = random.chance(0.7) ? await cluster.loaders() : []
+    const nodes = moveToFront(random.pick(preferred.length > 0 ? preferred : hosts), hosts)
+
+    cluster.record({ type: 'fault', name, nodes })
+    await FAULTS[name](cluster, nodes, random)
+    await cluster.converge()
+  }
+}
+
+/** A network fault. Some heal before a lease expires, and some outlast the failover of a lock. */
+function blocking(block: (...args: Parameters<Fault>) => void): Fault {
+  return async (cluster, nodes, random) => {
+    block(cluster, nodes, random)
+    await sleep(3000 + random.below(9000))
+    cluster.network.heal()
+  }
+}
+
+async function restart(cluster: Cluster, nodes: readonly number[], signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+  await cluster.stop(nodes, signal)
+  await cluster.start(nodes)
+}
+
+function moveToFront(first: number, nodes: readonly number[]): Nodes {
+  return [first, ...nodes.filter((node) => node !== first)]
+}
+
+function shuffle<T>(items: readonly T[], random: Random): T[] {
+  const rest = [...items]
+  return items.flatMap(() => rest.splice(random.below(rest.length), 1))
+}

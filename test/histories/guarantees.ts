@@ -1,0 +1,135 @@
+import { isDeepStrictEqual } from 'node:util'
+import { type Event, eventsOf, operationsByKey, type RecordedOperation, type Table, workloadOf } from './history.ts'
+import { checkLinearizability, type Operation } from './linearizability.ts'
+
+/**
+ * What a setup promises under its faults, according to `docs/replication.md`. Each level includes those before it.
+ *
+ * - `convergent`: nodes end up with the same data, no value is invented, and every discarded write is reported.
+ * - `lossless`: no acknowledged write is discarded.
+ * - `linearizable`: local reads are monotonic, all other operations are linearizable, and a lock has one holder.
+ */
+export type Guarantee = 'convergent' | 'lossless' | 'linearizable'
+
+export interface Report {
+  readonly violations: readonly string[]
+  /** The number of completed operations that were checked for linearizability or for loss, by workload. */
+  readonly checked: Readonly<Record<string, number>>
+  /** The number of linearizable keys that are illegal once local reads are included. This is the negative control. */
+  readonly staleKeys: number
+}
+
+/** A pause just before `acquire` was recorded may have fallen between the grant and the record. */
+const PAUSE_MARGIN_US = 100_000
+
+export function checkHistory(history: readonly Event[], guarantee: Guarantee): Report {
+  const [end] = eventsOf(history, 'final')
+  if (end === undefined) return { violations: ['inconclusive: no final state'], checked: {}, staleKeys: 0 }
+  const reports = history.filter(({ type }) => type === 'conflict' || type === 'log')
+  const violations: string[] = []
+  const checked: Record<string, number> = {}
+  let staleKeys = 0
+
+  for (const [key, all] of operationsByKey(history)) {
+    const [final = null, ...copies] = end.tables.map((table) => table[key] ?? null)
+    if (copies.some((copy) => !isDeepStrictEqual(copy, final))) violations.push(`diverged: ${key}`)
+    violations.push(...checkOrigins(key, all, final), ...checkLosses(key, all, final, guarantee, reports))
+
+    let operations = all.filter(isCumulative)
+    if (guarantee === 'linearizable') {
+      operations = all.filter(({ isLocal }) => !isLocal)
+      const last = finalRead(final, end.at)
+      const verdict = checkLinearizability([...operations, last])
+      if (verdict.kind === 'illegal')
+        violations.push(`not linearizable: ${key} at ${JSON.stringify(verdict.operation)}`)
+      else if (verdict.kind === 'inconclusive') violations.push(`inconclusive: ${key}`)
+      else if (all.length > operations.length && checkLinearizability([...all, last]).kind === 'illegal') staleKeys++
+    }
+    checked[workloadOf(key)] = (checked[workloadOf(key)] ?? 0) + operations.filter(({ outcome }) => outcome).length
+  }
+
+  if (guarantee === 'linearizable') violations.push(...checkLocks(history), ...checkMonotonicReads(history))
+  return { violations, checked, staleKeys }
+}
+
+function finalRead(final: Table[string], at: number): Operation {
+  const result = typeof final === 'object' ? final?.length || null : final
+  return { command: { f: 'read' }, invokedAt: at, outcome: { at, result } }
+}
+
+/** Whether nothing overwrites the operation's effect, so that the final state shows if it was lost. */
+function isCumulative({ key, command }: RecordedOperation): boolean {
+  return command.f === 'append' || ['counter', 'insert'].includes(workloadOf(key))
+}
+
+/** Every value must come from one write that did not fail. Clients never write the same value twice. */
+function* checkOrigins(key: string, operations: readonly RecordedOperation[], final: Table[string]) {
+  const written = new Set(operations.map(({ command }) => ('value' in command ? command.value : undefined)))
+  const kept = [final].flat()
+  for (const value of [...kept, ...operations.map(({ outcome }) => outcome?.result)]) {
+    if (typeof value === 'string' && !written.has(value)) yield `never written: ${value} in ${key}`
+  }
+  const isTooHigh = typeof final === 'number' && final > operations.length
+  if (isTooHigh || new Set(kept).size < kept.length) yield `applied twice: a write to ${key}`
+}
+
+function* checkLosses(
+  key: string,
+  operations: readonly RecordedOperation[],
+  final: Table[string],
+  guarantee: Guarantee,
+  reports: readonly Event[],
+) {
+  const acknowledged = operations.filter((operation) => isCumulative(operation) && operation.outcome)
+  const kept = [final].flat()
+  // Increments are anonymous. One was lost if the total is too low, or if two of them returned the same sum.
+  const sums = acknowledged.map(({ outcome }) => Number(outcome?.result))
+  const lost = acknowledged.filter(({ command, outcome }, index) => {
+    if ('value' in command) return !kept.includes(command.value)
+    return Number(outcome?.result) > Number(final) || sums.lastIndexOf(Number(outcome?.result)) !== index
+  })
+
+  // Only a write to the same key can displace a write, and an inserted key has no other.
+  const mayDiscard = guarantee === 'convergent' && workloadOf(key) !== 'insert'
+  const wrong = mayDiscard ? lost.filter((operation) => !reports.some((event) => isReportOf(operation, event))) : lost
+  if (wrong.length > 0) yield `${mayDiscard ? 'lost silently' : 'lost'}: ${key} lacks ${wrong.map(({ id }) => id)}`
+}
+
+function isReportOf({ key, command, invokedAt }: RecordedOperation, event: Event): boolean {
+  if (event.at < invokedAt) return false
+  if (workloadOf(key) === 'actor') return event.type === 'log' && event.message.includes(key)
+  if (event.type !== 'conflict' || event.key !== key) return false
+  return !('value' in command) || [event.discarded].flat().includes(command.value)
+}
+
+/** A hold ends with its function, its signal or its process. Only fencing protects against a paused holder. */
+function* checkLocks(history: readonly Event[]) {
+  const releases = new Map(eventsOf(history, 'release').map(({ fence, at }) => [fence, at]))
+  const lastSeen = new Map(history.map(({ process, at }) => [process, at]))
+  const pauses = [...eventsOf(history, 'pause'), ...eventsOf(history, 'resume')]
+  const fences = new Set<number>()
+  let previous = { fence: 0, until: 0 }
+
+  for (const { process, at, fence } of eventsOf(history, 'acquire')) {
+    if (fences.has(fence)) yield `fencing token reused: ${fence}`
+    fences.add(fence)
+
+    const until = releases.get(fence) ?? lastSeen.get(process) ?? at
+    if (pauses.some((pause) => pause.target === process && pause.at > at - PAUSE_MARGIN_US && pause.at < until))
+      continue
+    if (at < previous.until) yield `two lock holders: ${previous.fence} and ${fence}`
+    if (fence < previous.fence) yield `fencing token decreased: from ${previous.fence} to ${fence}`
+    previous = { fence, until }
+  }
+
+  for (const { key, isGranted } of eventsOf(history, 'try-lock')) if (!isGranted) yield `free lock refused: ${key}`
+}
+
+function* checkMonotonicReads(history: readonly Event[]) {
+  const latest = new Map<string, number>()
+  for (const { process, key, sequence } of eventsOf(history, 'version')) {
+    const copy = `${key} on ${process}`
+    if (sequence < (latest.get(copy) ?? 0)) yield `read went back in time: ${copy}`
+    latest.set(copy, sequence)
+  }
+}

@@ -1,0 +1,47 @@
+import type { ClusterOptions } from './cluster.ts'
+import type { FaultName } from './faults.ts'
+import type { Guarantee } from './guarantees.ts'
+import { startNats, startPostgres, startRedis } from './servers.ts'
+
+export interface Setup extends ClusterOptions {
+  readonly faults: readonly FaultName[]
+  readonly guarantee: Guarantee
+}
+
+const KEY_WORKLOADS = ['register', 'quiet', 'counter', 'account', 'insert', 'list'] as const
+const ROLE_WORKLOADS = ['lock', 'service', 'actor'] as const
+
+const PROCESS_FAULTS = ['pause', 'pauseMany', 'stutter', 'clockJump', 'kill', 'leave'] as const
+const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', 'longPause'] as const
+const SERVER_FAULTS = ['cutServer', 'oneSidedServerReset', 'loseServerReplies', 'killServer'] as const
+const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
+
+const inMemory = { size: 3, workloads: ['register', 'counter', 'insert', 'list', ...ROLE_WORKLOADS] } as const
+const onDisk = { ...inMemory, hasDirectory: true }
+const linearizable = { workloads: [...KEY_WORKLOADS, ...ROLE_WORKLOADS], guarantee: 'linearizable' } as const
+const onServer = { ...linearizable, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS] }
+
+export const SETUPS: Readonly<Record<string, Setup>> = {
+  'mesh-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
+  'mesh-memory': { ...inMemory, faults: PROCESS_FAULTS, guarantee: 'lossless' },
+  'mesh-memory-partitioned': { ...inMemory, faults: [...PROCESS_FAULTS, ...PARTITIONS], guarantee: 'convergent' },
+  'mesh-directory': { ...onDisk, faults: [...PROCESS_FAULTS, 'killAll', 'wipe'], guarantee: 'lossless' },
+  'mesh-directory-partitioned': { ...onDisk, faults: [...DURABLE_FAULTS, 'wipe'], guarantee: 'convergent' },
+  'mesh-members': {
+    ...linearizable,
+    size: 4,
+    members: [1, 2, 3],
+    hasDirectory: true,
+    faults: [...DURABLE_FAULTS, 'wipe', 'changeMembers'],
+  },
+  'server-postgres': { ...onServer, startServer: startPostgres },
+  'server-postgres-keep-none': { ...onServer, startServer: startPostgres, keep: 'none' },
+  'server-redis': { ...onServer, startServer: startRedis },
+  'server-redis-keep-none': { ...onServer, startServer: startRedis, keep: 'none' },
+  'server-nats': {
+    ...onServer,
+    startServer: startNats,
+    workloads: KEY_WORKLOADS,
+    faults: [...PROCESS_FAULTS, ...SERVER_FAULTS, 'longPause', 'killAll'],
+  },
+}
