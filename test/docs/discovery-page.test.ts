@@ -23,7 +23,7 @@ describe('docs/discovery.md', () => {
   it('has an entry for every event, and for every channel', () => {
     const events = membersOf('src/cluster/topology-reports.ts', 'TopologyEvents')
     const channels = Array.from(
-      read('src/cluster/topology-reports.ts').matchAll(/channel\('([^']+)'\)/g),
+      read('src/cluster/topology-reports.ts').matchAll(/channelWithoutContext\('([^']+)'\)/g),
       ([, name]) => name,
     )
     expect(cellsOf(page, 'Events').sort()).toEqual([...events, ...channels].sort())

@@ -232,6 +232,9 @@ describeTools('kubernetes', ['openssl'], () => {
     await using node = new Follower(pods(api), { self })
     await node.sees(A, B)
     await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
+    // An event proves that the watch has started for the client too. Until then, the clock would time out its request.
+    api.delete('b')
+    await node.sees(A)
     // No data arrives, not even the end of the watch.
     api.deafen()
     api.put(pod('c', '10.0.0.3'))
@@ -240,8 +243,8 @@ describeTools('kubernetes', ['openssl'], () => {
       node.clock.advance(100)
       expect(api.asked).toHaveLength(3)
     }, longWait)
-    expect(api.asked[2]?.query).toMatchObject({ watch: 'true', resourceVersion: '102' })
-    await node.sees(A, B, C)
+    expect(api.asked[2]?.query).toMatchObject({ watch: 'true', resourceVersion: '103' })
+    await node.sees(A, C)
   })
 
   it('reads the token for each request', async () => {
