@@ -1,14 +1,16 @@
 import { configDefaults, defineConfig, type TestProjectConfiguration, type TestUserConfig } from 'vitest/config'
-import { SkippedReporter } from './test/support/skipped-reporter.ts'
-import { findTaggedFiles } from './test/support/tagged-files.ts'
+import { ClosestFirstSequencer, TimeLimitReporter } from './test/runner/changed.ts'
+import { RetryReporter } from './test/runner/retry-reporter.ts'
+import { SeedReporter } from './test/runner/seed-reporter.ts'
+import { SkippedReporter } from './test/runner/skipped-reporter.ts'
+import { findTaggedFiles } from './test/runner/tagged-files.ts'
 
-const console = ['default', new SkippedReporter()] as const
-const isCi = process.env.CI === 'true'
 const report = process.env.TSUNAGI_TEST_REPORT
 
 const common = {
   tags: [
     { name: 'long', description: 'Left out of `npm test`, which must finish within five minutes.' },
+    { name: 'build', description: 'Uses the built package, so `npm run test:changed` leaves it out.' },
     {
       name: 'isolated',
       description: 'Mocks modules, or depends on process-wide state such as atom ids or a cold JIT.',
@@ -16,7 +18,10 @@ const common = {
     { name: 'phoenix', description: 'Needs the libraries of the Mix project in `test/interop/phoenix`.' },
   ],
   include: ['test/**/*.test.ts'],
-  setupFiles: process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : [],
+  setupFiles: [
+    './test/runner/retry-setup.ts',
+    ...(process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : []),
+  ],
   // Processes rather than threads, because tests send signals and start worker threads.
   pool: 'forks',
   // Each interop test starts one or two BEAM nodes.
@@ -24,8 +29,8 @@ const common = {
   // These catch hangs. A test that waits for something fails with its own message much earlier.
   testTimeout: 60_000,
   hookTimeout: 120_000,
-  // CI machines can stall for seconds. The report names the tests that needed the retry.
-  retry: isCi ? 1 : 0,
+  // Only for tests with real processes (see retry-setup.ts), and never in a search for rare failures with new seeds.
+  retry: process.env.CI === 'true' && !process.env.TSUNAGI_SEED ? 1 : 0,
   expect: { requireAssertions: true },
 } satisfies TestUserConfig
 
@@ -43,31 +48,46 @@ const fullSuite = {
 } satisfies TestUserConfig
 
 /**
- * Most files share a process, because importing and warming up the source for each file doubles the CPU time. CI pays
- * that cost, so that its results do not depend on the order of the files.
+ * Most files share a process, because importing and warming up the source for each file doubles the CPU time. The
+ * full suite pays that cost, so that its results do not depend on the order of the files.
  */
-function shortSuite(): TestUserConfig {
+function suiteWithout(...tags: string[]): TestUserConfig {
   // The tag filter alone would still import these files.
-  const exclude = [...configDefaults.exclude, ...findTaggedFiles('long')]
+  const exclude = [...configDefaults.exclude, ...tags.flatMap((tag) => findTaggedFiles(tag))]
   const isolated = findTaggedFiles('isolated')
-  const short = { ...common, tagsFilter: ['!long'] }
+  const short = { ...common, tagsFilter: tags.map((tag) => `!${tag}`) }
   const projects: TestProjectConfiguration[] = [
-    { test: { ...short, name: 'shared', exclude: [...exclude, ...isolated], isolate: isCi } },
+    { test: { ...short, name: 'shared', exclude: [...exclude, ...isolated], isolate: false } },
     { test: { ...short, name: 'isolated', include: isolated, exclude } },
   ]
   return { ...short, projects }
 }
 
-export default defineConfig(({ mode }) => {
-  // `npm test` runs in this mode.
-  const isShort = mode === 'short' && process.env.TSUNAGI_TEST !== 'all'
-  if (isShort) process.env.TSUNAGI_OTP ||= 'one'
-  return {
-    test: {
-      ...(isShort ? shortSuite() : fullSuite),
-      globalSetup: './test/support/global-setup.ts',
-      teardownTimeout: 10_000,
-      reporters: report === undefined ? [...console] : [...console, ['json', { outputFile: report }]],
-    },
+/** `npm test` runs in the mode `short`, and `npm run test:changed` in the mode `source`. */
+function selectSuite(mode: string): TestUserConfig {
+  if (mode === 'source') {
+    process.env.TSUNAGI_OTP = 'none'
+    return { ...suiteWithout('long', 'build'), sequence: { sequencer: ClosestFirstSequencer } }
   }
-})
+  if (mode === 'short' && process.env.TSUNAGI_TEST !== 'all') {
+    process.env.TSUNAGI_OTP ||= 'one'
+    return suiteWithout('long')
+  }
+  return fullSuite
+}
+
+export default defineConfig(({ mode }) => ({
+  test: {
+    ...selectSuite(mode),
+    globalSetup: './test/runner/global-setup.ts',
+    teardownTimeout: 10_000,
+    reporters: [
+      'default',
+      process.argv.includes('--changed') ? new TimeLimitReporter() : new SkippedReporter(),
+      new RetryReporter(),
+      new SeedReporter(),
+      ...(report === undefined ? [] : ['json']),
+    ],
+    outputFile: report === undefined ? {} : { json: report },
+  },
+}))

@@ -31,6 +31,9 @@ for (const [name, program] of Object.entries(threads)) {
   const output = await bundle({ [`threads/${name}`]: program }, { codeSplitting: false })
   texts[name] = output[0].code
 }
+// Tests that run from source need only the scripts above.
+if (process.argv.includes('--workers')) process.exit()
+
 const chunks = await bundle(Object.fromEntries([...entries, ...programs].map((name) => [name, name])), {}, [
   // Files that a module reads from the package directory when run from source are inlined into the build.
   replace('base/thread-programs.ts', `export const threadPrograms = ${JSON.stringify(texts)}`),

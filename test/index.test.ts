@@ -1,3 +1,4 @@
+/** @module-tag build */
 import { expect, it } from 'vitest'
 import { startNodeProcess } from './support/child.ts'
 

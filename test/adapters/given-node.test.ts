@@ -1,3 +1,4 @@
+/** @module-tag build */
 import 'reflect-metadata'
 import { once } from 'node:events'
 import { createServer } from 'node:http'

@@ -1,3 +1,4 @@
+/** @module-tag build */
 import { EventEmitter, once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

@@ -1,3 +1,4 @@
+/** @module-tag build */
 /** @module-tag isolated */
 import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'

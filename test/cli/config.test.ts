@@ -1,3 +1,4 @@
+/** @module-tag build */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { Folder } from '../config/folder.ts'

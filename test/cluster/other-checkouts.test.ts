@@ -1,3 +1,4 @@
+/** @module-tag build */
 import { mkdirSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'

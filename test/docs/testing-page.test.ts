@@ -1,3 +1,4 @@
+/** @module-tag build */
 import { describe, expect, it } from 'vitest'
 import { startNodeProcess } from '../support/child.ts'
 import { freePort } from '../support/otp.ts'

@@ -1,3 +1,4 @@
+/** @module-tag build */
 /** @module-tag isolated */
 import { describe, expect, it } from 'vitest'
 import { startNodeProcess } from '../support/child.ts'

@@ -1,7 +1,7 @@
 // Runs application scenarios with real processes. See README.md.
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
@@ -25,11 +25,12 @@ function exitWithUsage(problem) {
 Usage: node test/scenarios/run.mjs PACKAGE [SCENARIO ...] [OPTIONS]
 
   PACKAGE        a packed .tgz or a built checkout
-  SCENARIO       a name, in which * matches anything (default: all)
+  SCENARIO       a name, in which * matches anything, or "failures" (default: all)
   --sessions N   sessions to seed (default: 100000)
   --jobs N       jobs to seed (default: 20000)
   --repeat N     runs of each scenario (default: 1)
   --at-once N    concurrent runs (default: 1)
+  --shard I/N    only every Nth run, starting with the Ith
   --old PACKAGE  the build to upgrade from (default: the last release)
 
 Scenarios:
@@ -39,7 +40,9 @@ Scenarios:
 
 function parseCommandLine() {
   const defaults = { sessions: 100_000, jobs: 20_000, repeat: 1, 'at-once': 1 }
-  const options = Object.fromEntries([...Object.keys(defaults), 'old'].map((option) => [option, { type: 'string' }]))
+  const options = Object.fromEntries(
+    [...Object.keys(defaults), 'old', 'shard'].map((option) => [option, { type: 'string' }]),
+  )
   const { positionals, values } = parseArgs({ allowPositionals: true, options })
 
   const [path, ...patterns] = positionals
@@ -51,13 +54,26 @@ function parseCommandLine() {
     return value
   })
 
+  const [, index, count] = /^(\d+)\/(\d+)$/.exec(values.shard ?? '1/1')?.map(Number) ?? []
+  if (!(index >= 1 && index <= count)) throw new Error('--shard must look like 1/3')
+  const isInShard = (_run, position) => position % count === index - 1
+
   const selected = (patterns.length > 0 ? patterns : ['*']).flatMap((pattern) => {
+    if (pattern === 'failures') return Object.keys(failures)
     const expression = new RegExp(`^${pattern.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}$`)
     const matches = names.filter((name) => expression.test(name))
     if (matches.length === 0) throw new Error(`No scenario matches ${pattern}`)
     return matches
   })
-  return { path, oldPath: values.old, selected: [...new Set(selected)], size: { sessions, jobs }, repeat, atOnce }
+  return {
+    path,
+    oldPath: values.old,
+    selected: [...new Set(selected)],
+    size: { sessions, jobs },
+    repeat,
+    atOnce,
+    isInShard,
+  }
 }
 
 let commandLine
@@ -101,10 +117,12 @@ async function run(name, title, lane) {
 }
 
 const counts = { numPassedTests: 0, numFailedTests: 0 }
+const retried = []
 const pending = Array.from({ length: repeat }, (_, round) =>
   selected.map((name) => ({ name, title: repeat === 1 ? name : `${name} #${round + 1}` })),
 )
   .flat()
+  .filter(commandLine.isInShard)
   .values()
 
 async function runLane(lane) {
@@ -118,13 +136,21 @@ async function runLane(lane) {
 
     // CI retries a failure scenario once, because its latency limits depend on the machine. A deploy gets no second chance.
     const mayRetry = process.env.CI === 'true' && name in failures
-    const hasPassed = (await run(name, title, lane)) || (mayRetry && (await run(name, `${title} retry`, lane)))
+    let hasPassed = await run(name, title, lane)
+    if (!hasPassed && mayRetry) {
+      retried.push(`scenario ${title}`)
+      hasPassed = await run(name, `${title} retry`, lane)
+    }
     counts[hasPassed ? 'numPassedTests' : 'numFailedTests']++
   }
 }
 
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(130))
 await Promise.all(Array.from({ length: atOnce }, (_, lane) => runLane(lane)))
+for (const title of retried) {
+  console.log(`RETRIED ${title}`)
+  if (process.env.TSUNAGI_RETRY_LOG) appendFileSync(process.env.TSUNAGI_RETRY_LOG, `${title}\n`)
+}
 console.log(`${counts.numPassedTests} passed, ${counts.numFailedTests} failed`)
 
 // .ci/steps reads this subset of Vitest's JSON report.

@@ -32,6 +32,13 @@ process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
 })
 
+let started = 0
+
+/** How many processes this worker has started, and how many of them have exited. */
+export function countProcesses(): { started: number; exited: number } {
+  return { started, exited: started - running.size }
+}
+
 /** A child process whose stdout and stderr are read as lines. Disposal always kills it, even if it is stopped. */
 export class OsProcess implements AsyncDisposable {
   /** Lines of stdout and stderr so far, in the order of their arrival. */
@@ -51,6 +58,7 @@ export class OsProcess implements AsyncDisposable {
     const [program, ...rest] = [...withParent, file, ...args] as [string, ...string[]]
     this.#child = spawn(program, rest, { env: options.env, cwd: options.cwd, stdio: 'pipe' })
     running.add(this.#child)
+    started++
     this.#read(this.#child.stdout)
     this.#read(this.#child.stderr)
     // Ignore write errors from a process that has just exited; whatever the test is waiting for will report the exit.

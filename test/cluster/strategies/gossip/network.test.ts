@@ -1,3 +1,4 @@
+/** @module-tag build */
 import { execFileSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { OsProcess } from '../../../support/os-process.ts'

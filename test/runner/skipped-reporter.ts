@@ -1,5 +1,5 @@
 import type { Reporter, TestCase, TestModule, Vitest } from 'vitest/node'
-import { interopRequired } from './tools.ts'
+import { interopRequired } from '../support/tools.ts'
 
 /** A group whose title says why it was skipped. */
 const REASON = /\((?:left out, )?needs /
