@@ -16,10 +16,10 @@ concurrency:
 # The Ubuntu image is pinned, because setup-beam has no builds of older OTP releases for the newest image.
 jobs:
   everything:
-    name: All checks on Debian 12
+    name: Pull request checks on Debian 12
     runs-on: ubuntu-24.04
-    # .ci/run stops itself after 59 minutes, and needs a moment to print its summary.
-    timeout-minutes: 70
+    # .ci/run allows 30 minutes for installation and 20 for the checks, and then prints its summary.
+    timeout-minutes: 55
     container:
       image: node:20-bookworm
       # --init reaps orphaned processes, which tests would otherwise see as still running. --privileged is needed for
@@ -34,8 +34,8 @@ jobs:
         with:
           path: |
             /var/cache/tsunagi-node
-            /var/cache/tsunagi-released
-          key: builds-${{ hashFiles('.ci/run', 'scripts/released-setup.sh') }}
+            /var/cache/tsunagi-released*
+          key: builds-${{ hashFiles('.ci/steps', 'scripts/released-setup.sh') }}
       - run: .ci/run
 
   node:

@@ -9,10 +9,27 @@ permissions:
   contents: read
 
 jobs:
-  long:
-    name: Long checks on Debian 12
+  parts:
+    name: List the parts
     runs-on: ubuntu-24.04
-    timeout-minutes: 355
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "parts=$(.ci/long --list | jq -Rnc '[inputs]')" >> "$GITHUB_OUTPUT"
+
+  long:
+    name: ${{ matrix.part }}
+    needs: parts
+    runs-on: ubuntu-24.04
+    # .ci/long allows 30 minutes for installation and 20 for the part, and then prints its summary.
+    timeout-minutes: 55
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.parts) }}
     container:
       image: node:20-bookworm
       # --init reaps orphaned processes, which tests would otherwise see as still running. --privileged is needed for
@@ -27,10 +44,13 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/long
+      - run: .ci/long ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: scenario-logs
-          path: test/scenarios/.cache/*.log
+          name: logs-${{ matrix.part }}
+          path: |
+            test/scenarios/.cache/*.log
+            /tmp/tsunagi-history-*
+          if-no-files-found: ignore
           include-hidden-files: true
