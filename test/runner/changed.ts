@@ -34,7 +34,8 @@ export class TimeLimitReporter implements Reporter {
   onInit(vitest: Vitest): void {
     const stop = (): void => {
       this.#isOutOfTime = true
-      void vitest.cancelCurrentRun('time-limit')
+      // Vitest has no reason for a timeout. This one lets the running tests finish.
+      void vitest.cancelCurrentRun('keyboard-input')
     }
     setTimeout(stop, TIME_LIMIT_MS - performance.now()).unref()
   }
