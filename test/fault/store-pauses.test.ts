@@ -8,7 +8,7 @@ import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
 
 /** A round takes about 15 s, mostly asleep, so several clusters share the rounds. */
 const ROUNDS = Number(process.env.TSUNAGI_PAUSE_ROUNDS ?? 2)
-const CLUSTERS = Math.min(6, ROUNDS)
+const CLUSTERS = Math.min(8, ROUNDS)
 /** How long all nodes with the latest writes may be frozen. The rest of the 8 s is a margin for a loaded machine. */
 const MAX_OUTAGE_MS = 6000
 
@@ -51,6 +51,13 @@ async function freezeInWrite(node: StoreNode): Promise<void> {
   await node.process.waitForOutput(/^freezing$/, { from, timeout: 60_000 })
 }
 
+async function findLoader(nodes: readonly StoreNode[]): Promise<StoreNode> {
+  for (;;) {
+    for (const node of nodes) if (await node.run(({ store }) => store.status.role === 'loader')) return node
+    await Promise.all(nodes.map(catchUp))
+  }
+}
+
 async function resumeAfter(node: StoreNode, delayMs: number): Promise<void> {
   await sleep(delayMs)
   node.process.kill('SIGCONT')
@@ -59,16 +66,25 @@ async function resumeAfter(node: StoreNode, delayMs: number): Promise<void> {
 /** One node goes on alone, and is then frozen itself while the stale nodes resume. */
 const survivorFreezes: Round = async (nodes, random) => {
   const survivor = random.pick(nodes)
-  const others = nodes.filter((node) => node !== survivor)
-  const writer = random.pick(others)
-  await freezeInWrite(writer)
-  // If the writer were stopped just before it stops itself, it would do so after it is resumed.
-  for (const node of others) if (node !== writer) node.process.kill('SIGSTOP')
+  const loader = await findLoader(nodes)
+  // The loader freezes last. Otherwise an acknowledged write might exist only on nodes that stay frozen for too long.
+  for (const node of nodes) if (node !== survivor && node !== loader) node.process.kill('SIGSTOP')
+  if (loader !== survivor) await freezeInWrite(loader)
   await sleep(5000 + random.below(2000))
   await catchUp(survivor)
 
   survivor.process.kill('SIGSTOP')
   await Promise.all(nodes.map((node) => resumeAfter(node, random.below(node === survivor ? MAX_OUTAGE_MS : 2000))))
+}
+
+/** All nodes but one freeze for longer than a lease, while a write is on its way to them. */
+const majorityFreezes: Round = async (nodes, random) => {
+  const frozen = nodes.toSpliced(random.below(nodes.length), 1)
+  const writer = random.pick(frozen)
+  await freezeInWrite(writer)
+  // If the writer were stopped just before it stops itself, it would do so after it is resumed.
+  for (const node of frozen) if (node !== writer) node.process.kill('SIGSTOP')
+  await Promise.all(frozen.map((node) => resumeAfter(node, MAX_OUTAGE_MS)))
 }
 
 /** Each node freezes twice, at random times. */
@@ -94,7 +110,7 @@ async function runCluster(index: number) {
   await Promise.all(nodes.all.map((node) => node.run(startCounting)))
 
   for (let round = index; round < ROUNDS; round += CLUSTERS) {
-    await random.pick([survivorFreezes, survivorFreezes, overlappingFreezes])(nodes.all, random)
+    await random.pick([survivorFreezes, survivorFreezes, majorityFreezes, overlappingFreezes])(nodes.all, random)
     await Promise.all(nodes.all.map(catchUp))
   }
 

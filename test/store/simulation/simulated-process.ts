@@ -84,8 +84,8 @@ export class SimulatedProcess {
   request = 0
   /** Events that came while the process was paused, each with the peer whose connection it came from. */
   readonly held: { readonly run: () => void; readonly from?: string | undefined }[] = []
-  /** The process pauses when it is about to send its next message. */
-  pausesBeforeSend = false
+  /** The process pauses in the middle of a turn, once it has sent this many more messages. */
+  sendsUntilPause = Number.POSITIVE_INFINITY
   flushing = false
   /** Increases each time the next regular tick is scheduled. Only the latest schedule fires. */
   ticks = 0

@@ -182,9 +182,9 @@ export class StoreSimulation {
     process.paused = true
   }
 
-  /** Pauses a process in the middle of a turn: its replica has acted, but the messages have not been sent. */
-  pauseBeforeSend(process: SimulatedProcess): void {
-    process.pausesBeforeSend = true
+  /** Pauses a process in the middle of a turn: its replica has acted, but only `sent` more messages get out. */
+  pauseBeforeSend(process: SimulatedProcess, sent = 0): void {
+    process.sendsUntilPause = sent
   }
 
   /**
@@ -193,7 +193,7 @@ export class StoreSimulation {
    */
   resume(process: SimulatedProcess, order: 'arrival' | 'source' = 'arrival'): void {
     process.paused = false
-    process.pausesBeforeSend = false
+    process.sendsUntilPause = Number.POSITIVE_INFINITY
     process.resumedAt = this.now
     this.#act(process)
 
@@ -294,9 +294,14 @@ export class StoreSimulation {
 
   #act(process: SimulatedProcess): void {
     const actions = process.replica.actions
-    if (process.pausesBeforeSend && actions.some(({ kind }) => kind === 'send')) return this.pause(process)
     process.replica.actions = []
-    for (const action of actions) this.#do(process, action)
+    for (const [index, action] of actions.entries()) {
+      if (action.kind === 'send' && process.sendsUntilPause-- <= 0) {
+        process.replica.actions.unshift(...actions.slice(index))
+        return this.pause(process)
+      }
+      this.#do(process, action)
+    }
   }
 
   #do(process: SimulatedProcess, action: Action): void {
