@@ -4,6 +4,7 @@ import { CallProcessor, type CallProcessorHost } from '../../src/store/service/c
 import type { DraftChanges } from '../../src/store/service/draft.ts'
 import { noted, unchanged } from '../../src/store/service/reply-wrappers.ts'
 import type { Term } from '../../src/term/index.ts'
+import { ContextProbe } from '../support/context-probe.ts'
 
 /** An instance that keeps its state in a map, and commits writes only when the test allows it. */
 function scene(handle: (processor: CallProcessor, request: Term) => unknown, stored = new Map<string, Term>()) {
@@ -64,6 +65,21 @@ describe('the call processor', () => {
     second.call(1)
     second.turn()
     expect([second.answers, second.stored.get('count')]).toEqual([[[1, 'recalled short']], 1])
+  })
+
+  it("rebuilds a reply outside the caller's async context", async () => {
+    using probe = new ContextProbe()
+    const first = scene((processor) => noted(count(processor), 'token'))
+    first.call(1)
+    first.turn()
+    first.store()
+    const { call, host, turn } = scene(count, first.stored)
+    host.recall = probe.none('recall')
+    probe.as('acme', () => {
+      call(1)
+      turn()
+    })
+    await probe.verify()
   })
 
   it('does not reply from a state that a merge has replaced, even before it is told of the change', () => {
