@@ -70,10 +70,10 @@ export class ConflictWarnings {
 }
 
 /**
- * Returns the key as a log may show it, or undefined if it may be a session id. Sessions are also recognized by their
+ * Returns the key as a log or a report may show it, or undefined if it may be a session id. Sessions are also recognized by their
  * `cookie` field, because their store can have any name, and this node may not run the session adapter.
  */
-function loggableKey(store: string, { key, bytes }: DiscardedWrite): string | undefined {
+export function loggableKey(store: string, { key, bytes }: DiscardedWrite): string | undefined {
   if (ACTOR_KEY.test(key)) {
     const prefix = key.split(':', 2).join(':')
     return (SECRET_NAME.test(prefix) ? `${prefix}:…` : key).slice(0, MAX_SAMPLE_LENGTH)

@@ -7,6 +7,7 @@ import type { LocalNodeEvents } from '../../kernel/local-node.ts'
 import type { ConnectError } from '../../link/errors.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { PubSubEvents } from '../../pubsub/pubsub-reports.ts'
+import { loggableKey } from '../../store/conflict-warnings.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreEvents } from '../../store/store-core.ts'
 import { truncate } from '../shape.ts'
@@ -235,11 +236,15 @@ export class JournalWriter {
         if (loader === undefined) add('warning', 'has no loader')
         else add('info', `now has ${loader} as its loader`)
       },
-      conflict: ({ key }) => add('warning', 'discarded a conflicting value', key),
+      conflict: ({ service, key, discarded, kept }) => {
+        const owner = service === undefined ? store.name : `${store.name}/${service}`
+        add('warning', 'discarded a conflicting value', loggableKey(owner, { key, bytes: (discarded ?? kept)?.bytes }))
+      },
       failed: (error) => add('error', 'cannot accept writes', error.message),
       recovered: () => add('good', 'accepts writes again'),
       'refresh-failed': (key, error) => {
-        add('warning', `could not recompute ${key}`, errorMessage(error))
+        const shown = loggableKey(store.name, { key, bytes: undefined }) ?? 'a value'
+        add('warning', `could not recompute ${shown}`, errorMessage(error))
       },
     })
   }
