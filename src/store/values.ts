@@ -182,6 +182,8 @@ export class Values {
         rejectUnknownOptions(compute, READ_OPTIONS)
         return this.get(key, undefined as never, compute)
       }
+      // A hit never looks at `compute`, so this mistake would silently read the local copy.
+      if ((compute as unknown) === 'strict') throw new OptionError('options', compute, "{ consistent: 'strict' }")
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
 
       return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
@@ -235,7 +237,7 @@ export class Values {
    *
    * @param entries key-value pairs. An optional third element, `{ ttl, stale }`, overrides those options for one entry
    */
-  putMany(entries: NonNullable<Changes['put']>, options?: UpdateOptions): Promise<Version | undefined> {
+  putMany(entries: NonNullable<Changes<Sendable>['put']>, options?: UpdateOptions): Promise<Version | undefined> {
     return this.write({ put: entries }, options)
   }
 
@@ -247,7 +249,7 @@ export class Values {
    * @example
    * await store.write({ put: [['done.17', result]], delete: ['waiting.17'] })
    */
-  async write(changes: Changes, options: UpdateOptions = {}): Promise<Version | undefined> {
+  async write(changes: Changes<Sendable>, options: UpdateOptions = {}): Promise<Version | undefined> {
     rejectUnknownOptions(changes, ['put', 'delete'])
     rejectUnknownOptions(options, UPDATE_OPTIONS)
     resolveLifetime(this.#core, options)

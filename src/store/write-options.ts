@@ -1,7 +1,7 @@
 import { OptionError } from '../base/errors.ts'
 import { duration, integer, rejectUnknownOptions, withoutUndefined } from '../base/options.ts'
 import { WAIT_OPTIONS } from '../base/wait.ts'
-import type { Term } from '../term/index.ts'
+import type { Sendable, Term } from '../term/index.ts'
 import type { ComputeOptions } from './computations.ts'
 import type { Lifetime, Put, SubmitOptions } from './engine.ts'
 import type { Key } from './keys.ts'
@@ -20,9 +20,9 @@ export interface WriteLifetime extends Omit<Lifetime, 'ttl'> {
   readonly ttl?: number | 'keep' | undefined
 }
 
-/** The changes that `store.write` applies atomically. */
-export interface Changes {
-  readonly put?: Iterable<readonly [key: Key, value: Term, lifetime?: WriteLifetime]>
+/** The changes that `store.write` applies atomically. `Value` is the type of the values to write. */
+export interface Changes<Value extends Sendable = Term> {
+  readonly put?: Iterable<readonly [key: Key, value: Value, lifetime?: WriteLifetime]>
   readonly delete?: Iterable<Key>
 }
 

@@ -171,3 +171,10 @@ for (const kind of [POSTGRES, REDIS]) {
     })
   })
 }
+
+it("rejects 'strict' in place of the options, even if the key has a value", async () => {
+  await using cluster = await startCluster(1)
+  const store = cluster.nodes[0].store()
+  await store.put('user', 'Ada')
+  await expect(store.get('user', 'strict' as never)).rejects.toThrow("{ consistent: 'strict' }")
+})
