@@ -420,9 +420,16 @@ var defaultLimits = Object.freeze(defaults);
 var warnings = new Set();
 function warnAboutUnknownOptions(options, known, of) {
 	if (options === void 0) return;
+	if (typeof options !== "object") return warnAboutNonObject(options, known, of);
 	const unknown = Object.keys(options).filter((name) => !known.includes(name));
 	if (unknown.length === 0) return;
-	const warning = `${of}: there is no such option, and it is ignored: ${unknown.map((name) => `${name} (${hintFor(name, known, "")})`).join(", ")}`;
+	warnOnce(`${of}: there is no such option, and it is ignored: ${unknown.map((name) => `${name} (${hintFor(name, known, "")})`).join(", ")}`);
+}
+function warnAboutNonObject(given, known, of) {
+	const type = given instanceof Date ? "Date" : typeof given;
+	warnOnce(`${of}: expected an object such as { ${known.join(", ")} }, got a ${type}, which is ignored`);
+}
+function warnOnce(warning) {
 	if (warnings.has(warning) || warnings.size === 1e3) return;
 	warnings.add(warning);
 	process.emitWarning(warning, { code: "TSUNAGI_UNKNOWN_OPTION" });
@@ -1065,7 +1072,20 @@ var VIEW_CLASSES = new Map([
 	"Float32Array",
 	"Float64Array"
 ].map((name) => [name, Reflect.get(globalThis, name)]));
-var unmarkedEmptyMaps = new WeakSet();
+var Extension = class {
+	constructor(target) {
+		return target;
+	}
+};
+var UnmarkedMaps = class UnmarkedMaps extends Extension {
+	#isMember = true;
+	static add(map) {
+		new UnmarkedMaps(map);
+	}
+	static has(map) {
+		return #isMember in map;
+	}
+};
 function nonFiniteAtom(value) {
 	if (Number.isNaN(value)) return NAN;
 	return value > 0 ? INFINITY : NEGATIVE_INFINITY;
@@ -1302,6 +1322,7 @@ function shortAscii(bytes, at, length) {
 // src/term/decoder.ts
 var float$1 = new DataView(new ArrayBuffer(8));
 var LARGE_BINARY_BYTES = 4096;
+var HEAP_BINARY_BYTES = 64;
 var MAX_BIG_BYTES = 2 ** 27 - 1;
 var PROTO_KEY = atom("__proto__");
 var SET_MEMBERS_FIELD = atom("map");
@@ -1480,8 +1501,8 @@ var Decoder = class {
 		}
 		if (kind === 109 && this.#binaries !== "string") {
 			const length = this.u32();
-			const value = this.#bytes(this.#consume(length), length);
-			return isTwice ? asBuffer(value) : value;
+			const at = this.#consume(length);
+			return isTwice && this.#binaries !== "bytes" ? this.#buffer(at, length) : this.#bytes(at, length);
 		}
 		this.position--;
 		if (isIntegerTag(kind)) return BigInt(this.#term(depth));
@@ -1559,8 +1580,13 @@ var Decoder = class {
 		return this.#bytes(at, length);
 	}
 	#bytes(at, length) {
-		const copy = this.#copy(at, length);
-		return this.#binaries === "buffer" ? Buffer.from(copy.buffer, copy.byteOffset, length) : copy;
+		return this.#binaries === "buffer" ? this.#buffer(at, length) : this.#copy(at, length);
+	}
+	#buffer(at, length) {
+		if (length > HEAP_BINARY_BYTES) return asBuffer(this.#copy(at, length));
+		const copy = Buffer.alloc(length);
+		for (let i = 0; i < length; i++) copy[i] = this.bytes[at + i];
+		return copy;
 	}
 	#copy(at, length) {
 		const { bytes } = this;
@@ -1681,7 +1707,7 @@ var Decoder = class {
 		if (this.#maps === "map") {
 			if (pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth);
 			const map = this.#fillMap(new Map(), pairs, depth);
-			if (pairs === 0) unmarkedEmptyMaps.add(map);
+			UnmarkedMaps.add(map);
 			return map;
 		}
 		const result = {};
@@ -2232,7 +2258,7 @@ var Encoder = class {
 		if (value instanceof ImproperList) {
 			out.tag32(108, value.elements.length);
 			this.#elements(value.elements, depth);
-			return this.#term(value.tail, depth + 1);
+			return isBytes(value.tail) ? this.#bytes(value.tail, false) : this.#term(value.tail, depth + 1);
 		}
 		if (value instanceof ExternalFun) {
 			const { arity } = value;
@@ -2250,10 +2276,13 @@ var Encoder = class {
 		if (struct !== void 0) return this.#struct(struct, depth);
 		throw new EncodeError(`an instance of ${value.constructor?.name ?? "an unknown class"} has no Erlang form`);
 	}
-	#bytes(value) {
+	#bytes(value, keepsBuffer = Buffer.isBuffer(value)) {
 		const out = this.out;
-		const keepsBuffer = this.#isExact && Buffer.isBuffer(value);
-		if (this.markBytes && value.length > 0 && !keepsBuffer) {
+		if (this.markBytes && keepsBuffer) {
+			out.tag32(108, 0);
+			out.tag32(108, 0);
+			out.tag32(109, value.length);
+		} else if (this.markBytes && value.length > 0) {
 			out.tag32(77, value.length);
 			out.u8(8);
 		} else {
@@ -2318,7 +2347,7 @@ var Encoder = class {
 		bytes[position + 4] = pairs;
 	}
 	#map(value, depth) {
-		if (this.#isExact ? hasOnlyAtomKeys(value) : value.size === 0 && this.marks === "all" && !unmarkedEmptyMaps.has(value)) this.#mark(2);
+		if (hasOnlyAtomKeys(value) && (this.#isExact || this.marks === "all" && !UnmarkedMaps.has(value))) this.#mark(2);
 		this.#pairs(value, depth);
 	}
 	#pairs(value, depth) {
