@@ -41,7 +41,8 @@ export class DiscardedChanges {
     const seal = sealKey(service, head)
     let [writes, size]: [Put[], number] = [[], 0]
     for (const { key, bytes } of changeSetEntries(seal, changes)) {
-      writes.push({ kind: 'put', key, value: bytes.subarray(TERM_HEADER_BYTES) })
+      // A `Buffer` would be stored with a longer header than a change has.
+      writes.push({ kind: 'put', key, value: new Uint8Array(bytes.subarray(TERM_HEADER_BYTES)) })
       size += bytes.length
       if (key !== seal && writes.length < BATCH_KEYS && size < BATCH_BYTES) continue
 
