@@ -55,7 +55,8 @@ function suiteWithout(...tags: string[]): TestUserConfig {
   // The tag filter alone would still import these files.
   const exclude = [...configDefaults.exclude, ...tags.flatMap((tag) => findTaggedFiles(tag))]
   const isolated = findTaggedFiles('isolated')
-  const short = { ...common, tagsFilter: tags.map((tag) => `!${tag}`) }
+  // Short tests often wait for a timer, so a third worker keeps two cores busy.
+  const short = { ...common, maxWorkers: 3, tagsFilter: tags.map((tag) => `!${tag}`) }
   const projects: TestProjectConfiguration[] = [
     { test: { ...short, name: 'shared', exclude: [...exclude, ...isolated], isolate: false } },
     { test: { ...short, name: 'isolated', include: isolated, exclude } },

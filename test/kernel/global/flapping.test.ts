@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import type { Pid } from '../../../src/term/index.ts'
 import { seed } from '../../support/seed.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { Version } from '../../../src/store/version.ts'
 import { seed } from '../../support/seed.ts'

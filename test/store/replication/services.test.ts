@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
 import { checkService } from '../simulation/service-checker.ts'
