@@ -5,7 +5,13 @@ import type { EngineContext, ReadyOptions } from '../engine.ts'
 import type { Message } from '../replication/messages.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
-import { defaultTimeout, silentPeerTimeout } from '../timeout.ts'
+import { defaultTimeout } from '../timeout.ts'
+
+/**
+ * The wait for unresponsive peers expires this long before calls time out, so that a frozen peer does not fail every
+ * startup.
+ */
+const TIMEOUT_MARGIN_MS = 2_000
 
 /** How long a new member waits to reach the rest: DNS may cache an old address, and a failed dial backs off. */
 const MEMBERS_TIMEOUT_MS = DISCOVERY_TIMEOUT_MS + 10_000
@@ -49,7 +55,7 @@ export class StoreReadiness {
     if (surroundings.discovery === 'unanswered') awaited.push('discovery')
 
     if (awaited.length === 0) return false
-    if (clock.now() - since < silentPeerTimeout(options)) return true
+    if (clock.now() - since < defaultTimeout(options) - TIMEOUT_MARGIN_MS) return true
 
     const what = `store ${name} continues without a response from ${awaited.join(', ')}`
     logger.warn({ store: name }, `${what}; data on nodes that respond later will be merged`)

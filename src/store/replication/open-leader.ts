@@ -41,13 +41,13 @@ export class OpenLeader extends LogLeader {
   readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
   #isSealed = false
 
-  constructor(replica: OpenLeaderContext, awaited: Iterable<string>, predecessor: string | undefined, waitMs: number) {
+  constructor(replica: OpenLeaderContext, awaited: Iterable<string>, predecessor: string | undefined) {
     super(replica, { acceptsWrites: true, termStart: 0, unanimous: false })
     const { now, options, punctuality } = replica
     this.#handover = new Handover(punctuality, options.heartbeat, now)
     this.#predecessor = predecessor
     this.#awaited = new Set(awaited)
-    this.#awaitedUntil = now + waitMs
+    this.#awaitedUntil = now + options.lease
   }
 
   get ready(): boolean {
@@ -97,10 +97,10 @@ export class OpenLeader extends LogLeader {
     }
   }
 
-  /** Keeps the leader from being ready until it has this node's data, or has waited for a `lease`. */
+  /** Keeps the leader from being ready until it has this node's data, for at most one `lease`. */
   awaitData(peer: string): void {
     this.#awaited.add(peer)
-    this.#awaitedUntil = Math.max(this.#awaitedUntil, this.replica.now + this.replica.options.lease)
+    this.#awaitedUntil = this.replica.now + this.replica.options.lease
   }
 
   /** Entries are applied immediately. */

@@ -1,4 +1,3 @@
-import { silentPeerTimeout } from '../timeout.ts'
 import type { Version } from '../version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
 import { HandoverAcceptance, handoverMessages } from './handover.ts'
@@ -223,15 +222,8 @@ export class OpenReplica extends MergingReplica {
     if (leaderSilenceMs >= lease && !this.#guard.mustReadFirst(this.now, leaderSilenceMs)) {
       this.#guard.leaderLost(this.now)
       this.doubtPendingWrites()
-      const silent = this.nodes.filter((peer) => silence(peer) >= lease / 2)
-      // A leader can freeze between two sends, so a silent majority may have committed a write that never arrived here.
-      // Stale nodes may not have counted toward that majority.
-      const hasStalePeer = [...this.peers.values()].some(hasStaleRank)
-      const isMajority = silent.length > (hasStalePeer ? 1 : Math.max(1, (this.peers.size + 1) / 2))
-      const firstProbedAt = this.now - lease / 2 + heartbeat
-      if (isMajority && !this.#guard.isStale) this.#guard.fellBehind(firstProbedAt)
-
-      for (const peer of silent) {
+      for (const peer of this.peers.keys()) {
+        if (silence(peer) < lease / 2) continue
         this.#guard.peerFellSilent(this.now - silence(peer) + heartbeat)
         this.#unresponsive.add(peer)
         this.#clearLeaderFlag(peer)
@@ -429,8 +421,6 @@ export class OpenReplica extends MergingReplica {
       this,
       withData.map(({ name }) => name),
       predecessor,
-      // If the last leader is frozen, one of these nodes may have the only other copy of a write.
-      this.#unresponsive.size > 0 ? silentPeerTimeout(this.options) : this.options.lease,
     )
     if (this.#isSealed) this.leading.seal()
 

@@ -4,8 +4,10 @@ import { Scene } from './scene.ts'
 
 const increment = { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 } as const
 
-it.each([0, 2300, 4500])(
-  'a write survives if the loader freezes between two sends, and the only other copy freezes %d ms later',
+// The successor cannot tell this from a dead machine. Waiting 8 s for the frozen nodes would save the write, but would
+// make writes time out after every such failure.
+it.each([0, 2300])(
+  'a lost write is reported if the loader freezes between two sends, and the only other copy freezes %d ms later',
   (delayMs) => {
     let awaitsPeers = (_since: number): boolean => false
     const sources = () => ({ awaitsPeers: (since: number) => awaitsPeers(since), awaitsDirectories: () => false })
@@ -30,6 +32,7 @@ it.each([0, 2300, 4500])(
     scene.run(20_000)
 
     scene.expectEqual()
-    expect(decode(writer.replica.table.read('n')?.bytes as Uint8Array)).toBe(2)
+    expect(decode(writer.replica.table.read('n')?.bytes as Uint8Array)).toBe(1)
+    expect(scene.conflicts).not.toEqual([])
   },
 )

@@ -108,7 +108,7 @@ class Pauses implements SimulationObserver {
     this.#report.pauses++
     this.#resumesAt.set(process, simulation.now + random.below(random.pick([4000, 8000, 20_000])))
     if (random.chance(0.5)) simulation.pause(process)
-    else simulation.pauseBeforeSend(process, random.below(3))
+    else simulation.pauseBeforeSend(process)
   }
 
   #resumeDue(processes: readonly SimulatedProcess[]): void {
@@ -116,17 +116,9 @@ class Pauses implements SimulationObserver {
     const { maxOutageMs = MAX_OUTAGE_MS } = this.#options
     for (const [process, at] of this.#resumesAt) if (at <= now) this.#resume(process)
 
-    // A process can freeze with an acknowledgment that it has decided on but not delivered. The 8 s apply to that too.
-    for (const action of processes.flatMap(({ replica }) => replica.actions)) {
-      if (action.kind === 'settled') this.#committed(action.outcome.version)
-    }
     const current = processes.filter(({ replica }) => !this.#latest || replica.table.vector.covers(this.#latest))
     if (current.some(({ paused }) => !paused)) this.#availableAt = now
     else if (now - this.#availableAt >= maxOutageMs) this.#resume(this.#random.pick(current))
-  }
-
-  #committed(version: Version): void {
-    if (this.#latest === undefined || version.compare(this.#latest) > 0) this.#latest = version
   }
 
   #resume(process: SimulatedProcess): void {
@@ -175,11 +167,7 @@ class Pauses implements SimulationObserver {
     if (outcome.changed.length === 0) return
     this.#reads.settled(process, request, outcome.version)
     this.#report.acknowledged++
-    this.#committed(outcome.version)
-    // If the loader has frozen between two sends, this node may have the only other copy.
-    if (this.#simulation.processes.get(process.replica.leader ?? '')?.paused) {
-      this.#simulation.at(this.#random.below(5000), () => this.#pause(process))
-    }
+    if (this.#latest === undefined || outcome.version.compare(this.#latest) > 0) this.#latest = outcome.version
     if (written === undefined) return
 
     const sum = Number(decode(written))
