@@ -45,4 +45,8 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
   ])('expose a loader that %s', (_name, options) => {
     expect(() => countReads(DETECTION_RUNS, options)).toThrow('a stale read')
   })
+
+  it('are linearizable while a loader that trusts its lease is being removed from the members', () => {
+    expect(checkReads({ seed: 2141417662, trustsLease: 'openly' })).toBeGreaterThan(0)
+  })
 })

@@ -1,6 +1,7 @@
 import type { Outcome } from '../../../src/store/replication/log.ts'
 import { LogLeader } from '../../../src/store/replication/log-leader.ts'
 import type { Message } from '../../../src/store/replication/messages.ts'
+import type { VoterReplica } from '../../../src/store/replication/voter-replica.ts'
 import { Random } from '../../support/random.ts'
 import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
@@ -75,8 +76,8 @@ class ReadSchedule implements SimulationObserver {
     if (this.#random.chance(0.3)) {
       const write = { key: 'key', bytes: Buffer.from('value'), ttl: undefined, stale: 0, expected: undefined }
       this.#simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
-    } else if (this.#options.trustsLease !== 'openly' || !this.#simulation.members?.includes(process.name)) {
-      // Version 0.4.0 has no strict reads, so its members only serve them.
+    } else if (this.#options.trustsLease !== 'openly' || !(process.replica as VoterReplica).members.includesSelf) {
+      // Version 0.4.0 has no strict reads, so its members only serve them. A removed member is one until it restarts.
       this.#reads.read(process)
     }
   }
