@@ -63,7 +63,7 @@ async function resumeAfter(node: StoreNode, delayMs: number): Promise<void> {
   node.process.kill('SIGCONT')
 }
 
-/** One node goes on alone, and is then frozen itself while the stale nodes resume. */
+/** One node continues alone, and is then frozen itself while the stale nodes resume. */
 const survivorFreezes: Round = async (nodes, random) => {
   const survivor = random.pick(nodes)
   const loader = await findLoader(nodes)

@@ -209,7 +209,7 @@ export class Bucket {
    * Brings the entire local copy up to date.
    *
    * A server that is cut off from the other replicas keeps reporting its own state, at first even as the leader. Only a
-   * write proves that a majority agrees, so a strict read of a replicated bucket waits for a marker of its own.
+   * write proves that a majority agrees, so a strict read of a replicated bucket writes a marker and waits for it.
    *
    * @throws StoreError `ERR_NO_LOADER`; nats.js errors
    */

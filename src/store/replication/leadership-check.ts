@@ -14,7 +14,7 @@ interface Probes {
  * section 6.4). Its lease cannot prove that, because a voter that sees its connection close votes again at once, and
  * the leader may not have seen the close.
  *
- * A round is identified by a timestamp above that of every append sent so far. Followers of all versions echo the
+ * A round is identified by a timestamp later than every append sent so far. Followers of all versions echo the
  * timestamp of the last append, so an echo of at least this value was sent after the round began. Only the order of
  * the timestamps matters, and so clock drift is harmless.
  */

@@ -294,7 +294,7 @@ type Value = Pick<MergeEntry, 'key' | 'bytes' | 'origin'>
  */
 function isDuplicate(lost: Value, kept: Value, loser: AppliedRequests, winner: AppliedRequests): boolean {
   if (lost.bytes === undefined || kept.bytes === undefined || Buffer.compare(lost.bytes, kept.bytes) !== 0) return false
-  // Reserved keys, such as those of functions, never depend on their previous value.
+  // Reserved keys, such as function keys, never depend on their previous value.
   if (lost.origin.equals(kept.origin) || lost.key.startsWith('\0')) return true
   if (!winner.isOver(loser.requestOf(lost.origin))) return false
   // The sum that a resent increment wrote can include increments that only the losing side has applied.

@@ -322,7 +322,7 @@ export class ScheduleFaults {
   }
 
   /**
-   * Adds or removes a member with a rolling restart, while other faults go on. Lists may differ by only one name, so a
+   * Adds or removes a member with a rolling restart, while other faults continue. Lists may differ by only one name, so a
    * schedule has at most one change. Returns whether it has begun.
    */
   #changeMembers(): boolean {
