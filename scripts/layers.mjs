@@ -4,7 +4,13 @@ import { readFileSync, writeFileSync } from 'node:fs'
 
 /** Stands for the composition root: `src/index.ts` and `src/tsunagi*.ts`. */
 const ROOT = 'tsunagi'
-const UP_TO_NATS = ['base', 'term', 'epmd', 'link', 'process', 'node', 'kernel', 'cluster', 'pubsub', 'store', 'nats']
+const UP_TO_KERNEL = ['base', 'term', 'process', 'kernel']
+const UP_TO_ROLES = [...UP_TO_KERNEL, 'engine', 'key-value', 'roles']
+const UP_TO_STORE = [...UP_TO_ROLES, 'services', 'functions', 'backup', 'store']
+/** Everything below `actors`, except for the engines. */
+const CORE = [...UP_TO_STORE, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
+const ENGINES = ['engine-embedded', 'engine-database', 'engine-nats']
+const EMBEDDED_ENGINE = '../**/engine-embedded/embedded-engine.ts'
 const SCHEMA = '@standard-schema/spec'
 const PUBLIC_ENTRIES = ['../{pubsub,store}/index.ts']
 
@@ -16,23 +22,34 @@ const LAYERS = {
   link: { layers: ['base', 'term'] },
   process: { layers: ['base', 'term'], packages: [SCHEMA] },
   node: { layers: ['base', 'term', 'epmd', 'link', 'process'] },
-  kernel: { layers: ['base', 'term', 'link', 'process', 'node'], packages: [SCHEMA] },
+  kernel: { layers: ['base', 'term', 'link', 'process', 'node', 'calls'], packages: [SCHEMA] },
+  calls: { layers: [...UP_TO_KERNEL, 'link', 'node'], packages: [SCHEMA] },
   cluster: { layers: ['base', 'term', 'node', 'kernel'], packages: ['postgres', '@kubernetes/client-node'] },
-  pubsub: { layers: ['base', 'term', 'process', 'kernel'], packages: [SCHEMA] },
-  store: { layers: ['base', 'term', 'process', 'kernel'], packages: [SCHEMA, 'acorn', 'eslint-scope'] },
-  nats: { layers: ['base', 'term', 'pubsub', 'store'], packages: ['@nats-io/*'] },
-  servers: {
-    layers: ['base', 'term', 'store'],
+  pubsub: { layers: UP_TO_KERNEL, packages: [SCHEMA] },
+  engine: { layers: ['base', 'term', 'kernel'] },
+  'engine-embedded': { layers: [...UP_TO_KERNEL, 'engine'] },
+  'engine-nats': { layers: ['base', 'term', 'pubsub', 'engine'], packages: ['@nats-io/*'] },
+  'engine-database': {
+    layers: ['base', 'term', 'engine'],
     files: ['../../cluster/strategies/postgres-database.ts'],
     packages: ['ioredis'],
   },
-  actors: { layers: ['base', 'term', 'process', 'kernel', 'pubsub', 'store'] },
+  'key-value': { layers: ['base', 'term', 'engine'], files: ['../store/store-options.ts'], packages: [SCHEMA] },
+  roles: {
+    layers: ['base', 'term', 'engine', 'key-value'],
+    files: ['../store/store-options.ts', '../store/stalled-work.ts'],
+  },
+  services: { layers: UP_TO_ROLES },
+  functions: { layers: ['base', 'term', 'engine'], packages: ['acorn', 'eslint-scope'] },
+  backup: { layers: [...UP_TO_ROLES, 'functions'] },
+  store: { layers: UP_TO_STORE, files: [EMBEDDED_ENGINE] },
+  actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },
   observe: {
-    layers: [...UP_TO_NATS, 'actors'],
+    layers: [...CORE, 'actors'],
     packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'],
   },
   serve: { layers: ['base', 'term'] },
-  'elixir-client': { layers: ['base', 'term', 'kernel'] },
+  'elixir-client': { layers: ['base', 'term', 'kernel', 'calls'] },
   adapters: {
     layers: ['base', 'term', ROOT],
     files: PUBLIC_ENTRIES,
@@ -46,10 +63,11 @@ const LAYERS = {
     ],
   },
   bullmq: { layers: ['base', 'term', ROOT], files: PUBLIC_ENTRIES, packages: ['bullmq'] },
-  testing: { layers: [...UP_TO_NATS, 'observe', ROOT] },
+  testing: { layers: [...CORE, 'observe', ROOT] },
   config: { layers: ['base', 'term', 'cluster', ROOT] },
   cli: {
-    layers: [...UP_TO_NATS, 'observe', 'serve', 'testing', 'config', 'elixir-client', ROOT],
+    layers: [...CORE, 'observe', 'serve', 'testing', 'config', 'elixir-client', ROOT],
+    files: [EMBEDDED_ENGINE, '../../engine-embedded/disk/*'],
     packages: ['commander', 'pino'],
   },
 }
@@ -89,7 +107,7 @@ const overrides = [
   override(
     'src/*.ts',
     {
-      group: [`./${layersExcept([...UP_TO_NATS, 'servers', 'actors', 'observe'])}/**`, '../**'],
+      group: [`./${layersExcept([...CORE, ...ENGINES, 'actors', 'observe'])}/**`, './**/replication/**', '../**'],
       message: 'The composition root may import the layers up to observe. See scripts/layers.mjs.',
     },
     onlyPackages('the composition root', []),

@@ -3,7 +3,7 @@ import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { errorMessage, OptionError } from './base/errors.ts'
 import { redactUrlsIn } from './base/redact.ts'
-import { checkStoreDefaults, inheritDefaults, type StoreDefaults } from './store/setup/store-defaults.ts'
+import { checkStoreDefaults, inheritDefaults, type StoreDefaults } from './store/store-defaults.ts'
 
 type ReadUrl = (url: string) => Promise<StoreDefaults> | StoreDefaults
 
@@ -64,12 +64,12 @@ function urlScheme(url: string): string {
 }
 
 async function readPostgresUrl(url: string): Promise<StoreDefaults> {
-  const { postgres } = await import('./servers/postgres/index.ts')
+  const { postgres } = await import('./engine-database/postgres/index.ts')
   return { engine: postgres(url) }
 }
 
 async function readRedisUrl(url: string): Promise<StoreDefaults> {
-  const { redis } = await import('./servers/redis/index.ts')
+  const { redis } = await import('./engine-database/redis/index.ts')
   return { engine: redis(url) }
 }
 
@@ -80,7 +80,7 @@ async function readNatsUrl(url: string): Promise<StoreDefaults> {
   const [user, pass] = [urls[0]?.username ?? '', urls[0]?.password ?? ''].map(decodeURIComponent) as [string, string]
   const credentials = pass !== '' ? { user, pass } : user !== '' ? { token: user } : {}
 
-  const { nats } = await import('./nats/store/index.ts')
+  const { nats } = await import('./engine-nats/store/index.ts')
   return { engine: nats({ servers, ...credentials }) }
 }
 

@@ -112,7 +112,7 @@ jobs:
           node-version: 24
           cache: npm
       - run: npm ci
-      - run: npx vitest run --mode short test/{base,link,epmd,node,process,store,term}/
+      - run: npx vitest run --mode short test/{base,link,epmd,node,process,engine-embedded,functions,store,term}/
         shell: bash
         env:
           TSUNAGI_OTP: none

@@ -2,8 +2,8 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Keyv } from 'keyv'
 import { KeyvTsunagi } from '../../dist/adapters/keyv.js'
+import { nats } from '../../dist/engine-nats/store/index.js'
 import { startNode } from '../../dist/index.js'
-import { nats } from '../../dist/nats/store/index.js'
 import {
   additions,
   cached,

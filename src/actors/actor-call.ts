@@ -1,14 +1,8 @@
 import { OptionError, type TsunagiError } from '../base/errors.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
-import type { CallChannel } from '../kernel/calls/channel.ts'
-import {
-  asIterable,
-  type CallRouter,
-  type CallSettings,
-  resolveCallSettings,
-  TypedCall,
-} from '../kernel/calls/outgoing.ts'
-import { UNAVAILABLE } from '../kernel/calls/wire.ts'
+import type { CallChannel } from '../calls/channel.ts'
+import { asIterable, type CallRouter, type CallSettings, resolveCallSettings, TypedCall } from '../calls/outgoing.ts'
+import { UNAVAILABLE } from '../calls/wire.ts'
 import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { atom, type Term } from '../term/index.ts'
 import type { ActorOptions } from './actor.ts'

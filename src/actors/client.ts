@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTurn } from '../base/turn.ts'
-import type { CallRouter } from '../kernel/calls/outgoing.ts'
+import type { CallRouter } from '../calls/outgoing.ts'
 import type { PgScope } from '../kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Term } from '../term/index.ts'
 import type { ActorNode } from './actor.ts'

@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Limits } from '../base/limits.ts'
 import type { Logger } from '../base/logger.ts'
-import type { Entry } from '../store/engine.ts'
+import type { Entry } from '../engine/engine.ts'
 import type { ActorNode } from './actor.ts'
 import type { Probe } from './protocol.ts'
 import type { CommitterHost } from './record.ts'

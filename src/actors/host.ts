@@ -1,6 +1,6 @@
 import { every, type Timer } from '../base/clock.ts'
 import { errorMessage, errorMessageWithName, hasCode } from '../base/errors.ts'
-import { UNAVAILABLE } from '../kernel/calls/wire.ts'
+import { UNAVAILABLE } from '../calls/wire.ts'
 import { type Term, tuple } from '../term/index.ts'
 import { Activation, type ActivationHost } from './activation.ts'
 import { receiveProbe, startProbe } from './cycles.ts'

@@ -1,8 +1,8 @@
 import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
 import { listOf, string } from '../base/options.ts'
-import type { ErrorDetails } from '../kernel/calls/errors.ts'
-import { MethodTable } from '../kernel/calls/methods.ts'
+import type { ErrorDetails } from '../calls/errors.ts'
+import { MethodTable } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
 import { checkClassName } from './protocol.ts'
 

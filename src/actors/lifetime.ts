@@ -1,7 +1,7 @@
 import { bindContext, withoutContext } from '../base/async-context.ts'
 import { Callbacks } from '../base/events.ts'
 import { abortable, addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
-import { encodeValue } from '../kernel/calls/wire.ts'
+import { encodeValue } from '../calls/wire.ts'
 import type { ActorRecord } from './record.ts'
 import { runInTurn, stoppedError } from './turn.ts'
 

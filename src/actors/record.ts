@@ -8,14 +8,14 @@
 // whatever their clocks say. Leases only keep hosts from claiming an actor that is live elsewhere.
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
-import { decodeValue, encodeValue } from '../kernel/calls/wire.ts'
-import type { Delete, Entry, Put } from '../store/engine.ts'
-import type { Version } from '../store/version.ts'
+import { decodeValue, encodeValue } from '../calls/wire.ts'
+import type { Delete, Entry, Put } from '../engine/engine.ts'
+import type { Version } from '../engine/version.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { exact } from '../term/exact.ts'
 import type { Term } from '../term/index.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
-import { SESSION_TTL_MS, Sessions, type StoredSession } from './sessions.ts'
+import { SESSION_TTL_MS, Sessions, type StoredSession } from './reply-cache.ts'
 
 export const RECORD_PREFIX = 'actor:'
 export const ALARM_PREFIX = 'alarm:'

@@ -1,6 +1,6 @@
 import { TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
-import { mesh } from '../pubsub/mesh/mesh.ts'
+import { mesh } from '../pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../pubsub/pubsub.ts'
 import { parse, print } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'

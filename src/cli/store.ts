@@ -1,7 +1,7 @@
+import { unwrapReply } from '../backup/backup-server.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../process/process.ts'
-import { unwrapReply } from '../store/backup/backup-server.ts'
 import { atom, parse, print, type Term, tuple } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
 import {

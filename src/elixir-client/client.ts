@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { getOrAdd } from '../base/maps.ts'
 import { duration, listOf, resolveOptions, string } from '../base/options.ts'
-import type { NodeSelector } from '../kernel/calls/selector.ts'
+import type { NodeSelector } from '../calls/selector.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import { RpcError } from '../kernel/rpc/outcome.ts'
 import type { Term } from '../term/term.ts'

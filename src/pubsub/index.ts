@@ -8,6 +8,7 @@ export {
   PHOENIX_PUBSUB,
   type Recipient,
 } from './delivery.ts'
+export { type MeshOptions, mesh } from './embedded/embedded-engine.ts'
 export type {
   DropCause,
   DropDetail,
@@ -20,7 +21,6 @@ export type {
   PubSubHost,
   ReadyOptions,
 } from './engine.ts'
-export { type MeshOptions, mesh } from './mesh/mesh.ts'
 export type { PresenceHandle } from './presence/owners.ts'
 export type { Presence } from './presence/presence.ts'
 export type {

@@ -1,5 +1,3 @@
-export type { Role, RoleKind } from './candidates.ts'
-export type { Compute, ComputeContext, ComputeOptions } from './computations.ts'
 export type {
   Change,
   Conflict,
@@ -12,31 +10,21 @@ export type {
   Lifetime,
   StoreCapabilities,
   StoreEngine,
-} from './engine.ts'
-export { FunctionError } from './functions/definition.ts'
-export type { FunctionInfo, FunctionOptions, RunOptions } from './functions/function-library.ts'
-export type { DefineOptions, Distributable, Functions, VersionedSource } from './functions/functions.ts'
-export type { KeyInfo, KeyPage, KeyPageOptions } from './key-search.ts'
-export type { Key, KeyFilter } from './keys.ts'
-export { Leader, type LeaderEvents, type LeaderOptions } from './leader.ts'
-export type { AcquiredLock } from './locks.ts'
-export { mesh } from './mesh/mesh-engine.ts'
-export { deleteKey } from './pending-update.ts'
-export type { ReadOptions } from './read-options.ts'
-export type { HoldOptions, LockHandle, Tenure } from './roles.ts'
-export { noted, unchanged, withReplayToken } from './service/reply-wrappers.ts'
-export { Service, type ServiceContext, type ServiceInstance, type StartService } from './service/service.ts'
-export { ServiceClient, type TypedServiceClient } from './service/service-client.ts'
-export { ServiceState } from './service/service-state.ts'
-export type { StoreDefaults } from './setup/store-defaults.ts'
-export { Singleton, type StartSingleton, type Stop } from './singleton.ts'
-export { Store } from './store.ts'
-export type { StoreEntry, StoreEvent, StoreEvents, StoreStats } from './store-core.ts'
-export { StoreError, type StoreErrorCode } from './store-error.ts'
-export type { Access, StoreOptions } from './store-options.ts'
-export { StoreWatch, type WatchEvent, type WatchOptions } from './store-watch.ts'
-export { Values } from './values.ts'
-export { Version } from './version.ts'
+} from '../engine/engine.ts'
+export { StoreError, type StoreErrorCode } from '../engine/store-error.ts'
+export { Version } from '../engine/version.ts'
+export { mesh } from '../engine-embedded/embedded-engine.ts'
+export { FunctionError } from '../functions/definition.ts'
+export type { FunctionInfo, FunctionOptions, RunOptions } from '../functions/function-library.ts'
+export type { DefineOptions, Distributable, Functions, VersionedSource } from '../functions/functions.ts'
+export type { Compute, ComputeContext, ComputeOptions } from '../key-value/computations.ts'
+export type { KeyInfo, KeyPage, KeyPageOptions } from '../key-value/key-search.ts'
+export type { Key, KeyFilter } from '../key-value/keys.ts'
+export { deleteKey } from '../key-value/pending-update.ts'
+export type { ReadOptions } from '../key-value/read-options.ts'
+export type { StoreEntry, StoreEvent, StoreEvents, StoreStats } from '../key-value/store-core.ts'
+export { StoreWatch, type WatchEvent, type WatchOptions } from '../key-value/store-watch.ts'
+export { Values } from '../key-value/values.ts'
 export type {
   Changes,
   CounterOptions,
@@ -46,4 +34,16 @@ export type {
   PutOptions,
   UpdateOptions,
   WriteLifetime,
-} from './write-options.ts'
+} from '../key-value/write-options.ts'
+export type { Role, RoleKind } from '../roles/candidates.ts'
+export { Leader, type LeaderEvents, type LeaderOptions } from '../roles/leader.ts'
+export type { AcquiredLock } from '../roles/locks.ts'
+export type { HoldOptions, LockHandle, Tenure } from '../roles/roles.ts'
+export { Singleton, type StartSingleton, type Stop } from '../roles/singleton.ts'
+export { noted, unchanged, withReplayToken } from '../services/reply-wrappers.ts'
+export { Service, type ServiceContext, type ServiceInstance, type StartService } from '../services/service.ts'
+export { ServiceClient, type TypedServiceClient } from '../services/service-client.ts'
+export { ServiceState } from '../services/service-state.ts'
+export { Store } from './store.ts'
+export type { StoreDefaults } from './store-defaults.ts'
+export type { Access, StoreOptions } from './store-options.ts'

@@ -1,6 +1,14 @@
 import { setMaxListeners } from 'node:events'
 import { type ErrorCode, errorMessageWithName, TsunagiError } from '../base/errors.ts'
+import type { Durability } from '../engine/engine.ts'
+import { Version } from '../engine/version.ts'
+import type { Functions } from '../functions/functions.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
+import { type Key, keyText, scanNamespace } from '../key-value/keys.ts'
+import type { StoreCore } from '../key-value/store-core.ts'
+import type { StoreWatch, WatchEvent } from '../key-value/store-watch.ts'
+import type { Values } from '../key-value/values.ts'
+import type { IncrementOptions, PutOptions } from '../key-value/write-options.ts'
 import type { From } from '../process/from.ts'
 import { noReply } from '../process/gen-server.ts'
 import type { Process } from '../process/process.ts'
@@ -8,14 +16,6 @@ import type { ServiceProcess } from '../process/service-process.ts'
 import { type Atom, atomName } from '../term/atom.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../term/index.ts'
 import { entries, isList, isMapLike } from '../term/term.ts'
-import type { Durability } from './engine.ts'
-import type { Functions } from './functions/functions.ts'
-import { type Key, keyText, scanNamespace } from './keys.ts'
-import type { StoreCore } from './store-core.ts'
-import type { StoreWatch, WatchEvent } from './store-watch.ts'
-import type { Values } from './values.ts'
-import { Version } from './version.ts'
-import type { IncrementOptions, PutOptions } from './write-options.ts'
 
 /** The maximum number of concurrent watches by other processes. */
 const MAX_WATCHES = 10_000
@@ -266,7 +266,7 @@ export class StoreServer {
 
   /** Starts a session for `tsunagi store export` or `import`. */
   #backup(from: From): typeof noReply {
-    void import('./backup/backup-server.ts')
+    void import('../backup/backup-server.ts')
       .then(({ serveBackup }) => serveBackup(this.#core, this.#functions, this.#host, from.pid))
       .then((session) => tuple(OK, session), errorReply)
       .then((reply) => from.reply(reply))

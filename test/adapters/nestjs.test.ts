@@ -12,8 +12,8 @@ import {
   type TsunagiServerOptions,
 } from '../../src/adapters/nestjs.ts'
 import { deferred } from '../../src/base/wait.ts'
+import { nats } from '../../src/engine-nats/pubsub/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
-import { nats } from '../../src/nats/pubsub/index.ts'
 import { Cluster, event } from '../node/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'

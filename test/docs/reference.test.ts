@@ -103,7 +103,7 @@ describe('docs/failure-modes.md', () => {
     ],
     'A node hangs': [
       'interop/failures',
-      'store/replication/open-replica',
+      'engine-embedded/replication/open-replica',
       'fault/store-locks',
       'fault/store-computing',
     ],
@@ -119,8 +119,8 @@ describe('docs/failure-modes.md', () => {
       'epmd/registration',
       'cluster/topology',
       'link/tls',
-      'nats/store',
-      'nats/pubsub',
+      'engine-nats/store',
+      'engine-nats/pubsub',
     ],
     'A GenServer crashes': ['process/calls', 'process/supervisor', 'process/process'],
   }

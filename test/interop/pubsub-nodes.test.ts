@@ -3,7 +3,7 @@
  * Elixir nodes.
  */
 import { beforeAll, beforeEach, expect, it } from 'vitest'
-import { mesh } from '../../src/pubsub/mesh/mesh.ts'
+import { mesh } from '../../src/pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import { atom } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'

@@ -4,7 +4,7 @@
  */
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import type { Recipient } from '../../src/pubsub/delivery.ts'
-import { mesh } from '../../src/pubsub/mesh/mesh.ts'
+import { mesh } from '../../src/pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import { atom, type Term, tuple } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { currentCall } from '../../src/kernel/calls/methods.ts'
-import { schema } from '../kernel/calls/support.ts'
+import { currentCall } from '../../src/calls/methods.ts'
+import { schema } from '../calls/support.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { mesh } from '../../src/pubsub/mesh/mesh.ts'
+import { mesh } from '../../src/pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { PubSubOptions } from '../../src/pubsub/pubsub-options.ts'
 import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
-import { extractPayload, readForward } from '../../src/pubsub/mesh/messages.ts'
+import { extractPayload, readForward } from '../../src/pubsub/embedded/messages.ts'
 import { readMessage, type TrackerMessage } from '../../src/pubsub/presence/messages.ts'
 import type { Presence } from '../../src/pubsub/presence/presence.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'

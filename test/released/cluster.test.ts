@@ -5,8 +5,8 @@ import { describe, expect, it, vi } from 'vitest'
 import * as today from '../../src/index.ts'
 import type { CallTracer } from '../../src/process/call-trace.ts'
 import { Folder } from '../config/folder.ts'
+import { Visits } from '../engine-embedded/visits.ts'
 import { Cluster } from '../node/cluster.ts'
-import { Visits } from '../store/mesh/visits.ts'
 import { describeReleased } from './build.ts'
 
 /** Polling options for state that propagates between nodes, since the two builds may emit different events. */

@@ -1,8 +1,8 @@
 import { describe, expect, it, vi } from 'vitest'
-import { HEAD } from '../../src/store/replication/service-keys.ts'
-import { CallProcessor, type CallProcessorHost } from '../../src/store/service/call-processor.ts'
-import type { DraftChanges } from '../../src/store/service/draft.ts'
-import { noted, unchanged } from '../../src/store/service/reply-wrappers.ts'
+import { HEAD } from '../../src/engine/service-keys.ts'
+import { CallProcessor, type CallProcessorHost } from '../../src/services/call-processor.ts'
+import type { DraftChanges } from '../../src/services/draft.ts'
+import { noted, unchanged } from '../../src/services/reply-wrappers.ts'
 import type { Term } from '../../src/term/index.ts'
 import { ContextProbe } from '../support/context-probe.ts'
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { Candidates } from '../../src/store/candidates.ts'
-import { Version } from '../../src/store/version.ts'
+import { Version } from '../../src/engine/version.ts'
+import { Candidates } from '../../src/roles/candidates.ts'
 
 it('a candidate is queued only once, however often its key is reported', () => {
   const versions = new Map<string, Version>()

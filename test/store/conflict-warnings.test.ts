@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import { createLogger } from '../../src/base/logger.ts'
+import { ConflictWarnings } from '../../src/engine/conflict-warnings.ts'
 import { Actor, type TsunagiNode } from '../../src/index.ts'
-import { ConflictWarnings } from '../../src/store/conflict-warnings.ts'
 import { FakeClock, startCluster } from '../../src/testing/index.ts'
 
 const WAIT = { timeout: 30_000 }

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import { nats } from '../../src/nats/store/index.ts'
-import type { EngineFactory } from '../../src/store/engine.ts'
-import { mesh } from '../../src/store/mesh/mesh-engine.ts'
+import type { EngineFactory } from '../../src/engine/engine.ts'
+import { mesh } from '../../src/engine-embedded/embedded-engine.ts'
+import { nats } from '../../src/engine-nats/store/index.ts'
 import { storeEngineChecks } from '../../src/testing/store-engine-checks.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 import { Cluster } from '../node/cluster.ts'

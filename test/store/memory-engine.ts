@@ -15,10 +15,10 @@ import type {
   Put,
   StoreEngine,
   SubmitOptions,
-} from '../../src/store/engine.ts'
-import { StoreError } from '../../src/store/store-error.ts'
-import { encodeValue, FrozenValues, StoredEntry } from '../../src/store/stored-entry.ts'
-import { Version } from '../../src/store/version.ts'
+} from '../../src/engine/engine.ts'
+import { StoreError } from '../../src/engine/store-error.ts'
+import { encodeValue, FrozenValues, StoredEntry } from '../../src/engine/stored-entry.ts'
+import { Version } from '../../src/engine/version.ts'
 
 interface Holder {
   readonly lease: AbortController

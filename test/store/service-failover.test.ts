@@ -1,10 +1,10 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { type TsunagiNode, tuple } from '../../src/index.ts'
+import { SimulatedClient } from '../engine-embedded/simulation/simulated-client.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from '../fault/store-nodes.ts'
 import { Cluster } from '../node/cluster.ts'
 import { POLL } from './service-partition.ts'
-import { SimulatedClient } from './simulation/simulated-client.ts'
 import { openStores } from './stores.ts'
 
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { Version } from '../../src/store/version.ts'
+import { Version } from '../../src/engine/version.ts'
 import { atom, tuple } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'
 import { MemoryCluster } from './memory-engine.ts'

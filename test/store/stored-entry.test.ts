@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { encodeValue, FrozenValues, StoredEntry } from '../../src/store/stored-entry.ts'
-import { Version } from '../../src/store/version.ts'
+import { encodeValue, FrozenValues, StoredEntry } from '../../src/engine/stored-entry.ts'
+import { Version } from '../../src/engine/version.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const version = new Version(1, 'a', 1)

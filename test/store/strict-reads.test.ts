@@ -6,10 +6,10 @@ import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import { KeyvTsunagi } from '../../src/adapters/keyv.ts'
 import { FakeClock, startCluster } from '../../src/testing/index.ts'
 import { startNode } from '../../src/tsunagi.ts'
+import { FaultyProxy } from '../engine-database/faulty-proxy.ts'
+import { describeServer, POSTGRES, REDIS, readyStores } from '../engine-database/servers.ts'
 import { Cluster } from '../node/cluster.ts'
 import { describeRelease } from '../released/build.ts'
-import { FaultyProxy } from '../servers/faulty-proxy.ts'
-import { describeServer, POSTGRES, REDIS, readyStores } from '../servers/servers.ts'
 import { SlowPort } from '../support/slow-network.ts'
 
 const STRICT = { consistent: 'strict' } as const

@@ -2,9 +2,9 @@ import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import type { Store } from '../../src/store/index.ts'
+import { Stage } from '../engine-embedded/stage.ts'
 import { Cluster } from '../node/cluster.ts'
 import { MemoryCluster } from './memory-engine.ts'
-import { Stage } from './mesh/stage.ts'
 
 async function open(): Promise<AsyncDisposable & { readonly store: Store; readonly other: Store }> {
   const cluster = await Cluster.create()

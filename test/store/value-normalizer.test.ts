@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { ValueNormalizer } from '../../src/store/value-normalizer.ts'
+import { ValueNormalizer } from '../../src/key-value/value-normalizer.ts'
 import { atom, type Term, type TermOptions, tuple } from '../../src/term/index.ts'
 import { isPlainObject } from '../../src/term/type-guards.ts'
 import { Cluster } from '../node/cluster.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
-import { mesh } from '../../src/store/mesh/mesh-engine.ts'
+import { mesh } from '../../src/engine-embedded/embedded-engine.ts'
 import { atom, isTuple, tuple } from '../../src/term/index.ts'
 import { startNode } from '../../src/tsunagi.ts'
 

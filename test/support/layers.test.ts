@@ -8,7 +8,9 @@ import { describe, expect, it } from 'vitest'
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
 // Repeats the table in scripts/layers.mjs on purpose, because the generated lint rules are under test.
-const toNats = ['base', 'term', 'epmd', 'link', 'process', 'node', 'kernel', 'cluster', 'pubsub', 'store', 'nats']
+const toRoles = ['base', 'term', 'process', 'kernel', 'engine', 'key-value', 'roles']
+const toStore = [...toRoles, 'services', 'functions', 'backup', 'store']
+const core = [...toStore, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
 const layers: Readonly<Record<string, readonly string[]>> = {
   base: [],
   term: ['base'],
@@ -16,21 +18,29 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   link: ['base', 'term'],
   process: ['base', 'term'],
   node: ['base', 'term', 'epmd', 'link', 'process'],
-  kernel: ['base', 'term', 'link', 'process', 'node'],
+  kernel: ['base', 'term', 'link', 'process', 'node', 'calls'],
+  calls: ['base', 'term', 'link', 'process', 'node', 'kernel'],
   cluster: ['base', 'term', 'node', 'kernel'],
   pubsub: ['base', 'term', 'process', 'kernel'],
-  store: ['base', 'term', 'process', 'kernel'],
-  nats: ['base', 'term', 'pubsub', 'store'],
-  servers: ['base', 'term', 'store'],
-  actors: ['base', 'term', 'process', 'kernel', 'pubsub', 'store'],
-  observe: [...toNats, 'actors'],
-  'elixir-client': ['base', 'term', 'kernel'],
+  engine: ['base', 'term', 'kernel'],
+  'engine-embedded': ['base', 'term', 'process', 'kernel', 'engine'],
+  'engine-nats': ['base', 'term', 'pubsub', 'engine'],
+  'engine-database': ['base', 'term', 'engine'],
+  'key-value': ['base', 'term', 'engine'],
+  roles: ['base', 'term', 'engine', 'key-value'],
+  services: toRoles,
+  functions: ['base', 'term', 'engine'],
+  backup: [...toRoles, 'functions'],
+  store: toStore,
+  actors: [...toStore, 'calls', 'pubsub'],
+  observe: [...core, 'actors'],
+  'elixir-client': ['base', 'term', 'kernel', 'calls'],
   adapters: ['base', 'term', 'tsunagi'],
   bullmq: ['base', 'term', 'tsunagi'],
   serve: ['base', 'term'],
-  testing: [...toNats, 'observe', 'tsunagi'],
+  testing: [...core, 'observe', 'tsunagi'],
   config: ['base', 'term', 'cluster', 'tsunagi'],
-  cli: [...toNats, 'observe', 'serve', 'testing', 'config', 'elixir-client', 'tsunagi'],
+  cli: [...core, 'observe', 'serve', 'testing', 'config', 'elixir-client', 'tsunagi'],
 }
 const names = [...Object.keys(layers), 'tsunagi']
 
@@ -171,14 +181,14 @@ describe('the layer rules', () => {
       forbidden({
         'src/node/planted.ts': packages,
         'src/cli/planted.ts': packages,
-        'src/nats/store/planted.ts': packages,
+        'src/engine-nats/store/planted.ts': packages,
         'src/observe/planted.ts': packages,
         'src/cluster/strategies/planted.ts': packages,
       }),
     ).toEqual({
       'src/node/planted.ts': [1, 2, 3, 4],
       'src/cli/planted.ts': [2, 3, 4],
-      'src/nats/store/planted.ts': [1, 3, 4],
+      'src/engine-nats/store/planted.ts': [1, 3, 4],
       'src/observe/planted.ts': [1, 2, 4],
       'src/cluster/strategies/planted.ts': [1, 2, 3],
     })

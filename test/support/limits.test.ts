@@ -47,10 +47,10 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
     'names and locks are limited: further names are ignored, further locks refused',
   ],
   pgMembers: ['kernel/pg/peer-scope', 'keeps no more members of a peer than the limit, and warns once'],
-  functionBytes: ['store/functions/source-checker', 'is refused if it is nested too deeply, or has too many bytes'],
-  storeRequests: ['store/mesh/hostile', 'limits the uncommitted writes of one node'],
-  storeRequestBytes: ['store/mesh/hostile', 'limits the uncommitted bytes of writes of one node'],
-  storeLeases: ['store/mesh/hostile', 'limits the leases of one node'],
+  functionBytes: ['functions/source-checker', 'is refused if it is nested too deeply, or has too many bytes'],
+  storeRequests: ['engine-embedded/hostile', 'limits the uncommitted writes of one node'],
+  storeRequestBytes: ['engine-embedded/hostile', 'limits the uncommitted bytes of writes of one node'],
+  storeLeases: ['engine-embedded/hostile', 'limits the leases of one node'],
   actors: ['actors/limits', 'starts actors on other hosts when one is full, and fails when all are'],
   actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
   actorStateBytes: ['actors/limits', 'rolls back a change that makes the state too large'],
@@ -59,31 +59,31 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
 /** Tests of the limits that are not options, by their rows on the page. */
 const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Key, including its namespace': ['store/store', 'refuse an invalid key: %j'],
-  'Value or batch': ['store/mesh/mesh-engine', 'refuses a write that is too large for a link'],
+  'Value or batch': ['engine-embedded/embedded-engine', 'refuses a write that is too large for a link'],
   // Only the application itself can reach these limits; peers hit their own limits first.
   'Pending writes per node': 'own',
   'Pending updates per node': 'own',
   'Remembered deletions': [
-    'store/replication/tombstones',
+    'engine-embedded/replication/tombstones',
     'keeps up to 100,000 tombstones, and drops the oldest together',
   ],
   'Remembered partition sides': [
-    'store/replication/tombstones',
+    'engine-embedded/replication/tombstones',
     'a merge history keeps the latest 16 sides of partitions',
   ],
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
   'Concurrent computations': 'many',
-  'Follower lag': ['store/replication/voter-replica', 'trims its log even if its disk has failed'],
-  'Remembered clients': ['store/replication/bounds', 'only the latest 10,000 client sessions are kept'],
+  'Follower lag': ['engine-embedded/replication/voter-replica', 'trims its log even if its disk has failed'],
+  'Remembered clients': ['engine-embedded/replication/bounds', 'only the latest 10,000 client sessions are kept'],
   'Merge data in flight': [
-    'store/replication/merge',
+    'engine-embedded/replication/merge',
     'is sent in parts, with a limit on those that the leader has not acknowledged yet',
   ],
-  'Remembered loader changes': ['store/replication/bounds', 'a version vector keeps the latest 4,096 terms'],
+  'Remembered loader changes': ['engine-embedded/replication/bounds', 'a version vector keeps the latest 4,096 terms'],
   'Unread keys per watch': ['store/store', 'throws if too many changes were not read'],
   "Unread `keep: 'used'` fetches": [
-    'store/mesh/hostile',
+    'engine-embedded/hostile',
     'sends only some values at once to a node that requests many and reads none',
   ],
   'Watches through `GenServer.call`': [

@@ -2,11 +2,11 @@
 import { constants, existsSync, readdirSync } from 'node:fs'
 import { copyFile, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { backupError } from '../../store/backup/backup-entry.ts'
-import { MEMBER_FILE } from '../../store/mesh/directories.ts'
-import { DirectoryLock, Heartbeats } from '../../store/mesh/directory-lock.ts'
-import { Disk } from '../../store/mesh/disk.ts'
-import { storeFolderName } from '../../store/setup/store-defaults.ts'
+import { backupError } from '../../backup/backup-entry.ts'
+import { MEMBER_FILE } from '../../engine-embedded/disk/directories.ts'
+import { DirectoryLock, Heartbeats } from '../../engine-embedded/disk/directory-lock.ts'
+import { Disk } from '../../engine-embedded/disk/disk.ts'
+import { storeFolderName } from '../../store/store-defaults.ts'
 
 const MAX_COPY_ATTEMPTS = 5
 

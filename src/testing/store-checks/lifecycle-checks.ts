@@ -1,5 +1,5 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
-import type { Durability } from '../../store/engine.ts'
+import type { Durability } from '../../engine/engine.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
 import type { Term } from '../../term/index.ts'

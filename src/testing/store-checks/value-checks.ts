@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { wallClock } from '../../base/timers.ts'
-import type { Change } from '../../store/engine.ts'
+import type { Change } from '../../engine/engine.ts'
 import type { Store } from '../../store/store.ts'
 import { type Term, tuple } from '../../term/index.ts'
 import { assertSameTerm, type Expectation, NOT_A_TERM, TERMS } from '../conformance.ts'

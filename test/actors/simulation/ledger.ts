@@ -1,4 +1,4 @@
-import type { StoredSession } from '../../../src/actors/sessions.ts'
+import type { StoredSession } from '../../../src/actors/reply-cache.ts'
 import { Actor } from '../../../src/index.ts'
 
 /** A call's item is a multiple of 4. The item that its alarm or its background work adds follows it. */

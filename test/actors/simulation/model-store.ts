@@ -1,7 +1,7 @@
 import { TsunagiError } from '../../../src/base/errors.ts'
-import type { Delete, Entry, Put } from '../../../src/store/engine.ts'
-import { encodeValue } from '../../../src/store/stored-entry.ts'
-import { Version } from '../../../src/store/version.ts'
+import type { Delete, Entry, Put } from '../../../src/engine/engine.ts'
+import { encodeValue } from '../../../src/engine/stored-entry.ts'
+import { Version } from '../../../src/engine/version.ts'
 
 type ModelEntry = Pick<Entry, 'bytes' | 'version'>
 

@@ -2,8 +2,8 @@
 import type { RoutedCall } from '../../../src/actors/router.ts'
 import type { Invocation } from '../../../src/actors/turn.ts'
 import type { TsunagiError } from '../../../src/base/errors.ts'
-import type { MethodTable } from '../../../src/kernel/calls/methods.ts'
-import { decodeValue, encodeValue } from '../../../src/kernel/calls/wire.ts'
+import type { MethodTable } from '../../../src/calls/methods.ts'
+import { decodeValue, encodeValue } from '../../../src/calls/wire.ts'
 import type { Term } from '../../../src/term/index.ts'
 
 /** How a call ended. `failed` means that the caller's own node ended it. */

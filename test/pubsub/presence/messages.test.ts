@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { LOSSLESS } from '../../../src/pubsub/delivery.ts'
-import { extractPayload, readForward } from '../../../src/pubsub/mesh/messages.ts'
+import { extractPayload, readForward } from '../../../src/pubsub/embedded/messages.ts'
 import type { Diff } from '../../../src/pubsub/presence/entry.ts'
 import {
   gracefulPermdown,

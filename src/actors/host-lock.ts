@@ -1,0 +1,108 @@
+import { randomBytes } from 'node:crypto'
+import { setLatest } from '../base/maps.ts'
+import { addAbortCallback, pause, removeAbortCallback } from '../base/wait.ts'
+import type { LockHandle } from '../roles/roles.ts'
+import type { StoreInternals } from '../store/store.ts'
+
+/** A holder gives up its lock well before the store can revoke it, so it need not check the lock for every call. */
+const CHECK_INTERVAL_MS = 1
+const RETRY_DELAY_MS = 100
+const MAX_REMEMBERED_LEASES = 1000
+
+/** Follows a {@link HostLease}. */
+export interface LeaseObserver {
+  acquired(): void
+  lost(): void
+}
+
+/**
+ * Shows that a host is alive. The lease is a store lock with a random name, which the records of the host's actors
+ * contain, so releasing the lock frees all of them. A name is never used again.
+ */
+export class HostLease {
+  readonly #store: StoreInternals
+  readonly #closing = new AbortController()
+  /** The leases that are known to have ended, or are being checked. */
+  readonly #ended = new Map<string, Promise<void>>()
+  readonly #finished: Promise<void>
+  #held: { readonly name: string; readonly fence: number; checkedAt: number } | undefined
+
+  constructor(store: StoreInternals, observer: LeaseObserver) {
+    this.#store = store
+    store.core.onClose(() => this.#closing.abort())
+    this.#finished = this.#keepAcquiring(observer)
+  }
+
+  /** The name of this host's lease, if it is certain to hold one. `now` is the current time. */
+  nameAt(now: number): string | undefined {
+    const held = this.#held
+    if (held === undefined || now - held.checkedAt < CHECK_INTERVAL_MS) return held?.name
+    if (!this.#store.roles.check('lock', lockName(held.name), held.fence)) return undefined
+
+    held.checkedAt = now
+    return held.name
+  }
+
+  /** Resolves with the node that holds a lease, or with undefined if the lease has ended. Rejects if that is unknown. */
+  async locate(name: string): Promise<string | undefined> {
+    const { roles } = this.#store
+    const holder = this.#ended.has(name) ? undefined : roles.holder('lock', lockName(name))
+    if (holder !== undefined) return holder.node
+
+    // This node may just not have seen the lock yet. Acquiring it proves that it is free.
+    try {
+      const check = this.#ended.get(name) ?? roles.hold('lock', lockName(name), () => {}, { timeout: 0 })
+      setLatest(this.#ended, name, check, MAX_REMEMBERED_LEASES)
+      await check
+      return undefined
+    } catch (error) {
+      this.#ended.delete(name)
+      throw error
+    }
+  }
+
+  /** Releases the lease permanently. */
+  close(): Promise<void> {
+    this.#closing.abort()
+    return this.#finished
+  }
+
+  async #keepAcquiring(observer: LeaseObserver): Promise<void> {
+    const { core, roles } = this.#store
+    const { signal } = this.#closing
+
+    while (!signal.aborted) {
+      const name = randomBytes(9).toString('base64url')
+      const hold = (handle: LockHandle): Promise<void> => this.#hold(name, handle, observer)
+      try {
+        await roles.ready(signal)
+        await roles.hold('lock', lockName(name), hold, { timeout: Number.POSITIVE_INFINITY, signal })
+      } catch {
+        // The store reports why it cannot be written.
+        await pause(RETRY_DELAY_MS, core.clock, signal).catch(() => {})
+      }
+    }
+  }
+
+  #hold(name: string, { fence, signal }: LockHandle, observer: LeaseObserver): Promise<void> {
+    return new Promise((resolve) => {
+      const end = (): void => {
+        removeAbortCallback(signal, end)
+        removeAbortCallback(this.#closing.signal, end)
+        this.#held = undefined
+        observer.lost()
+        resolve()
+      }
+      if (this.#closing.signal.aborted) return resolve()
+
+      addAbortCallback(signal, end)
+      addAbortCallback(this.#closing.signal, end)
+      this.#held = { name, fence, checkedAt: Number.NEGATIVE_INFINITY }
+      observer.acquired()
+    })
+  }
+}
+
+function lockName(lease: string): string {
+  return `actor host ${lease}`
+}

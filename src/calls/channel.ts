@@ -1,0 +1,120 @@
+import { TsunagiError } from '../base/errors.ts'
+import type { NodeCore, NodeService } from '../node/node-core.ts'
+import { CallDeadlines } from '../process/call-deadlines.ts'
+import type { Atom, Term } from '../term/index.ts'
+import { IdMap } from './id-map.ts'
+import { type CallHandler, CallServer } from './incoming.ts'
+import { CallTransport } from './transport.ts'
+import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE, type WireMessage } from './wire.ts'
+
+/** An outgoing call that is waiting for replies. */
+export interface TrackedCall {
+  /** The node that the replies must come from. */
+  readonly node: Atom | undefined
+  receive(kind: Term, value: Term, bytes: number): void
+  disconnected(): void
+  fail(error: unknown): void
+}
+
+/**
+ * A node's endpoint for typed calls, in both directions. It carries values, errors, cancellation and streams between
+ * two nodes. Choosing the node is up to the `CallRouter` of each call.
+ */
+export class CallChannel implements NodeService {
+  readonly core: NodeCore
+  readonly transport: CallTransport
+  readonly deadlines: CallDeadlines
+  readonly #server: CallServer
+  /** Outgoing attempts and open streams, by id. */
+  readonly #attempts = new IdMap<TrackedCall>()
+  #lastId = 0
+  /** The number of unsettled calls that were made before the node started leaving. */
+  #callsToDrain = 0
+  #isLeaving = false
+  #isClosed = false
+
+  constructor(core: NodeCore) {
+    this.core = core
+    this.deadlines = new CallDeadlines(core.options.clock)
+    this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
+    this.#server = new CallServer(core, this.transport)
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /**
+   * A leaving node also waits for the results of its own calls, but not of later ones: an application that keeps
+   * calling would never let it finish.
+   */
+  get busy(): boolean {
+    return this.#server.busy || this.#callsToDrain > 0
+  }
+
+  /**
+   * Counts a new call, however many attempts it takes. Returns false if the node is already leaving. Otherwise the call
+   * must report its outcome with {@link CallChannel.callSettled}.
+   */
+  callStarted(): boolean {
+    if (!this.#isLeaving) this.#callsToDrain++
+    return !this.#isLeaving
+  }
+
+  callSettled(): void {
+    this.#callsToDrain--
+  }
+
+  /** Passes the calls for a service to `handler`, until the returned function is called. */
+  serve(service: Atom, handler: CallHandler): () => void {
+    return this.#server.serve(service, handler)
+  }
+
+  /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
+  track(call: TrackedCall, id = ++this.#lastId): number {
+    this.#attempts.add(id, call)
+    return id
+  }
+
+  untrack(id: number): void {
+    this.#attempts.delete(id)
+  }
+
+  down(peer: Atom): void {
+    this.#server.down(peer)
+    for (const { value: call } of this.#attempts.entries()) if (call.node === peer) call.disconnected()
+  }
+
+  leave(): void {
+    this.#isLeaving = true
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#server.close()
+    for (const { value: call } of this.#attempts.entries()) {
+      call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.core.self.name} is closed`))
+    }
+  }
+
+  #receive(node: Atom, message: WireMessage, bytes: number): void {
+    const kind = message[0]
+    const id = message[1]
+    if (typeof id !== 'number') return
+
+    if (kind === CALL) return this.#server.accept(node, id, message)
+    if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
+    if (kind === CANCEL) return this.#server.find(node, id)?.cancel()
+    if (kind === CLOSED) return this.#refuseAfter(node, id)
+
+    const call = this.#attempts.get(id)
+    if (call?.node === node) call.receive(kind, message[2], bytes)
+  }
+
+  /** Handles a `closed` message: the attempts after `lastId` did not run. */
+  #refuseAfter(node: Atom, lastId: number): void {
+    for (const { id, value: call } of this.#attempts.entries()) {
+      if (id > lastId && call.node === node) call.receive(REFUSED, UNAVAILABLE, 0)
+    }
+  }
+}

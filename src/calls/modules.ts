@@ -1,0 +1,214 @@
+import { randomInt } from 'node:crypto'
+import { OptionError, TsunagiError } from '../base/errors.ts'
+import { instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import type { PgScope, PgScopeRegistry } from '../kernel/pg/pg-scope.ts'
+import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../kernel/rpc/exposed.ts'
+import type { NodeCore } from '../node/node-core.ts'
+import { type Atom, atom, type Pid, type Term } from '../term/index.ts'
+import { isPlainObject } from '../term/type-guards.ts'
+import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
+import type { CallChannel } from './channel.ts'
+import { checkErrorDetails, type ErrorDetails } from './errors.ts'
+import type { IncomingCall } from './incoming.ts'
+import { MethodTable } from './methods.ts'
+import { asIterable, resolveCallSettings, TypedCall, type TypedCallOptions } from './outgoing.ts'
+import { createProxy, resolveIdempotent } from './proxy.ts'
+import { collectStream, isAsyncIterable } from './streams.ts'
+import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
+import { UNAVAILABLE, UNDEF } from './wire.ts'
+
+/** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
+const SCOPE = 'tsunagi'
+const SERVICE = atom('module')
+
+/** Options for `node.expose({ name: object })`. */
+export interface ExposeModulesOptions<Modules> {
+  /** Standard Schemas by module and method. They are checked on this node, whoever calls. */
+  readonly schemas?: { readonly [Name in keyof Modules]?: MethodSchemas<Modules[Name]> }
+  /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
+  readonly errors?: ErrorDetails
+}
+
+/** Accepts modules only if they are objects, and the arguments and results of all their methods can be sent. */
+export type CheckedModules<Modules> = {
+  readonly [Name in keyof Modules]: Modules[Name] extends Callable
+    ? 'a module is an object or an instance, as in expose({ pricing })'
+    : object & CheckedMethods<Modules[Name]>
+}
+
+/** Options for `node.proxy(module)`. They apply to each call. `timeout` includes the wait for a provider. */
+export interface ModuleProxyOptions<Api> extends TypedCallOptions {
+  /**
+   * The methods that are safe to run more than once, or true for all. They are sent to another provider if theirs
+   * disconnects or stops responding. Default: none.
+   */
+  readonly idempotent?: boolean | readonly (keyof Api & string)[]
+}
+
+/** A handle to exposed modules. They stay exposed until it is closed. */
+export interface ModulesExposure extends Omit<Exposure, 'module'> {
+  readonly modules: readonly string[]
+}
+
+interface ExposedModule {
+  readonly methods: MethodTable
+  readonly receiver: object
+  readonly errors: ErrorDetails
+}
+
+/** Exposes modules to the whole cluster, and calls them on any node that exposes them. */
+export class ModuleDirectory {
+  readonly #core: NodeCore
+  readonly #channel: CallChannel
+  readonly #balancer: LoadBalancer
+  readonly #registry: ExposedRegistry
+  readonly #scopes: PgScopeRegistry
+  readonly #exposed = new Map<Term, ExposedModule>()
+  #scope: PgScope | undefined
+
+  constructor(channel: CallChannel, balancer: LoadBalancer, registry: ExposedRegistry, scopes: PgScopeRegistry) {
+    this.#core = channel.core
+    this.#channel = channel
+    this.#balancer = balancer
+    this.#registry = registry
+    this.#scopes = scopes
+  }
+
+  /** @throws TsunagiError `ERR_NAME_TAKEN`, in which case nothing is exposed; OptionError */
+  expose(given: object, options: ExposeModulesOptions<Record<string, object>> = {}): ModulesExposure {
+    const modules = parseModules(given, options)
+    const names = modules.map(({ methods }) => methods.name)
+    const taken = names.find((name) => this.#registry.hasModule(atom(name).value))
+    if (taken !== undefined) throw new TsunagiError('ERR_NAME_TAKEN', `the module ${taken} is already exposed`)
+
+    const scope = this.#openScope()
+    const pid = this.#channel.transport.pid
+    this.#channel.serve(SERVICE, (call) => this.#handle(call))
+    const withdrawals = modules.map((module) => this.#add(module, scope, pid))
+
+    const close = async (): Promise<void> => {
+      for (const withdraw of withdrawals.splice(0)) withdraw()
+    }
+    return { modules: names, close, [Symbol.asyncDispose]: close }
+  }
+
+  /** @throws OptionError */
+  proxy<Api>(module: string, options: ModuleProxyOptions<Api> = {}): Remote<Api> {
+    checkAtom(module, 'module')
+    rejectUnknownOptions(options, ['timeout', 'signal', 'errors', 'idempotent'])
+    const settings = resolveCallSettings(options)
+    const isIdempotent = resolveIdempotent(options.idempotent)
+    const pool = this.#createPool(atom(module))
+
+    return createProxy(`Remote<${module}>`, (method) => {
+      checkAtom(method, 'method')
+      const idempotent = isIdempotent(method)
+      return (...args) => {
+        try {
+          const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, settings)
+          call.pool = pool
+          call.isIdempotent = idempotent
+          return call.start()
+        } catch (error) {
+          return asIterable(Promise.reject(error))
+        }
+      }
+    }) as Remote<Api>
+  }
+
+  #createPool(module: Atom): ModulePool {
+    const scope = this.#openScope()
+    const self = [this.#channel.transport.pid]
+    const group = module.value
+
+    return {
+      module: group,
+      cursor: randomInt(2 ** 16),
+      providers: () => {
+        const members = scope.members(group)
+        // A leaving node has left its groups, but the calls that it is draining may still need its own modules.
+        return members.length === 0 && this.#exposed.has(group) ? self : members
+      },
+      explainAbsence: () =>
+        `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })`,
+    }
+  }
+
+  #openScope(): PgScope {
+    if (this.#scope === undefined) {
+      this.#scope = this.#scopes.scope(SCOPE)
+      this.#scope.on('join', () => this.#balancer.wake())
+    }
+    return this.#scope
+  }
+
+  /** Returns a function that withdraws the module. */
+  #add(module: ExposedModule, scope: PgScope, pid: Pid): () => void {
+    const { name, names } = module.methods
+    const group = atom(name).value
+    const functions = new Map(Array.from(names, (method) => [method, this.#toRpcFunction(module, method)]))
+    const unregister = this.#registry.exposeVariadic(name, functions)
+    this.#exposed.set(group, module)
+    scope.join(group, pid)
+
+    return () => {
+      unregister()
+      this.#exposed.delete(group)
+      if (!scope.closed) scope.leave(group, pid)
+    }
+  }
+
+  /** Adapts a method for `erpc` and `node.rpc`, whose callers expect a single result. */
+  #toRpcFunction({ methods, receiver }: ExposedModule, method: string): ExposedFunction {
+    const { mailboxBytes } = this.#core.options.limits
+    return async function (...args) {
+      const result = await methods.apply(receiver, method, args, this)
+      return isAsyncIterable(result) ? await collectStream(result, mailboxBytes, this.signal) : result
+    }
+  }
+
+  #handle(call: IncomingCall): void {
+    const module = this.#exposed.get(call.target)
+    if (module === undefined) call.refuse(UNAVAILABLE)
+    else if (!module.methods.has(call.method)) call.refuse(UNDEF)
+    else call.runAndReply(module.methods, module.receiver, module.errors)
+  }
+}
+
+function parseModules(given: object, options: ExposeModulesOptions<Record<string, object>>): ExposedModule[] {
+  // Otherwise `expose(new Orders(db))` would expose the instance's fields, such as `db`, instead of its methods.
+  const entries = Object.entries(
+    instance<object>(given, 'modules', 'objects by module name, such as { pricing }', isPlainObject),
+  )
+  rejectUnknownOptions(options, ['schemas', 'errors'])
+  const errors = checkErrorDetails(options.errors)
+  const schemas = plainObject<Record<string, unknown>>(options.schemas ?? {}, 'schemas', 'schemas by module name')
+  rejectUnknownOptions(schemas, Object.keys(given), 'schemas.')
+
+  return entries.map(([name, receiver]: [string, unknown]) => {
+    checkAtom(name, 'modules')
+    const expected = 'an object or a class instance with methods'
+    if (typeof receiver !== 'object' || receiver === null) throw new OptionError(`modules.${name}`, receiver, expected)
+
+    const methods = new MethodTable(name, receiver, { schemas: schemas[name], schemasOption: `schemas.${name}` })
+    if (methods.names.size === 0) throw new OptionError(`modules.${name}`, receiver, expected)
+    for (const method of methods.names) checkAtom(method, `modules.${name}`)
+    return { methods, receiver, errors }
+  })
+}
+
+interface ModulePool extends ProviderPool {
+  readonly module: Term
+}
+
+class ModuleCall extends TypedCall implements BalancedCall {
+  /** Set before the call starts. */
+  pool!: ModulePool
+  isIdempotent = false
+  refusals: Map<Atom, Term> | undefined = undefined
+  reruns = 0
+
+  attempt(node: Atom): void {
+    this.sendTo(node, SERVICE, this.pool.module)
+  }
+}

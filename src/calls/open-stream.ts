@@ -1,0 +1,73 @@
+import { TsunagiError } from '../base/errors.ts'
+import { noConnection, type RpcTarget } from '../kernel/rpc/outcome.ts'
+import type { OutgoingCall } from '../process/call-trace.ts'
+import type { Atom, Term } from '../term/index.ts'
+import type { CallChannel, TrackedCall } from './channel.ts'
+import { type ErrorClass, restoreError } from './errors.ts'
+import { StreamConsumer, type StreamControl } from './streams.ts'
+import { ACK, CANCEL, ERROR, ITEM, onAnyAbort, RESULT } from './wire.ts'
+
+/** What a stream inherits from the call that opened it. */
+export interface StreamOrigin {
+  readonly id: number
+  readonly node: Atom
+  readonly target: RpcTarget
+  readonly signals: readonly AbortSignal[]
+  readonly errors: readonly ErrorClass[]
+  readonly trace: OutgoingCall | undefined
+}
+
+/**
+ * Receives the items of a stream. It replaces the call in the channel: the call's promise references the application's
+ * iterator, which must be collectable once the application drops it.
+ */
+export class OpenStream implements TrackedCall, StreamControl {
+  readonly node: Atom
+  readonly consumer: StreamConsumer = new StreamConsumer(this)
+  readonly #channel: CallChannel
+  readonly #origin: StreamOrigin
+  readonly #stopWatchingSignals: () => void
+
+  constructor(channel: CallChannel, origin: StreamOrigin) {
+    this.node = origin.node
+    this.#channel = channel
+    this.#origin = origin
+    this.#stopWatchingSignals = onAnyAbort(origin.signals, (error) => {
+      this.consumer.abort({ error })
+      this.cancel({ error })
+    })
+  }
+
+  receive(kind: Term, value: Term, bytes: number): void {
+    if (kind === RESULT) this.#end(undefined)
+    else if (kind === ERROR) this.#end({ error: restoreError(value, this.#origin.errors) })
+    else if (kind === ITEM && !this.consumer.push(value, bytes)) {
+      this.fail(new TsunagiError('ERR_PROTOCOL', `${this.node.name} sent more stream items than were requested`))
+    }
+  }
+
+  /** A stream that has started cannot be resumed on another node. */
+  disconnected(): void {
+    this.#end({ error: noConnection(this.#origin.target, undefined) })
+  }
+
+  fail(error: unknown): void {
+    this.cancel({ error })
+  }
+
+  acknowledge(count: number): void {
+    this.#channel.transport.notify(this.node, [ACK, this.#origin.id, count])
+  }
+
+  cancel(failure?: { readonly error: unknown }): void {
+    this.#channel.transport.notify(this.node, [CANCEL, this.#origin.id])
+    this.#end(failure)
+  }
+
+  #end(failure: { readonly error: unknown } | undefined): void {
+    this.#channel.untrack(this.#origin.id)
+    this.#stopWatchingSignals()
+    this.#origin.trace?.end(failure)
+    this.consumer.end(failure)
+  }
+}

@@ -1,0 +1,288 @@
+import { captureContext, type RunInContext } from '../base/async-context.ts'
+import { TsunagiError } from '../base/errors.ts'
+import { duration, instance } from '../base/options.ts'
+import { Pending } from '../base/pending.ts'
+import { deferred, type WaitOptions } from '../base/wait.ts'
+import { type RpcTarget, timedOut } from '../kernel/rpc/outcome.ts'
+import type { DeadlineQueue, Expiring } from '../process/call-deadlines.ts'
+import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-trace.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
+import { exact } from '../term/exact.ts'
+import { type Atom, atom, EncodeError, type Term } from '../term/index.ts'
+import type { CallChannel, TrackedCall } from './channel.ts'
+import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
+import { OpenStream } from './open-stream.ts'
+import { isAsyncIterable } from './streams.ts'
+import {
+  CALL,
+  CANCEL,
+  copyPlainData,
+  ERROR,
+  encodeValue,
+  onAnyAbort,
+  REFUSED,
+  RESULT,
+  STREAM,
+  splitSignals,
+} from './wire.ts'
+
+/** The options that all typed proxies have. They apply to each call. */
+export interface TypedCallOptions extends WaitOptions {
+  /** Error classes that thrown errors keep, so that `instanceof` works. They are matched by name. */
+  readonly errors?: readonly ErrorClass[]
+}
+
+/** Validated {@link TypedCallOptions}. */
+export interface CallSettings {
+  readonly timeout: number
+  readonly signals: readonly AbortSignal[]
+  readonly errors: readonly ErrorClass[]
+}
+
+/** Ignores other options. @throws OptionError */
+export function resolveCallSettings({ timeout = 5000, signal, errors = [] }: TypedCallOptions): CallSettings {
+  if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
+  return {
+    timeout: duration(timeout, 'timeout'),
+    signals: signal === undefined ? [] : [signal],
+    errors: checkErrorClasses(errors, 'errors'),
+  }
+}
+
+/** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
+export interface CallRouter<Call> {
+  /** Sends a new call to a node, now or later. */
+  dispatch(call: Call): void
+  /** The call did not run on `node`. */
+  refused(call: Call, node: Atom, reason: Term): void
+  /** The connection to `node` was lost, so the call may have run. */
+  lost(call: Call, node: Atom): void
+  /** An attempt has ended, for any reason. `isAnswered`: the node has replied. */
+  released?(call: Call, node: Atom, isAnswered: boolean): void
+  /** The call has its outcome. */
+  settled?(call: Call): void
+  /** Returns a more specific error for a call that has timed out. */
+  timeoutError?(call: Call, timeout: number): Error | undefined
+}
+
+/** One call of a method, from the caller's side. A router may send it several times, to one node at a time. */
+export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring {
+  queue: DeadlineQueue | undefined = undefined
+  earlier: Expiring | undefined = undefined
+  later: Expiring | undefined = undefined
+  deadline = Number.POSITIVE_INFINITY
+  /** The node that is handling the current attempt. */
+  node: Atom | undefined = undefined
+  /** The node of the latest attempt, even if that attempt has ended. */
+  lastNode: Atom | undefined = undefined
+  readonly #channel: CallChannel
+  readonly #router: CallRouter<TypedCall>
+  readonly #name: string
+  readonly #method: string
+  readonly #arity: number
+  /** A snapshot, because the application may change the arguments before the call is sent or sent again. */
+  readonly #args: Term
+  readonly #signalPositions: Term
+  readonly #signals: readonly AbortSignal[]
+  readonly #settings: CallSettings
+  readonly #promise: Promise<unknown>
+  /** The caller's async context, which holds the parent span. */
+  readonly #inCallerContext: RunInContext | undefined
+  #trace: OutgoingCall | undefined
+  #stopWatchingSignals: (() => void) | undefined
+  #id = 0
+  #delaysLeave = false
+
+  /** @param name the module or class, for errors and traces @throws EncodeError */
+  constructor(
+    channel: CallChannel,
+    router: CallRouter<never>,
+    name: string,
+    method: string,
+    given: readonly unknown[],
+    settings: CallSettings,
+  ) {
+    const { promise, resolve, reject } = deferred<unknown>()
+    super(resolve, reject)
+    this.#promise = promise
+    this.#channel = channel
+    this.#router = router as CallRouter<TypedCall>
+    this.#name = name
+    this.#method = method
+    this.#settings = settings
+    this.#inCallerContext = tracesOutgoing(channel.core.processes.tracer) ? captureContext() : undefined
+
+    const copy = copyPlainData(given)
+    const split = copy === undefined ? splitSignals(given) : undefined
+    const args = split?.args ?? given
+    this.#args = copy === undefined ? (encodeValue(args) as unknown as Term) : exact(copy)
+    this.#arity = args.length
+    this.#signalPositions = split?.positions
+    this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
+  }
+
+  /** Describes the call for an `RpcError`. */
+  get target(): RpcTarget {
+    const node = this.lastNode?.name ?? 'any node'
+    return { node, module: atom(this.#name), name: atom(this.#method), arity: this.#arity }
+  }
+
+  /**
+   * Dispatches the call. The caller cannot know yet whether the method streams, so the promise is also an async
+   * iterable.
+   */
+  start(): Promise<unknown> {
+    const { core, deadlines, isClosed } = this.#channel
+    const aborted = this.#signals.length === 0 ? undefined : this.#signals.find((signal) => signal.aborted)
+
+    if (aborted !== undefined) this.reject(aborted.reason)
+    else if (isClosed) this.reject(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
+    else {
+      if (this.#signals.length > 0) this.#stopWatchingSignals = onAnyAbort(this.#signals, (why) => this.giveUp(why))
+      this.#delaysLeave = this.#channel.callStarted()
+      deadlines.add(this, this.#settings.timeout)
+      this.#router.dispatch(this)
+    }
+    return asIterable(this.#promise)
+  }
+
+  /** Starts an attempt, and cancels the previous one. Returns false if the node is not connected. */
+  sendTo(node: Atom, service: Atom, target: Term): boolean {
+    const { transport } = this.#channel
+    if (!transport.isConnected(node)) return false
+    if (this.isSettled) return true
+
+    this.#cancelAttempt()
+    if (this.lastNode === undefined) this.#startTrace(node)
+    this.node = node
+    this.lastNode = node
+    this.#id = this.#channel.track(this)
+
+    try {
+      const token = this.#trace?.token
+      transport.send(node, [CALL, this.#id, service, target, this.#method, this.#args, this.#signalPositions, token])
+    } catch (error) {
+      this.#endAttempt(false)
+      this.fail(EncodeError.of(error, 5))
+    }
+    return true
+  }
+
+  /** Handles a message from the node of the current attempt. */
+  receive(kind: Term, value: Term): void {
+    if (kind !== RESULT && kind !== ERROR && kind !== REFUSED && kind !== STREAM) return
+    const node = this.#endAttempt(true)
+    if (kind === REFUSED) return this.#router.refused(this, node, value)
+
+    const { conditions } = this.#channel.core.processes
+    if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, this.#label)
+
+    if (kind === ERROR) return this.fail(restoreError(value, this.#settings.errors))
+    if (kind === STREAM) return this.#openStream(node)
+    this.#trace?.end()
+    this.resolve(value)
+  }
+
+  /** Called when the connection to the node of the current attempt is lost. */
+  disconnected(): void {
+    this.#router.lost(this, this.#endAttempt(false))
+  }
+
+  /** Fails the call, and cancels the current attempt. The error gets the caller's stack trace. */
+  fail(error: unknown): void {
+    if (this.isSettled) return
+    this.#abandon(error)
+    if (error instanceof Error) this.resolve(rejectWithCallerStack(error))
+    else this.reject(error)
+  }
+
+  /** Fails the call with a signal's reason, which belongs to the application and is passed on unchanged. */
+  override giveUp(reason: unknown): void {
+    if (this.isSettled) return
+    this.#abandon(reason)
+    this.reject(reason)
+  }
+
+  timeOut(timeoutMs: number): void {
+    recordCallTimeout(this.#channel.core.processes.conditions, this.#label, timeoutMs, this.node?.name)
+    this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
+  }
+
+  protected override settled(): void {
+    this.queue?.remove(this)
+    this.#stopWatchingSignals?.()
+    if (this.#delaysLeave) this.#channel.callSettled()
+    this.#router.settled?.(this)
+  }
+
+  get #label(): string {
+    return `${this.#name}:${this.#method}/${this.#arity}`
+  }
+
+  #openStream(node: Atom): void {
+    const { errors } = this.#settings
+    const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
+    const stream = new OpenStream(this.#channel, origin)
+    this.#channel.track(stream, this.#id)
+    this.resolve(stream.consumer.createIterator())
+  }
+
+  #abandon(error: unknown): void {
+    this.#cancelAttempt()
+    // A call that never found a node is reported too.
+    if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
+    this.#trace?.end({ error })
+  }
+
+  #cancelAttempt(): void {
+    if (this.node === undefined) return
+    this.#channel.transport.notify(this.node, [CANCEL, this.#id])
+    this.#endAttempt(false)
+  }
+
+  /** Returns the attempt's node. */
+  #endAttempt(isAnswered: boolean): Atom {
+    const node = this.node as Atom
+    this.node = undefined
+    this.#channel.untrack(this.#id)
+    this.#router.released?.(this, node, isAnswered)
+    return node
+  }
+
+  #startTrace(node: Atom): void {
+    const { processes, self } = this.#channel.core
+    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
+    this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
+  }
+}
+
+/**
+ * Returns a promise that rejects two microtasks later. By then the call's promise has adopted it, so V8 can find the
+ * functions that await the call. Unlike a `catch` handler on every call, this costs nothing when calls succeed.
+ */
+function rejectWithCallerStack(error: Error): Promise<never> {
+  return Promise.resolve(error).then().then(throwWithCallerStack)
+}
+
+/** Lets `for await` iterate over the promise of a stream. */
+export function asIterable(promise: Promise<unknown>): Promise<unknown> {
+  ;(promise as Promise<unknown> & AsyncIterable<unknown>)[Symbol.asyncIterator] = iterateResult
+  return promise
+}
+
+function iterateResult(this: Promise<unknown>): AsyncIterableIterator<unknown> {
+  const opened = this.then((result) => {
+    if (isAsyncIterable(result)) return result as AsyncIterableIterator<unknown>
+    throw new TypeError('the remote method did not return an async iterable')
+  })
+  // The error is reported by `next()`, which may be called later.
+  opened.catch(() => {})
+
+  return {
+    next: () => opened.then((stream) => stream.next()),
+    return: async () => (await opened).return?.() ?? { done: true, value: undefined },
+    [Symbol.asyncIterator]() {
+      return this
+    },
+  }
+}

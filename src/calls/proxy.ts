@@ -1,0 +1,40 @@
+import { inspect } from 'node:util'
+import { OptionError } from '../base/errors.ts'
+import { listOf, string } from '../base/options.ts'
+import { NOT_REMOTE } from './methods.ts'
+
+/** A function that calls a remote method. */
+export type Stub = (...args: unknown[]) => unknown
+
+/** The target of every proxy. A plain object would be sent as `{}`, whereas the encoder rejects a class instance. */
+class RemoteProxy {}
+
+/**
+ * Creates an object whose every property is a stub for the remote method of the same name.
+ *
+ * @param description what `console.log` shows
+ */
+export function createProxy(description: string, createStub: (method: string) => Stub): object {
+  const stubs = new Map<string | symbol, Stub>()
+  const target = Object.freeze(Object.assign(new RemoteProxy(), { [inspect.custom]: () => description }))
+
+  const get = (_: object, name: string | symbol): unknown => {
+    const known = stubs.get(name)
+    if (known !== undefined) return known
+    if (typeof name === 'symbol' || name in target) return Reflect.get(target, name)
+    if (NOT_REMOTE.has(name)) return undefined
+
+    const stub = createStub(name)
+    stubs.set(name, stub)
+    return stub
+  }
+  return new Proxy(target, { get })
+}
+
+/** Checks the `idempotent` option, and returns a test for method names. @throws OptionError */
+export function resolveIdempotent(given: unknown = false): (method: string) => boolean {
+  if (typeof given === 'boolean') return () => given
+  if (!Array.isArray(given)) throw new OptionError('idempotent', given, 'true or a list of method names')
+  const names = listOf(string)(given, 'idempotent')
+  return (method) => names.includes(method)
+}

@@ -1,0 +1,266 @@
+import { randomInt } from 'node:crypto'
+import { captureContext } from '../base/async-context.ts'
+import { errorMessage, OptionError } from '../base/errors.ts'
+import { checkNodeName } from '../base/node-name.ts'
+import { plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { Pending } from '../base/pending.ts'
+import { deferred } from '../base/wait.ts'
+import { hasWildcard, wildcardMatcher } from '../base/wildcard.ts'
+import { checkAtom } from '../kernel/rpc/exposed.ts'
+import { RpcError, type RpcTarget, timedOut } from '../kernel/rpc/outcome.ts'
+import type { Rpc, RpcOptions } from '../kernel/rpc/rpc.ts'
+import type { NodeCore } from '../node/node-core.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
+import { encodeTerm } from '../term/encode.ts'
+import { type Atom, atom, type EncodeOptions, type Term } from '../term/index.ts'
+import { fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
+import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
+import { resolveCallSettings } from './outgoing.ts'
+import { resolveIdempotent } from './proxy.ts'
+import { createRpcProxy, PROXY_OPTIONS, type ProxyOptions, type RemoteModule } from './rpc-proxy.ts'
+import { decodeValue, onAnyAbort, splitSignals } from './wire.ts'
+
+const REDIAL_INTERVAL_MS = 1000
+
+/** Selects nodes by name. */
+export interface NodeSelector {
+  /**
+   * A node name or a pattern in which `*` stands for any characters, such as `my_app@*`, or a list of them. A pattern
+   * matches only connected nodes. A node that is named in full is dialed.
+   */
+  readonly nodes: string | readonly string[]
+}
+
+/** Options for `node.proxy({ nodes }, module)`. `timeout` includes the wait for a matching node. */
+export interface SelectorProxyOptions<Api> extends ProxyOptions<Api> {
+  /**
+   * The functions that are safe to run more than once, or true for all. They are sent to another node if theirs
+   * disconnects or stops responding. Default: none.
+   */
+  readonly idempotent?: boolean | readonly (keyof Api & string)[]
+}
+
+/** Options for {@link SelectorCalls.call}. */
+export interface SelectorCallOptions extends RpcOptions {
+  readonly idempotent?: boolean
+}
+
+/** Calls functions through `erpc` on any node that matches a selector. */
+export class SelectorCalls {
+  readonly core: NodeCore
+  readonly balancer: LoadBalancer
+  readonly rpc: Rpc
+
+  constructor(core: NodeCore, balancer: LoadBalancer, rpc: Rpc) {
+    this.core = core
+    this.balancer = balancer
+    this.rpc = rpc
+  }
+
+  /** Makes one call with raw terms: the node's `values` and `atoms` options do not apply. @throws like `node.rpc` */
+  async call(
+    selector: NodeSelector,
+    module: string,
+    name: string,
+    args: readonly Term[],
+    options: SelectorCallOptions = {},
+  ): Promise<Term> {
+    return await new SelectorCall(this, new NodePool(this.core, selector), module, name, args, options).start([])
+  }
+
+  /** @throws OptionError */
+  proxy<Api>(selector: NodeSelector, module: string, options: SelectorProxyOptions<Api> = {}): RemoteModule<Api> {
+    rejectUnknownOptions(options, [...PROXY_OPTIONS, 'idempotent'])
+    const pool = new NodePool(this.core, selector)
+    const isIdempotent = resolveIdempotent(options.idempotent)
+    const { terms } = this.core.options
+
+    return createRpcProxy(pool.description, module, options.schemas, async (name, given) => {
+      const { args = given, signals = [] } = splitSignals(given) ?? {}
+      const sent = args.map((arg) => toOutgoingTerm(arg, terms))
+      const call = new SelectorCall(this, pool, module, name, sent, { ...options, idempotent: isIdempotent(name) })
+      return fromIncomingTerm(await call.start(signals), options.terms ?? terms)
+    })
+  }
+}
+
+/** The connected nodes that match a selector. */
+class NodePool implements ProviderPool {
+  cursor = randomInt(2 ** 16)
+  readonly description: string
+  readonly #core: NodeCore
+  readonly #matchers: readonly ((name: string) => boolean)[]
+  readonly #named: readonly Atom[]
+  #dialedAt = Number.NEGATIVE_INFINITY
+  #dialError: unknown
+
+  constructor(core: NodeCore, selector: NodeSelector) {
+    rejectUnknownOptions(plainObject(selector, 'selector', '{ nodes }'), ['nodes'])
+    const patterns: readonly string[] = Array.isArray(selector.nodes) ? selector.nodes : [selector.nodes]
+    if (patterns.length === 0 || patterns.some((pattern) => typeof pattern !== 'string')) {
+      throw new OptionError('nodes', selector.nodes, 'a node name, a pattern such as my_app@*, or a list of them')
+    }
+
+    this.description = patterns.join(', ')
+    this.#core = core
+    this.#matchers = patterns.map(wildcardMatcher)
+    this.#named = patterns.filter((name) => !hasWildcard(name)).map((name) => atom(checkNodeName(name, 'nodes').full))
+  }
+
+  providers(): { readonly nodeAtom: Atom }[] {
+    this.#dialNamedNodes()
+    const { peers, self } = this.#core
+    const matching: { readonly nodeAtom: Atom }[] = this.#named.includes(self) ? [{ nodeAtom: self }] : []
+    for (const { peer } of peers.links) {
+      if (this.#matchers.some((matches) => matches(peer.name))) matching.push({ nodeAtom: peer })
+    }
+    return matching
+  }
+
+  explainAbsence(): string {
+    const why = this.#dialError === undefined ? '' : `: ${errorMessage(this.#dialError)}`
+    return `no connected node matches ${this.description}${why}`
+  }
+
+  /** Dials the nodes that are named in full, as sending them a message would. */
+  #dialNamedNodes(): void {
+    const { options, peers, self } = this.#core
+    if (this.#named.length === 0 || options.distAutoConnect === 'never' || peers.leaving) return
+    if (options.clock.now() < this.#dialedAt + REDIAL_INTERVAL_MS) return
+    this.#dialedAt = options.clock.now()
+
+    for (const node of this.#named) {
+      if (node === self || peers.find(node)?.barred === true) continue
+      const connected = peers.connector(node.name).connect()
+      connected.catch((error: unknown) => {
+        this.#dialError = error
+      })
+    }
+  }
+}
+
+class SelectorCall extends Pending<Term> implements BalancedCall {
+  readonly pool: NodePool
+  readonly isIdempotent: boolean
+  target: RpcTarget
+  node: Atom | undefined
+  refusals: Map<Atom, Term> | undefined
+  reruns = 0
+  readonly #calls: SelectorCalls
+  readonly #options: SelectorCallOptions
+  readonly #args: readonly Term[]
+  readonly #result: Promise<Term>
+  /** The caller's async context, which holds the parent span. */
+  readonly #inCallerContext = captureContext()
+  #attempt: AbortController | undefined
+  #stopWatchingSignals: (() => void) | undefined
+
+  constructor(
+    calls: SelectorCalls,
+    pool: NodePool,
+    module: string,
+    name: string,
+    args: readonly Term[],
+    options: SelectorCallOptions,
+  ) {
+    const { promise, resolve, reject } = deferred<Term>()
+    super(resolve, reject)
+    this.#result = promise
+    this.#calls = calls
+    this.#options = options
+    this.pool = pool
+    this.isIdempotent = options.idempotent === true
+
+    const [moduleAtom, nameAtom] = [atom(checkAtom(module, 'module')), atom(checkAtom(name, 'function'))]
+    this.target = { node: pool.description, module: moduleAtom, name: nameAtom, arity: args.length }
+    this.#args = snapshot(args, calls.core.options.terms.keys)
+  }
+
+  start(argumentSignals: readonly AbortSignal[]): Promise<Term> {
+    const { balancer, core } = this.#calls
+    const settings = resolveCallSettings(this.#options)
+    const { timeout } = settings
+    const signals = [...settings.signals, ...argumentSignals]
+    for (const signal of signals) signal.throwIfAborted()
+
+    this.#stopWatchingSignals = onAnyAbort(signals, (reason) => this.fail(reason))
+    this.expireAfter(timeout, core.options.clock, () => {
+      recordCallTimeout(core.processes.conditions, this.#label, timeout, this.node?.name)
+      this.fail(balancer.timeoutError(this, timeout) ?? timedOut(this.target, timeout))
+    })
+
+    balancer.dispatch(this)
+    return this.#result
+  }
+
+  attempt(node: Atom): void {
+    this.#cancelAttempt()
+    const attempt = new AbortController()
+    this.#attempt = attempt
+    this.node = node
+    this.target = { ...this.target, node: node.name }
+
+    const { module, name } = this.target
+    const { terms } = this.#options
+    const options = { timeout: Number.POSITIVE_INFINITY, signal: attempt.signal, ...(terms && { terms }) }
+    const send = (): Promise<Term> => this.#calls.rpc.call(node.name, module.name, name.name, this.#args, options)
+
+    this.#inCallerContext(send).then(
+      (result) => {
+        if (attempt.signal.aborted) return
+        this.#endAttempt(true)
+        this.resolve(result)
+      },
+      (error: unknown) => {
+        if (!attempt.signal.aborted) this.#attemptFailed(node, error)
+      },
+    )
+  }
+
+  fail(error: unknown): void {
+    this.#cancelAttempt()
+    this.reject(error)
+  }
+
+  protected override settled(): void {
+    this.#stopWatchingSignals?.()
+    this.#calls.balancer.settled(this)
+  }
+
+  get #label(): string {
+    return `${this.target.module.name}:${this.target.name.name} on ${this.pool.description}`
+  }
+
+  #attemptFailed(node: Atom, error: unknown): void {
+    const code = error instanceof RpcError ? error.code : undefined
+    this.#endAttempt(code !== 'ERR_NOCONNECTION')
+
+    if (code === 'ERR_NOCONNECTION') this.#calls.balancer.lost(this)
+    else if (code === 'ERR_RPC_UNDEF' || code === 'ERR_RPC_REFUSED') {
+      this.#calls.balancer.refused(this, node, (error as RpcError).reason)
+    } else this.reject(error)
+  }
+
+  #cancelAttempt(): void {
+    if (this.node === undefined) return
+    this.#attempt?.abort()
+    this.#endAttempt(false)
+  }
+
+  #endAttempt(isAnswered: boolean): void {
+    if (isAnswered) this.#calls.core.processes.conditions.clear(TIMED_OUT_CALLS, this.#label)
+    this.#calls.balancer.released(this, this.node as Atom, isAnswered)
+    this.node = undefined
+  }
+}
+
+/**
+ * Copies the arguments, because the application may change them before the call is sent or sent again.
+ *
+ * @param keys the node's `keys` option. With `'strings'`, decoding a map as an object would turn its atom keys into
+ *   strings.
+ */
+function snapshot(args: readonly Term[], keys: EncodeOptions['keys'] = 'atoms'): readonly Term[] {
+  const { bytes } = encodeTerm(args, { forTsunagi: true, keys })
+  return decodeValue(bytes, { floats: 'exact', maps: keys === 'strings' ? 'map' : 'auto' }) as readonly Term[]
+}

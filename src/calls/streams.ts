@@ -1,0 +1,237 @@
+// Streams use window-based flow control. The producer stops when a window's worth of items or bytes is unacknowledged,
+// and the consumer acknowledges whenever it has read half a window. The consumer counts whole messages and the producer
+// only their values, so a consumer that has read everything always owes a blocked producer an acknowledgement.
+import { withoutContext } from '../base/async-context.ts'
+import { TsunagiError } from '../base/errors.ts'
+import { type Deferred, deferred } from '../base/wait.ts'
+import type { EncodedTerm } from '../term/encoder.ts'
+import { encodeValue } from './wire.ts'
+
+const WINDOW_ITEMS = 64
+const WINDOW_BYTES = 1024 * 1024
+/** The longest stream that is returned as a list. */
+const MAX_COLLECTED_ITEMS = 10_000
+
+export function isAsyncIterable(value: unknown): value is AsyncIterable<unknown> {
+  return typeof value === 'object' && value !== null && Symbol.asyncIterator in value
+}
+
+/** Stops a source early. A Node.js stream that was never read ignores its iterator's `return`, and must be disposed. */
+export async function closeSource(source: AsyncIterable<unknown>, iterator: AsyncIterator<unknown>): Promise<void> {
+  await iterator.return?.()
+  await (source as Partial<AsyncDisposable>)[Symbol.asyncDispose]?.()
+}
+
+/** Where a {@link StreamProducer} sends its items. */
+export interface StreamSink {
+  /** Sends an item. Returns a promise if the connection is congested. */
+  item(value: EncodedTerm): Promise<void> | undefined
+  /** Called once when the source ends or fails, unless the producer was stopped. */
+  end(failure?: { readonly error: unknown }): void
+}
+
+/** The callee's end of a stream. */
+export class StreamProducer {
+  readonly #source: AsyncIterable<unknown>
+  readonly #iterator: AsyncIterator<unknown>
+  readonly #sink: StreamSink
+  /** The size of each unacknowledged item. */
+  readonly #sizes: number[] = []
+  #unackedBytes = 0
+  #isPumping = false
+  #isStopped = false
+
+  constructor(source: AsyncIterable<unknown>, sink: StreamSink) {
+    this.#source = source
+    this.#iterator = source[Symbol.asyncIterator]()
+    this.#sink = sink
+  }
+
+  /** Starts without waiting for the consumer: a Node.js stream that fails while it has no reader crashes the process. */
+  start(): void {
+    void withoutContext(() => this.#pump())
+  }
+
+  acknowledge(count: number): void {
+    for (const size of this.#sizes.splice(0, count)) this.#unackedBytes -= size
+    if (!this.#isPumping) void withoutContext(() => this.#pump())
+  }
+
+  /** Closes the source, which runs a generator's `finally` blocks. */
+  stop(): void {
+    if (this.#isStopped) return
+    this.#isStopped = true
+    // The consumer is gone or already has an error, so a failed cleanup cannot be reported.
+    withoutContext(() => closeSource(this.#source, this.#iterator)).catch(() => {})
+  }
+
+  async #pump(): Promise<void> {
+    this.#isPumping = true
+    try {
+      while (!this.#isStopped && this.#sizes.length < WINDOW_ITEMS && this.#unackedBytes < WINDOW_BYTES) {
+        const { done, value } = await this.#iterator.next()
+        if (this.#isStopped) return
+        if (done === true) {
+          this.#isStopped = true
+          return this.#sink.end()
+        }
+
+        const item = encodeValue(value)
+        this.#sizes.push(item.bytes.length)
+        this.#unackedBytes += item.bytes.length
+        await this.#sink.item(item)
+      }
+    } catch (error) {
+      if (!this.#isStopped) this.#sink.end({ error })
+      this.stop()
+    } finally {
+      this.#isPumping = false
+    }
+  }
+}
+
+/** How a {@link StreamConsumer} reaches its producer. */
+export interface StreamControl {
+  acknowledge(count: number): void
+  /** Called when the consumer stops before the stream has ended. */
+  cancel(): void
+}
+
+/** A pending `next()`. It references the iterator so that the iterator is not collected while the read waits. */
+interface PendingRead extends Deferred<IteratorResult<unknown>> {
+  readonly iterator: object
+}
+
+const DONE: IteratorResult<unknown> = Object.freeze({ done: true, value: undefined })
+
+/** Stops streams that the application dropped without finishing them. They would otherwise stay open on the callee. */
+const droppedIterators = new FinalizationRegistry<StreamConsumer>((consumer) => consumer.cancel())
+
+/** The caller's end of a stream. */
+export class StreamConsumer {
+  readonly #control: StreamControl
+  readonly #items: { readonly value: unknown; readonly bytes: number }[] = []
+  readonly #reads: PendingRead[] = []
+  #readItems = 0
+  #readBytes = 0
+  #isEnded = false
+  #failure: { readonly error: unknown } | undefined
+
+  constructor(control: StreamControl) {
+    this.#control = control
+  }
+
+  /** Creates the iterator for the application. */
+  createIterator(): AsyncIterableIterator<unknown> {
+    const iterator = new StreamIterator(this)
+    droppedIterators.register(iterator, this)
+    return iterator
+  }
+
+  /** Returns false if the producer has exceeded its window. */
+  push(value: unknown, bytes: number): boolean {
+    if (this.#items.length >= WINDOW_ITEMS) return false
+    this.#items.push({ value, bytes })
+    this.#serveReads()
+    return true
+  }
+
+  /** Ends the stream. The application first gets the items that have already arrived. */
+  end(failure?: { readonly error: unknown }): void {
+    if (this.#isEnded) return
+    this.#isEnded = true
+    this.#failure = failure
+    this.#serveReads()
+  }
+
+  /** Ends the stream immediately, and discards the items that have not been read. */
+  abort(failure?: { readonly error: unknown }): void {
+    this.#items.length = 0
+    this.#isEnded = true
+    this.#failure = failure
+    this.#serveReads()
+  }
+
+  cancel(): void {
+    if (!this.#isEnded) this.#control.cancel()
+    this.abort()
+  }
+
+  read(iterator: object): Promise<IteratorResult<unknown>> {
+    const read = { ...deferred<IteratorResult<unknown>>(), iterator }
+    this.#reads.push(read)
+    this.#serveReads()
+    return read.promise
+  }
+
+  #serveReads(): void {
+    while (this.#reads.length > 0 && (this.#items.length > 0 || this.#isEnded)) {
+      const read = this.#reads.shift() as PendingRead
+      const item = this.#items.shift()
+      if (item !== undefined) {
+        read.resolve({ done: false, value: item.value })
+        this.#countRead(item.bytes)
+      } else if (this.#failure === undefined) {
+        read.resolve(DONE)
+      } else {
+        read.reject(this.#failure.error)
+        this.#failure = undefined
+      }
+    }
+  }
+
+  #countRead(bytes: number): void {
+    this.#readItems++
+    this.#readBytes += bytes
+    if (this.#isEnded || (this.#readItems < WINDOW_ITEMS / 2 && this.#readBytes < WINDOW_BYTES / 2)) return
+
+    this.#control.acknowledge(this.#readItems)
+    this.#readItems = 0
+    this.#readBytes = 0
+  }
+}
+
+class StreamIterator implements AsyncIterableIterator<unknown> {
+  readonly #consumer: StreamConsumer
+
+  constructor(consumer: StreamConsumer) {
+    this.#consumer = consumer
+  }
+
+  next(): Promise<IteratorResult<unknown>> {
+    return this.#consumer.read(this)
+  }
+
+  async return(): Promise<IteratorResult<unknown>> {
+    this.#consumer.cancel()
+    return DONE
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+}
+
+/**
+ * Reads a whole stream into a list, for callers that expect a single result, such as `erpc`.
+ *
+ * @throws TsunagiError `ERR_LIMIT`; the signal's reason
+ */
+export async function collectStream(
+  source: AsyncIterable<unknown>,
+  maxBytes: number,
+  signal: AbortSignal,
+): Promise<unknown[]> {
+  const items: unknown[] = []
+  let bytes = 0
+
+  for await (const item of source) {
+    signal.throwIfAborted()
+    bytes += encodeValue(item).bytes.length
+    if (items.push(item) <= MAX_COLLECTED_ITEMS && bytes <= maxBytes) continue
+
+    const limit = bytes > maxBytes ? `${maxBytes} bytes` : `${MAX_COLLECTED_ITEMS} items`
+    throw new TsunagiError('ERR_LIMIT', `a stream of more than ${limit} cannot be returned as a list; use node.proxy`)
+  }
+  return items
+}

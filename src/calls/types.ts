@@ -1,0 +1,127 @@
+import type { EventEmitter } from 'node:events'
+import type { StandardSchemaV1 } from '../kernel/rpc/schema.ts'
+import type { Term } from '../term/index.ts'
+
+type Method = (...args: never[]) => unknown
+
+/** A function or a class. */
+export type Callable = Method | (abstract new (...args: never[]) => unknown)
+
+/** The type of a proxy that was created without one. */
+// biome-ignore lint/suspicious/noExplicitAny: without a type, any function can be called.
+export type UntypedApi = Record<string, (...args: any[]) => any>
+
+/** The types that are sent as a whole. */
+// biome-ignore lint/suspicious/noConfusingVoidType: a method that returns nothing has a result that can be sent.
+type Leaf = Term | void | Date | RegExp | URL | Error | ArrayBuffer | ArrayBufferView
+
+/** A supertype of `T` if values of that type arrive as they were sent. Any part that does not becomes `never`. */
+type Transferable<T> = T extends Leaf
+  ? T
+  : T extends Callable | symbol
+    ? never
+    : T extends ReadonlyMap<infer Key, infer Value>
+      ? ReadonlyMap<Transferable<Key>, Transferable<Value>>
+      : T extends ReadonlySet<infer Item>
+        ? ReadonlySet<Transferable<Item>>
+        : T extends readonly (infer Item)[]
+          ? readonly Transferable<Item>[]
+          : T extends object
+            ? HasPrivateMembers<T> extends true
+              ? never
+              : { [Key in keyof T]: Transferable<T[Key]> }
+            : T
+
+type HasPrivateMembers<T> = { [Key in keyof T]: T[Key] } extends T ? false : true
+
+/** Whether values of a type can be sent. Functions, promises, symbols and objects with methods cannot. */
+export type IsSendable<T> = unknown extends T ? true : [T] extends [Transferable<T>] ? true : false
+
+/** The part of an argument that is sent: an abort signal stays with the caller. */
+type SentArgument<T> = T extends AbortSignal
+  ? never
+  : T extends { readonly signal?: AbortSignal | undefined }
+    ? 'signal' extends keyof T
+      ? Omit<T, 'signal'>
+      : T
+    : T
+
+/** The type of the result, or of each item if the result is a stream. */
+type SentResult<Result> = Awaited<Result> extends AsyncIterable<infer Item> ? Item : Awaited<Result>
+
+/** Each argument is checked separately, because one of type `unknown` would absorb the others in a union. */
+type AreSendable<Args extends readonly unknown[]> = { [I in keyof Args]: IsSendable<SentArgument<Args[I]>> }[number]
+
+type IsCallable<F> = F extends (...args: infer Args) => infer Result
+  ? false extends AreSendable<Args> | IsSendable<SentResult<Result>>
+    ? false
+    : true
+  : false
+
+type NeverRemote<Api> =
+  | keyof typeof Object.prototype
+  | 'then'
+  | 'toJSON'
+  | (Api extends EventEmitter ? keyof EventEmitter : Api extends EventTarget ? keyof EventTarget : never)
+
+/** `Name`, if it is the name of a method that peers can call. */
+type MethodName<Api, Name extends keyof Api, Hidden> = Name extends Hidden | NeverRemote<Api> | symbol
+  ? never
+  : NonNullable<Api[Name]> extends Method
+    ? Name
+    : never
+
+/** Takes the place of a method whose arguments or result cannot be sent, so that using it is a compile error. */
+export interface CannotBeSent<Name> {
+  readonly argumentOrResultCannotBeSent: Name
+}
+
+/** The result of a method that streams. Iterate over it with `for await`, or await it to get the iterator. */
+export type RemoteStream<Item> = AsyncIterable<Item> & Promise<AsyncIterableIterator<Item>>
+
+/** `any` and `never` match every type, so they are excluded before the test for a stream. */
+type RemoteResult<Result> = unknown extends Result
+  ? Promise<Result>
+  : [Result] extends [never]
+    ? Promise<never>
+    : [Result] extends [AsyncIterable<infer Item>]
+      ? RemoteStream<Item>
+      : Promise<Result>
+
+type RemoteMethod<F, Name> =
+  IsCallable<F> extends false
+    ? CannotBeSent<Name>
+    : F extends (...args: infer Args) => infer Result
+      ? (...args: Args) => RemoteResult<Awaited<Result>>
+      : never
+
+/** A proxy for the public methods of `Api`, except those named by `Hidden`. Each returns a promise or a stream. */
+export type Remote<Api, Hidden = never> = {
+  readonly [Name in keyof Api as MethodName<Api, Name, Hidden>]-?: RemoteMethod<NonNullable<Api[Name]>, Name>
+}
+
+/** Accepts an `Api` only if the arguments and results of all its methods can be sent. */
+export type CheckedMethods<Api, Hidden = never> = {
+  readonly [Name in keyof Api as MethodName<Api, Name, Hidden>]: IsCallable<NonNullable<Api[Name]>> extends false
+    ? CannotBeSent<Name>
+    : unknown
+}
+
+/** The arguments that a schema sees. Trailing abort signals are left out, and so is the `signal` of an argument. */
+type SchemaArguments<Args extends readonly unknown[]> = Args extends readonly [...infer Others, AbortSignal]
+  ? SchemaArguments<Others>
+  : { [I in keyof Args]: Args[I] extends AbortSignal ? undefined : SentArgument<Args[I]> }
+
+/** Schemas for the methods of `Api`. The values that they return replace the original ones. */
+export type MethodSchemas<Api, Hidden = never> = {
+  readonly [Name in keyof Api as MethodName<Api, Name, Hidden>]?: Api[Name] extends (
+    ...args: infer Args
+  ) => infer Result
+    ? {
+        /** Validates the list of arguments before the method runs. */
+        readonly args?: StandardSchemaV1<unknown, Readonly<SchemaArguments<Args>>>
+        /** Validates the result, or each item of a stream, before it is sent. */
+        readonly result?: StandardSchemaV1<unknown, SentResult<Result>>
+      }
+    : never
+}

@@ -1,0 +1,170 @@
+// What the engine needs from a server. Each method of a connection is one atomic operation there, and all times are
+// Unix timestamps in milliseconds on the server's clock. `docs/internals/formats.md` describes the stored layouts.
+
+import type { Clock } from '../base/clock.ts'
+import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
+import { ROLE_PREFIX } from '../engine/role-rules.ts'
+
+/** The version of the stored layouts. */
+export const FORMAT_VERSION = 1
+
+/** Prefix of the ephemeral keys that list a store's nodes. The session ID follows, and the value is the node's name. */
+export const NODE_PREFIX = '\0node\0'
+/** Prefix of the leases of computed values. The key follows. */
+export const LEASE_PREFIX = '\0lease\0'
+/** The keys that every node follows without subscribing to them. */
+export const SHARED_PREFIXES: readonly string[] = [ROLE_PREFIX, FUNCTION_PREFIX, NODE_PREFIX]
+
+/** How long the server keeps an expired session, so that its node can still catch up and deduplicate a commit. */
+export const SESSION_RETENTION_MS = 60_000
+/** The maximum number of rows that one request scans, reads from the change log, or expires. */
+export const PAGE_ROWS = 500
+/** A page ends with the value that exceeds this size or, in the change log, with that value's command. */
+export const PAGE_BYTES = 8 * 1024 * 1024
+
+/** A key's state on the server, or a change to it. */
+export interface Row {
+  readonly key: string
+  readonly version: number
+  /** The value, or its size if it was not requested. Undefined if the key is deleted or has expired. */
+  readonly value: Buffer | number | undefined
+  readonly staleAt: number | undefined
+  /** Also set on a deletion in the change log, if the value was deleted because it had expired. */
+  readonly expiresAt: number | undefined
+  /** The session that owns an ephemeral value. */
+  readonly owner: number | undefined
+}
+
+/** The operations of a commit. Each yields one result, which is an empty string unless stated otherwise. */
+export const Op = {
+  /** Starts a command, and yields its version. */
+  begin: 'b',
+  /**
+   * Requires the version in `number`, or no live value if that is 0. Otherwise it yields the live version or 0, and the
+   * rest of the command is skipped. Checks precede a command's writes.
+   */
+  check: 'c',
+  put: 'p',
+  /** Like `put`, but a live entry keeps its lifetime and owner. */
+  keepExpiry: 'e',
+  /** Like `put`, but a live entry keeps its value and owner. */
+  keepValue: 'v',
+  /** Yields 1 if there was a live value. */
+  delete: 'd',
+  /** Adds `number`, and yields `sum:expiresAt`. Does nothing unless the value and the sum are safe integers. */
+  add: 'a',
+} as const
+
+/** One operation of a commit. */
+export interface Step {
+  readonly op: (typeof Op)[keyof typeof Op]
+  readonly key: string
+  readonly value?: Buffer
+  readonly number?: number
+  readonly ttl?: number | undefined
+  readonly stale?: number
+  readonly isEphemeral?: boolean
+}
+
+/** Identifies one node's session in a store. */
+export interface SessionRef {
+  /** The store's name, with `%`, braces and U+0000 percent-encoded. */
+  readonly store: string
+  readonly id: number
+  /** The version at which the server created the session. It changes if the server has forgotten the session. */
+  readonly joined: number
+}
+
+/** A request to create or renew a session. */
+export interface Heartbeat {
+  /** Increases with each heartbeat, so that the server can ignore a delayed one. */
+  readonly serial: number
+  /** 0 ends the session. */
+  readonly leaseMs: number
+  /** The version up to which this node has read the change log. */
+  readonly cursor: number
+  /** The prefixes whose changes the server must log for this node. */
+  readonly prefixes: readonly string[]
+  /** All later versions must be higher. */
+  readonly floor: number
+}
+
+/** The reply to a {@link Heartbeat}. */
+export interface SessionState {
+  /** The random ID that the store received when it was created. */
+  readonly storeId: string
+  /** Changes when the server restarts or fails over, either of which can lose commits. */
+  readonly serverRun: string
+  readonly joined: number
+  /** The version at which the session's prefixes last changed. */
+  readonly subscribed: number
+  readonly now: number
+  /** Whether more expired values are waiting to be removed. */
+  readonly hasBacklog: boolean
+}
+
+/** A page of the change log. It never ends within a command. */
+export interface ChangePage {
+  readonly rows: readonly Row[]
+  /** The version at which the page ends. */
+  readonly cursor: number
+  readonly hasMore: boolean
+}
+
+/** One node's connections to a server. After an error that is not a refusal, they are closed and replaced. */
+export interface Connection {
+  /** False if the server cannot wake this node, which then has to poll. */
+  readonly hasNotifications: boolean
+  /** Renews a session. It also removes expired values, sessions and their ephemeral values, and trims the log. */
+  heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<SessionState>
+  /**
+   * Runs the steps and returns their results, separated by commas. Repeating the session's last `serial` only returns
+   * the same results. Writes to shared and subscribed keys are logged, and the other sessions that follow them are woken.
+   *
+   * @returns undefined, having done nothing, if the session must be renewed first
+   */
+  commit(session: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined>
+  /** Returns the rows of those keys that exist. */
+  get(store: string, keys: readonly string[]): Promise<Row[]>
+  /** Returns the rows that follow the key `after`, or none at the end. A very long prefix may be truncated. */
+  scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]>
+  /** Reads the change log. Returns undefined if the server has forgotten the session. */
+  changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined>
+}
+
+/** What a driver needs to connect. */
+export interface ConnectContext {
+  readonly clock: Clock
+  /** Closes the connections, even if they hang, and rejects their pending requests. */
+  readonly signal: AbortSignal
+  /** Called when the change log has new rows for a session. */
+  wake(sessionId: number): void
+  /** Called when a connection has closed unexpectedly. */
+  lost(): void
+  /** Reports a server setting that can lose acknowledged writes. */
+  warn(message: string): void
+}
+
+/** Connects to one kind of server. */
+export interface Driver {
+  readonly name: string
+  /** The server's URL without credentials. */
+  readonly address: string
+  /** Drivers with deeply equal settings share their connections. */
+  readonly settings: unknown
+  /** Concurrent commands are grouped into one commit until they have this many steps. */
+  readonly maxGroupSteps: number
+  /** @throws StoreError `ERR_STORE_REFUSED` if the server is unsuitable */
+  connect(context: ConnectContext): Promise<Connection>
+  /** Whether an error means that the server rejected a request, and that a retry would not help. */
+  isRefusal(error: unknown): boolean
+}
+
+export function isWrite({ op }: Step): boolean {
+  return op !== Op.begin && op !== Op.check
+}
+
+/** Whether every node follows a key. */
+export function isSharedKey(key: string): boolean {
+  return key.startsWith('\0') && SHARED_PREFIXES.some((prefix) => key.startsWith(prefix))
+}

@@ -1,0 +1,57 @@
+import type { TableChange, TableConflict, TableEvent } from './replication/table.ts'
+
+/** The budget that {@link ChangeQueue.deliver} charges for a snapshot step that yields no change. */
+const EMPTY_STEP_COST = 50
+
+/** Receives changes from a {@link ChangeQueue}. */
+export interface ChangeListener {
+  change(change: TableChange): void
+  conflict(conflict: TableConflict): void
+}
+
+/** Delivers changes in order. Delivery is immediate, except that a snapshot's changes are spread over several turns. */
+export class ChangeQueue {
+  readonly #listener: ChangeListener
+  readonly #queue: TableEvent[] = []
+  #next = 0
+
+  constructor(listener: ChangeListener) {
+    this.#listener = listener
+  }
+
+  get isEmpty(): boolean {
+    return this.#next === this.#queue.length
+  }
+
+  add(event: TableEvent): void {
+    if (this.isEmpty && event.kind !== 'replaced') this.#deliver(event)
+    else this.#queue.push(event)
+  }
+
+  /** Delivers about `limit` of the queued changes. */
+  deliver(limit: number): void {
+    for (let left = limit; left > 0 && !this.isEmpty; ) {
+      const event = this.#queue[this.#next] as TableEvent
+      if (event.kind === 'replaced') {
+        const { done, value } = event.changes.next()
+        if (!done) {
+          left -= value === undefined ? EMPTY_STEP_COST : 1
+          if (value !== undefined) this.#listener.change(value)
+          continue
+        }
+      } else this.#deliver(event)
+
+      left--
+      this.#next++
+    }
+
+    if (this.#next < 4096 && !this.isEmpty) return
+    this.#queue.splice(0, this.#next)
+    this.#next = 0
+  }
+
+  #deliver(event: Exclude<TableEvent, { kind: 'replaced' }>): void {
+    if (event.kind === 'change') this.#listener.change(event.change)
+    else this.#listener.conflict(event.conflict)
+  }
+}

@@ -1,0 +1,157 @@
+import { every, type Timer } from '../base/clock.ts'
+import { TsunagiError } from '../base/errors.ts'
+import type { EngineStatus, StoreEngine } from '../engine/engine.ts'
+import {
+  ANNOUNCEMENT,
+  describeMismatch,
+  type EngineIdentity,
+  MESH_IDENTITY,
+  packIdentity,
+  STORE_TAG,
+  unpackIdentity,
+} from '../engine/engine-identity.ts'
+import type { LocalNode } from '../kernel/local-node.ts'
+import type { ServiceProcess } from '../process/service-process.ts'
+import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
+
+/** How often the store checks whether its server's id has changed, as it does when the server is wiped. */
+const IDENTITY_CHECK_INTERVAL_MS = 5000
+const DOWN = atom('DOWN')
+
+/** A connected node that may have the store open. */
+interface PeerStore {
+  /** Undefined until the peer has replied. */
+  identity: EngineIdentity | undefined
+  /** The mismatch that was logged last. */
+  logged: string | undefined
+}
+
+/**
+ * Detects connected nodes that keep a store of the same name somewhere else, which would silently divide its data.
+ *
+ * A store on a server engine takes the process name that the mesh engine would use, and announces its
+ * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. A mesh store,
+ * including one of version 0.3.0, is recognized by its process, which exists but does not reply.
+ */
+export class EngineGuard {
+  readonly #host: LocalNode
+  readonly #store: string
+  readonly #engineName: string
+  readonly #engine: StoreEngine
+  readonly #processName: Atom
+  readonly #process: ServiceProcess
+  readonly #peers = new Map<string, PeerStore>()
+  readonly #stopFollowing: () => void
+  readonly #timer: Timer
+  #identity: EngineIdentity
+
+  /** Returns undefined if the engine is the mesh, or wraps it. */
+  static open(host: LocalNode, store: string, engineName: string, engine: StoreEngine): EngineGuard | undefined {
+    const processName = `${store}.mesh`
+    if (host.whereis(processName) !== undefined) return undefined
+    return new EngineGuard(host, store, engineName, engine, atom(processName))
+  }
+
+  private constructor(host: LocalNode, store: string, engineName: string, engine: StoreEngine, processName: Atom) {
+    const { serviceHost } = host
+    this.#host = host
+    this.#store = store
+    this.#engineName = engineName
+    this.#engine = engine
+    this.#processName = processName
+    this.#identity = this.#readIdentity()
+
+    this.#process = serviceHost.serve(processName.name, { binaries: 'bytes' }, (message, peer) => {
+      this.#receive(message, peer)
+    })
+
+    const connected = (peer: Atom): void => {
+      if (serviceHost.isOurs(peer) && !this.#peers.has(peer.name)) this.#probe(peer.name)
+    }
+    this.#stopFollowing = serviceHost.follow({ up: connected, greeted: connected })
+
+    const refresh = (): void => this.#refreshIdentity()
+    this.#timer = every(IDENTITY_CHECK_INTERVAL_MS, host.clock, refresh)
+    engine.ready({ timeout: Number.POSITIVE_INFINITY }).then(refresh, () => {})
+  }
+
+  /** The peers that do not share the store with this node, each with the reason. */
+  get excluded(): NonNullable<EngineStatus['excluded']> {
+    return [...this.#peers].flatMap(([node, { identity }]) => {
+      const reason = identity && describeMismatch(this.#identity, identity)
+      return reason === undefined ? [] : [{ node, reason }]
+    })
+  }
+
+  close(): void {
+    this.#timer.cancel()
+    this.#stopFollowing()
+    this.#peers.clear()
+    this.#process.end(atom('shutdown'))
+  }
+
+  #readIdentity(): EngineIdentity {
+    const { server } = this.#engine.status()
+    return { engine: this.#engineName, server: server?.address, serverId: server?.id }
+  }
+
+  #refreshIdentity(): void {
+    const identity = this.#readIdentity()
+    if (identity.serverId === this.#identity.serverId) return
+
+    this.#identity = identity
+    for (const peer of this.#peers.keys()) this.#announce(peer)
+    this.#logMismatches()
+  }
+
+  /** Announces this store to a peer, and tracks the peer's store for as long as that is open. */
+  #probe(node: string): PeerStore {
+    const peer: PeerStore = { identity: undefined, logged: undefined }
+    this.#peers.set(node, peer)
+    this.#process.monitor({ name: this.#processName.name, node })
+    this.#announce(node)
+
+    // The peer handles signals in order, so its reply or the monitor's DOWN arrives before the pong.
+    const classify = (result: 'pong' | 'pang'): void => {
+      if (result === 'pong') peer.identity ??= MESH_IDENTITY
+      this.#logMismatches()
+    }
+    this.#host.ping(node, { timeout: Number.POSITIVE_INFINITY }).then(classify, () => {})
+    return peer
+  }
+
+  #receive(message: Term, sender: Atom | undefined): void {
+    if (!isTuple(message)) return
+    const [tag, kind, payload, monitored] = message
+    if (tag === DOWN && isTuple(monitored) && isAtom(monitored[1])) this.#peers.delete(monitored[1].name)
+    if (tag !== STORE_TAG || sender === undefined) return
+
+    const identity = kind === ANNOUNCEMENT ? unpackIdentity(payload) : MESH_IDENTITY
+    if (identity === undefined) return
+
+    const peer = this.#peers.get(sender.name) ?? this.#probe(sender.name)
+    peer.identity = identity
+    this.#logMismatches()
+  }
+
+  #announce(node: string): void {
+    const message = tuple(STORE_TAG, ANNOUNCEMENT, packIdentity(this.#identity))
+    try {
+      this.#host.serviceHost.linkTo(atom(node))?.send.sendToName(this.#process.pid, this.#processName, message)
+    } catch (error) {
+      // A connection that cannot take this message is about to close, and the next connection starts over.
+      if (!(error instanceof TsunagiError)) throw error
+    }
+  }
+
+  #logMismatches(): void {
+    for (const { node, reason } of this.excluded) {
+      const peer = this.#peers.get(node) as PeerStore
+      if (peer.logged === reason) continue
+
+      peer.logged = reason
+      const store = this.#store
+      this.#host.logger.error({ store, node }, `store ${store}: ${node} cannot share this store: ${reason}`)
+    }
+  }
+}

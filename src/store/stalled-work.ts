@@ -1,0 +1,138 @@
+// The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
+import { type Clock, every } from '../base/clock.ts'
+import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
+import { errorMessage } from '../base/errors.ts'
+import type { EngineStatus } from '../engine/engine.ts'
+import type { LocalNode } from '../kernel/local-node.ts'
+import type { ResolvedStoreOptions } from './store-options.ts'
+
+const FAILING_STARTS = 'failing-starts'
+const FALLBACK_READS = 'fallback-reads'
+const LOCK_TIMEOUTS = 'lock-timeouts'
+const SINGLE_COPY = 'single-copy'
+
+/** Long enough for several attempts, so that a dependency that starts a little late is not reported. */
+const FAILING_STARTS_DELAY_MS = 10_000
+/** Covers the longest backoff between two attempts, 30 s, plus an attempt that fails with a slow timeout. */
+const FAILING_STARTS_TTL_MS = 75_000
+/** Under overload, fallbacks alternate with confirmed reads, so one confirmed read does not end the problem. */
+const FALLBACK_RECOVERY_MS = 5000
+const FALLBACK_RAISE_INTERVAL_MS = 250
+const SINGLE_COPY_CHECK_INTERVAL_MS = 5000
+/** Leaves time to replace one of two nodes. */
+const SINGLE_COPY_DELAY_MS = 60_000
+
+/**
+ * Calls the start function of a service or a singleton, which is reported if it fails every time.
+ *
+ * @param subject such as `service stock`
+ * @param signal aborts when the instance must stop. An error after that is not a failure
+ */
+export async function trackStart<T>(
+  conditions: Conditions,
+  subject: string,
+  signal: AbortSignal,
+  start: () => T,
+): Promise<Awaited<T>> {
+  try {
+    const started = await start()
+    conditions.clear(FAILING_STARTS, subject)
+    return started
+  } catch (error) {
+    if (signal.aborted) throw error
+    conditions.raise({
+      kind: FAILING_STARTS,
+      subject,
+      message: `${subject} fails at every start`,
+      reason: errorMessage(error),
+      advice: 'Fix the error that its start function throws. The stack trace is in the node log.',
+      after: FAILING_STARTS_DELAY_MS,
+      ttl: FAILING_STARTS_TTL_MS,
+    })
+    throw error
+  }
+}
+
+/** Records that a wait for a lock timed out. The lock is reported if this node keeps failing to acquire it. */
+export function recordLockTimeout(
+  conditions: Conditions,
+  store: string,
+  lock: string,
+  holder: string,
+  timeoutMs: number,
+): void {
+  conditions.raise({
+    kind: LOCK_TIMEOUTS,
+    subject: `${store} ${lock}`,
+    message: `waits for the lock ${lock} keep timing out`,
+    reason: `${holder} holds it`,
+    advice: 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
+    // A caller that retries sequentially cannot fail more often than once per timeout.
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    peer: holder,
+  })
+}
+
+/** Records that this node has acquired a lock. */
+export function recordLockAcquired(conditions: Conditions, store: string, lock: string): void {
+  if (conditions.has(LOCK_TIMEOUTS)) conditions.clear(LOCK_TIMEOUTS, `${store} ${lock}`)
+}
+
+/** Returns a function that takes the result of each consistent read, and reports a store whose reads keep falling back. */
+export function reportFallbackReads(conditions: Conditions, clock: Clock, store: string): (isCurrent: boolean) => void {
+  let raisedAt: number | undefined
+
+  return (isCurrent) => {
+    if (isCurrent) {
+      if (raisedAt === undefined || clock.now() - raisedAt < FALLBACK_RECOVERY_MS) return
+      raisedAt = undefined
+      return conditions.clear(FALLBACK_READS, store)
+    }
+
+    if (raisedAt !== undefined && clock.now() - raisedAt < FALLBACK_RAISE_INTERVAL_MS) return
+    raisedAt = clock.now()
+    conditions.raise({
+      kind: FALLBACK_READS,
+      subject: store,
+      level: 'warning',
+      message: `consistent reads of store ${store} keep falling back to the local copy`,
+      reason: 'the loader or server does not confirm them in time, so they may be stale',
+      advice:
+        "Check its load and the network. Raise `readTimeout` to wait longer, or use `consistent: 'strict'` to fail instead.",
+    })
+  }
+}
+
+/**
+ * Reports a store whose data exists only in this node's memory, until the returned function is called. Stores with `lag`
+ * or a size limit are exempt, because they hold data that the application can afford to lose.
+ */
+export function watchSingleCopy(
+  { clock, conditions, name: node }: LocalNode,
+  { engine, engineOptions, name }: ResolvedStoreOptions,
+  readStatus: () => EngineStatus,
+): () => void {
+  const { directory, lag, maxBytes, maxEntries } = engineOptions
+  const isDisposable = Boolean(lag) || (maxBytes ?? maxEntries) !== undefined
+  if (engine.name !== 'mesh' || directory !== undefined || isDisposable) return () => {}
+
+  const timer = every(SINGLE_COPY_CHECK_INTERVAL_MS, clock, () => {
+    const { nodes, size } = readStatus()
+    if (size <= 0 || nodes.length > 1) return conditions.clear(SINGLE_COPY, name)
+
+    conditions.raise({
+      kind: SINGLE_COPY,
+      subject: name,
+      level: 'warning',
+      message: `store ${name} has only one copy`,
+      reason: `in the memory of ${node}`,
+      advice: 'A restart loses its data. Start a second node, or set TSUNAGI_STORE to a file: or server URL.',
+      after: SINGLE_COPY_DELAY_MS,
+    })
+  })
+
+  return () => {
+    timer.cancel()
+    conditions.clear(SINGLE_COPY, name)
+  }
+}

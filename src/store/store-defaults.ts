@@ -1,0 +1,85 @@
+import { createHash } from 'node:crypto'
+import { join } from 'node:path'
+import { engine, plainObject, resolveOptions, string, withoutNulls, withoutUndefined } from '../base/options.ts'
+import type { EngineFactory } from '../engine/engine.ts'
+import { unsupported } from '../engine/store-error.ts'
+import { mesh } from '../engine-embedded/embedded-engine.ts'
+import { nodeNames, type StoreOptions, storeName } from './store-options.ts'
+
+/** Where a node keeps its stores, including the adapters' stores. A store's own options take precedence. */
+export interface StoreDefaults {
+  /**
+   * The engine, such as `postgres(url)`. A store stays on `mesh()` if it sets an option that this engine does not
+   * support: `directory`, `members`, `loader`, `maxEntries` or `maxBytes`.
+   */
+  readonly engine?: EngineFactory
+  /** A directory in which each store gets its own subdirectory, named after the store. */
+  readonly directory?: string
+  /** The voting nodes of each store. See {@link StoreOptions.members}. */
+  readonly members?: readonly string[]
+}
+
+const RULES = { engine: [engine<EngineFactory>], directory: [string], members: [nodeNames] } as const
+
+/** Most file systems limit a name to 255 bytes. */
+const MAX_FOLDER_NAME_LENGTH = 200
+const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|com\d|lpt\d)$/
+
+/** Validates the `stores` option. @throws OptionError; TsunagiError `ERR_UNSUPPORTED` */
+export function checkStoreDefaults(given: StoreDefaults): StoreDefaults {
+  const expected = 'a URL, or an object such as { engine } or { directory }'
+  const defaults = withoutUndefined(resolveOptions(withoutNulls(given), expected, RULES, 'stores.'))
+
+  const { capabilities, name } = defaults.engine ?? mesh()
+  if (defaults.directory !== undefined && !capabilities.disk) throw unsupported(name, 'stores.directory')
+  if (defaults.members !== undefined && !capabilities.members) throw unsupported(name, 'stores.members')
+  return defaults
+}
+
+/** Adds the defaults that are compatible with `own`, which takes precedence. */
+export function inheritDefaults(own: StoreOptions, defaults: StoreDefaults): StoreOptions {
+  const inheritsEngine = defaults.engine !== undefined && supportsPlacement(defaults.engine, own)
+  const engine = own.engine ?? (inheritsEngine ? defaults.engine : undefined)
+  const { disk, members } = (engine ?? mesh()).capabilities
+
+  return {
+    ...own,
+    ...withoutUndefined({
+      engine,
+      directory: own.directory ?? (disk && own.keep !== 'used' ? defaults.directory : undefined),
+      members: own.members ?? (members ? defaults.members : undefined),
+    }),
+  }
+}
+
+/** Applies a node's defaults to the options of one store. @throws OptionError */
+export function applyDefaults(given: StoreOptions, defaults: StoreDefaults): StoreOptions {
+  const own = withoutNulls(plainObject<StoreOptions>(given, 'options', 'an object of store options'))
+  if (own.engine !== undefined) engine(own.engine, 'engine')
+
+  const directory = defaults.directory && join(defaults.directory, storeFolderName(storeName(own)))
+  return inheritDefaults(own, { ...defaults, ...withoutUndefined({ directory }) })
+}
+
+/**
+ * Returns the name of a store's subdirectory. Everything except lowercase letters, digits, `-` and `_` is
+ * percent-encoded, so that no name escapes the parent directory, or collides on a case-insensitive file system.
+ */
+export function storeFolderName(store: string): string {
+  const unsafe = WINDOWS_DEVICE_NAME.test(store) ? /^./ : /[^a-z0-9_-]/gu
+  const escaped = store.replace(unsafe, (text) => Buffer.from(text).toString('hex').replace(/../g, '%$&'))
+  if (escaped.length <= MAX_FOLDER_NAME_LENGTH) return escaped
+
+  const hash = createHash('sha256').update(store).digest('hex')
+  return `${escaped.slice(0, MAX_FOLDER_NAME_LENGTH - hash.length - 1)}~${hash}`
+}
+
+/** Whether an engine supports the options that say on which nodes, and how many, values are kept. */
+function supportsPlacement({ capabilities, limits = false }: EngineFactory, options: StoreOptions): boolean {
+  return (
+    (capabilities.disk || options.directory === undefined) &&
+    (capabilities.members || options.members === undefined) &&
+    (capabilities.loader || options.loader === undefined) &&
+    (limits || (options.maxEntries ?? options.maxBytes) === undefined)
+  )
+}

@@ -1,0 +1,71 @@
+import { withoutContext } from '../base/async-context.ts'
+import { OptionError, TsunagiError } from '../base/errors.ts'
+import type { LocalNode } from '../kernel/local-node.ts'
+import { Store } from './store.ts'
+import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
+import {
+  type ResolvedStoreOptions,
+  resolveStoreOptions,
+  type StoreOptions,
+  sameStoreOptions,
+  storeName,
+} from './store-options.ts'
+
+/** The open stores of a node, by name. */
+export class Stores {
+  readonly #host: LocalNode
+  readonly #defaults: StoreDefaults
+  readonly #open = new Map<string, { readonly store: Store; readonly options: ResolvedStoreOptions }>()
+  /** Stores that have left the cluster but are still readable. */
+  #leftStores: Store[] = []
+  #closed = false
+
+  constructor(host: LocalNode, defaults: StoreDefaults) {
+    this.#host = host
+    this.#defaults = defaults
+    // A loader needs its connections to hand over its role, so leave before they are closed.
+    host.serviceHost.closeFirst(() => this.leave())
+  }
+
+  /** @throws OptionError; TsunagiError `ERR_CLOSED`, `ERR_NAME_TAKEN`, `ERR_UNSUPPORTED`; see `node.store` */
+  get(given: StoreOptions | undefined): Store {
+    if (this.#closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#host.name} is closed`)
+
+    const name = storeName(given ?? {})
+    const open = this.#open.get(name)
+    const hasOptions = given !== undefined && Object.keys(given).some((option) => option !== 'name')
+    if (open !== undefined && !hasOptions) return open.store
+
+    const options = resolveStoreOptions(this.withDefaults(given ?? {}), this.#host.serviceHost.terms)
+    if (open === undefined) return this.#add(options)
+    if (sameStoreOptions(options, open.options)) return open.store
+    throw new OptionError('options', given, `the same options as before for the store ${name}`)
+  }
+
+  /** See `node.withStoreDefaults`. */
+  withDefaults(options: StoreOptions): StoreOptions {
+    return applyDefaults(options, this.#defaults)
+  }
+
+  list(): Store[] {
+    return Array.from(this.#open.values(), ({ store }) => store)
+  }
+
+  /** Leaves all stores. `nodedown` listeners can still read them until {@link Stores.close} is called. */
+  async leave(): Promise<void> {
+    this.#closed = true
+    this.#leftStores = this.list()
+    await Promise.all(this.#leftStores.map((store) => store.leave()))
+  }
+
+  /** Called when the node is closed. */
+  close(): void {
+    for (const store of this.#leftStores.splice(0)) void store.close()
+  }
+
+  #add(options: ResolvedStoreOptions): Store {
+    const store = withoutContext(() => new Store(options, this.#host, () => this.#open.delete(options.name)))
+    this.#open.set(options.name, { store, options })
+    return store
+  }
+}
