@@ -15,7 +15,7 @@ import type { HostedActor, HostedClass } from './hosted-class.ts'
 import { Lifetime } from './lifetime.ts'
 import { AGAIN, INTERRUPTED, REJECTED, REPEATED, refusalWithError, splitAddress, WAKE_METHOD } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
-import { SESSION_TTL_MS } from './reply-cache.ts'
+import { REPLY_TTL_MS } from './reply-cache.ts'
 import { snapshotState } from './snapshot.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, stoppedError, type Turn } from './turn.ts'
 
@@ -196,13 +196,13 @@ export class Activation implements ActorContext {
   /** Called periodically. `now` is on the monotonic clock. */
   sweep(now: number, wallTime: number): void {
     if (this.#phase !== 'running') return
-    this.#record.sessions.expire(wallTime)
+    this.#record.replies.expire(wallTime)
 
     if (this.mailbox.length > 0) this.#dropCanceledCalls()
     if (!this.#isIdle) this.#usedAt = now
     else if (now - this.#usedAt >= this.type.idleTimeout) return this.stop()
 
-    if (this.#record.expires && now - this.#refreshedAt >= SESSION_TTL_MS / 2) {
+    if (this.#record.expires && now - this.#refreshedAt >= REPLY_TTL_MS / 2) {
       this.#refreshedAt = now
       this.#record.save()
     }
@@ -251,8 +251,8 @@ export class Activation implements ActorContext {
     const { environment } = this.#host
     turn.startedAt = environment.clock.now()
 
-    // A turn that only reads commits nothing, so only the lease shows that no other host has changed the state.
-    if (environment.lease(turn.startedAt) !== this.#record.owner) {
+    // A turn that only reads commits nothing, so only the lock shows that no other host has changed the state.
+    if (environment.hostLock(turn.startedAt) !== this.#record.owner) {
       turn.refuse(AGAIN)
       this.abort()
     } else if (!(turn instanceof CallTurn) || this.#admit(turn)) this.#run(turn as CallTurn | LocalTurn)
@@ -260,7 +260,7 @@ export class Activation implements ActorContext {
 
   /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
   #admit(turn: CallTurn): boolean {
-    const verdict = turn.call.isCanceled ? 'out-of-order' : this.#record.sessions.check(turn.header)
+    const verdict = turn.call.isCanceled ? 'out-of-order' : this.#record.replies.check(turn.header)
     if (verdict === 'run') return true
 
     if (verdict === 'out-of-order') turn.refuse(AGAIN)
@@ -398,8 +398,8 @@ export class Activation implements ActorContext {
     if (isAsyncIterable(turn.outcome)) {
       turn.outcome = this.#ensureLifetime().guardStream(turn.outcome, record)
       // A stream cannot be repeated.
-      record.sessions.add(turn.header, true, describeError(stoppedError(this.address)), isStored, now)
-    } else record.sessions.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
+      record.replies.add(turn.header, true, describeError(stoppedError(this.address)), isStored, now)
+    } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
     record.afterCommit(turn)
   }
 
@@ -413,7 +413,7 @@ export class Activation implements ActorContext {
     const description = describeError(outcome, this.type.errors)
     for (const turn of this.mailbox.splice(0)) {
       if (!(turn instanceof CallTurn)) turn.refuse(AGAIN)
-      else if (typeof this.#record.sessions.check(turn.header) === 'string') turn.call.failAs(description)
+      else if (typeof this.#record.replies.check(turn.header) === 'string') turn.call.failAs(description)
       else this.#admit(turn)
     }
     this.#release()

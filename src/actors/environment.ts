@@ -15,10 +15,10 @@ export interface HostEnvironment extends CommitterHost {
   readonly logger: Logger
   readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes'>
   wallClock(): number
-  /** Names this host's lease. Undefined while the host has none, or cannot be sure of it at the time `now`. */
-  lease(now: number): string | undefined
-  /** Resolves with the node that holds a lease, or with undefined if the lease has ended. */
-  locate(lease: string): Promise<string | undefined>
+  /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */
+  hostLock(now: number): string | undefined
+  /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */
+  locate(hostLock: string): Promise<string | undefined>
   /** Reads a key. The result may be out of date. */
   read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>
   sendProbe(node: string, probe: Probe): void

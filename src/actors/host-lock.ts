@@ -7,33 +7,33 @@ import type { StoreInternals } from '../store/store.ts'
 /** A holder gives up its lock well before the store can revoke it, so it need not check the lock for every call. */
 const CHECK_INTERVAL_MS = 1
 const RETRY_DELAY_MS = 100
-const MAX_REMEMBERED_LEASES = 1000
+const MAX_REMEMBERED_LOCKS = 1000
 
-/** Follows a {@link HostLease}. */
-export interface LeaseObserver {
+/** Follows a {@link HostLock}. */
+export interface HostLockObserver {
   acquired(): void
   lost(): void
 }
 
 /**
- * Shows that a host is alive. The lease is a store lock with a random name, which the records of the host's actors
+ * Shows that a host is alive. It is a store lock with a random name, which the records of the host's actors
  * contain, so releasing the lock frees all of them. A name is never used again.
  */
-export class HostLease {
+export class HostLock {
   readonly #store: StoreInternals
   readonly #closing = new AbortController()
-  /** The leases that are known to have ended, or are being checked. */
+  /** The locks that are known to have ended, or are being checked. */
   readonly #ended = new Map<string, Promise<void>>()
   readonly #finished: Promise<void>
   #held: { readonly name: string; readonly fence: number; checkedAt: number } | undefined
 
-  constructor(store: StoreInternals, observer: LeaseObserver) {
+  constructor(store: StoreInternals, observer: HostLockObserver) {
     this.#store = store
     store.core.onClose(() => this.#closing.abort())
     this.#finished = this.#keepAcquiring(observer)
   }
 
-  /** The name of this host's lease, if it is certain to hold one. `now` is the current time. */
+  /** The name of this host's lock, if it is certain to hold one. `now` is the current time. */
   nameAt(now: number): string | undefined {
     const held = this.#held
     if (held === undefined || now - held.checkedAt < CHECK_INTERVAL_MS) return held?.name
@@ -43,7 +43,7 @@ export class HostLease {
     return held.name
   }
 
-  /** Resolves with the node that holds a lease, or with undefined if the lease has ended. Rejects if that is unknown. */
+  /** Resolves with the node that holds a lock, or with undefined if the lock has ended. Rejects if that is unknown. */
   async locate(name: string): Promise<string | undefined> {
     const { roles } = this.#store
     const holder = this.#ended.has(name) ? undefined : roles.holder('lock', lockName(name))
@@ -52,7 +52,7 @@ export class HostLease {
     // This node may just not have seen the lock yet. Acquiring it proves that it is free.
     try {
       const check = this.#ended.get(name) ?? roles.hold('lock', lockName(name), () => {}, { timeout: 0 })
-      setLatest(this.#ended, name, check, MAX_REMEMBERED_LEASES)
+      setLatest(this.#ended, name, check, MAX_REMEMBERED_LOCKS)
       await check
       return undefined
     } catch (error) {
@@ -61,13 +61,13 @@ export class HostLease {
     }
   }
 
-  /** Releases the lease permanently. */
+  /** Releases the lock permanently. */
   close(): Promise<void> {
     this.#closing.abort()
     return this.#finished
   }
 
-  async #keepAcquiring(observer: LeaseObserver): Promise<void> {
+  async #keepAcquiring(observer: HostLockObserver): Promise<void> {
     const { core, roles } = this.#store
     const { signal } = this.#closing
 
@@ -84,7 +84,7 @@ export class HostLease {
     }
   }
 
-  #hold(name: string, { fence, signal }: LockHandle, observer: LeaseObserver): Promise<void> {
+  #hold(name: string, { fence, signal }: LockHandle, observer: HostLockObserver): Promise<void> {
     return new Promise((resolve) => {
       const end = (): void => {
         removeAbortCallback(signal, end)
@@ -103,6 +103,6 @@ export class HostLease {
   }
 }
 
-function lockName(lease: string): string {
-  return `actor host ${lease}`
+function lockName(hostLock: string): string {
+  return `actor host ${hostLock}`
 }

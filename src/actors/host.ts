@@ -99,13 +99,13 @@ export class ActorHost implements ActivationHost {
     this.#live.get(address)?.abort()
   }
 
-  /** Drops all actors without a commit, because the lease is lost. */
+  /** Drops all actors without a commit, because the lock is lost. */
   evictAll(): Promise<void> {
     return this.#forEach((activation) => activation.abort())
   }
 
   /**
-   * Stops taking calls, and resolves when the lease can be released. That frees all actors with a single write, so only
+   * Stops taking calls, and resolves when the lock can be released. That frees all actors with a single write, so only
    * those that are busy, have an `onStop` hook, or get a call in the meantime are stopped individually.
    */
   async leave(): Promise<void> {
@@ -178,12 +178,12 @@ export class ActorHost implements ActivationHost {
   }
 
   #activate(type: HostedClass, { address, flags }: CallHeader): Activation | undefined {
-    const lease = this.environment.lease(this.environment.clock.now())
-    if (lease === undefined) return undefined
+    const hostLock = this.environment.hostLock(this.environment.clock.now())
+    if (hostLock === undefined) return undefined
 
     const activation = new Activation(this, type, address)
     this.#live.set(address, activation)
-    this.#claim(activation, lease, (flags & REDIRECTED) !== 0).then(
+    this.#claim(activation, hostLock, (flags & REDIRECTED) !== 0).then(
       (refusal) => refusal === undefined || activation.abort(refusal),
       (error: unknown) => activation.abort(toRefusal(error)),
     )
@@ -191,7 +191,7 @@ export class ActorHost implements ActivationHost {
   }
 
   /** Claims an actor and starts it. Otherwise resolves with the refusal for its calls. */
-  async #claim(activation: Activation, lease: string, isRedirected: boolean): Promise<Term> {
+  async #claim(activation: Activation, hostLock: string, isRedirected: boolean): Promise<Term> {
     const { environment } = this
     const { address, type } = activation
     const self = environment.node.name
@@ -213,8 +213,8 @@ export class ActorHost implements ActivationHost {
       return refusalWithError(DECLINED, 'ERR_LIMIT', `${self} already hosts ${actors} actors (limits.actors)`)
     }
 
-    record.owner = lease
-    record.sessions.expire(environment.wallClock())
+    record.owner = hostLock
+    record.replies.expire(environment.wallClock())
     record.save()
     this.#claims++
     const isClaimed = await record.flush()

@@ -6,7 +6,7 @@
 //
 //   {moved, Node}               the actor is live on Node
 //   unowned                     the caller was redirected here, but the actor has stopped since
-//   unavailable                 this host takes no calls, because it is leaving or has no lease
+//   unavailable                 this host takes no calls, because it is leaving or has no lock
 //   again                       send the call again after the earlier ones
 //   interrupted                 like `again`, but the method has run, and its change may have been committed
 //   {declined, Code, Message}   another host may be able to run the call

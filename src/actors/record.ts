@@ -5,7 +5,7 @@
 //
 // A record is written only by compare-and-set, and an instance claims it with such a write before it runs any code.
 // So when two hosts both believe that they run an actor, only the one with the later claim can commit. That holds
-// whatever their clocks say. Leases only keep hosts from claiming an actor that is live elsewhere.
+// whatever their clocks say. Host locks only keep hosts from claiming an actor that is live elsewhere.
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import { decodeValue, encodeValue } from '../calls/wire.ts'
@@ -15,7 +15,7 @@ import type { EncodedTerm } from '../term/encoder.ts'
 import { exact } from '../term/exact.ts'
 import type { Term } from '../term/index.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
-import { SESSION_TTL_MS, Sessions, type StoredSession } from './reply-cache.ts'
+import { REPLY_TTL_MS, ReplyCache, type StoredReplies } from './reply-cache.ts'
 
 export const RECORD_PREFIX = 'actor:'
 export const ALARM_PREFIX = 'alarm:'
@@ -31,7 +31,7 @@ type StoredRecord = readonly [
   alarm: number | null,
   /** Empty while the actor has its initial state. A list, because a state can be `undefined`. */
   state: readonly unknown[],
-  sessions: readonly StoredSession[],
+  replies: readonly StoredReplies[],
 ]
 
 /** Waits until everything that an actor has done so far is committed. */
@@ -50,12 +50,12 @@ interface RecordWrites {
 
 /** The durable part of an actor, and the waiters for its commits. */
 export class ActorRecord {
-  /** The lease of the host that runs the actor, or null if it is stopped. */
+  /** The lock of the host that runs the actor, or null if it is stopped. */
   owner: string | null
   alarm: number | null
   /** Undefined while the actor has its initial state. */
   state: EncodedTerm | undefined
-  readonly sessions: Sessions
+  readonly replies: ReplyCache
   version: Version | undefined
   readonly #address: string
   readonly #committer: Committer
@@ -75,12 +75,12 @@ export class ActorRecord {
     committer: Committer,
     activation: { abort(reason: Term): void },
   ) {
-    const [, owner = null, alarm = null, state = [], sessions = []] =
+    const [, owner = null, alarm = null, state = [], replies = []] =
       entry === undefined ? [] : parse(address, entry.bytes)
     this.owner = owner
     this.alarm = alarm
     this.state = state.length === 0 ? undefined : encodeValue(state[0])
-    this.sessions = new Sessions(sessions)
+    this.replies = new ReplyCache(replies)
     this.version = entry?.version
     this.#address = address
     this.#committer = committer
@@ -140,9 +140,9 @@ export class ActorRecord {
 
     const { alarm } = this
     const state = this.state === undefined ? [] : [this.state]
-    const value = exact([FORMAT, this.owner, alarm, state, this.sessions.toStored()] satisfies StoredRecord)
+    const value = exact([FORMAT, this.owner, alarm, state, this.replies.toStored()] satisfies StoredRecord)
     const expected = this.version ?? 'absent'
-    const ttl = this.expires ? SESSION_TTL_MS : undefined
+    const ttl = this.expires ? REPLY_TTL_MS : undefined
     const writes: (Put | Delete)[] = [{ kind: 'put', key: RECORD_PREFIX + this.#address, value, expected, ttl }]
 
     if (alarm !== this.#indexedAlarm) {

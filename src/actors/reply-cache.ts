@@ -2,20 +2,20 @@ import type { Term } from '../term/index.ts'
 import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
-export const SESSION_TTL_MS = 2 * MAX_TIMEOUT_MS
+export const REPLY_TTL_MS = 2 * MAX_TIMEOUT_MS
 
 /** The outcome of a call that its caller may send again. */
 export type SavedReply = readonly [number: number, isError: boolean, outcome: Term]
 
-/** The stored form of a session. */
-export type StoredSession = readonly [
+/** The stored form of a caller's replies. */
+export type StoredReplies = readonly [
   caller: number,
   usedAtSeconds: number,
   lastStored: number,
   replies: readonly SavedReply[],
 ]
 
-interface Session {
+interface CallerReplies {
   readonly caller: number
   /** On the wall clock. */
   usedAt: number
@@ -33,12 +33,12 @@ interface Session {
  * Replies are stored up to the caller's last change, including those of calls that changed nothing. Otherwise, after a
  * crash, a `remove(x)` that had found nothing would run again after the `add(x)` that followed it.
  */
-export class Sessions {
-  /** A list, because there is one session per calling node, and a map would cost more memory per actor. */
-  #sessions: Session[]
+export class ReplyCache {
+  /** A list, because there is one entry per calling node, and a map would cost more memory per actor. */
+  #callers: CallerReplies[]
 
-  constructor(stored: readonly StoredSession[]) {
-    this.#sessions = stored.map(([caller, usedAtSeconds, lastStored, replies]) => ({
+  constructor(stored: readonly StoredReplies[]) {
+    this.#callers = stored.map(([caller, usedAtSeconds, lastStored, replies]) => ({
       caller,
       usedAt: usedAtSeconds * 1000,
       last: lastStored,
@@ -52,43 +52,43 @@ export class Sessions {
    * call has not run yet or a later one already has.
    */
   check({ caller, number, previous }: CallHeader): SavedReply | 'run' | 'out-of-order' {
-    const session = this.#find(caller)
-    const last = session?.last ?? 0
-    if (number <= last) return session?.replies.find((reply) => reply[0] === number) ?? 'out-of-order'
+    const entry = this.#find(caller)
+    const last = entry?.last ?? 0
+    if (number <= last) return entry?.replies.find((reply) => reply[0] === number) ?? 'out-of-order'
     return previous <= last ? 'run' : 'out-of-order'
   }
 
   /** Saves the reply to a call that has run, and drops the replies that its caller has received. */
   add({ caller, number, oldest }: CallHeader, isError: boolean, outcome: Term, isStored: boolean, now: number): void {
     const reply: SavedReply = [number, isError, outcome]
-    const session = this.#find(caller)
-    if (session === undefined) {
+    const entry = this.#find(caller)
+    if (entry === undefined) {
       const added = { caller, usedAt: now, last: number, lastStored: isStored ? number : 0, replies: [reply] }
       // Unlike `push`, `concat` reserves no spare capacity.
-      this.#sessions = this.#sessions.concat(added)
+      this.#callers = this.#callers.concat(added)
       return
     }
 
-    if (session.last < oldest && session.replies.length === 1) session.replies[0] = reply
+    if (entry.last < oldest && entry.replies.length === 1) entry.replies[0] = reply
     else {
-      session.replies.push(reply)
-      while (session.replies.length > 1 && (session.replies[0] as SavedReply)[0] < oldest) session.replies.shift()
+      entry.replies.push(reply)
+      while (entry.replies.length > 1 && (entry.replies[0] as SavedReply)[0] < oldest) entry.replies.shift()
     }
-    session.usedAt = now
-    session.last = number
-    if (isStored) session.lastStored = number
+    entry.usedAt = now
+    entry.last = number
+    if (isStored) entry.lastStored = number
   }
 
-  /** Drops the sessions of callers that can no longer send a call again. */
+  /** Drops the replies of callers that can no longer send a call again. */
   expire(now: number): void {
-    const isCurrent = ({ usedAt }: Session): boolean => now - usedAt < SESSION_TTL_MS
-    if (!this.#sessions.every(isCurrent)) this.#sessions = this.#sessions.filter(isCurrent)
+    const isCurrent = ({ usedAt }: CallerReplies): boolean => now - usedAt < REPLY_TTL_MS
+    if (!this.#callers.every(isCurrent)) this.#callers = this.#callers.filter(isCurrent)
   }
 
-  /** Returns a snapshot of the sessions to commit with the state. */
-  toStored(): StoredSession[] {
-    const stored: StoredSession[] = []
-    for (const { caller, usedAt, lastStored, replies } of this.#sessions) {
+  /** Returns a snapshot of the replies to commit with the state. */
+  toStored(): StoredReplies[] {
+    const stored: StoredReplies[] = []
+    for (const { caller, usedAt, lastStored, replies } of this.#callers) {
       if (lastStored === 0) continue
       const needed = replies.filter((reply) => reply[0] <= lastStored)
       stored.push([caller, Math.ceil(usedAt / 1000), lastStored, needed])
@@ -96,8 +96,8 @@ export class Sessions {
     return stored
   }
 
-  #find(caller: number): Session | undefined {
-    for (const session of this.#sessions) if (session.caller === caller) return session
+  #find(caller: number): CallerReplies | undefined {
+    for (const entry of this.#callers) if (entry.caller === caller) return entry
     return undefined
   }
 }

@@ -72,7 +72,7 @@ interface Route {
 /**
  * Delivers a node's calls to their actors. A call first goes to the host that rendezvous hashing picks, which either
  * starts the actor or names the host that has it. Calls are sent again until they have a reply, and the actor's
- * `Sessions` make sure that each runs once, after the ones before it.
+ * `ReplyCache` makes sure that each runs once, after the ones before it.
  */
 export class ActorRouter {
   /** The number of calls without an outcome. */
@@ -263,7 +263,7 @@ export class ActorRouter {
     return (this.#pings.get(host) ?? 0) < MISSED_PINGS && this.#environment.isConnected(host)
   }
 
-  /** A frozen host stays connected long after its lease has ended, so its callers must give up on it themselves. */
+  /** A frozen host stays connected long after its lock has ended, so its callers must give up on it themselves. */
   #pingHosts(): void {
     const { clock, ping } = this.#environment
     for (const [host, intervals] of this.#pings) this.#pings.set(host, intervals + 1)

@@ -18,7 +18,7 @@ import { Alarms } from './alarms.ts'
 import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
-import { HostLease } from './host-lock.ts'
+import { HostLock } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
 import { ACTOR_SERVICE, ACTORS, actorAddress, type Probe, splitAddress, WAKE_METHOD } from './protocol.ts'
 import { ALARM_PREFIX, RECORD_PREFIX } from './record.ts'
@@ -34,10 +34,10 @@ export class ActorServer {
   readonly #client: ActorClient
   readonly #process: ServiceProcess
   readonly #host: ActorHost
-  readonly #lease: HostLease
+  readonly #hostLock: HostLock
   readonly #ready = deferred()
   readonly #closing = new AbortController()
-  #hasLease = false
+  #hasLock = false
   #handover: HandoverState | undefined
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
@@ -48,9 +48,9 @@ export class ActorServer {
     this.#client = client
     this.#process = this.#openProcess()
     this.#host = new ActorHost(this.#createEnvironment())
-    this.#lease = new HostLease(storeInternals(store), {
-      acquired: () => this.#setHasLease(true),
-      lost: () => this.#setHasLease(false),
+    this.#hostLock = new HostLock(storeInternals(store), {
+      acquired: () => this.#setHasLock(true),
+      lost: () => this.#setHasLock(false),
     })
 
     // When a partition heals, the other side's record may replace the one that a live actor has started from.
@@ -79,7 +79,7 @@ export class ActorServer {
 
     for (const type of types) {
       this.#host.add(type)
-      if (this.#hasLease) this.#client.scope.join(type.name, this.#process.pid)
+      if (this.#hasLock) this.#client.scope.join(type.name, this.#process.pid)
     }
     await this.#ready.promise
     if (!this.store.closed) for (const { name } of types) void this.#watchAlarms(name)
@@ -102,8 +102,8 @@ export class ActorServer {
       caller: this.#client.caller,
       wallClock: () => core.wallClock(),
       later: nextTurn,
-      lease: (now) => this.#lease.nameAt(now),
-      locate: (lease) => this.#lease.locate(lease),
+      hostLock: (now) => this.#hostLock.nameAt(now),
+      locate: (hostLock) => this.#hostLock.locate(hostLock),
       read: (key) => core.read(key),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
@@ -114,15 +114,15 @@ export class ActorServer {
     }
   }
 
-  /** Callers see this node as a host only while it has a lease. */
-  #setHasLease(hasLease: boolean): void {
+  /** Callers see this node as a host only while it has a lock. */
+  #setHasLock(hasLock: boolean): void {
     const { scope } = this.#client
-    this.#hasLease = hasLease
-    if (hasLease) this.#ready.resolve()
+    this.#hasLock = hasLock
+    if (hasLock) this.#ready.resolve()
     else void this.#host.evictAll()
 
     if (scope.closed || this.#process.ended || this.#handover !== undefined) return
-    for (const name of this.#host.classes.keys()) scope[hasLease ? 'join' : 'leave'](name, this.#process.pid)
+    for (const name of this.#host.classes.keys()) scope[hasLock ? 'join' : 'leave'](name, this.#process.pid)
   }
 
   /** Called repeatedly while the node is leaving. */
@@ -132,7 +132,7 @@ export class ActorServer {
     this.#handover = 'copying'
     void this.#host
       .leave()
-      .then(() => this.#lease.close())
+      .then(() => this.#hostLock.close())
       .then(() => {
         this.#handover = 'done'
       })

@@ -1,7 +1,7 @@
-// Runs a `BackupSession` for a caller on another node.
+// Runs the `BackupSteps` for a caller on another node.
 //
-//   to the store's server:  backup               -> {ok, Session}
-//   to the session:         {Step, Json}         -> {ok, Json}
+//   to the store's server:  backup               -> {ok, Worker}
+//   to the worker:          {Step, Json}         -> {ok, Json}
 //   on failure:                                     {error, {Code, Message}}
 //
 // `Step` is a method's name as a binary. JSON keeps the messages independent of each node's term options.
@@ -13,23 +13,23 @@ import type { StoreCore } from '../key-value/store-core.ts'
 import type { Process } from '../process/process.ts'
 import { atom, isAtom, isTuple, Pid, print, type Term, tuple } from '../term/index.ts'
 import { backupError } from './backup-entry.ts'
-import { type BackupSession, localSession } from './backup-steps.ts'
+import { type BackupSteps, localSteps } from './backup-steps.ts'
 import type { ImportPlan } from './store-import.ts'
 
 const OK = atom('ok')
 const ERROR = atom('error')
-/** The term options that both ends of a session need. */
+/** The term options that the caller and the worker need. */
 const TERMS = { binaries: 'string', atoms: 'atoms', values: 'terms' } as const
 const READ_ONLY_STEPS: readonly unknown[] = ['startExport', 'readPage']
 
-/** Starts a session that ends when `caller` exits or the store closes. */
+/** Starts a worker that ends when `caller` exits or the store closes. */
 export async function serveBackup(core: StoreCore, functions: Functions, node: LocalNode, caller: Pid): Promise<Pid> {
   const { access, engineOptions, name } = core.options
-  let session: BackupSession
+  let steps: BackupSteps
   let removeCloser: () => void
 
   const run = async (step: Term, argument: unknown): Promise<unknown> => {
-    if (typeof step !== 'string' || !Object.hasOwn(session, step)) throw backupError(`unknown step ${print(step)}`)
+    if (typeof step !== 'string' || !Object.hasOwn(steps, step)) throw backupError(`unknown step ${print(step)}`)
     if (access === 'read' && !READ_ONLY_STEPS.includes(step)) {
       throw backupError(`the store ${name} on ${node.name} has access: 'read'`)
     }
@@ -39,19 +39,19 @@ export async function serveBackup(core: StoreCore, functions: Functions, node: L
         `${node.name} does not accept functions from ${caller.node}: pass a name in functions.from as --as`,
       )
     }
-    return session[step as keyof BackupSession](argument as never)
+    return steps[step as keyof BackupSteps](argument as never)
   }
 
   const raiseFence = async (self: Process, floor: number): Promise<void> => {
     const { loader, server } = core.engine.status()
-    if (server !== undefined || loader === undefined || loader === node.name) return session.raiseFence(floor)
-    await (await remoteSession(self, loader, name, defaultTimeout(engineOptions))).raiseFence(floor)
+    if (server !== undefined || loader === undefined || loader === node.name) return steps.raiseFence(floor)
+    await (await remoteSteps(self, loader, name, defaultTimeout(engineOptions))).raiseFence(floor)
   }
 
   const server = await node.start(
     {
       init(self) {
-        session = localSession(core, {
+        steps = localSteps(core, {
           raiseFence: (floor) => raiseFence(self, floor),
           define: ({ name, source, version }) => {
             return functions.define(name, version === undefined ? source : { source, version })
@@ -79,23 +79,18 @@ export async function serveBackup(core: StoreCore, functions: Functions, node: L
 }
 
 /**
- * Opens a session with a store on another node. It ends when `self` exits.
+ * Returns the steps for a store on another node. Their worker ends when `self` exits.
  *
  * @param timeout the time limit for each step, in milliseconds
  * @throws TsunagiError `ERR_BACKUP`, `ERR_NOPROC`, `ERR_TIMEOUT`
  */
-export async function remoteSession(
-  self: Process,
-  node: string,
-  store: string,
-  timeout: number,
-): Promise<BackupSession> {
+export async function remoteSteps(self: Process, node: string, store: string, timeout: number): Promise<BackupSteps> {
   const reply = await self.call({ name: store, node }, atom('backup'), { timeout })
   const pid = isTuple(reply) ? reply[1] : undefined
   if (!(pid instanceof Pid)) throw backupError(`${node} needs Tsunagi 0.4.0 or newer to export or import a store`)
 
   const step =
-    <T>(name: keyof BackupSession) =>
+    <T>(name: keyof BackupSteps) =>
     async (argument: unknown = null): Promise<T> => {
       const reply = await self.call(pid, tuple(name, JSON.stringify(argument)), { timeout })
       return JSON.parse(unwrapReply(reply) as string)

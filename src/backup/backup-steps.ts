@@ -4,7 +4,7 @@ import { type ExportInfo, type StoreExport, startExport } from './store-export.t
 import { type ImportHost, type ImportPlan, StoreImport } from './store-import.ts'
 
 /** The steps of one export or import. Arguments and results are JSON values, so the caller can be on another node. */
-export interface BackupSession {
+export interface BackupSteps {
   startExport(): Promise<ExportInfo>
   /** Resolves with the next page of the export, or with an empty page at its end. */
   readPage(): Promise<readonly BackupEntry[]>
@@ -18,8 +18,8 @@ export interface BackupSession {
   raiseFence(floor: number): Promise<void>
 }
 
-/** Creates a session for a store that is open in this process. */
-export function localSession(core: StoreCore, host: ImportHost): BackupSession {
+/** Returns the steps for a store that is open in this process. */
+export function localSteps(core: StoreCore, host: ImportHost): BackupSteps {
   let exporting: StoreExport | undefined
   let importing: StoreImport | undefined
 

@@ -60,7 +60,7 @@ const factory: EngineFactory = Object.freeze<EngineFactory>({
   ephemeral: true,
   limits: true,
   keep: true,
-  open: (context) => new MeshStoreEngine(context),
+  open: (context) => new EmbeddedStoreEngine(context),
 })
 
 /**
@@ -97,7 +97,7 @@ const NO_LOG = { entries: 0, bytes: 0 }
  * Drives a replica: feeds it messages, ticks and completed saves, and executes its actions. Messages and saves are
  * batched until the end of each event loop turn.
  */
-export class MeshStoreEngine implements StoreEngine, DataHolder {
+export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
   readonly description: string
   readonly needsQuorum: boolean
   readonly #context: EngineContext
@@ -421,9 +421,9 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     event(now)
     this.#executeActions()
     this.#flushSoon(own)
-    const { punctuality } = this.#replica
-    if (!punctuality.isSlow || this.#isQuiet(now)) return
-    this.#scheduleTick(punctuality.next(now, false))
+    const { ticks } = this.#replica
+    if (!ticks.isSlow || this.#isQuiet(now)) return
+    this.#scheduleTick(ticks.next(now, false))
   }
 
   /** Whether no deadline can expire before the next heartbeat. */
@@ -474,7 +474,7 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
     this.#capacity.tick(now)
     if (now - this.#openedAt >= 2 * this.#context.options.heartbeat) this.#logMissing()
     const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
-    const next = this.#replica.punctuality.tick(now, isQuiet, this.#replica.acceptsWrites)
+    const next = this.#replica.ticks.tick(now, isQuiet, this.#replica.acceptsWrites)
     this.#scheduleTick(isFirst ? Math.min(CONNECT_GRACE_MS, next) : next)
   }
 
@@ -492,8 +492,8 @@ export class MeshStoreEngine implements StoreEngine, DataHolder {
 
   /** An idle follower ticks when a heartbeat arrives, which saves a timer wakeup. */
   #tickWithHeartbeat(now: number): void {
-    const { acceptsWrites, punctuality } = this.#replica
-    if (!punctuality.isSlow || acceptsWrites || now - this.#tickedAt < 0.7 * this.#context.options.heartbeat) return
+    const { acceptsWrites, ticks } = this.#replica
+    if (!ticks.isSlow || acceptsWrites || now - this.#tickedAt < 0.7 * this.#context.options.heartbeat) return
     this.#tickRegularly(now)
   }
 

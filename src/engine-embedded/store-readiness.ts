@@ -50,9 +50,9 @@ export class StoreReadiness {
   /** See `DataSources.awaitsPeers`. */
   awaitsPeers(since: number): boolean {
     const { clock, host, logger, name, options } = this.#context
-    const { surroundings } = host.serviceHost
-    const awaited = surroundings.silentSince(since, this.#host.wake)
-    if (surroundings.discovery === 'unanswered') awaited.push('discovery')
+    const { initialDiscovery } = host.serviceHost
+    const awaited = initialDiscovery.silentSince(since, this.#host.wake)
+    if (initialDiscovery.discovery === 'unanswered') awaited.push('discovery')
 
     if (awaited.length === 0) return false
     if (clock.now() - since < defaultTimeout(options) - TIMEOUT_MARGIN_MS) return true
@@ -138,8 +138,8 @@ export class StoreReadiness {
     const loaderOpenedAt = replica.peers.get(replica.leader ?? '')?.openedAt ?? Number.POSITIVE_INFINITY
     if (Math.max(clock.now() - this.#openedAt, wallClock() - loaderOpenedAt) >= DISCOVERY_TIMEOUT_MS) return false
 
-    const { surroundings } = host.serviceHost
-    return surroundings.discovery !== 'complete' || surroundings.silentSince(this.#openedAt, wake).length > 0
+    const { initialDiscovery } = host.serviceHost
+    return initialDiscovery.discovery !== 'complete' || initialDiscovery.silentSince(this.#openedAt, wake).length > 0
   }
 
   #timeoutError(timeoutMs: number): Error {

@@ -125,7 +125,7 @@ function sameSource(a: ConnectionSource, b: ConnectionSource): boolean {
   return 'options' in b && isDeepStrictEqual(a.options, b.options)
 }
 
-/** Callbacks of a {@link NatsSession}. They must not throw. */
+/** Callbacks of a {@link NatsClient}. They must not throw. */
 export interface SessionListener {
   /** Called once connected. After a reconnect, `connection` is the same object and keeps its subscriptions. */
   up(connection: NatsConnection): void
@@ -157,7 +157,7 @@ interface Stoppable {
  *
  * A caller-supplied connection is used for as long as it is open, and the session never closes it.
  */
-export class NatsSession {
+export class NatsClient {
   readonly #source: ConnectionSource
   readonly #clock: Clock
   readonly #listener: SessionListener

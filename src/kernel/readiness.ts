@@ -15,7 +15,7 @@ export interface ReadinessOptions {
 
 /** Explains why a node is not ready. Undefined if it is. @throws OptionError */
 export function unreadyReason(
-  { data, surroundings }: ServiceHost,
+  { data, initialDiscovery }: ServiceHost,
   { connected, isLeaving }: { readonly connected: number; readonly isLeaving: boolean },
   options: ReadinessOptions,
 ): string | undefined {
@@ -26,9 +26,9 @@ export function unreadyReason(
 
   if (isLeaving) return 'the node is leaving'
   if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
-  if (nodes === undefined && connected === 0 && surroundings.unexplored) return 'still looking for other nodes'
-  if (surroundings.discovery === 'unanswered') return 'discovery has not answered yet'
-  if (surroundings.discovery === 'stale') return "DNS does not list this node's address yet"
+  if (nodes === undefined && connected === 0 && initialDiscovery.unexplored) return 'still looking for other nodes'
+  if (initialDiscovery.discovery === 'unanswered') return 'discovery has not answered yet'
+  if (initialDiscovery.discovery === 'stale') return "DNS does not list this node's address yet"
 
   const behind = data.catchingUp(quorum)
   return behind.length === 0

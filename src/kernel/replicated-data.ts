@@ -65,13 +65,13 @@ export class ReplicatedData implements NodeService {
    * named, the same part before the `@`.
    */
   get siblings(): string[] {
-    const program = this.#mesh.nameless?.program
+    const program = this.#mesh.autoNamed?.program
     const prefix = `${this.#core.options.name.alive}@`
 
     return [...this.#core.peers.connectors]
       .filter(({ leaving, link, ours }) => link !== undefined && ours && leaving === undefined)
-      .filter(({ nameless, peer }) =>
-        program === undefined ? peer.name.startsWith(prefix) : nameless?.program === program,
+      .filter(({ autoNamed, peer }) =>
+        program === undefined ? peer.name.startsWith(prefix) : autoNamed?.program === program,
       )
       .map(({ peer }) => peer.name)
   }

@@ -36,7 +36,7 @@ export interface LostLink {
   readonly ours: boolean
   readonly hidden: boolean
   /** Identifies the peer's OS process, if its node name was generated. */
-  readonly nameless: AutoNamedProcess | undefined
+  readonly autoNamed: AutoNamedProcess | undefined
 }
 
 /** Observes a node's connections and connection attempts. Callbacks must not throw. */
@@ -74,7 +74,7 @@ export class ServiceHost implements NodeService {
   /** The EPMD that the node uses; undefined when it uses none. */
   readonly epmd: { readonly host: string; readonly port: number } | undefined
   readonly processes: ProcessSystem
-  readonly surroundings: InitialDiscovery
+  readonly initialDiscovery: InitialDiscovery
   readonly data: ReplicatedData
   readonly calls: CallChannel
   readonly selectors: SelectorCalls
@@ -99,7 +99,7 @@ export class ServiceHost implements NodeService {
     this.epmd = resolvedEpmd
 
     this.processes = core.processes
-    this.surroundings = core.add(new InitialDiscovery(core))
+    this.initialDiscovery = core.add(new InitialDiscovery(core))
     this.data = core.add(new ReplicatedData(core, mesh))
     this.calls = calls
     this.selectors = selectors
@@ -161,8 +161,8 @@ export class ServiceHost implements NodeService {
   }
 
   /** Identifies the OS process of a peer or of this node, if its node name was generated. */
-  namelessOf(node: Atom): AutoNamedProcess | undefined {
-    return node === this.self ? this.#mesh.nameless : this.#core.peers.find(node)?.nameless
+  autoNamedProcess(node: Atom): AutoNamedProcess | undefined {
+    return node === this.self ? this.#mesh.autoNamed : this.#core.peers.find(node)?.autoNamed
   }
 
   /** The link to a peer, if there is one. Does not dial. */
@@ -241,7 +241,7 @@ export class ServiceHost implements NodeService {
   down(peer: Atom, { hidden }: Link, reason: LinkDownReason): void {
     const connector = this.#core.peers.find(peer)
     const announced = reason === 'disconnect' || connector?.leaving !== undefined
-    const end = { reason, announced, ours: connector?.ours === true, hidden, nameless: connector?.nameless }
+    const end = { reason, announced, ours: connector?.ours === true, hidden, autoNamed: connector?.autoNamed }
     for (const observer of [...this.#observers]) observer.down?.(peer, end)
   }
 

@@ -46,7 +46,7 @@ export class Connector implements DialRequest {
   /** Whether the peer is known to be a Tsunagi node. */
   ours = false
   /** Information about the peer's OS process, if the peer's name was generated automatically. */
-  nameless: AutoNamedProcess | undefined
+  autoNamed: AutoNamedProcess | undefined
   /**
    * Set when the peer has announced that it will disconnect: `now`, or `soon` (once its running calls have finished).
    * The value is kept until a new link is established.
@@ -267,7 +267,7 @@ export class Connector implements DialRequest {
 
     // The name may now belong to another kind of node.
     this.ours = connection.ours
-    this.nameless = undefined
+    this.autoNamed = undefined
     this.leaving = undefined
     const link = this.#options.createLink(connection, this)
 

@@ -109,13 +109,13 @@ export class NodeReports {
 
   /** Reports a lost link. A graceful disconnect is logged at info level rather than as a warning. */
   down(connector: Connector, link: Link, reason: LinkDownReason, error: Error | undefined): void {
-    const { leaving, nameless, peer, wanted } = connector
+    const { leaving, autoNamed, peer, wanted } = connector
     const info = { ...this.#describeLink(link), reason }
     const log = { node: peer.name, reason, ...(error === undefined ? {} : { err: error }) }
     const text = `lost the connection to ${peer.name}: ${reason}${error === undefined ? '' : ` (${error.message})`}`
 
     const isClosed = reason === 'connection_closed'
-    if (isClosed && leaving === undefined && nameless !== undefined) {
+    if (isClosed && leaving === undefined && autoNamed !== undefined) {
       this.#logger.warn(log, `${peer.name} is gone: it was killed or crashed`)
       this.#remember(connector, [GONE])
     } else {

@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { ActorHost } from '../../src/actors/host.ts'
 import { REPEATED } from '../../src/actors/protocol.ts'
 import { ActorRecord } from '../../src/actors/record.ts'
-import { Sessions } from '../../src/actors/reply-cache.ts'
+import { ReplyCache } from '../../src/actors/reply-cache.ts'
 import type { Term } from '../../src/term/index.ts'
 import { seed } from '../support/seed.ts'
 import { checkActors } from './simulation/actor-checker.ts'
@@ -85,7 +85,7 @@ const MUTATIONS: readonly Mutation[] = [
     violation: /twice/,
     // The replies stay in the record under another caller, because the history learns of a deletion from its reply.
     apply: () =>
-      wrap(Sessions.prototype, 'toStored', (toStored) =>
+      wrap(ReplyCache.prototype, 'toStored', (toStored) =>
         toStored().map(([, at, last, replies]) => [-1, at, last, replies] as const),
       ),
   },

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'
-import { remoteSession } from '../../src/backup/backup-server.ts'
+import { remoteSteps } from '../../src/backup/backup-server.ts'
 import { createTsunagiBackend } from '../../src/bullmq/index.ts'
 import { inProcess } from '../../src/cli/cli-node.ts'
 import type { Store } from '../../src/store/store.ts'
@@ -142,7 +142,7 @@ for (const kind of [POSTGRES, REDIS]) {
       reader.store({ name: 'busy', keep: 'none' })
 
       const exporting = inProcess(reader, async (self) => {
-        const session = await remoteSession(self, reader.name, 'busy', wait.timeout)
+        const session = await remoteSteps(self, reader.name, 'busy', wait.timeout)
         await session.startExport()
         await app.service('counter').call(2, wait)
         await session.readPage()

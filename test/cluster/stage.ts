@@ -26,7 +26,7 @@ export class FakeHost {
   readonly epmd = undefined
   readonly visible = false
   readonly limits = { topologyNames: 10_000 }
-  readonly surroundings = { add() {}, setDiscovery() {} }
+  readonly initialDiscovery = { add() {}, setDiscovery() {} }
   /** Whether every dial succeeds immediately. */
   easy = true
   readonly peers = new Map<string, Peer>()
@@ -90,7 +90,7 @@ export class FakeHost {
       announced: false,
       ours: true,
       hidden: true,
-      nameless: undefined,
+      autoNamed: undefined,
     } as const
     for (const observer of this.#observers) observer.down?.(atom(name), end)
   }

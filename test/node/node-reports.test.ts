@@ -56,7 +56,7 @@ describe("a node's log", () => {
   })
 
   it('warns once that an auto-named node is gone', () => {
-    const connector = { peer, nameless: { program: 'api', startedAt: 0 }, wanted: true } as Connector
+    const connector = { peer, autoNamed: { program: 'api', startedAt: 0 }, wanted: true } as Connector
     reports.down(connector, {} as Link, 'connection_closed', new Error('read ECONNRESET'))
     expect(levels.splice(0)).toEqual(['warn'])
     expect(failures(false, ['ERR_CONNECT_NOT_REGISTERED', 'ERR_CONNECT_EPMD'])).toEqual(['debug', 'debug'])

@@ -13,24 +13,24 @@ describe('a node that disconnected without a graceful shutdown', () => {
   let clock: FakeClock
   let observer: LinkObserver
   let absences: AbsenceTracker
-  const nameless = new Map<Atom, AutoNamedProcess>()
+  const autoNamed = new Map<Atom, AutoNamedProcess>()
   beforeEach(() => {
     clock = new FakeClock()
     const follow = (it: LinkObserver): void => {
       observer = it
     }
-    const serviceHost = { self: atom('self@h'), clock, follow, namelessOf: (node: Atom) => nameless.get(node) }
+    const serviceHost = { self: atom('self@h'), clock, follow, autoNamedProcess: (node: Atom) => autoNamed.get(node) }
     absences = getAbsenceTracker(Object.assign(new EventEmitter(), { serviceHost }) as unknown as LocalNode)
   })
 
   const start = (name: string, program?: string): void => {
-    if (program !== undefined) nameless.set(atom(name), { program, startedAt: clock.now() })
+    if (program !== undefined) autoNamed.set(atom(name), { program, startedAt: clock.now() })
     observer.up?.(atom(name))
     observer.greeted?.(atom(name))
   }
   const crash = (name: string): void => {
     const end = { reason: 'connection_closed', announced: false, ours: true, hidden: true } as const
-    observer.down?.(atom(name), { ...end, nameless: nameless.get(atom(name)) })
+    observer.down?.(atom(name), { ...end, autoNamed: autoNamed.get(atom(name)) })
   }
   const lost = (): string[] => absences.departures.filter(({ left }) => !left).map(({ node }) => node)
 

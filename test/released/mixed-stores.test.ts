@@ -29,8 +29,12 @@ describeMixed('stores of today and of the last release', async () => {
   const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
   const isReleased = (name: string): boolean => /^[bd]/.test(name)
 
-  const released: SimulationOptions['released'] = (options, saved) =>
-    isReleased(options.self) ? new OpenReplica(options, saved) : undefined
+  const released: SimulationOptions['released'] = (options, saved) => {
+    if (!isReleased(options.self)) return undefined
+    // The simulator uses today's names.
+    const replica = new OpenReplica({ ...options, mergedAtOnce: options.mergeBatchSize }, saved)
+    return Object.assign(replica, { ticks: replica.punctuality, saveSnapshot: replica.saveAnew })
+  }
   const mutation: Mutation = {
     tamper: (message, from, to) => {
       const bytes = isReleased(from) ? packAsReleased(message) : packMessage(message)

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../backup/backup-entry.ts'
-import type { BackupSession } from '../../backup/backup-steps.ts'
+import type { BackupSteps } from '../../backup/backup-steps.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { printable } from '../../base/terminal-text.ts'
 import { count, report } from '../output.ts'
@@ -24,10 +24,10 @@ export async function exportStore(source: string, file: string, options: TargetO
   const scratch = `${file}.${randomUUID()}.copy`
 
   const { location, keys } = await withProgress((advance) =>
-    withTarget(source, { ...options, scratch }, async (session, location) => {
-      const { engine, fence, total } = await session.startExport()
+    withTarget(source, { ...options, scratch }, async (steps, location) => {
+      const { engine, fence, total } = await steps.startExport()
       const header = { store, engine, exportedAt: new Date().toISOString(), fence }
-      return { location, keys: await writeBackupFile(file, header, readPages(session, total, advance)) }
+      return { location, keys: await writeBackupFile(file, header, readPages(steps, total, advance)) }
     }),
   )
 
@@ -37,13 +37,13 @@ export async function exportStore(source: string, file: string, options: TargetO
 }
 
 async function* readPages(
-  session: BackupSession,
+  steps: BackupSteps,
   total: number | undefined,
   advance: Advance,
 ): AsyncGenerator<readonly BackupEntry[]> {
   for (let done = 0; ; ) {
     advance('exporting', done, total)
-    const page = await session.readPage()
+    const page = await steps.readPage()
     if (page.length === 0) return
     yield page
     done += page.length
@@ -78,16 +78,16 @@ async function importFile(file: BackupFile, target: string, options: ImportOptio
     restart: options.restart === true,
   }
 
-  return await withTarget(target, options, async (session, location) => {
-    const resumed = await session.startImport(plan)
+  return await withTarget(target, options, async (steps, location) => {
+    const resumed = await steps.startImport(plan)
     let [done, expired] = [resumed, 0]
     try {
       for await (const page of paginate(pagedEntries(file, resumed))) {
         advance('importing', done, total)
-        expired += await session.writePage(page)
+        expired += await steps.writePage(page)
         done += page.length
       }
-      await session.finishImport()
+      await steps.finishImport()
     } catch (error) {
       throw incompleteImportError(error)
     }

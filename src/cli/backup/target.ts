@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { rm } from 'node:fs/promises'
-import { remoteSession } from '../../backup/backup-server.ts'
-import { type BackupSession, localSession } from '../../backup/backup-steps.ts'
+import { remoteSteps } from '../../backup/backup-server.ts'
+import { type BackupSteps, localSteps } from '../../backup/backup-steps.ts'
 import { visitorName } from '../../base/node-name.ts'
 import { redactUrl } from '../../base/redact.ts'
 import type { EngineFactory } from '../../engine/engine.ts'
@@ -23,8 +23,8 @@ export interface TargetOptions extends CliNodeOptions {
   readonly scratch?: string
 }
 
-/** Receives the session, and the store's location without credentials. */
-type Action<T> = (session: BackupSession, location: string) => Promise<T>
+/** Receives the steps, and the store's location without credentials. */
+type Action<T> = (steps: BackupSteps, location: string) => Promise<T>
 
 /** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
 export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
@@ -39,7 +39,7 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
       target,
       options,
       (cliNode, node) =>
-        inProcess(cliNode, async (self) => action(await remoteSession(self, node, store, timeout), node)),
+        inProcess(cliNode, async (self) => action(await remoteSteps(self, node, store, timeout), node)),
       { name },
     )
   }
@@ -68,7 +68,7 @@ async function withOwnStore<T>(
   engine: EngineFactory,
   options: StoreOptions,
   timeout: number,
-  action: (session: BackupSession) => Promise<T>,
+  action: (steps: BackupSteps) => Promise<T>,
 ): Promise<T> {
   const node = await startNode({ name: `${visitorName()}@127.0.0.1`, cookie: randomUUID(), listen: false, epmd: false })
   try {
@@ -82,7 +82,7 @@ async function withOwnStore<T>(
     // Loading a large directory can take longer than any sensible timeout.
     core.finishLoading()
     await store.ready({ timeout })
-    return await action(localSession(core, { raiseFence: async (floor) => core.engine.raiseFence?.(floor) }))
+    return await action(localSteps(core, { raiseFence: async (floor) => core.engine.raiseFence?.(floor) }))
   } finally {
     await node.close()
   }

@@ -285,7 +285,7 @@ export class Storage {
     this.#replica.actions = []
     // A member's table is part of its vote, and must stay available.
     if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
-    if (mustSave) this.#handle((now) => this.#replica.saveAnew(now))
+    if (mustSave) this.#handle((now) => this.#replica.saveSnapshot(now))
     lock.setBusy(false)
   }
 
@@ -302,7 +302,7 @@ export class Storage {
         this.#handle((now) => this.#replica.diskFailed(now, reason))
         this.#report(new StoreError('ERR_STORE_DISK', this.#replica.diskRefusal?.message ?? reason, { cause }))
       },
-      retry: () => this.#handle((now) => this.#replica.saveAnew(now)),
+      retry: () => this.#handle((now) => this.#replica.saveSnapshot(now)),
     })
     return writer
   }

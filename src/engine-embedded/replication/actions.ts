@@ -97,7 +97,7 @@ export interface ReplicaOptions {
   /**
    * Maximum number of entries per merge step. Defaults to 4,096; simulations lower it because their stores are small.
    */
-  readonly mergedAtOnce?: number | undefined
+  readonly mergeBatchSize?: number | undefined
   /** Whether a merge may accept the peer's state for this key. */
   readonly trusts: (key: string, peer: string) => boolean
   /** The initial incarnation of a voter without saved state. If it is too low, the voter picks a higher one. */

@@ -32,7 +32,7 @@ const MAX_LEASES = 1_000_000
  *
  * A lease is identified by its holder's node and request number.
  */
-export class KeyLeases {
+export class ComputeLeaseTable {
   readonly #limit: number
   readonly #versionOf: (key: string) => Version | undefined
   readonly #reply: (node: string, message: LeaseAnswer | LeaseLost | Refused) => void

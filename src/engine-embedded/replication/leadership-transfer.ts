@@ -10,11 +10,11 @@ function timeoutNow(term: RaftTerm): TimeoutNow {
 }
 
 /**
- * The three messages of a {@link Handover}. All of them are encoded as `timeout-now`, so the receiver's state decides
+ * The three messages of a {@link LeadershipTransfer}. All of them are encoded as `timeout-now`, so the receiver's state decides
  * which one has arrived: a leader receives only `accept`, and a follower receives `takeOver` if it has just accepted
  * that leader's offer, and `offer` otherwise.
  */
-export const handoverMessages = { offer: timeoutNow, accept: timeoutNow, takeOver: timeoutNow } as const
+export const transferMessages = { offer: timeoutNow, accept: timeoutNow, takeOver: timeoutNow } as const
 
 /**
  * Moves leadership away from a node whose event loop is often blocked. All writes pass through the leader, so they
@@ -27,7 +27,7 @@ export const handoverMessages = { offer: timeoutNow, accept: timeoutNow, takeOve
  *
  * Version 0.2.0 ignores the offer.
  */
-export class Handover {
+export class LeadershipTransfer {
   /** The follower that will lead next. */
   successor: string | undefined
   readonly #ticks: TickScheduler
@@ -60,15 +60,15 @@ export class Handover {
   }
 
   /** Called when the successor has the whole log. Returns true the first time, when it should be told to take over. */
-  invites(): boolean {
-    const invites = !this.#hasSentTakeover
+  claimTakeover(): boolean {
+    const isFirst = !this.#hasSentTakeover
     this.#hasSentTakeover = true
-    return invites
+    return isFirst
   }
 }
 
-/** The follower's side of a handover: remembers which leader's offer it has accepted. */
-export class HandoverAcceptance {
+/** The follower's side of a transfer: remembers which leader's offer it has accepted. */
+export class TransferAcceptance {
   readonly #ticks: TickScheduler
   readonly #timeoutMs: number
   #leader: string | undefined

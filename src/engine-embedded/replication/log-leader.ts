@@ -3,7 +3,7 @@ import type { RaftTerm } from '../../engine/version.ts'
 import { compareTerms, Version } from '../../engine/version.ts'
 import type { Refusal, ReplicaOptions } from './actions.ts'
 import { Backlog, type ClientRequests } from './client-requests.ts'
-import { KeyLeases } from './compute-leases.ts'
+import { ComputeLeaseTable } from './compute-leases.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
 import { LruIndex } from './eviction.ts'
 import { type AppendHead, type FollowerProgress, Followers } from './followers.ts'
@@ -74,7 +74,7 @@ export abstract class LogLeader {
   readonly followers = new Followers()
   protected readonly replica: LeaderContext
   protected readonly facts: TermInfo
-  protected readonly keyLeases: KeyLeases
+  protected readonly keyLeases: ComputeLeaseTable
   /** The last entry that must reach every node without delay: see `ReplicaOptions.lag`. */
   protected exactIndex = 0
   /** Every follower gets a message at the end of this turn, even if there is nothing new. */
@@ -104,7 +104,7 @@ export abstract class LogLeader {
     this.#evictions = cache && new LruIndex(cache)
     this.#speculative = new SpeculativeTable(table)
 
-    this.keyLeases = new KeyLeases(
+    this.keyLeases = new ComputeLeaseTable(
       limits.leases,
       (key) => table.live(key, this.#expiries.wallTime(replica.now))?.version,
       (node, message) => this.#reply(node, message),

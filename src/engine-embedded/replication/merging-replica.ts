@@ -123,7 +123,7 @@ export abstract class MergingReplica extends Replica {
     this.#history.add(request.vector)
     this.sendHistory(leader, request.vector)
     this.#uploadedVector = VersionVector.of(this.table.vector.copy())
-    this.#upload = new StateUpload(this.table, request, this.options.mergedAtOnce)
+    this.#upload = new StateUpload(this.table, request, this.options.mergeBatchSize)
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
 

@@ -3,7 +3,7 @@ import { compareTerms } from '../../engine/version.ts'
 import type { Action } from './actions.ts'
 import { FollowerProgress } from './followers.ts'
 import { isConditional } from './held-requests.ts'
-import { Handover, handoverMessages } from './leadership-transfer.ts'
+import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 import { type LeaderContext, LogLeader } from './log-leader.ts'
 import { Merge } from './merge.ts'
 import type { Tombstones } from './merge-history.ts'
@@ -15,7 +15,7 @@ const ACK_TIMEOUT_HEARTBEATS = 0.025
 
 /** The parts of an `OpenReplica` that its leader role uses. */
 interface OpenLeaderContext extends LeaderContext {
-  readonly punctuality: TickScheduler
+  readonly ticks: TickScheduler
   readonly tombstones: Tombstones
   emit(action: Action): void
   hello(wantsReply: boolean): Hello
@@ -32,7 +32,7 @@ export class OpenLeader extends LogLeader {
   /** Nodes that may have data this leader lacks. The leader is not ready until they join or `#awaitedUntil` passes. */
   readonly #awaited: Set<string>
   #awaitedUntil: number
-  readonly #handover: Handover
+  readonly #transfer: LeadershipTransfer
   /** The previous leader, if it handed over to this node. */
   readonly #predecessor: string | undefined
   /** Nodes that wait to be accepted as followers. */
@@ -44,8 +44,8 @@ export class OpenLeader extends LogLeader {
 
   constructor(replica: OpenLeaderContext, awaited: Iterable<string>, predecessor: string | undefined) {
     super(replica, { acceptsWrites: true, termStart: 0, unanimous: false })
-    const { now, options, punctuality } = replica
-    this.#handover = new Handover(punctuality, options.heartbeat, now)
+    const { now, options, ticks } = replica
+    this.#transfer = new LeadershipTransfer(ticks, options.heartbeat, now)
     this.#predecessor = predecessor
     this.#awaited = new Set(awaited)
     this.#awaitedUntil = now + options.lease
@@ -79,11 +79,11 @@ export class OpenLeader extends LogLeader {
   }
 
   override tick(): void {
-    const { options, punctuality } = this.replica
+    const { options, ticks } = this.replica
     this.#dropUnresponsive()
     this.#askAllIfLate()
 
-    if (punctuality.takeHeartbeat(this.replica.now)) {
+    if (ticks.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
       for (const peer of this.#joins.keys()) this.replica.send(peer, this.replica.hello(false))
@@ -92,8 +92,8 @@ export class OpenLeader extends LogLeader {
     if (!this.#isHandingOver) super.tick()
     this.#processJoins()
 
-    if (options.loader === undefined && this.#handover.isDue(this.replica.now)) {
-      const offer = handoverMessages.offer(this.replica.leaderTerm)
+    if (options.loader === undefined && this.#transfer.isDue(this.replica.now)) {
+      const offer = transferMessages.offer(this.replica.leaderTerm)
       for (const peer of this.followers.keys()) this.replica.send(peer, offer)
     }
   }
@@ -233,11 +233,11 @@ export class OpenLeader extends LogLeader {
     return indexes.sort((a, b) => b - a)
   }
 
-  // Handover
+  // LeadershipTransfer
 
   /** Whether a successor is about to take over, or the predecessor may still have writes that this leader lacks. */
   get #isHandingOver(): boolean {
-    if (this.#isSealed || this.#handover.successor !== undefined) return true
+    if (this.#isSealed || this.#transfer.successor !== undefined) return true
     return this.#predecessor !== undefined && this.#awaited.has(this.#predecessor)
   }
 
@@ -287,21 +287,21 @@ export class OpenLeader extends LogLeader {
 
   /** Whether this leader hands over to the node. */
   isSuccessor(peer: string): boolean {
-    return this.#handover.successor === peer
+    return this.#transfer.successor === peer
   }
 
   /** Called when a follower accepts the handover offer. */
   successorFound(peer: string): void {
-    this.#handover.answered(peer, this.replica.now)
+    this.#transfer.answered(peer, this.replica.now)
   }
 
   #completeHandover(): void {
-    const { successor } = this.#handover
+    const { successor } = this.#transfer
     if (successor === undefined) return
     const { last } = this.replica.log
     this.followers.get(successor)?.awaitReply(last.sequence)
     if (this.followers.get(successor)?.matchIndex !== last.sequence) return
-    if (this.#handover.invites()) this.replica.send(successor, handoverMessages.takeOver(this.replica.leaderTerm))
+    if (this.#transfer.claimTakeover()) this.replica.send(successor, transferMessages.takeOver(this.replica.leaderTerm))
   }
 
   // Joins and merges
@@ -332,7 +332,7 @@ export class OpenLeader extends LogLeader {
         this.#accept(peer, join)
       } else if (this.#merge === undefined) {
         const trusts = (key: string): boolean => options.trusts(key, peer)
-        this.#merge = new Merge(peer, join, table, tombstones, trusts, this.replica.now, options.mergedAtOnce)
+        this.#merge = new Merge(peer, join, table, tombstones, trusts, this.replica.now, options.mergeBatchSize)
         this.replica.send(peer, { kind: 'merge-request', joinId: join.joinId, vector: table.vector.copy() })
       }
     }

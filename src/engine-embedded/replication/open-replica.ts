@@ -9,7 +9,7 @@ import {
   rankWhileStale,
 } from './leader-choice.ts'
 import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
-import { HandoverAcceptance, handoverMessages } from './leadership-transfer.ts'
+import { TransferAcceptance, transferMessages } from './leadership-transfer.ts'
 import { type LogEntry, noTerm } from './log.ts'
 import { replaySaved } from './merge-saved.ts'
 import { MergingReplica } from './merging-replica.ts'
@@ -83,7 +83,7 @@ export class OpenReplica extends MergingReplica {
   /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
   readonly #unresponsive = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
-  readonly #acceptance: HandoverAcceptance
+  readonly #acceptance: TransferAcceptance
   /** The selected leader. Undefined if it is this node, or if there is no candidate. */
   #selectedLeader: string | undefined
   /** The selected leader is replicating its log to this node. */
@@ -101,7 +101,7 @@ export class OpenReplica extends MergingReplica {
     super(options)
     this.#openedAt = options.openedAt
     this.#guard = new LeadershipGuard(options.sources, options)
-    this.#acceptance = new HandoverAcceptance(this.punctuality, options.heartbeat)
+    this.#acceptance = new TransferAcceptance(this.ticks, options.heartbeat)
     if (saved !== undefined) this.restore(saved)
   }
 
@@ -124,7 +124,7 @@ export class OpenReplica extends MergingReplica {
     this.#hasData = true
     this.#highestTerm = Math.max(this.#highestTerm, this.table.vector.highest, saved.meta.currentTerm.epoch)
 
-    this.saveAnew(now)
+    this.saveSnapshot(now)
     this.#sendHello()
   }
 
@@ -436,7 +436,7 @@ export class OpenReplica extends MergingReplica {
     this.leading?.appendOwn({ kind: 'none' })
   }
 
-  /** Works out which of the {@link handoverMessages} has arrived, and handles it. */
+  /** Works out which of the {@link transferMessages} has arrived, and handles it. */
   #handoverReceived(peer: string): void {
     if (this.leading !== undefined) return this.leading.successorFound(peer)
     if (peer !== this.#selectedLeader || !this.#isFollowing || this.persistence.failed) return
@@ -445,7 +445,7 @@ export class OpenReplica extends MergingReplica {
       this.#clearLeaderFlag(peer)
       this.#becomeLeader(peer)
     } else if (this.#acceptance.accept(peer, this.now)) {
-      this.send(peer, handoverMessages.accept(this.leaderTerm))
+      this.send(peer, transferMessages.accept(this.leaderTerm))
     }
   }
 

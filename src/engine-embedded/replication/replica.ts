@@ -40,7 +40,7 @@ export abstract class Replica {
   /** Pending side effects, in order. The engine drains this queue. */
   actions: Action[] = []
   /** Tells the engine when to call {@link Replica.tick} next. */
-  readonly punctuality: TickScheduler
+  readonly ticks: TickScheduler
   readonly options: ReplicaOptions
   readonly log = new Log()
   readonly persistence: Persistence
@@ -76,7 +76,7 @@ export abstract class Replica {
   constructor(options: ReplicaOptions) {
     const { cache, client, durable, lease, limits, reader } = options
     this.options = options
-    this.punctuality = new TickScheduler(options.heartbeat)
+    this.ticks = new TickScheduler(options.heartbeat)
 
     const emit = (action: Action): void => this.emit(action)
     this.table = new Table(reader, {
@@ -307,7 +307,7 @@ export abstract class Replica {
   }
 
   /**
-   * Called when the disk fails. The replica acknowledges nothing until {@link saveAnew} has succeeded.
+   * Called when the disk fails. The replica acknowledges nothing until {@link saveSnapshot} has succeeded.
    *
    * @param reason a human-readable message that names the directory and the cause
    */
@@ -326,7 +326,7 @@ export abstract class Replica {
   }
 
   /** Rewrites the full state to disk, for example to recover from a disk failure. */
-  saveAnew(now: number): void {
+  saveSnapshot(now: number): void {
     this.now = now
     const { log, table } = this
     const entries = log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY)

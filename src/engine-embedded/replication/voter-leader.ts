@@ -12,7 +12,7 @@ const LEASE_SAFETY_FACTOR = 0.9
 
 /** The parts of a `VoterReplica` that its leader role uses. */
 interface VoterLeaderContext extends LeaderContext {
-  readonly punctuality: TickScheduler
+  readonly ticks: TickScheduler
   readonly members: Members
   readonly loaders: readonly string[]
   readonly counts: boolean
@@ -35,7 +35,7 @@ export class VoterLeader extends LogLeader {
     super(replica, facts)
     this.#check = new LeadershipCheck(replica.now)
     this.#leaseUntil = electedAt + replica.options.lease * LEASE_SAFETY_FACTOR
-    this.heartbeatDue = replica.punctuality.takeHeartbeat(replica.now, true)
+    this.heartbeatDue = replica.ticks.takeHeartbeat(replica.now, true)
     for (const peer of replica.peers.keys()) this.follow(peer)
   }
 
@@ -89,7 +89,7 @@ export class VoterLeader extends LogLeader {
   }
 
   override tick(): void {
-    if (this.replica.punctuality.takeHeartbeat(this.replica.now)) this.heartbeatDue = true
+    if (this.replica.ticks.takeHeartbeat(this.replica.now)) this.heartbeatDue = true
     if (this.acceptsWrites) super.tick()
   }
 

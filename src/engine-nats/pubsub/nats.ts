@@ -12,9 +12,9 @@ import type {
   ReadyOptions,
 } from '../../pubsub/engine.ts'
 import {
+  NatsClient,
   type NatsConnectionOptions,
   type NatsError,
-  NatsSession,
   type NatsSetup,
   natsFactory,
   resolveNatsOptions,
@@ -95,7 +95,7 @@ class NatsEngine implements Engine {
   readonly #publisher: NatsPublisher
   readonly #interests: NatsInterests
   readonly #members: NatsMembers
-  readonly #session: NatsSession
+  readonly #session: NatsClient
   /** Why there is no connection. */
   #reason: TsunagiError | undefined
   /** Resolved and replaced when the connection or the members change. */
@@ -131,7 +131,7 @@ class NatsEngine implements Engine {
     this.#interests.keep(subjects.ofNode(node))
     this.#interests.keep(subjects.members)
 
-    this.#session = new NatsSession(setup.source, context.clock, {
+    this.#session = new NatsClient(setup.source, context.clock, {
       up: (connection) => this.#up(connection),
       down: (error) => this.#down(error),
       refused: (error, operation) => this.#refused(error, operation),

@@ -8,7 +8,7 @@ import { Callbacks } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
 import { pause, until } from '../../base/wait.ts'
 import { StoreError } from '../../engine/store-error.ts'
-import { type ConnectionSource, type NatsError, NatsSession } from '../connection.ts'
+import { type ConnectionSource, NatsClient, type NatsError } from '../connection.ts'
 import {
   type BucketRecord,
   bucketKey,
@@ -94,7 +94,7 @@ export class Bucket {
   readonly #id = randomBytes(9).toString('base64url')
   #count = 0
   readonly #markers: MarkerPurger
-  readonly #session: NatsSession
+  readonly #session: NatsClient
   readonly #abort = new AbortController()
   #connected: AbortController | undefined
   #watching = new AbortController()
@@ -117,7 +117,7 @@ export class Bucket {
     this.#clock = clock
     this.#listener = listener
     this.#markers = new MarkerPurger(clock, (key, revision) => this.#purge(key, revision))
-    this.#session = new NatsSession(setup.source, clock, {
+    this.#session = new NatsClient(setup.source, clock, {
       up: (connection) => this.#up(connection),
       down: (error) => this.#down(error),
       refused: (error) => this.#refused(error),

@@ -81,11 +81,11 @@ export class AbsenceTracker {
         this.#refusals.delete(name)
       },
       greeted: (peer) => this.#recordStart(peer),
-      down: ({ name }, { announced, hidden, nameless, ours, reason }) => {
+      down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
         if (reason === 'replaced') return
         this.#recordDeparture({ node: name, left: announced, reason, ours, hidden })
-        if (announced || nameless === undefined || isCliNode(name)) this.#replacements.left(name)
-        else this.#replacements.crashed(name, nameless, this.#now)
+        if (announced || autoNamed === undefined || isCliNode(name)) this.#replacements.left(name)
+        else this.#replacements.crashed(name, autoNamed, this.#now)
       },
     })
 
@@ -135,7 +135,7 @@ export class AbsenceTracker {
   }
 
   #recordStart(node: Atom): void {
-    const process = this.#node.serviceHost.namelessOf(node)
+    const process = this.#node.serviceHost.autoNamedProcess(node)
     if (process !== undefined) this.#replacements.started(node.name, process)
   }
 

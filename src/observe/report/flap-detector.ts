@@ -32,7 +32,7 @@ interface EndedRun extends Run {
   readonly endedAt: number
   /** For an auto-named node, the application's series in which this disconnect was counted as a crash. */
   readonly counted: Series | undefined
-  readonly isNameless: boolean
+  readonly isAutoNamed: boolean
 }
 
 interface Series {
@@ -55,12 +55,12 @@ export class FlapDetector {
     this.#ended.delete(node)
     this.#running.set(node, { creation, since: now })
     if (before === undefined) return
-    const { counted, endedAt, isNameless, since } = before
+    const { counted, endedAt, isAutoNamed, since } = before
     if (before.creation === creation) {
       // The same incarnation reconnected, so the disconnect was not a crash.
       if (counted !== undefined) counted.times--
       this.#count('flaps', node, node, since, endedAt)
-    } else if (!isNameless) this.#count('restarts', node, node, since, endedAt)
+    } else if (!isAutoNamed) this.#count('restarts', node, node, since, endedAt)
   }
 
   /** @param process identifies the node's process if the node gets a new name on every start */
@@ -69,7 +69,7 @@ export class FlapDetector {
     this.#running.delete(node)
     if (run === undefined || isGraceful) return
     const counted = process && this.#count('restarts', process.program, node, process.startedAt, now)
-    this.#ended.set(node, { ...run, endedAt: now, counted, isNameless: process !== undefined })
+    this.#ended.set(node, { ...run, endedAt: now, counted, isAutoNamed: process !== undefined })
     const [oldest] = this.#ended.keys()
     if (this.#ended.size > MAX_SERIES) this.#ended.delete(oldest as string)
   }

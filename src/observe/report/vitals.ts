@@ -89,10 +89,10 @@ export class Vitals {
         if (this.#lastReceived.size > MAX_TRACKED_PEERS) this.#lastReceived.delete(oldest as string)
         this.#flapDetector.up(peer.name, serviceHost.linkTo(peer)?.peerCreation ?? 0, clock.now())
       },
-      down: ({ name }, { announced, hidden, nameless, ours, reason }) => {
+      down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
         // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
         const isGraceful = announced || reason === 'replaced' || (hidden && !ours)
-        this.#flapDetector.down(name, isGraceful, nameless, clock.now())
+        this.#flapDetector.down(name, isGraceful, autoNamed, clock.now())
       },
     })
 

@@ -39,10 +39,10 @@ export function mesh(options: MeshOptions = {}): EngineFactory {
   if (broadcastPoolSize !== undefined && broadcastPoolSize > poolSize) {
     throw new OptionError('broadcastPoolSize', broadcastPoolSize, `at most poolSize, ${poolSize}`)
   }
-  return new MeshFactory({ poolSize, broadcastPoolSize: broadcastPoolSize ?? MAX_POOL_SIZE })
+  return new EmbeddedPubSubFactory({ poolSize, broadcastPoolSize: broadcastPoolSize ?? MAX_POOL_SIZE })
 }
 
-class MeshFactory implements EngineFactory {
+class EmbeddedPubSubFactory implements EngineFactory {
   readonly name = 'mesh'
   readonly capabilities = { dispatchers: true, directBroadcast: true, counts: true, retained: true, presence: true }
   readonly #options: Required<MeshOptions>
@@ -51,13 +51,13 @@ class MeshFactory implements EngineFactory {
     this.#options = options
   }
 
-  open(context: EngineContext): MeshEngine {
-    return new MeshEngine(context, this.#options)
+  open(context: EngineContext): EmbeddedPubSubEngine {
+    return new EmbeddedPubSubEngine(context, this.#options)
   }
 
   same(other: EngineFactory): boolean {
     return (
-      other instanceof MeshFactory &&
+      other instanceof EmbeddedPubSubFactory &&
       other.#options.poolSize === this.#options.poolSize &&
       other.#options.broadcastPoolSize === this.#options.broadcastPoolSize
     )
@@ -71,7 +71,7 @@ const DISCOVERY_TIMEOUT_MS = 2000
 const SCOPE = 'Elixir.Phoenix.PubSub'
 
 /** Implements Phoenix.PubSub's PG2 adapter, and the {@link TsunagiExtension}. */
-export class MeshEngine implements Engine {
+export class EmbeddedPubSubEngine implements Engine {
   readonly #context: EngineContext
   readonly #peers: PubSubPeers
   readonly #workers: Workers
@@ -79,7 +79,7 @@ export class MeshEngine implements Engine {
   readonly #sender: Sender
   readonly #scope: PgScope
   readonly #release: () => void
-  /** Pending checks of {@link MeshEngine.ready}. */
+  /** Pending checks of {@link EmbeddedPubSubEngine.ready}. */
   readonly #changed = new Callbacks<[]>()
   /** Undefined once discovery has finished. */
   #firstBroadcasts: FirstBroadcasts | undefined
@@ -203,9 +203,9 @@ export class MeshEngine implements Engine {
   }
 
   async #awaitNodes(): Promise<void> {
-    const { surroundings } = this.#context.host.serviceHost
+    const { initialDiscovery } = this.#context.host.serviceHost
     // Discovery rejects if this node closes or another node does not respond.
-    await surroundings.explore(() => this.#scope.ready({ timeout: DISCOVERY_TIMEOUT_MS })).catch(() => {})
+    await initialDiscovery.explore(() => this.#scope.ready({ timeout: DISCOVERY_TIMEOUT_MS })).catch(() => {})
     this.#firstBroadcasts = undefined
   }
 

@@ -1,4 +1,4 @@
-import type { StoredSession } from '../../../src/actors/reply-cache.ts'
+import type { StoredReplies } from '../../../src/actors/reply-cache.ts'
 import { Actor } from '../../../src/index.ts'
 
 /** A call's item is a multiple of 4. The item that its alarm or its background work adds follows it. */
@@ -114,7 +114,7 @@ export class History {
     this.#fence = Math.max(this.#fence, fence)
   }
 
-  committed(state: LedgerState | undefined, sessions: readonly StoredSession[]): void {
+  committed(state: LedgerState | undefined, sessions: readonly StoredReplies[]): void {
     for (const [, , outcome] of sessions.flatMap((session) => session[3])) {
       const cleared = (outcome as Partial<Cleared> | undefined)?.cleared
       if (cleared === undefined || this.#positions.has(cleared.at(-1) as number)) continue

@@ -248,7 +248,7 @@ export class SimulatedNode implements CallingNode {
       limits: { actors: 100, actorMailbox: 1000, actorStateBytes: 100_000 },
       wallClock: () => this.#wallOffset + world.now,
       later: (run) => this.after(0, run),
-      lease: () => (this.lease === this.expiredLease ? undefined : this.lease),
+      hostLock: () => (this.lease === this.expiredLease ? undefined : this.lease),
       locate: (lease) => this.#askStore(() => store.leases.get(lease)),
       read: (key) => this.#askStore(() => store.read(key, world.isFaulty && random.chance(0.1))),
       submit: (writes) => this.#askStore(() => store.apply(writes)),

@@ -110,7 +110,7 @@ export class StoreSimulation {
       durable: durable && (members === undefined || members.includes(name)),
       bounds: { entries: logEntries, bytes: 1 << 30 },
       limits: { requests: 1000, requestBytes: 1 << 30, leases: 1000 },
-      mergedAtOnce: 5,
+      mergeBatchSize: 5,
       cache: this.options.cache,
       reader: { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) },
       trusts: () => true,
@@ -137,7 +137,7 @@ export class StoreSimulation {
     if (!this.#disks.has(name)) this.#disks.set(name, { meta: undefined, state: undefined, entries: [] })
 
     // As if another process could still write to the files.
-    if (saved !== undefined && this.#lives % 3 === 0) this.handle(process, (now) => replica.saveAnew(now))
+    if (saved !== undefined && this.#lives % 3 === 0) this.handle(process, (now) => replica.saveSnapshot(now))
     this.at(this.random.below(TICK), () => this.#tick(process))
     for (const other of this.processes.keys()) if (other !== name) this.links.connect(name, other)
     return process
@@ -175,7 +175,7 @@ export class StoreSimulation {
 
   repairDisk(process: SimulatedProcess): void {
     process.diskFailed = false
-    this.handle(process, (now) => process.replica.saveAnew(now))
+    this.handle(process, (now) => process.replica.saveSnapshot(now))
   }
 
   pause(process: SimulatedProcess): void {
@@ -246,8 +246,8 @@ export class StoreSimulation {
     run(now)
     this.#act(process)
 
-    const { punctuality } = process.replica
-    if (punctuality.isSlow && !this.#isQuiet(process, now)) this.#tickAfter(process, punctuality.next(now, false))
+    const { ticks } = process.replica
+    if (ticks.isSlow && !this.#isQuiet(process, now)) this.#tickAfter(process, ticks.next(now, false))
     if (process.flushing) return
 
     process.flushing = true
@@ -275,7 +275,7 @@ export class StoreSimulation {
       const { replica } = process
       replica.tick(now)
       replica.reportReads()
-      this.#tickAfter(process, replica.punctuality.tick(now, this.#isQuiet(process, now), replica.acceptsWrites))
+      this.#tickAfter(process, replica.ticks.tick(now, this.#isQuiet(process, now), replica.acceptsWrites))
     })
   }
 
