@@ -91,12 +91,12 @@ export class Activation implements ActorContext {
   }
 
   setAlarm(time: number | null): void {
-    if (this.#isInTurn) this.alarm = time
+    if (this.turn !== undefined) this.alarm = time
     else void this.runExclusive(() => this.setAlarm(time))
   }
 
   deleteSelf(): void {
-    if (this.#isInTurn) (this.running as Turn).deletesActor = true
+    if (this.turn !== undefined) this.turn.deletesActor = true
     else void this.runExclusive(() => this.deleteSelf())
   }
 
@@ -114,9 +114,9 @@ export class Activation implements ActorContext {
         .catch((error: unknown) => this.#host.logFailure(this.address, 'background work', error))
     }
 
-    const turn = this.#isInTurn ? this.running : undefined
+    const { turn } = this
     if (turn === undefined) start()
-    else turn.afterCommit = [...(turn.afterCommit ?? []), bindContext(start)]
+    else turn.addEffect({ committed: bindContext(start) })
     return controller
   }
 
@@ -124,8 +124,10 @@ export class Activation implements ActorContext {
     return this.#ensureLifetime().waitFor(condition, signal)
   }
 
-  get #isInTurn(): boolean {
-    return this.running !== undefined && this.running === currentTurn()
+  /** The running turn, if the calling code is a part of it. */
+  get turn(): Turn | undefined {
+    const { running } = this
+    return running?.isUntracked || running === currentTurn() ? running : undefined
   }
 
   #ensureLifetime(): Lifetime {
@@ -285,6 +287,7 @@ export class Activation implements ActorContext {
     }
     if (!isPromiseLike(result)) return this.#finish(turn, false, result)
 
+    turn.isUntracked = !this.type.isAsync
     this.type.isAsync = true
     const resume = (isError: boolean) => (outcome: unknown) => {
       this.#finish(turn, isError, outcome)
@@ -340,6 +343,9 @@ export class Activation implements ActorContext {
       return false
     }
 
+    let hasWrites = false
+    if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
+
     const record = this.#record
     if (turn.deletesActor) {
       this.#isDeleted = true
@@ -348,7 +354,7 @@ export class Activation implements ActorContext {
     } else if (state !== this.#snapshot) {
       this.#snapshot = state
       record.state = state
-    } else if (this.alarm === record.alarm) return false
+    } else if (this.alarm === record.alarm && !hasWrites) return false
 
     record.alarm = this.alarm
     record.save()
@@ -373,6 +379,7 @@ export class Activation implements ActorContext {
   }
 
   #rollBack(turn: Turn): void {
+    for (const effect of turn.effects?.toReversed() ?? []) effect.rollBack?.()
     this.alarm = this.#record.alarm
     if (this.#actor !== undefined && !this.#isReadOnly(turn) && !hasState(this.#actor, this.#snapshot)) {
       this.#actor.state = decodeValue(this.#snapshot.bytes)

@@ -51,6 +51,9 @@ export interface ActorContext {
 /** The context of the actor that is being constructed. Passing it this way frees subclasses from forwarding it. */
 let nextContext: ActorContext | undefined
 
+/** Returns an actor's context, for the base classes that extend {@link Actor}. */
+export let contextOf: (actor: Actor) => ActorContext
+
 /** Constructs an actor for a host. */
 export function createActor(Class: new () => Actor, context: ActorContext): Actor {
   nextContext = context
@@ -88,6 +91,10 @@ export abstract class Actor {
    */
   state?: unknown
   readonly #context: ActorContext
+
+  static {
+    contextOf = (actor) => actor.#context
+  }
 
   /** @param id the id of an actor that runs without a host, as in a unit test */
   constructor(id = '') {

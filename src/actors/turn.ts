@@ -19,6 +19,16 @@ export interface AwaitedCall {
   readonly host: string | undefined
 }
 
+/** Something that a turn has done, and that must share the turn's fate. Its methods must not throw. */
+export interface TurnEffect {
+  /** The turn has succeeded, and the next one has not started. Returns whether the record must be committed. */
+  keep?(): boolean
+  /** The turn has failed, and the next one has not started. */
+  rollBack?(): void
+  /** The turn and all earlier ones are committed. It is not called if the actor stops first. */
+  committed?(): void
+}
+
 /** One period in which an actor runs a method, a hook or an exclusive function, and nothing else. */
 export abstract class Turn implements CommitWaiter {
   /** The name of the method or hook. */
@@ -27,18 +37,25 @@ export abstract class Turn implements CommitWaiter {
   isFinished = false
   isError = false
   deletesActor = false
+  /** The turn has returned a promise unexpectedly, so {@link currentTurn} does not follow it. */
+  isUntracked = false
   /** The result or, with `isError`, what was thrown. */
   outcome: unknown
   awaited: Set<AwaitedCall> | undefined
-  /** Background work that starts when the turn has been committed. */
-  afterCommit: (() => void)[] | undefined
+  effects: TurnEffect[] | undefined
 
   constructor(name: string) {
     this.name = name
   }
 
+  /** Effects are kept and committed in order, and rolled back in reverse order. */
+  addEffect(effect: TurnEffect): void {
+    this.effects ??= []
+    this.effects.push(effect)
+  }
+
   committed(): void {
-    if (!this.isError && this.afterCommit !== undefined) for (const start of this.afterCommit) start()
+    if (!this.isError && this.effects !== undefined) for (const effect of this.effects) effect.committed?.()
     this.deliver()
   }
 
