@@ -33,7 +33,7 @@ export class ActorClient implements CallRouter<ActorCall> {
       clock,
       hosts: (className) => this.hosts(className),
       isConnected: (name) => calls.transport.isConnected(atom(name)),
-      ping: async (name) => name === node.name || node.ping(name, { timeout: Number.POSITIVE_INFINITY }),
+      health: calls.core.health,
     })
     node.serviceHost.closeFirst(() => {
       this.#flush()

@@ -2,6 +2,7 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { setLatest } from '../base/maps.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
+import type { PeerHealth } from '../node/peer-health.ts'
 import { pickOwner } from '../roles/rendezvous-hash.ts'
 import { isTuple, type Term } from '../term/index.ts'
 import {
@@ -21,10 +22,6 @@ import type { AwaitedCall, Turn } from './turn.ts'
 /** A call is sent again immediately this often, which covers a redirect or a failover. Then it backs off. */
 const IMMEDIATE_RETRIES = 3
 const MAX_RETRY_DELAY_MS = 100
-/** Hosts with calls in flight are pinged at this interval. */
-const PING_INTERVAL_MS = 500
-/** A host that has left a ping unanswered for this many intervals is avoided until it replies. */
-const MISSED_PINGS = 2
 const MAX_REMEMBERED_REDIRECTS = 100_000
 
 /** A call, as its {@link ActorRouter} sees it. */
@@ -38,7 +35,7 @@ export interface RoutedCall extends AwaitedCall {
   mayHaveRun: boolean
   /** The hosts that cannot run this call, each with its reason. */
   declined: Map<string, TsunagiError> | undefined
-  /** Starts an attempt, and cancels the previous one. */
+  /** Starts an attempt. An earlier one keeps running, but its outcome is ignored. */
   attempt(host: string, header: Term): void
   fail(error: unknown): void
 }
@@ -47,11 +44,10 @@ export interface RoutedCall extends AwaitedCall {
 export interface RouterEnvironment {
   readonly caller: number
   readonly clock: Clock
+  readonly health: PeerHealth
   /** The nodes that host a class and are not leaving. */
   hosts(className: string): readonly string[]
   isConnected(node: string): boolean
-  /** Settles when the node has replied or disconnected. */
-  ping(node: string): Promise<unknown>
 }
 
 /** The unanswered calls to one actor. A route outlives them briefly, so that a busy actor's host is chosen only once. */
@@ -81,9 +77,7 @@ export class ActorRouter {
   readonly #routes = new Map<string, Route>()
   /** The hosts of actors that are not where hashing would put them. */
   readonly #redirects = new Map<string, string>()
-  /** For each host with an unanswered ping, the number of intervals since it was sent. */
-  readonly #pings = new Map<string, number>()
-  #pingTimer: Timer | undefined
+  #checks = 0
   #lastNumber = 0
 
   constructor(environment: RouterEnvironment) {
@@ -95,7 +89,7 @@ export class ActorRouter {
     call.number = ++this.#lastNumber
     this.unanswered++
     if (turn !== undefined) turn.awaited = (turn.awaited ?? new Set<AwaitedCall>()).add(call)
-    this.#pingTimer ??= this.#environment.clock.after(PING_INTERVAL_MS, () => this.#pingHosts())
+    if (this.#routes.size === 0) this.#environment.health.watch(this.#check)
 
     const known = this.#routes.get(address)
     const previous = known?.calls.at(-1)
@@ -185,7 +179,6 @@ export class ActorRouter {
 
   /** Fails all calls. */
   close(error: Error): void {
-    this.#pingTimer?.cancel()
     const calls = [...this.#routes.values()].flatMap((route) => {
       route.timer?.cancel()
       return route.calls
@@ -209,7 +202,7 @@ export class ActorRouter {
     )
   }
 
-  /** Waiting for every attempt to end before the calls are sent again avoids canceling a method that is running. */
+  /** Waiting for every attempt to end before the calls are sent again avoids repeating a call that is running. */
   #attemptEnded(route: Route, call: RoutedCall): void {
     call.host = undefined
     route.inFlight--
@@ -260,30 +253,28 @@ export class ActorRouter {
   }
 
   #isReachable(host: string): boolean {
-    return (this.#pings.get(host) ?? 0) < MISSED_PINGS && this.#environment.isConnected(host)
+    return !this.#environment.health.isSuspect(host) && this.#environment.isConnected(host)
   }
 
-  /** A frozen host stays connected long after its lock has ended, so its callers must give up on it themselves. */
-  #pingHosts(): void {
-    const { clock, ping } = this.#environment
-    for (const [host, intervals] of this.#pings) this.#pings.set(host, intervals + 1)
-
+  /** A frozen host stays connected long after its lock has ended, so its callers must look for its successor. */
+  readonly #check = (): boolean => {
+    // There can be very many routes, so they are visited only every other time.
+    if (++this.#checks % 2 === 1) return true
     for (const route of [...this.#routes.values()]) {
       if (route.calls.length === 0) this.#routes.delete(route.address)
       const host = route.calls.find((call) => call.host !== undefined)?.host
       if (host === undefined) continue
 
-      if (!this.#isReachable(host)) this.#reroute(route)
-      else if (!this.#pings.has(host)) {
-        const answered = (): void => void this.#pings.delete(host)
-        this.#pings.set(host, 0)
-        ping(host).then(answered, answered)
-      }
+      if (this.#isReachable(host)) this.#environment.health.probe(host)
+      else this.#reroute(route)
     }
-    this.#pingTimer = this.#routes.size === 0 ? undefined : clock.after(PING_INTERVAL_MS, () => this.#pingHosts())
+    return this.#routes.size > 0
   }
 
-  /** Moves the calls that are in flight to an unresponsive host, unless there is no other host. */
+  /**
+   * Repeats a suspect host's calls on another host, which runs them only if the suspect has lost its lock. If the
+   * suspect recovers instead, the calls return to it and get the replies of their first attempts.
+   */
   #reroute(route: Route): void {
     route.avoided = undefined
     const host = this.#chooseHost(route)

@@ -1,5 +1,3 @@
-import { withoutContext } from '../base/async-context.ts'
-import type { Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { soon } from '../base/turn.ts'
 import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } from '../kernel/rpc/outcome.ts'
@@ -8,10 +6,6 @@ import { type Atom, atom, type Term } from '../term/index.ts'
 import type { CallRouter } from './outgoing.ts'
 import { UNAVAILABLE, UNDEF } from './wire.ts'
 
-/** How often quiet providers are probed and waiting calls are dispatched again. */
-const CHECK_INTERVAL_MS = 250
-/** A node that leaves a ping unanswered for this long gets no calls until it answers. */
-const UNRESPONSIVE_AFTER_MS = 1000
 /** Comparing more providers costs time on every call and hardly improves the balance. */
 const MAX_PROVIDERS_COMPARED = 8
 /** Bounds the damage that an idempotent call does if it crashes every node that runs it. */
@@ -33,13 +27,11 @@ export interface BalancedCall {
   readonly pool: ProviderPool
   readonly target: RpcTarget
   readonly isIdempotent: boolean
-  /** The node that is handling the current attempt. */
-  readonly node: Atom | undefined
   /** The nodes that did not run the call, with their reasons. */
   refusals: Map<Atom, Term> | undefined
   /** How often the call was sent again although it may have run. */
   reruns: number
-  /** Sends the call to a connected node, and cancels the previous attempt. */
+  /** Sends the call to a connected node. Earlier attempts keep running, and the first reply wins. */
   attempt(node: Atom): void
   fail(error: unknown): void
 }
@@ -50,22 +42,19 @@ interface ProviderState {
   readonly idempotentCalls: Set<BalancedCall>
   /** Whether the provider has replied, or was idle, since the last check. */
   wasResponsive: boolean
-  /** When the unanswered ping was sent. */
-  probedAt: number | undefined
+  /** Whether the provider's silence has caused a ping that is still unanswered. */
+  isProbed: boolean
 }
 
 /**
  * Sends each call to the provider with the fewest calls in flight from this node, and retries the calls that are safe
- * to retry.
- *
- * A frozen node keeps its connections until the tick timeout, and silence alone cannot distinguish it from a slow
- * method. So a provider that has calls in flight but sends no replies is pinged, and is avoided until it answers.
+ * to retry. A provider that has calls in flight but sends no replies is probed, and is avoided until it answers.
  */
 export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   readonly #core: NodeCore
   readonly #states = new Map<Atom, ProviderState>()
   readonly #waiting = new Set<BalancedCall>()
-  #timer: Timer | undefined
+  #isWatching = false
   #isClosed = false
 
   constructor(core: NodeCore) {
@@ -74,7 +63,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
   dispatch(call: BalancedCall): void {
     if (this.#isClosed) return call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
-    if (this.#timer === undefined) this.#scheduleCheck()
+    if (!this.#isWatching) this.#core.health.watch(() => this.#check())
+    this.#isWatching = true
 
     const node = this.#choose(call)
     if (node !== undefined) return this.#send(call, node)
@@ -89,10 +79,11 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   refused(call: BalancedCall, node: Atom, reason: Term): void {
     call.refusals ??= new Map()
     call.refusals.set(node, reason)
-    this.dispatch(call)
+    if (this.#nodesRunning(call).length === 0) this.dispatch(call)
   }
 
   lost(call: BalancedCall): void {
+    if (this.#nodesRunning(call).length > 0) return
     if (call.isIdempotent && call.reruns++ < MAX_RERUNS) this.dispatch(call)
     else call.fail(noConnection(call.target, undefined))
   }
@@ -110,7 +101,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   }
 
   timeoutError(call: BalancedCall, timeout: number): Error | undefined {
-    if (call.node !== undefined) return undefined
+    if (!this.#waiting.has(call)) return undefined
     const { pool, reruns, target } = call
     const reason = atom(reruns === 0 ? 'no_provider' : 'timeout')
 
@@ -134,7 +125,6 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
   close(): void {
     this.#isClosed = true
-    this.#timer?.cancel()
     this.wake()
   }
 
@@ -161,21 +151,22 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     if (node !== this.#core.self) {
       const connector = this.#core.peers.find(node)
       if (connector?.link === undefined || connector.leaving !== undefined) return Number.POSITIVE_INFINITY
+      if (this.#core.health.isSuspect(node.name)) return Number.POSITIVE_INFINITY
     }
 
     const state = this.#states.get(node)
-    if (state?.probedAt === undefined) return state?.inFlight ?? 0
-    return this.#isUnresponsive(state) ? Number.POSITIVE_INFINITY : state.inFlight + PROBE_PENALTY
+    return state === undefined ? 0 : state.inFlight + (state.isProbed ? PROBE_PENALTY : 0)
   }
 
-  #isUnresponsive({ probedAt }: ProviderState): boolean {
-    return probedAt !== undefined && this.#core.options.clock.now() - probedAt >= UNRESPONSIVE_AFTER_MS
+  /** Only an idempotent call can have several attempts, so this is empty for other calls. */
+  #nodesRunning(call: BalancedCall): Atom[] {
+    return [...this.#states].filter(([, { idempotentCalls }]) => idempotentCalls.has(call)).map(([node]) => node)
   }
 
   #send(call: BalancedCall, node: Atom): void {
     let state = this.#states.get(node)
     if (state === undefined) {
-      state = { inFlight: 0, idempotentCalls: new Set(), wasResponsive: true, probedAt: undefined }
+      state = { inFlight: 0, idempotentCalls: new Set(), wasResponsive: true, isProbed: false }
       this.#states.set(node, state)
     }
 
@@ -184,46 +175,37 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     call.attempt(node)
   }
 
-  #scheduleCheck(): void {
-    // The checks and their pings do not belong to the trace of whichever call happened to start the timer.
-    withoutContext(() => {
-      this.#timer = this.#core.options.clock.after(CHECK_INTERVAL_MS, () => this.#check(), { keepAlive: true })
-    })
-  }
-
-  #check(): void {
+  /** Returns whether any calls are left. */
+  #check(): boolean {
     for (const [node, state] of this.#states) {
-      if (this.#isUnresponsive(state)) this.#moveIdempotentCalls(state)
-      else if (state.inFlight > 0 && !state.wasResponsive) this.#probe(node, state)
-      else if (state.inFlight === 0 && state.probedAt === undefined) this.#states.delete(node)
+      if (state.inFlight === 0 && !state.isProbed) this.#states.delete(node)
+      else if (this.#core.health.isSuspect(node.name)) for (const call of state.idempotentCalls) this.#hedge(call)
+      else if (!state.wasResponsive) this.#probe(node, state)
       state.wasResponsive = false
     }
 
-    this.#timer = undefined
     this.wake()
-    const isInUse = [...this.#states.values()].some(({ inFlight }) => inFlight > 0)
-    if (isInUse && this.#timer === undefined) this.#scheduleCheck()
+    this.#isWatching = this.#waiting.size > 0 || [...this.#states.values()].some(({ inFlight }) => inFlight > 0)
+    return this.#isWatching
   }
 
-  #moveIdempotentCalls({ idempotentCalls }: ProviderState): void {
-    for (const call of [...idempotentCalls]) {
-      const node = call.reruns < MAX_RERUNS ? this.#choose(call) : undefined
-      if (node === undefined) continue
-      call.reruns++
-      this.#send(call, node)
-    }
+  /** Starts another attempt if all nodes that are running a call are suspect. */
+  #hedge(call: BalancedCall): void {
+    const isStalled = this.#nodesRunning(call).every(({ name }) => this.#core.health.isSuspect(name))
+    const node = isStalled && call.reruns < MAX_RERUNS ? this.#choose(call) : undefined
+    if (node === undefined) return
+    call.reruns++
+    this.#send(call, node)
   }
 
   #probe(node: Atom, state: ProviderState): void {
-    if (this.#isClosed || state.probedAt !== undefined || this.#core.peers.linkTo(node) === undefined) return
-    state.probedAt = this.#core.options.clock.now()
-
-    const answered = (): void => {
-      state.probedAt = undefined
+    if (state.isProbed || this.#core.peers.linkTo(node) === undefined) return
+    state.isProbed = true
+    this.#core.health.probe(node.name, () => {
+      state.isProbed = false
       state.wasResponsive = true
       this.wake()
-    }
-    this.#core.ping(node, { timeout: Number.POSITIVE_INFINITY }).then(answered, answered)
+    })
   }
 }
 

@@ -204,7 +204,6 @@ interface ModulePool extends ProviderPool {
 class ModuleCall extends TypedCall implements BalancedCall {
   /** Set before the call starts. */
   pool!: ModulePool
-  isIdempotent = false
   refusals: Map<Atom, Term> | undefined = undefined
   reruns = 0
 

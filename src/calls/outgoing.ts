@@ -65,7 +65,7 @@ export interface CallRouter<Call> {
   timeoutError?(call: Call, timeout: number): Error | undefined
 }
 
-/** One call of a method, from the caller's side. A router may send it several times, to one node at a time. */
+/** One call of a method, from the caller's side. A router may send it several times. */
 export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring {
   queue: DeadlineQueue | undefined = undefined
   earlier: Expiring | undefined = undefined
@@ -75,6 +75,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   node: Atom | undefined = undefined
   /** The node of the latest attempt, even if that attempt has ended. */
   lastNode: Atom | undefined = undefined
+  /** Whether the outcome of any attempt will do. Otherwise only the current attempt counts. */
+  isIdempotent = false
   readonly #channel: CallChannel
   readonly #router: CallRouter<TypedCall>
   readonly #name: string
@@ -91,6 +93,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #trace: OutgoingCall | undefined
   #stopWatchingSignals: (() => void) | undefined
   #id = 0
+  /** The nodes of earlier attempts that are still running, by id. */
+  #earlierAttempts: Map<number, Atom> | undefined
   #delaysLeave = false
 
   /** @param name the module or class, for errors and traces @throws EncodeError */
@@ -146,13 +150,13 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     return asIterable(this.#promise)
   }
 
-  /** Starts an attempt, and cancels the previous one. Returns false if the node is not connected. */
+  /** Starts an attempt, and lets the previous one run on. Returns false if the node is not connected. */
   sendTo(node: Atom, service: Atom, target: Term): boolean {
     const { transport } = this.#channel
     if (!transport.isConnected(node)) return false
     if (this.isSettled) return true
 
-    this.#cancelAttempt()
+    this.#setAttemptAside()
     if (this.lastNode === undefined) this.#startTrace(node)
     this.node = node
     this.lastNode = node
@@ -209,6 +213,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   }
 
   protected override settled(): void {
+    if (this.#earlierAttempts !== undefined) {
+      for (const [id, node] of this.#earlierAttempts) this.#switchTo(id, node).#cancelAttempt()
+    }
     this.queue?.remove(this)
     this.#stopWatchingSignals?.()
     if (this.#delaysLeave) this.#channel.callSettled()
@@ -232,6 +239,35 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     // A call that never found a node is reported too.
     if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
     this.#trace?.end({ error })
+  }
+
+  #setAttemptAside(): void {
+    const { node } = this
+    if (node === undefined) return
+    const id = this.#id
+    this.node = undefined
+    this.#earlierAttempts = (this.#earlierAttempts ?? new Map()).set(id, node)
+
+    const attempt: TrackedCall = {
+      node,
+      // A later attempt cannot be given the stream that this one has opened.
+      receive: (kind, value) => (this.isIdempotent || kind === STREAM) && this.#switchTo(id, node).receive(kind, value),
+      disconnected: () => this.isIdempotent && this.#switchTo(id, node).disconnected(),
+      fail: (error) => this.fail(error),
+    }
+    this.#channel.untrack(id)
+    this.#channel.track(attempt, id)
+  }
+
+  /** Makes an earlier attempt the current one. */
+  #switchTo(id: number, node: Atom): this {
+    this.#earlierAttempts?.delete(id)
+    this.#setAttemptAside()
+    this.#channel.untrack(id)
+    this.#id = this.#channel.track(this, id)
+    this.node = node
+    this.lastNode = node
+    return this
   }
 
   #cancelAttempt(): void {

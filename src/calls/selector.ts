@@ -143,7 +143,6 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   readonly pool: NodePool
   readonly isIdempotent: boolean
   target: RpcTarget
-  node: Atom | undefined
   refusals: Map<Atom, Term> | undefined
   reruns = 0
   readonly #calls: SelectorCalls
@@ -152,7 +151,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   readonly #result: Promise<Term>
   /** The caller's async context, which holds the parent span. */
   readonly #inCallerContext = captureContext()
-  #attempt: AbortController | undefined
+  readonly #attempts = new Map<Atom, AbortController>()
   #stopWatchingSignals: (() => void) | undefined
 
   constructor(
@@ -185,7 +184,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
 
     this.#stopWatchingSignals = onAnyAbort(signals, (reason) => this.fail(reason))
     this.expireAfter(timeout, core.options.clock, () => {
-      recordCallTimeout(core.processes.conditions, this.#label, timeout, this.node?.name)
+      recordCallTimeout(core.processes.conditions, this.#label, timeout, [...this.#attempts.keys()].at(-1)?.name)
       this.fail(balancer.timeoutError(this, timeout) ?? timedOut(this.target, timeout))
     })
 
@@ -194,10 +193,8 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   }
 
   attempt(node: Atom): void {
-    this.#cancelAttempt()
     const attempt = new AbortController()
-    this.#attempt = attempt
-    this.node = node
+    this.#attempts.set(node, attempt)
     this.target = { ...this.target, node: node.name }
 
     const { module, name } = this.target
@@ -208,7 +205,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     this.#inCallerContext(send).then(
       (result) => {
         if (attempt.signal.aborted) return
-        this.#endAttempt(true)
+        this.#endAttempt(node, true)
         this.resolve(result)
       },
       (error: unknown) => {
@@ -218,11 +215,14 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   }
 
   fail(error: unknown): void {
-    this.#cancelAttempt()
     this.reject(error)
   }
 
   protected override settled(): void {
+    for (const [node, attempt] of this.#attempts) {
+      attempt.abort()
+      this.#endAttempt(node, false)
+    }
     this.#stopWatchingSignals?.()
     this.#calls.balancer.settled(this)
   }
@@ -233,7 +233,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
 
   #attemptFailed(node: Atom, error: unknown): void {
     const code = error instanceof RpcError ? error.code : undefined
-    this.#endAttempt(code !== 'ERR_NOCONNECTION')
+    this.#endAttempt(node, code !== 'ERR_NOCONNECTION')
 
     if (code === 'ERR_NOCONNECTION') this.#calls.balancer.lost(this)
     else if (code === 'ERR_RPC_UNDEF' || code === 'ERR_RPC_REFUSED') {
@@ -241,16 +241,10 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     } else this.reject(error)
   }
 
-  #cancelAttempt(): void {
-    if (this.node === undefined) return
-    this.#attempt?.abort()
-    this.#endAttempt(false)
-  }
-
-  #endAttempt(isAnswered: boolean): void {
+  #endAttempt(node: Atom, isAnswered: boolean): void {
+    this.#attempts.delete(node)
     if (isAnswered) this.#calls.core.processes.conditions.clear(TIMED_OUT_CALLS, this.#label)
-    this.#calls.balancer.released(this, this.node as Atom, isAnswered)
-    this.node = undefined
+    this.#calls.balancer.released(this, node, isAnswered)
   }
 }
 

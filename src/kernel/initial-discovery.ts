@@ -1,7 +1,7 @@
 import { pause } from '../base/wait.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import type { Atom } from '../term/index.ts'
-import { SilentPeers } from './silent-peers.ts'
+import { hasTsunagiFlags } from './mesh/mesh.ts'
 
 /** How long a starting node waits for nodes that it has not reached yet. */
 const SEARCH_TIMEOUT_MS = 2_000
@@ -31,7 +31,6 @@ export class InitialDiscovery implements NodeService {
   readonly #lookups = new Set<Promise<void>>()
   readonly #refreshes = new Set<Promise<void>>()
   readonly #closing = new AbortController()
-  readonly #silentPeers: SilentPeers
   /** The topologies whose discovery is not complete, by name. */
   readonly #incomplete = new Map<string, DiscoveryState>()
   /** When a topology's discovery last became complete. */
@@ -40,7 +39,6 @@ export class InitialDiscovery implements NodeService {
 
   constructor(core: NodeCore) {
     this.#core = core
-    this.#silentPeers = new SilentPeers(core)
   }
 
   /** Includes a new topology's first refresh in the search. */
@@ -65,10 +63,21 @@ export class InitialDiscovery implements NodeService {
     return [...this.#incomplete.values()].includes('unanswered') ? 'unanswered' : 'stale'
   }
 
-  /** See {@link SilentPeers.since}. Peers that are still being dialed are included for the first 2 s. */
+  /**
+   * Lists the peers that may be Tsunagi nodes and have not responded since a given time. Peers that are still being
+   * dialed are included for the first 2 s. `onAnswer` is called when a connected one responds or disconnects.
+   */
   silentSince(time: number, onAnswer: () => void): string[] {
     const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < SEARCH_TIMEOUT_MS
-    return this.#silentPeers.since(time, isRecent, onAnswer)
+    const { health, peers } = this.#core
+    return [...peers.connectors]
+      .filter(({ awaitsFirstAttempt, isUnresponsive, link, ours, peer }) => {
+        if (link === undefined) return isUnresponsive || (isRecent && awaitsFirstAttempt)
+        if (ours) return !link.hasPeerFeatures || !health.hasAnswered(peer.name, time, onAnswer)
+        // A Tsunagi node lists its features before anything else, so any answer shows that this peer is not one.
+        return hasTsunagiFlags(link) && !health.hasAnswered(peer.name, Number.NEGATIVE_INFINITY, onAnswer)
+      })
+      .map(({ peer }) => peer.name)
   }
 
   up(): void {

@@ -108,6 +108,8 @@ export class ServiceHost implements NodeService {
 
     mesh.onGreeted = (peer) => {
       for (const observer of [...this.#observers]) observer.greeted?.(peer)
+      // Services have just introduced themselves, and only a later ping proves that the peer has heard them.
+      core.health.forget(peer.name)
     }
   }
 

@@ -152,6 +152,23 @@ describe.each([
     },
   )
 
+  it.each(['is still running', 'has lost its node'])(
+    'takes the reply of a recovered provider if the second attempt %s',
+    async (fate) => {
+      const { caller, cluster, hold, release, workers } = await setup({ idempotent: ['hold'] })
+      const { busy, call, idle } = await hold()
+      cluster.pause(busy)
+      await eventually(() => expect(workers.get(idle)?.held).toHaveLength(1))
+      cluster.resume(busy)
+      if (fate === 'has lost its node') await caller.disconnect(idle.name)
+      await caller.ping(busy.name)
+
+      release(busy)
+      expect(await call).toBe(busy.name)
+      expect(workers.get(busy)?.held).toHaveLength(1)
+    },
+  )
+
   it('skips a frozen provider until it responds again', async () => {
     const { caller, cluster, providers, remote } = await setup()
     const [frozen, healthy] = providers

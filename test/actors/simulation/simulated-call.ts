@@ -28,6 +28,7 @@ export class SimulatedCall implements RoutedCall {
   mayHaveRun = false
   declined: Map<string, TsunagiError> | undefined
   current: SimulatedAttempt | undefined
+  readonly #earlier: SimulatedAttempt[] = []
   readonly #node: CallingNode
 
   constructor(node: CallingNode, address: string, method: string, item: number) {
@@ -38,7 +39,7 @@ export class SimulatedCall implements RoutedCall {
   }
 
   attempt(host: string, header: Term): void {
-    this.#cancel()
+    this.#setAside()
     this.current = new SimulatedAttempt(this, host, header)
     this.#node.sendCall(host, this.current)
   }
@@ -51,18 +52,19 @@ export class SimulatedCall implements RoutedCall {
   }
 
   fail(error: unknown): void {
-    this.#cancel()
+    this.#setAside()
     this.#settle('failed', error)
   }
 
-  #cancel(): void {
-    if (this.current !== undefined) this.#node.sendCancel(this.current.host, this.current)
+  #setAside(): void {
+    if (this.current !== undefined) this.#earlier.push(this.current)
     this.current = undefined
   }
 
   #settle(end: CallEnd, value: unknown): void {
     if (this.isSettled) return
     this.isSettled = true
+    for (const attempt of this.#earlier) this.#node.sendCancel(attempt.host, attempt)
     this.#node.settled(this, end, value)
   }
 }

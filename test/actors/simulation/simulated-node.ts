@@ -8,6 +8,7 @@ import { ActorRouter } from '../../../src/actors/router.ts'
 import type { Clock } from '../../../src/base/clock.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
+import { PeerHealth } from '../../../src/node/peer-health.ts'
 import { pickOwner } from '../../../src/roles/rendezvous-hash.ts'
 import type { Term } from '../../../src/term/index.ts'
 import type { Random } from '../../support/random.ts'
@@ -75,11 +76,12 @@ export class SimulatedNode implements CallingNode {
       clock,
       hosts: () => this.#hosts,
       isConnected: (peer) => peer === name || this.#peers.has(peer),
-      ping: (peer) =>
-        new Promise<void>((resolve) => {
+      health: new PeerHealth(clock, (peer) => {
+        return new Promise<void>((resolve) => {
           this.#pings.set(peer, resolve)
           this.#send(peer, (node) => node.#send(name, () => resolve()))
-        }),
+        })
+      }),
     })
     this.alarms = new Alarms({
       clock,
