@@ -324,6 +324,16 @@ export interface ReadyOptions extends WaitOptions {
 /** One page of a scan. */
 export type EntryPage = readonly (readonly [key: string, entry: Entry])[]
 
+/** The keys from `start` up to but excluding `end`, in the order of their UTF-8 bytes. */
+export interface KeyRange {
+  readonly start: string
+  readonly end: string
+  /** Whether to begin with the last key. */
+  readonly reverse: boolean
+  /** The maximum number of entries: a positive integer, or `Infinity`. */
+  readonly limit: number
+}
+
 /** Options of {@link RemoteValues.watch}. */
 export interface RemoteWatchOptions {
   /** Ends the subscription. */
@@ -343,6 +353,11 @@ export interface RemoteValues {
   increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined>
   /** Pages through the live entries with a prefix. Without `withValues`, they have `missingBytes` instead of a value. */
   scan(prefix: string, withValues: boolean): AsyncIterable<EntryPage>
+  /**
+   * Reads the first page of a range's live entries, with their values. It may be shorter than `limit`, and is empty only
+   * if the range is. Only the first 1,024 bytes of a key determine its order. Actors' storage requires this method.
+   */
+  range?(range: KeyRange): Promise<EntryPage>
   /**
    * Starts reporting changes under a prefix to the observer, and returns a lazy scan of the existing entries. A page is
    * yielded only after the changes that it reflects have been reported.
