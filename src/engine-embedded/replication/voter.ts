@@ -9,6 +9,8 @@ import { Recovery, type RecoveryProgress } from './recovery.ts'
 import { Replica } from './replica.ts'
 import type { VoterLeader } from './voter-leader.ts'
 
+const INCARNATION_MODULUS = 2 ** 30
+
 /** Options of a replica with members. */
 export interface VoterOptions extends ReplicaOptions {
   readonly members: readonly string[]
@@ -328,7 +330,7 @@ export abstract class Voter extends Replica {
     this.members.learn(reply.incarnations)
     if (this.recovered || this.#isSavingRecovery) return this.#renumber(peer, reply)
     if (reply.known > this.#incarnation) {
-      this.#incarnation = reply.known + 1
+      this.#incarnation = this.#incarnationAbove(reply.known)
       this.#recovery = new Recovery(this.members.quorum)
       return this.#requestRecovery()
     }
@@ -339,7 +341,7 @@ export abstract class Voter extends Replica {
   /** Overtakes a dead incarnation with a higher number, without losing any state: see `VoterReplica`. */
   #renumber(peer: string, { incarnation, known }: RecoverReply): void {
     if (known > incarnation) {
-      this.#renumbering = { incarnation: known + 1, knownBy: new Set([this.options.self]) }
+      this.#renumbering = { incarnation: this.#incarnationAbove(known), knownBy: new Set([this.options.self]) }
       return this.#requestRecovery()
     }
     if (this.#renumbering === undefined || !this.members.names.includes(peer)) return
@@ -348,6 +350,15 @@ export abstract class Voter extends Replica {
     this.#incarnation = incarnation
     this.#renumbering = undefined
     this.replies.isDue = true
+  }
+
+  /**
+   * A dead predecessor may have overtaken the same number, and told only members that this voter cannot reach. So each
+   * process keeps the low bits of its initial number, which come from its start time and a random part.
+   */
+  #incarnationAbove(known: number): number {
+    const own = this.options.incarnation
+    return own + (Math.floor((known - own) / INCARNATION_MODULUS) + 1) * INCARNATION_MODULUS
   }
 
   /** Whether a message comes from an outdated incarnation. If so, tells the sender, which may still be running. */

@@ -91,3 +91,22 @@ describe.each([false, true])('a member whose dead predecessor had a higher incar
     expectWritable(scene)
   })
 })
+
+it('two successive replacements that overtake the same incarnation get different numbers', () => {
+  const scene = new Scene({ members, latency: 5 })
+  const { simulation } = scene
+  const ahead = replicaOf(scene, 'e').options.incarnation + 1e12
+  for (const name of members) replicaOf(scene, name).members.learn([['e', ahead]])
+
+  const numbers = ['c', 'd'].map((reached) => {
+    simulation.kill(scene.process('e'))
+    simulation.links.unblockAll()
+    for (const name of members) if (name !== reached) simulation.links.block(name, 'e')
+    simulation.start('e')
+    scene.run(5000)
+    return replicaOf(scene, reached).members.incarnationOf('e')
+  })
+
+  expect(Math.min(...numbers)).toBeGreaterThan(ahead)
+  expect(numbers[0]).not.toBe(numbers[1])
+})
