@@ -2,30 +2,31 @@
 const REJOIN_LEASES = 2
 
 /**
- * Detects that this process was blocked or suspended for half a lease or longer. The other nodes may have continued
- * without it, so its copy of the store can lack any number of writes.
+ * Detects that this process was blocked or suspended. Its peers' silence then proves nothing, and they may have
+ * continued without it.
  */
 export class PauseDetector {
+  /** When the last pause ended. */
+  resumedAt = Number.NEGATIVE_INFINITY
   readonly #leaseMs: number
+  readonly #minPauseMs: number
   #lastTickAt = Number.POSITIVE_INFINITY
-  #resumedAt = Number.NEGATIVE_INFINITY
 
-  constructor(leaseMs: number) {
+  constructor(leaseMs: number, minPauseMs = leaseMs / 2) {
     this.#leaseMs = leaseMs
+    this.#minPauseMs = minPauseMs
   }
 
-  /** Records that the process is running. Call it more often than every half lease. */
-  tick(now: number): void {
-    if (this.#isOverdue(now)) this.#resumedAt = now
+  /** Records that the process is running. Returns whether the time since the previous tick counts as a pause. */
+  tick(now: number): boolean {
+    const wasPaused = now - this.#lastTickAt >= this.#minPauseMs
+    if (wasPaused) this.resumedAt = now
     this.#lastTickAt = now
+    return wasPaused
   }
 
   /** Also true right after a pause, before the overdue tick has run. */
   wasRecentlyPaused(now: number): boolean {
-    return this.#isOverdue(now) || now - this.#resumedAt < REJOIN_LEASES * this.#leaseMs
-  }
-
-  #isOverdue(now: number): boolean {
-    return now - this.#lastTickAt >= this.#leaseMs / 2
+    return now - this.#lastTickAt >= this.#minPauseMs || now - this.resumedAt < REJOIN_LEASES * this.#leaseMs
   }
 }

@@ -1,3 +1,5 @@
+import { setLatest } from '../../base/maps.ts'
+import { PauseDetector } from '../../base/pause-detector.ts'
 import { candidateNode, isRoleKey, isStartupKey, revocationDelayMs, startupKey } from '../../engine/role-rules.ts'
 import { ownerId, type StoredEntry } from '../../engine/stored-entry.ts'
 import type { Version } from '../../engine/version.ts'
@@ -37,7 +39,7 @@ export class EphemeralOwners {
   readonly #disconnected = new Map<number, Peer>()
   /** The ephemeral values of each owner. Tracked only on the leader. */
   readonly #values = new Map<number, OwnedValues>()
-  #tickedAt = Number.NEGATIVE_INFINITY
+  readonly #pauses: PauseDetector
   #isCheckDue = false
   /** The last check kept a role key whose owner otherwise appears to be gone. */
   #isDeferringRevocation = false
@@ -50,6 +52,7 @@ export class EphemeralOwners {
   constructor(self: number, lease: number) {
     this.#self = self
     this.#leaseMs = lease
+    this.#pauses = new PauseDetector(lease)
   }
 
   connected(peer: string, client: string, now: number): void {
@@ -89,11 +92,8 @@ export class EphemeralOwners {
     const known = this.#peers.get(peer)
     if (known === undefined) return
     this.#peers.delete(peer)
-    this.#disconnected.set(known.owner, known)
+    setLatest(this.#disconnected, known.owner, known, MAX_DISCONNECTED_OWNERS)
     this.#isCheckDue = true
-    if (this.#disconnected.size <= MAX_DISCONNECTED_OWNERS) return
-    const [oldest] = this.#disconnected.keys()
-    this.#disconnected.delete(oldest as number)
   }
 
   /**
@@ -107,7 +107,7 @@ export class EphemeralOwners {
       // The previous leader's last renewal may have arrived through another node.
       peer.contactedAt = peer.name === previous ? Math.max(peer.contactedAt, this.#logReceivedAt) : now
     }
-    this.#tickedAt = now
+    this.#pauses.tick(now)
     this.#isCheckDue = true
     for (const [, entry] of entries) this.changed(undefined, entry, now)
   }
@@ -128,8 +128,7 @@ export class EphemeralOwners {
 
   tick(now: number): void {
     // This node could not receive anything while it was paused, so restart every peer's timeout.
-    if (now - this.#tickedAt >= this.#leaseMs / 2) for (const peer of this.#peers.values()) peer.contactedAt = now
-    this.#tickedAt = now
+    if (this.#pauses.tick(now)) for (const peer of this.#peers.values()) peer.contactedAt = now
     this.#isCheckDue = true
   }
 

@@ -1,3 +1,4 @@
+import { PauseDetector } from '../../base/pause-detector.ts'
 import type { ReplicaOptions } from './actions.ts'
 
 /** Consulted by a replica that is about to lead although its data may be incomplete. Both waits must be bounded. */
@@ -27,9 +28,10 @@ export interface DataSources {
 export class LeadershipGuard {
   readonly #sources: DataSources | undefined
   readonly #options: Pick<ReplicaOptions, 'heartbeat' | 'lease' | 'loader'>
+  readonly #stalls: PauseDetector
+  /** The pauses after which a peer may have timed this node out. */
+  readonly #freezes: PauseDetector
   #unsureSince: number | undefined
-  #resumedAt = Number.NEGATIVE_INFINITY
-  #stalledAt = Number.NEGATIVE_INFINITY
   #orphanedAt: number | undefined
   #hasCaughtUp = false
   #isStale = false
@@ -39,6 +41,8 @@ export class LeadershipGuard {
   constructor(sources: DataSources | undefined, options: Pick<ReplicaOptions, 'heartbeat' | 'lease' | 'loader'>) {
     this.#sources = sources
     this.#options = options
+    this.#stalls = new PauseDetector(options.lease, options.heartbeat)
+    this.#freezes = new PauseDetector(options.lease, options.lease - options.heartbeat)
   }
 
   get isStale(): boolean {
@@ -49,9 +53,11 @@ export class LeadershipGuard {
     this.#unsureSince = now
   }
 
-  /** The event loop may have been blocked until now. */
-  stalled(now: number): void {
-    this.#stalledAt = now
+  /** Called before every event. Returns whether the event loop may have been blocked until now. */
+  detectStall(now: number): boolean {
+    const hasStarted = this.#hasCaughtUp || this.#unsureSince !== undefined
+    if (this.#freezes.tick(now) && hasStarted) this.fellBehind(now)
+    return this.#stalls.tick(now)
   }
 
   /**
@@ -60,14 +66,7 @@ export class LeadershipGuard {
    */
   mustReadFirst(now: number, waitedMs: number): boolean {
     const { heartbeat, lease } = this.#options
-    return now - this.#stalledAt < heartbeat / 10 && waitedMs < 3 * lease
-  }
-
-  resumed(now: number, pauseMs: number): void {
-    // After a shorter pause, no peer can have timed this node out.
-    if (pauseMs < this.#options.lease - this.#options.heartbeat) return
-    this.fellBehind(now)
-    this.#resumedAt = now
+    return now - this.#stalls.resumedAt < heartbeat / 10 && waitedMs < 3 * lease
   }
 
   /** A leader may be acknowledging writes that do not reach this replica. */
@@ -110,7 +109,7 @@ export class LeadershipGuard {
    */
   reachedCommit(now: number, sentAt: number, isLatestTerm: boolean): void {
     // Messages that are read right after a pause may have been sent long before.
-    if (!this.#isStale || now - this.#resumedAt < this.#options.heartbeat) return
+    if (!this.#isStale || now - this.#freezes.resumedAt < this.#options.heartbeat) return
     // A leader that was replaced during a pause finishes one turn before it notices, so only a second turn counts.
     this.#doubtedSentAt ??= sentAt
     if (isLatestTerm || sentAt !== this.#doubtedSentAt) this.becameCurrent()

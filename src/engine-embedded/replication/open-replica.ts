@@ -1,3 +1,4 @@
+import { PauseDetector } from '../../base/pause-detector.ts'
 import type { Version } from '../../engine/version.ts'
 import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
 import {
@@ -75,7 +76,7 @@ export class OpenReplica extends MergingReplica {
   #highestTerm = 0
   /** The end of the initial discovery period. A node without data cannot lead before then. */
   #discoveryEndsAt: number | undefined
-  #lastEventAt = Number.NEGATIVE_INFINITY
+  readonly #pauses = new PauseDetector(this.options.lease)
   /** After a leader resumes from a pause, it considers only peers that claim leadership until this time. */
   #probingUntil = Number.NEGATIVE_INFINITY
   /** When each node was last in contact. */
@@ -197,15 +198,10 @@ export class OpenReplica extends MergingReplica {
 
   /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
   protected checkDeadlines(): void {
-    const pause = this.now - this.#lastEventAt
-    this.#lastEventAt = this.now
-    if (pause < this.options.heartbeat) return
-    this.#guard.stalled(this.now)
-    this.doubtPendingWrites()
+    if (this.#guard.detectStall(this.now)) this.doubtPendingWrites()
+    if (!this.#pauses.tick(this.now)) return
 
-    if (pause < this.options.lease / 2) return
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
-    if (this.#discoveryEndsAt !== undefined) this.#guard.resumed(this.now, pause)
     if (this.leading === undefined) return
     this.#probingUntil = this.now + this.options.heartbeat
     this.stopLeading()
