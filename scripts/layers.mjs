@@ -10,7 +10,6 @@ const UP_TO_STORE = [...UP_TO_ROLES, 'services', 'functions', 'backup', 'store']
 /** Everything below `actors`, except for the engines. */
 const CORE = [...UP_TO_STORE, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
 const ENGINES = ['engine-embedded', 'engine-database', 'engine-nats']
-const EMBEDDED_ENGINE = '../**/engine-embedded/embedded-engine.ts'
 const SCHEMA = '@standard-schema/spec'
 const PUBLIC_ENTRIES = ['../{pubsub,store}/index.ts']
 
@@ -34,15 +33,12 @@ const LAYERS = {
     files: ['../../cluster/strategies/postgres-database.ts'],
     packages: ['ioredis'],
   },
-  'key-value': { layers: ['base', 'term', 'engine'], files: ['../store/store-options.ts'], packages: [SCHEMA] },
-  roles: {
-    layers: ['base', 'term', 'engine', 'key-value'],
-    files: ['../store/store-options.ts', '../store/stalled-work.ts'],
-  },
+  'key-value': { layers: ['base', 'term', 'engine'], packages: [SCHEMA] },
+  roles: { layers: ['base', 'term', 'engine', 'key-value'] },
   services: { layers: UP_TO_ROLES },
   functions: { layers: ['base', 'term', 'engine'], packages: ['acorn', 'eslint-scope'] },
   backup: { layers: [...UP_TO_ROLES, 'functions'] },
-  store: { layers: UP_TO_STORE, files: [EMBEDDED_ENGINE] },
+  store: { layers: UP_TO_STORE },
   actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },
   observe: {
     layers: [...CORE, 'actors'],
@@ -67,7 +63,7 @@ const LAYERS = {
   config: { layers: ['base', 'term', 'cluster', ROOT] },
   cli: {
     layers: [...CORE, 'observe', 'serve', 'testing', 'config', 'elixir-client', ROOT],
-    files: [EMBEDDED_ENGINE, '../../engine-embedded/disk/*'],
+    files: ['../../engine-embedded/embedded-engine.ts', '../../engine-embedded/disk/*'],
     packages: ['commander', 'pino'],
   },
 }

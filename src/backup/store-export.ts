@@ -56,12 +56,12 @@ export async function startExport(core: StoreCore): Promise<StoreExport> {
 
 /** Resolves when reads reflect every acknowledged write. Unlike a consistent read, never settles for the local copy. */
 export async function catchUp(core: StoreCore): Promise<void> {
-  const { clock, engine, options } = core
+  const { clock, features, options } = core
   await core.ready({})
   if (core.remote !== undefined) return
 
   const limits = { clock, timeout: defaultTimeout(options.engineOptions) }
-  await withTimeout(limits, `the store ${options.name} did not catch up`, async (signal) => engine.catchUp?.(signal))
+  await withTimeout(limits, `the store ${options.name} did not catch up`, (signal) => features.catchUp(signal))
 }
 
 async function currentFence({ engine, options }: StoreCore): Promise<number> {

@@ -3,6 +3,7 @@ import { getOrAdd } from '../base/maps.ts'
 import { rejectUnknownOptions, warnAboutUnknownOptions } from '../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../base/wait.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
+import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
 import { isConflict } from '../engine/store-error.ts'
 import type { CompiledFunction } from './compile.ts'
@@ -65,6 +66,7 @@ export class Functions {
   readonly #library: FunctionLibrary
   /** Replicates the definitions. */
   #engine!: StoreEngine
+  #features!: EngineFeatures
   /** The engine keys that hold function definitions. */
   readonly #keys = new Set<string>()
   /** The engine has not read its directory yet, which may contain definitions. */
@@ -240,6 +242,7 @@ export class Functions {
    */
   attach(engine: StoreEngine): void {
     this.#engine = engine
+    this.#features = engineFeatures(engine)
     for (const [key, entry] of engine.entries()) this.changed({ key, entry, source: this.#context.self })
 
     const { opening } = engine
@@ -251,18 +254,18 @@ export class Functions {
   /** Installs the definitions of a directory that was being loaded in the background, finishing the load if needed. */
   #loadDirectory(): void {
     if (!this.#awaitsDirectory) return
-    this.#engine.finishLoading?.()
+    this.#features.finishLoading()
     if (this.#engine.opening === undefined) this.attach(this.#engine)
   }
 
   /** A server acknowledges a definition before it has notified the other nodes, so a miss must be confirmed there. */
   #mayBeOnServer(name: string): boolean {
-    return !this.has(name) && this.#from !== undefined && this.#engine.session !== undefined
+    return !this.has(name) && this.#from !== undefined && this.#features.has.session
   }
 
   async #catchUp({ timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions = {}): Promise<void> {
     const limits = { timeout, clock: this.#context.clock, signal }
-    await withTimeout(limits, 'the definitions did not arrive', async (limit) => this.#engine.catchUp?.(limit))
+    await withTimeout(limits, 'the definitions did not arrive', (limit) => this.#features.catchUp(limit))
   }
 
   /** Handles an engine change. Returns whether the key belongs to a function. */

@@ -85,7 +85,7 @@ function withCurrentExpiry(core: StoreCore, write: Put, current: Entry | undefin
  */
 export async function catchUpOnKey(core: StoreCore, key: string, timeout: number): Promise<void> {
   const { engine } = core
-  if (engine.catchUp !== undefined) return void (await core.catchUpStrictly({ timeout }))
+  if (core.features.has.catchUp) return void (await core.catchUpStrictly({ timeout }))
 
   // A write that expects an impossible version changes nothing, and its conflict reports the current version.
   const known = engine.read(key)?.version

@@ -82,7 +82,7 @@ export class Update extends Pending<StoreEntry> {
     this.#name = name
     this.change = change
     this.by = by
-    this.isForLoader = by !== undefined && core.engine.increment !== undefined
+    this.isForLoader = by !== undefined && core.features.has.increment
     this.isCaughtUp = core.remote !== undefined
     this.lifetime = lifetime
     this.keepsExpiry = keepsExpiry

@@ -3,6 +3,7 @@ import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { nextTurn } from '../base/turn.ts'
 import { type Deferred, deferred, pause, withTimeout } from '../base/wait.ts'
 import type { StoreEngine } from '../engine/engine.ts'
+import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 
 /** The default `readTimeout`, which a loader that is merely busy does not exceed. */
 const READ_TIMEOUT_MS = 1000
@@ -38,6 +39,7 @@ interface StrictBatch {
  */
 export class ReadBarrier {
   readonly #engine: Engine
+  readonly #features: EngineFeatures
   readonly #clock: Clock
   readonly #timeoutMs: number | undefined
   #nextBatch: Deferred<boolean> | undefined
@@ -50,6 +52,7 @@ export class ReadBarrier {
   /** @param timeoutMs the `readTimeout` option */
   constructor(engine: Engine, clock: Clock, timeoutMs: number | undefined) {
     this.#engine = engine
+    this.#features = engineFeatures(engine)
     this.#clock = clock
     this.#timeoutMs = timeoutMs
   }
@@ -112,7 +115,7 @@ export class ReadBarrier {
     const { signal } = batch.controller
     for (;;) {
       try {
-        await this.#engine.catchUp?.(signal, true)
+        await this.#features.catchUp(signal, true)
         return this.#loaderReplied()
       } catch (error) {
         if (error instanceof TsunagiError && error.code === 'ERR_CLOSED') throw error
@@ -129,9 +132,9 @@ export class ReadBarrier {
   }
 
   #catchUp(batch: Deferred<boolean>): void {
+    if (!this.#features.has.catchUp) return batch.resolve(false)
     const controller = new AbortController()
-    const caughtUp = this.#engine.catchUp?.(controller.signal)
-    if (caughtUp === undefined) return batch.resolve(false)
+    const caughtUp = this.#features.catchUp(controller.signal)
 
     const timer = this.#whenStalled(() => {
       batch.resolve(false)
@@ -168,7 +171,7 @@ export class ReadBarrier {
       const check = (): void => {
         const current = this.#engine.status().sequence
         const now = this.#clock.now()
-        if (this.#engine.isRejoining && now < rejoinDeadline) {
+        if (this.#features.isRejoining() && now < rejoinDeadline) {
           // The writes that arrived during the rejoin come afterwards.
           deadline = now + MAX_CATCH_UP_MS
           watch(current, REJOIN_CHECK_INTERVAL_MS)

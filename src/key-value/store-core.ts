@@ -1,16 +1,25 @@
 import type { Clock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
-import { yieldToEventLoop } from '../base/timers.ts'
+import { wallClock, yieldToEventLoop } from '../base/timers.ts'
 import { takeTurn } from '../base/turn.ts'
 import { type WaitOptions, withTimeout } from '../base/wait.ts'
-import type { Change, Conflict, Entry, ReadyOptions, RemoteValues, StoreEngine } from '../engine/engine.ts'
+import type {
+  Change,
+  Conflict,
+  EngineFactory,
+  EngineOptions,
+  Entry,
+  ReadyOptions,
+  RemoteValues,
+  StoreEngine,
+} from '../engine/engine.ts'
+import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import type { StoreError } from '../engine/store-error.ts'
 import { unsupported } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
-import type { ResolvedStoreOptions } from '../store/store-options.ts'
-import type { Sendable, Term } from '../term/index.ts'
+import type { Sendable, Term, TermOptions } from '../term/index.ts'
 import { ReadBarrier } from './read-barrier.ts'
 
 /** The result of `store.entry`. */
@@ -80,9 +89,22 @@ export interface StoreStats {
   readonly fallbackReads: number
 }
 
+/** The validated options that a {@link StoreCore} needs. See `StoreOptions`. */
+export interface CoreOptions {
+  readonly name: string
+  readonly engine: EngineFactory
+  readonly engineOptions: EngineOptions
+  readonly terms: Required<TermOptions>
+  readonly ttl: number | undefined
+  readonly stale: number
+  readonly computeTimeout: number
+  readonly readTimeout: number | undefined
+  readonly access: 'write' | 'read' | 'none'
+}
+
 /** The state that a store shares with its namespaces, computations, updates and watches. */
 export class StoreCore {
-  readonly options: ResolvedStoreOptions
+  readonly options: CoreOptions
   readonly clock: Clock
   /** Returns the Unix time in milliseconds, on the server's clock if the engine has one. */
   readonly wallClock: () => number
@@ -101,22 +123,18 @@ export class StoreCore {
   readonly #closers = new Set<() => void>()
   readonly #onConsistentRead: (isCurrent: boolean) => void
   #engine: StoreEngine | undefined
+  #features: EngineFeatures | undefined
   #barrier: ReadBarrier | undefined
   #synced: Promise<void> | undefined
   #isSynced = false
   #closed = false
 
   /** @param onConsistentRead called after each read that may fall back, with false if it did */
-  constructor(
-    options: ResolvedStoreOptions,
-    clock: Clock,
-    wallClock: () => number,
-    onConsistentRead: (isCurrent: boolean) => void,
-  ) {
+  constructor(options: CoreOptions, clock: Clock, onConsistentRead: (isCurrent: boolean) => void) {
     this.#onConsistentRead = onConsistentRead
     this.options = options
     this.clock = clock
-    this.wallClock = () => this.#engine?.wallClock?.() ?? wallClock()
+    this.wallClock = () => this.#features?.wallClock() ?? wallClock()
   }
 
   get closed(): boolean {
@@ -127,6 +145,12 @@ export class StoreCore {
   get engine(): StoreEngine {
     if (this.#closed || this.#engine === undefined) throw this.closedError()
     return this.#engine
+  }
+
+  /** @throws TsunagiError `ERR_CLOSED` */
+  get features(): EngineFeatures {
+    if (this.#closed || this.#features === undefined) throw this.closedError()
+    return this.#features
   }
 
   /** Read-only access to the engine, which still works while the node is closing. @throws TsunagiError `ERR_CLOSED` */
@@ -163,6 +187,7 @@ export class StoreCore {
 
   attach(engine: StoreEngine): void {
     this.#engine = engine
+    this.#features = engineFeatures(engine)
   }
 
   /** See `Values.catchUp`. */
@@ -189,7 +214,7 @@ export class StoreCore {
   async catchUpStrictly({ timeout, signal }: WaitOptions = {}): Promise<true> {
     const { engine, options } = this
     if (engine.remote !== undefined) return true
-    if (engine.catchUp === undefined) throw unsupported(options.engine.name, "consistent: 'strict'")
+    if (!this.features.has.catchUp) throw unsupported(options.engine.name, "consistent: 'strict'")
 
     await this.#readBarrier.waitStrictly(timeout ?? defaultTimeout(options.engineOptions), signal)
     if (this.#closed) throw this.closedError()
@@ -221,7 +246,7 @@ export class StoreCore {
     if (this.remote !== undefined) return this.remote.get(key, options)
 
     if (this.live(key) === undefined) await this.#loaded()
-    while (this.live(key)?.missingBytes !== undefined) await this.engine.fetch?.(key, options)
+    while (this.live(key)?.missingBytes !== undefined) await this.features.fetch(key, options)
     return this.live(key)
   }
 
@@ -254,7 +279,7 @@ export class StoreCore {
 
   /** See {@link StoreEngine.finishLoading}. */
   finishLoading(): boolean {
-    return this.#engine?.finishLoading?.() === true
+    return this.#features?.finishLoading() === true
   }
 
   /** Whether an entry has expired, even if the loader has not removed it yet. */
@@ -284,6 +309,7 @@ export class StoreCore {
   /** Releases the values. Nothing can be read afterward. */
   forget(): void {
     this.#engine = undefined
+    this.#features = undefined
   }
 
   /** Stops everything that uses the store. Its values remain readable. */

@@ -214,7 +214,7 @@ export class StoreWatch<T extends Sendable = Term>
     const fetching = new AbortController()
     this.#fetching = fetching
     try {
-      await this.#core.engine.fetch?.(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
+      await this.#core.features.fetch(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
       const entry = this.#core.engine.read(key)
       if (entry?.version.equals(version)) {
         this.#fetched = { type: 'put', key: name, value: entry.value as T, version, cause }

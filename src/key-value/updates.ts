@@ -238,7 +238,7 @@ export class Updates {
   async #add(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
     const { engine } = this.#core
     if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
-    const value = await engine.increment?.(key, by, options)
+    const value = await this.#core.features.increment(key, by, options)
     return value === undefined ? undefined : { value, expiresAt: this.#core.live(key)?.expiresAt }
   }
 
@@ -248,9 +248,9 @@ export class Updates {
     // Mark the updates as in flight, so that they reject with the engine's error if the fetch fails.
     for (const update of waiting) update.isBeingWritten = true
     const timeout = Math.max(0, ...waiting.map(({ timeLeft }) => timeLeft))
-    const { engine } = this.#core
+    const { engine, features } = this.#core
     const remoteEntry = await engine.remote?.get(key, { timeout })
-    await engine.fetch?.(key, { timeout })
+    await features.fetch(key, { timeout })
     for (const update of waiting) update.isBeingWritten = false
     return remoteEntry ?? engine.read(key)
   }

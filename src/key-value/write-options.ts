@@ -1,9 +1,8 @@
 import { OptionError } from '../base/errors.ts'
-import { duration, integer, rejectUnknownOptions, withoutUndefined } from '../base/options.ts'
+import { duration, integer, oneOf, rejectUnknownOptions, withoutUndefined } from '../base/options.ts'
 import { WAIT_OPTIONS } from '../base/wait.ts'
 import type { Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
 import { Version } from '../engine/version.ts'
-import { checkDurability } from '../store/store-options.ts'
 import type { Sendable, Term } from '../term/index.ts'
 import type { ComputeOptions } from './computations.ts'
 import type { Key } from './keys.ts'
@@ -113,3 +112,5 @@ export function checkVersion(version: unknown): void {
     throw new OptionError('expected', version, "the version of an entry or, for put, 'absent'")
   }
 }
+
+export const checkDurability = oneOf('local', 'majority', 'all')

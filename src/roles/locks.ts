@@ -1,10 +1,10 @@
-import type { Conditions } from '../base/conditions.ts'
+import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { duration, rejectUnknownOptions } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../base/wait.ts'
-import { recordLockAcquired, recordLockTimeout } from '../store/stalled-work.ts'
-import { checkDurability } from '../store/store-options.ts'
+import { checkDurability } from '../key-value/write-options.ts'
 import type { HoldOptions, LockHandle, Roles } from './roles.ts'
 
+const LOCK_TIMEOUTS = 'lock-timeouts'
 const DEFAULT_TIMEOUT_MS = 60_000
 
 /** A lock that is held until it is released. Returned by `store.lock` without a function. */
@@ -38,7 +38,7 @@ export class Locks {
 
     const onTimeout = (holder: string): void => recordLockTimeout(this.#conditions, this.#store, name, holder, timeout)
     const use = (handle: LockHandle): Promise<T> | T => {
-      recordLockAcquired(this.#conditions, this.#store, name)
+      if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${this.#store} ${name}`)
       return fn({
         fence: handle.fence,
         get signal() {
@@ -63,4 +63,24 @@ export class Locks {
     }
     return { ...(await granted.promise), release, [Symbol.asyncDispose]: release }
   }
+}
+
+/** Records that a wait for a lock timed out. The lock is reported if this node keeps failing to acquire it. */
+function recordLockTimeout(
+  conditions: Conditions,
+  store: string,
+  lock: string,
+  holder: string,
+  timeoutMs: number,
+): void {
+  conditions.raise({
+    kind: LOCK_TIMEOUTS,
+    subject: `${store} ${lock}`,
+    message: `waits for the lock ${lock} keep timing out`,
+    reason: `${holder} holds it`,
+    advice: 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
+    // A caller that retries sequentially cannot fail more often than once per timeout.
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    peer: holder,
+  })
 }

@@ -268,7 +268,7 @@ export class Service implements AsyncDisposable {
   }
 
   get #isOnServer(): boolean {
-    return !this.#core.closed && this.#core.engine.session !== undefined
+    return !this.#core.closed && this.#core.features.has.session
   }
 
   get #head(): Entry | undefined {

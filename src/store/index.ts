@@ -13,6 +13,7 @@ export type {
 } from '../engine/engine.ts'
 export { StoreError, type StoreErrorCode } from '../engine/store-error.ts'
 export { Version } from '../engine/version.ts'
+// biome-ignore lint/style/noRestrictedImports: this entry point publishes the engine, but the store does not use it.
 export { mesh } from '../engine-embedded/embedded-engine.ts'
 export { FunctionError } from '../functions/definition.ts'
 export type { FunctionInfo, FunctionOptions, RunOptions } from '../functions/function-library.ts'

@@ -1,6 +1,6 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
 import { type Clock, every } from '../base/clock.ts'
-import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
+import type { Conditions } from '../base/conditions.ts'
 import { errorMessage } from '../base/errors.ts'
 import type { EngineStatus } from '../engine/engine.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
@@ -8,7 +8,6 @@ import type { ResolvedStoreOptions } from './store-options.ts'
 
 const FAILING_STARTS = 'failing-starts'
 const FALLBACK_READS = 'fallback-reads'
-const LOCK_TIMEOUTS = 'lock-timeouts'
 const SINGLE_COPY = 'single-copy'
 
 /** Long enough for several attempts, so that a dependency that starts a little late is not reported. */
@@ -51,31 +50,6 @@ export async function trackStart<T>(
     })
     throw error
   }
-}
-
-/** Records that a wait for a lock timed out. The lock is reported if this node keeps failing to acquire it. */
-export function recordLockTimeout(
-  conditions: Conditions,
-  store: string,
-  lock: string,
-  holder: string,
-  timeoutMs: number,
-): void {
-  conditions.raise({
-    kind: LOCK_TIMEOUTS,
-    subject: `${store} ${lock}`,
-    message: `waits for the lock ${lock} keep timing out`,
-    reason: `${holder} holds it`,
-    advice: 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
-    // A caller that retries sequentially cannot fail more often than once per timeout.
-    ttl: timeoutMs + CONDITION_TTL_MS / 2,
-    peer: holder,
-  })
-}
-
-/** Records that this node has acquired a lock. */
-export function recordLockAcquired(conditions: Conditions, store: string, lock: string): void {
-  if (conditions.has(LOCK_TIMEOUTS)) conditions.clear(LOCK_TIMEOUTS, `${store} ${lock}`)
 }
 
 /** Returns a function that takes the result of each consistent read, and reports a store whose reads keep falling back. */

@@ -3,7 +3,6 @@ import { join } from 'node:path'
 import { engine, plainObject, resolveOptions, string, withoutNulls, withoutUndefined } from '../base/options.ts'
 import type { EngineFactory } from '../engine/engine.ts'
 import { unsupported } from '../engine/store-error.ts'
-import { mesh } from '../engine-embedded/embedded-engine.ts'
 import { nodeNames, type StoreOptions, storeName } from './store-options.ts'
 
 /** Where a node keeps its stores, including the adapters' stores. A store's own options take precedence. */
@@ -29,8 +28,9 @@ const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|com\d|lpt\d)$/
 export function checkStoreDefaults(given: StoreDefaults): StoreDefaults {
   const expected = 'a URL, or an object such as { engine } or { directory }'
   const defaults = withoutUndefined(resolveOptions(withoutNulls(given), expected, RULES, 'stores.'))
+  if (defaults.engine === undefined) return defaults
 
-  const { capabilities, name } = defaults.engine ?? mesh()
+  const { capabilities, name } = defaults.engine
   if (defaults.directory !== undefined && !capabilities.disk) throw unsupported(name, 'stores.directory')
   if (defaults.members !== undefined && !capabilities.members) throw unsupported(name, 'stores.members')
   return defaults
@@ -40,7 +40,7 @@ export function checkStoreDefaults(given: StoreDefaults): StoreDefaults {
 export function inheritDefaults(own: StoreOptions, defaults: StoreDefaults): StoreOptions {
   const inheritsEngine = defaults.engine !== undefined && supportsPlacement(defaults.engine, own)
   const engine = own.engine ?? (inheritsEngine ? defaults.engine : undefined)
-  const { disk, members } = (engine ?? mesh()).capabilities
+  const { disk, members } = engine?.capabilities ?? { disk: true, members: true }
 
   return {
     ...own,

@@ -1,5 +1,6 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import type { EngineFactory } from '../engine/engine.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import { Store } from './store.ts'
 import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
@@ -15,14 +16,16 @@ import {
 export class Stores {
   readonly #host: LocalNode
   readonly #defaults: StoreDefaults
+  readonly #defaultEngine: EngineFactory
   readonly #open = new Map<string, { readonly store: Store; readonly options: ResolvedStoreOptions }>()
   /** Stores that have left the cluster but are still readable. */
   #leftStores: Store[] = []
   #closed = false
 
-  constructor(host: LocalNode, defaults: StoreDefaults) {
+  constructor(host: LocalNode, defaults: StoreDefaults, defaultEngine: EngineFactory) {
     this.#host = host
     this.#defaults = defaults
+    this.#defaultEngine = defaultEngine
     // A loader needs its connections to hand over its role, so leave before they are closed.
     host.serviceHost.closeFirst(() => this.leave())
   }
@@ -36,7 +39,11 @@ export class Stores {
     const hasOptions = given !== undefined && Object.keys(given).some((option) => option !== 'name')
     if (open !== undefined && !hasOptions) return open.store
 
-    const options = resolveStoreOptions(this.withDefaults(given ?? {}), this.#host.serviceHost.terms)
+    const options = resolveStoreOptions(
+      this.withDefaults(given ?? {}),
+      this.#host.serviceHost.terms,
+      this.#defaultEngine,
+    )
     if (open === undefined) return this.#add(options)
     if (sameStoreOptions(options, open.options)) return open.store
     throw new OptionError('options', given, `the same options as before for the store ${name}`)
