@@ -35,6 +35,10 @@ describe('random schedules', () => {
     if (!options.voters) expect(seen.conflicts).toBeGreaterThan(0)
   })
 
+  it('finish a member change that is under way when the faults end', () => {
+    expect(checkSchedule({ voters: true, durable: false, seed: 2141417640 }).acknowledged).toBeGreaterThan(0)
+  })
+
   it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))

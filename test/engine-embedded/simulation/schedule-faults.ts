@@ -343,10 +343,11 @@ export class ScheduleFaults {
     return true
   }
 
+  /** Continues after the faults have ended, because nodes that disagree about the members are not a healed cluster. */
   #restartInTurn(names: readonly string[]): void {
     const simulation = this.#simulation
     const [name, ...rest] = names
-    if (name === undefined || simulation.now >= this.#until) return
+    if (name === undefined) return
 
     const process = simulation.processes.get(name)
     const canRestart = this.#canLose(name, false)
@@ -395,8 +396,8 @@ export class ScheduleFaults {
   #canLose(name: string, losesDisk: boolean): boolean {
     if (!this.#isMember(name) || (this.#durable && !losesDisk)) return true
     this.#forgetRecovered()
-    const { size } = new Set(this.#lost).add(name)
-    return [this.#members, this.#simulation.members].every((members = []) => size < members.length / 2)
+    const isLost = (member: string): boolean => member === name || this.#lost.has(member)
+    return [this.#members, this.#simulation.members].every((list = []) => list.filter(isLost).length < list.length / 2)
   }
 
   /** Whether a node is a member before or after a change. */
