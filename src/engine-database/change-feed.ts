@@ -1,5 +1,5 @@
-import { TsunagiError } from '../base/errors.ts'
-import { addAbortCallback } from '../base/wait.ts'
+import { hasCode, TsunagiError } from '../base/errors.ts'
+import { addAbortCallback, type WaitOptions } from '../base/wait.ts'
 import type { Change, Entry, EntryPage, RemoteWatchOptions } from '../engine/engine.ts'
 import { isRoleKey } from '../engine/role-rules.ts'
 import { FrozenValues } from '../engine/stored-entry.ts'
@@ -7,7 +7,7 @@ import { coalesce } from './coalesce.ts'
 import { LEASE_PREFIX, NODE_PREFIX, type Row, SHARED_PREFIXES } from './driver.ts'
 import { toEntry, toVersion } from './encoding.ts'
 import type { Reads } from './reads.ts'
-import type { Session } from './session.ts'
+import type { Session, SessionLoss } from './session.ts'
 import type { Subscription } from './subscriptions.ts'
 
 /** A prefix whose entries this node keeps a copy of. */
@@ -38,6 +38,7 @@ export class ChangeFeed {
   readonly #mirrors: Set<Mirror>
   readonly #watches = new Map<Subscription, RemoteWatchOptions['onGap']>()
   #isReporting = false
+  #loadedPages = 0
 
   constructor(session: Session, reads: Reads, nodesChanged: () => void) {
     const { clock, options, terms } = session.context
@@ -80,17 +81,28 @@ export class ChangeFeed {
     } while (isLoading())
   }
 
-  /** Marks all copies as out of date. A new session has also missed changes. */
-  reset(isNewSession: boolean): void {
-    const { pool, ref } = this.#session
-    if (isNewSession && this.cursor > 0) {
-      const message = `the watch has missed changes, because this node was disconnected from ${pool.driver.address}`
-      for (const onGap of this.#watches.values()) onGap(new TsunagiError('ERR_LIMIT', `${message} for too long`))
+  /** Repeats a wait that has run into the default timeout, for as long as a load is making progress. */
+  async whileLoading<T>({ timeout }: WaitOptions, wait: () => Promise<T>): Promise<T> {
+    for (;;) {
+      const pages = this.#loadedPages
+      try {
+        return await wait()
+      } catch (error) {
+        if (timeout !== undefined || pages === this.#loadedPages || !hasCode(error, 'ERR_TIMEOUT')) throw error
+      }
     }
-    if (isNewSession) this.cursor = ref.joined
+  }
 
+  /** Marks all copies as out of date, and ends the watches that have no copy to compare the server's entries with. */
+  invalidate(loss: SessionLoss): void {
+    for (const mirror of this.#mirrors) mirror.staging = new Map()
+    for (const onGap of this.#watches.values()) onGap(this.#gapError(loss))
+  }
+
+  /** Loads the outdated copies. A load in progress starts over, because its scan may have seen writes that were lost. */
+  load(): void {
     for (const mirror of this.#mirrors) {
-      mirror.staging = new Map()
+      mirror.staging &&= new Map()
       this.#loaded(mirror).catch(() => {})
     }
   }
@@ -118,9 +130,19 @@ export class ChangeFeed {
   async *#snapshot(prefix: string, signal: AbortSignal): AsyncGenerator<EntryPage, void, undefined> {
     await this.#register()
     for await (const page of this.#reads.scan(prefix, true, { signal, timeout: Number.POSITIVE_INFINITY })) {
+      const [{ cursor }, run] = [this, this.#session.state?.serverRun]
       await this.poll()
+      // A heartbeat cannot detect the loss of an entry that was ahead of the cursor.
+      const isRestarted = run !== this.#session.state?.serverRun
+      if (isRestarted && page.some(([, { version }]) => version.sequence > cursor)) throw this.#gapError('forgotten')
       yield page
     }
+  }
+
+  #gapError(loss: SessionLoss): TsunagiError {
+    const { address } = this.#session.pool.driver
+    const reason = loss === 'rewound' ? `${address} has lost data` : `this node was disconnected from ${address}`
+    return new TsunagiError('ERR_LIMIT', `the watch has missed changes, because ${reason}`)
   }
 
   #subscribe(prefix: string, signal: AbortSignal, ended: () => void): Subscription {
@@ -161,6 +183,7 @@ export class ChangeFeed {
     const options = { timeout: Number.POSITIVE_INFINITY }
     for await (const page of this.#reads.scan(mirror.prefix, true, options, this.#reader)) {
       if (mirror.staging !== staging) return
+      this.#loadedPages++
       for (const [key, entry] of page) if (!staging.has(key)) staging.set(key, entry)
     }
     await this.poll()
@@ -172,7 +195,7 @@ export class ChangeFeed {
     }
     const changes: Change[] = []
     for (const [key, entry] of staging) {
-      if (entry?.version.equals(this.table.get(key)?.version)) continue
+      if (isSameEntry(entry, this.table.get(key))) continue
       this.#store(key, entry, entry?.version.sequence ?? this.cursor, 'resync', changes)
     }
     this.#report(changes)
@@ -183,7 +206,9 @@ export class ChangeFeed {
     for (let hasMore = true; hasMore && !session.signal.aborted; ) {
       const [{ ref }, { registered }] = [session, session.subscriptions]
       const prefixes = [...SHARED_PREFIXES, ...registered]
-      const page = await session.pool.request((connection) => connection.changes(ref, this.cursor, prefixes))
+      const page = await session.pool.request(async (connection) =>
+        session.isVerified(connection) ? connection.changes(ref, this.cursor, prefixes) : undefined,
+      )
       if (page === undefined) await session.renew()
       // A page that was filtered by earlier subscriptions may lack rows.
       if (page === undefined || ref !== session.ref || registered !== session.subscriptions.registered) continue
@@ -255,6 +280,11 @@ export class ChangeFeed {
     }
     return false
   }
+}
+
+/** A restored server can reuse a version until a node notices the rewind. */
+function isSameEntry(a: Entry | undefined, b: Entry | undefined): boolean {
+  return a !== undefined && b !== undefined && a.version.equals(b.version) && Buffer.compare(a.bytes, b.bytes) === 0
 }
 
 function emptyMirror(prefix: string): Mirror {

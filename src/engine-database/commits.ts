@@ -1,6 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { WaitOptions } from '../base/wait.ts'
-import { isWrite, type Step } from './driver.ts'
+import { StoreError } from '../engine/store-error.ts'
+import { isWrite, REFUSED, type SessionRef, type Step } from './driver.ts'
 import { type QueuedRequest, RequestQueue } from './request-queue.ts'
 import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
@@ -20,6 +21,8 @@ export class Commits {
   readonly #queue: RequestQueue<readonly Step[], readonly string[]>
   /** The last unsettled command that writes each key. */
   readonly #lastWrites = new Map<string, Promise<unknown>>()
+  /** The commands of a refused group. Each is sent again on its own, so that only the culprit fails. */
+  readonly #suspects = new WeakSet<Commit>()
   #serial = 0
 
   constructor(session: Session) {
@@ -56,10 +59,12 @@ export class Commits {
     const session = this.#session
     const serial = ++this.#serial
     let group: Commit[] = []
-    /** The session's `joined` at the time of an attempt whose outcome is unknown. */
-    let unansweredIn: number | undefined
+    const versionBefore = session.lastVersion
+    /** The session at the time of an attempt whose outcome is unknown. */
+    let unansweredIn: SessionRef | undefined
 
     const attempt = async (): Promise<string> => {
+      session.signal.throwIfAborted()
       // A commit that the server or a proxy answers by closing the connection would block all later ones forever. If an
       // abandoned commit is still on its way, the server ignores it once it has seen the next serial.
       if (unansweredIn !== undefined && group.every(({ isSettled }) => isSettled)) return ''
@@ -67,10 +72,11 @@ export class Commits {
       const unansweredBefore = unansweredIn
       const results = await session.pool
         .request(async (connection) => {
-          if (unansweredIn !== undefined && unansweredIn !== session.ref.joined) return null
+          if (unansweredIn !== undefined && unansweredIn !== session.ref) return null
+          if (!session.isVerified(connection)) return undefined
           // The group is chosen only once there is a connection, so that a write that times out earlier is never sent.
           if (unansweredIn === undefined) group = this.#nextGroup()
-          unansweredIn = session.ref.joined
+          unansweredIn = session.ref
           const steps = group.length === 1 ? (group[0] as Commit).input : group.flatMap(({ input }) => input)
           return group.length === 0 ? '' : connection.commit(session.ref, serial, steps)
         })
@@ -90,11 +96,22 @@ export class Commits {
       const results = (await session.retry(attempt)).split(',')
       let offset = 0
       for (const commit of group) {
-        commit.resolve(results.slice(offset, offset + commit.input.length))
+        const begin = results[offset] ?? ''
+        if (begin.startsWith(REFUSED)) {
+          const message = `${session.pool.driver.address} refused the write: ${begin.slice(REFUSED.length)}`
+          commit.reject(new StoreError('ERR_STORE_REFUSED', message))
+        } else if (begin !== '') {
+          session.committed(unansweredIn as SessionRef, serial, Number(begin), versionBefore)
+          commit.resolve(results.slice(offset, offset + commit.input.length))
+        }
         offset += commit.input.length
       }
     } catch (error) {
       if (group.length === 0) throw error
+      if (group.length > 1 && unansweredIn === undefined && isRefusal(error)) {
+        for (const commit of group) this.#suspects.add(commit)
+        return
+      }
       const message = `a write to ${session.pool.driver.address} may have taken effect: its reply was lost`
       const reason = unansweredIn === undefined ? error : new TsunagiError('ERR_TIMEOUT', message, { cause: error })
       for (const commit of group) commit.reject(reason)
@@ -109,6 +126,7 @@ export class Commits {
       bytes += sizeOf(commit.input)
       if (group.length > 0 && (steps > this.#session.pool.driver.maxGroupSteps || bytes > MAX_GROUP_BYTES)) break
       group.push(commit)
+      if (this.#suspects.has(commit)) break
     }
     return group
   }

@@ -1,5 +1,10 @@
 // What the engine needs from a server. Each method of a connection is one atomic operation there, and all times are
 // Unix timestamps in milliseconds on the server's clock. `docs/internals/formats.md` describes the stored layouts.
+//
+// A server *rewinds* when it returns to an earlier state, as in a restore, a crash or a failover. A server that still
+// has a session has rewound if it lacks one of the session's acknowledged serials, or if the node's cursor is beyond
+// the stored cursor but is not the version of a row in the change log. Otherwise it has everything that the node has
+// written or applied, so the node's copies and locks remain valid, even after a restart.
 
 import type { Clock } from '../base/clock.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
@@ -55,6 +60,9 @@ export const Op = {
   add: 'a',
 } as const
 
+/** If the server has skipped a single command, its `begin` yields this prefix and the reason, without commas. */
+export const REFUSED = '!'
+
 /** One operation of a commit. */
 export interface Step {
   readonly op: (typeof Op)[keyof typeof Op]
@@ -73,6 +81,8 @@ export interface SessionRef {
   readonly id: number
   /** The version at which the server created the session. It changes if the server has forgotten the session. */
   readonly joined: number
+  /** The serials of the session's last successful heartbeat and commit, or 0. */
+  readonly acknowledged: { heartbeat: number; commit: number }
 }
 
 /** A request to create or renew a session. */
@@ -101,6 +111,8 @@ export interface SessionState {
   readonly now: number
   /** Whether more expired values are waiting to be removed. */
   readonly hasBacklog: boolean
+  /** The highest version in the change log, or 0. If it is undefined, the node reads the log after every heartbeat. */
+  readonly lastChange?: number
 }
 
 /** A page of the change log. It never ends within a command. */
@@ -115,8 +127,14 @@ export interface ChangePage {
 export interface Connection {
   /** False if the server cannot wake this node, which then has to poll. */
   readonly hasNotifications: boolean
-  /** Renews a session. It also removes expired values, sessions and their ephemeral values, and trims the log. */
-  heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<SessionState>
+  /** Whether simultaneous heartbeats share one request. */
+  readonly groupsHeartbeats?: boolean
+  /**
+   * Renews a session. It also removes expired values, sessions and their ephemeral values, and trims the log.
+   *
+   * @returns undefined, having done nothing, if the server has rewound. This is not checked while `joined` is 0
+   */
+  heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<SessionState | undefined>
   /**
    * Runs the steps and returns their results, separated by commas. Repeating the session's last `serial` only returns
    * the same results. Writes to shared and subscribed keys are logged, and the other sessions that follow them are woken.
@@ -128,7 +146,7 @@ export interface Connection {
   get(store: string, keys: readonly string[]): Promise<Row[]>
   /** Returns the rows that follow the key `after`, or none at the end. A very long prefix may be truncated. */
   scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]>
-  /** Reads the change log. Returns undefined if the server has forgotten the session. */
+  /** Reads the change log. Returns undefined if the server has forgotten the session, or has rewound. */
   changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined>
 }
 
@@ -141,7 +159,9 @@ export interface ConnectContext {
   wake(sessionId: number): void
   /** Called when a connection has closed unexpectedly. */
   lost(): void
-  /** Reports a server setting that can lose acknowledged writes. */
+  /** Called when another server has become the primary, although this one may still accept writes. */
+  failedOver(): void
+  /** Reports a setting that is ignored, or that can lose acknowledged writes. */
   warn(message: string): void
 }
 

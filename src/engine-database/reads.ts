@@ -64,7 +64,7 @@ export class Reads {
   /** Earlier watches are registered first. Otherwise a change between the read and the registration would be missed. */
   async #request<T>(send: (connection: Connection) => Promise<T>): Promise<T> {
     const session = this.#session
-    if (session.subscriptions.isPending) await session.renew()
+    if (!session.isRegistered) await session.renew()
     return session.pool.request(send)
   }
 }

@@ -23,6 +23,7 @@ import { ChangeFeed } from './change-feed.ts'
 import { Commits } from './commits.ts'
 import { ComputeLeases } from './compute-leases.ts'
 import { type Driver, LEASE_PREFIX, NODE_PREFIX } from './driver.ts'
+import { reportSessionLoss } from './problems.ts'
 import { Reads } from './reads.ts'
 import { within } from './request-queue.ts'
 import { isRefusal, isSameServer } from './server-pool.ts'
@@ -82,8 +83,16 @@ class ServerEngine implements StoreEngine {
       cursor: () => this.#feed.cursor,
       // A refused poll is reported after the next heartbeat, which polls too.
       wake: () => void this.#feed.poll().catch(() => {}),
-      reset: (isNew) => this.#feed.reset(isNew),
-      catchUp: () => this.#feed.catchUp(),
+      joined: () => {
+        this.#feed.cursor = this.session.ref.joined
+        this.#feed.load()
+      },
+      lost: (loss) => {
+        reportSessionLoss(context, driver.address, loss)
+        this.#feed.invalidate(loss)
+      },
+      restarted: () => this.#feed.load(),
+      catchUp: (version) => this.#feed.catchUp(version),
       changed: (error) => this.#sessionChanged(error),
     })
     this.#nodeKey = NODE_PREFIX + this.session.ref.id
@@ -230,7 +239,8 @@ class ServerEngine implements StoreEngine {
       return test()
     }
     const subscribe = (changed: () => void): (() => void) => this.#stateListeners.add(changed)
-    return within(this.session, options, 'was not ready', (signal) => until(isDone, subscribe, signal))
+    const wait = () => within(this.session, options, 'was not ready', (signal) => until(isDone, subscribe, signal))
+    return this.#feed.whileLoading(options, wait)
   }
 
   #sessionChanged(error: unknown): void {

@@ -27,6 +27,16 @@ interface Attempt {
   connection?: Connection
 }
 
+/** A session that uses a {@link ServerPool}. */
+interface Member {
+  /** The change log may have new rows. */
+  wake(): void
+  /** Another server has become the primary. */
+  failedOver(): void
+  /** A session with this heartbeat interval is sending a heartbeat, which others can join. */
+  joinHeartbeat(intervalMs: number): void
+}
+
 /** A node's connections to one server, shared by all its stores. It reconnects on demand. */
 export class ServerPool {
   readonly driver: Driver
@@ -35,8 +45,8 @@ export class ServerPool {
   readonly #clock: Clock
   readonly #logger: Logger
   readonly #siblings: Set<ServerPool>
-  /** The wake-up callbacks of the open stores, by session ID. */
-  readonly #sessions = new Map<number, () => void>()
+  /** The sessions of the open stores, by ID. */
+  readonly #sessions = new Map<number, Member>()
   readonly #warnings = new Set<string>()
   #attempt: Attempt | undefined
 
@@ -48,11 +58,11 @@ export class ServerPool {
   }
 
   /** Returns the node's pool for a driver. The session must {@link ServerPool.release} it. */
-  static acquire(driver: Driver, context: EngineContext, sessionId: number, wake: () => void): ServerPool {
+  static acquire(driver: Driver, context: EngineContext, sessionId: number, member: Member): ServerPool {
     const open = getOrAdd(pools, context.host, () => new Set<ServerPool>())
     const pool = [...open].find((it) => isSameServer(it.driver, driver)) ?? new ServerPool(driver, context, open)
     open.add(pool)
-    pool.#sessions.set(sessionId, wake)
+    pool.#sessions.set(sessionId, member)
     return pool
   }
 
@@ -66,6 +76,12 @@ export class ServerPool {
     if (this.#sessions.size > 0) return
     this.#siblings.delete(this)
     this.#drop(this.#attempt, new Error('the store is closed'))
+  }
+
+  /** Aligns the heartbeats of the sessions that have the same interval, if that saves requests. */
+  shareHeartbeat(intervalMs: number): void {
+    if (this.connection?.groupsHeartbeats)
+      for (const member of this.#sessions.values()) member.joinHeartbeat(intervalMs)
   }
 
   /**
@@ -127,8 +143,12 @@ export class ServerPool {
     const opening = this.driver.connect({
       clock: this.#clock,
       signal: closer.signal,
-      wake: (sessionId) => this.#sessions.get(sessionId)?.(),
+      wake: (sessionId) => this.#sessions.get(sessionId)?.wake(),
       lost: () => this.#drop(attempt, new Error('the connection was closed')),
+      failedOver: () => {
+        this.#drop(attempt, new Error('it is no longer the primary'))
+        for (const member of this.#sessions.values()) member.failedOver()
+      },
       warn: (message) => this.#warnOnce(message),
     })
 

@@ -65,9 +65,13 @@ export class Writes {
     const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
     if (followed.length === 0) return results
 
-    const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - (clock.now() - startedAt))
     const applied = () => this.#feed.catchUp(Number(results[0]), followed)
-    await within(this.#session, { timeout, signal: options.signal }, 'could not read a write back', applied)
+    let elapsedMs = clock.now() - startedAt
+    await this.#feed.whileLoading(options, () => {
+      const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - elapsedMs)
+      elapsedMs = 0
+      return within(this.#session, { timeout, signal: options.signal }, 'could not read a write back', applied)
+    })
     return results
   }
 

@@ -198,6 +198,8 @@ export class Candidates {
   loaderChanged(name: string | undefined): void {
     if (name === undefined) {
       this.#noLoaderSince ??= this.#options.now()
+      // After a failover, the server can grant a new lease before the next tick.
+      if (this.#options.isSessionExpiring?.()) this.tick()
       return
     }
     this.#noLoaderSince = undefined

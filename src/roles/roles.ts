@@ -65,7 +65,7 @@ const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
   unconfirmed: 'this node could not reach a majority of the members in time',
-  expired: 'this node could not renew its lease on the server in time',
+  expired: 'this node could not renew its lease in time, or the server failed over or lost data',
 }
 
 /** A local request for a role. It lasts from joining the role's queue until leaving it. */

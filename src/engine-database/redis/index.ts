@@ -3,13 +3,14 @@ import { type Check, plainObject, resolveOptions, string } from '../../base/opti
 import type { EngineFactory } from '../../engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
+import { isErrorReply } from './client.ts'
 import { RedisConnection } from './redis-connection.ts'
 
 /** Options of {@link redis}. */
 export interface RedisStoreOptions {
   /** The prefix of all keys and channels, so that several clusters can share a server. Default `tsunagi:`. */
   readonly prefix?: string
-  /** Options for ioredis, such as `tls`. Its options for reconnecting and retrying are ignored. */
+  /** Options for ioredis, such as `tls`, or `sentinels` and `name`. Its options for reconnecting and retrying are ignored. */
   readonly client?: object
 }
 
@@ -44,6 +45,6 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
     settings,
     maxGroupSteps: MAX_GROUP_STEPS,
     connect: (context) => RedisConnection.open(settings, context),
-    isRefusal: (error) => (error as Error).name === 'ReplyError' && !TRANSIENT_REPLIES.test((error as Error).message),
+    isRefusal: (error) => isErrorReply(error) && !TRANSIENT_REPLIES.test(error.message),
   })
 }

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
-import { loadOptional } from '../../base/optional-package.ts'
-import { addAbortCallback } from '../../base/wait.ts'
+import { errorMessage } from '../../base/errors.ts'
+import { soon } from '../../base/turn.ts'
+import { isStartupKey } from '../../engine/role-rules.ts'
 import { StoreError } from '../../engine/store-error.ts'
 import {
   type ChangePage,
@@ -16,7 +17,10 @@ import {
   type SessionState,
   type Step,
 } from '../driver.ts'
-import { SCRIPTS } from './scripts.ts'
+import { type Argument, type Client, type ClientOptions, connect, isErrorReply } from './client.ts'
+import { BEGIN_SKIPPED, SCRIPTS } from './scripts.ts'
+import { followPrimary } from './sentinel.ts'
+import { readUrl } from './url.ts'
 
 /** A record's version, timestamps and owner. */
 const HEADER_BYTES = 32
@@ -25,31 +29,13 @@ const STEP_BYTES = 34
 /** The ordinal and the key's length, which precede the key in a row of the change log. */
 const CHANGE_BYTES = 8
 
-/** The pool reconnects and retries, and knows which requests are safe to repeat. */
-const CLIENT_OPTIONS = {
-  lazyConnect: true,
-  retryStrategy: null,
-  sentinelRetryStrategy: null,
-  enableOfflineQueue: false,
-  enableReadyCheck: false,
-  autoResendUnfulfilledCommands: false,
-  disconnectTimeout: 100,
-  keyPrefix: '',
+/** A heartbeat that waits for others to share its request. */
+interface QueuedHeartbeat {
+  readonly store: string
+  readonly args: readonly Argument[]
+  resolve(reply: unknown): void
+  reject(error: unknown): void
 }
-
-type Argument = string | number | Buffer
-
-/** The subset of ioredis that is used here. Its own types would break projects that don't have it installed. */
-interface Client {
-  connect(): Promise<void>
-  disconnect(): void
-  on(event: string, listener: (...args: never[]) => void): unknown
-  call(command: string, ...args: string[]): Promise<unknown>
-  callBuffer(command: string, args: Argument[]): Promise<unknown>
-  subscribe(channel: string): Promise<unknown>
-}
-
-type ClientClass = new (url: string, options: object) => Client
 
 type Script = keyof typeof SCRIPTS
 
@@ -57,12 +43,14 @@ type Script = keyof typeof SCRIPTS
 export interface RedisSettings {
   readonly url: string
   readonly prefix: string
-  readonly client: object
+  readonly client: ClientOptions
 }
 
 /** One pipelined connection for commands, and one for notifications. */
 export class RedisConnection implements Connection {
   readonly hasNotifications: boolean
+  groupsHeartbeats = true
+  readonly #heartbeats: QueuedHeartbeat[] = []
   readonly #client: Client
   readonly #prefix: string
   readonly #channel: string
@@ -86,7 +74,10 @@ export class RedisConnection implements Connection {
 
   /** Connects, checks the server's settings, and loads the scripts. */
   static async open(settings: RedisSettings, context: ConnectContext): Promise<RedisConnection> {
-    const [client, subscriber] = await Promise.all([connect(settings, context), connect(settings, context)])
+    const given = await readUrl(settings.url, settings.client, context.warn)
+    const options = given.sentinels ? await followPrimary(given, context) : given
+    const open = () => connect(options, context.signal, context.lost)
+    const [client, subscriber] = await Promise.all([open(), open()])
     const serverRun = await checkServer(client, context)
 
     const channel = `${settings.prefix}wake:${randomUUID()}`
@@ -102,22 +93,36 @@ export class RedisConnection implements Connection {
     return new RedisConnection(client, settings.prefix, isSubscribed ? channel : undefined, serverRun, hashes)
   }
 
-  async heartbeat({ store, id }: SessionRef, { prefixes, ...heartbeat }: Heartbeat): Promise<SessionState> {
-    const request = { ...heartbeat, channel: this.#channel, format: `${FORMAT_VERSION}`, newStoreId: randomUUID() }
-    const reply = (await this.#run('heartbeat', store, [id, JSON.stringify(request), ...prefixes])) as unknown[]
-    const [joined = 0, subscribed = 0, now = 0, expired] = reply.slice(1).map((field) => Number(`${field}`))
+  async heartbeat(session: SessionRef, { prefixes, ...heartbeat }: Heartbeat): Promise<SessionState | undefined> {
+    const setup = { channel: this.#channel, format: `${FORMAT_VERSION}`, newStoreId: randomUUID() }
+    const request = JSON.stringify({ ...heartbeat, ...session.acknowledged, joined: session.joined, ...setup })
+    const reply = await new Promise((resolve, reject) => {
+      const queued = { store: session.store, args: [session.id, request, ...prefixes], resolve, reject }
+      if (!this.groupsHeartbeats) void this.#sendHeartbeats([queued])
+      else if (this.#heartbeats.push(queued) === 1) soon(() => void this.#sendHeartbeats(this.#heartbeats.splice(0)))
+    })
+    if (Buffer.isBuffer(reply)) throw Object.assign(new Error(`${reply}`), { name: 'ReplyError' })
+    if (!Array.isArray(reply)) return undefined
+
+    const [joined = 0, subscribed = 0, now = 0, expired, lastChange = 0] = reply.slice(1).map((it) => Number(`${it}`))
     const hasBacklog = expired === PAGE_ROWS
-    return { storeId: `${reply[0]}`, serverRun: this.#serverRun, joined, subscribed, now, hasBacklog }
+    return { storeId: `${reply[0]}`, serverRun: this.#serverRun, joined, subscribed, now, hasBacklog, lastChange }
   }
 
-  async commit({ store, id, joined }: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined> {
-    const grows = steps.some(({ op, key, value }) => op === Op.add || (value !== undefined && !isSharedKey(key)))
-    const results = await this.#run(grows ? 'commit' : 'commitWhenFull', store, [id, joined, serial, packSteps(steps)])
+  async commit(session: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined> {
+    const { store, id, joined, acknowledged } = session
+    const run = (script: Script, isFull = false) =>
+      this.#run(script, [store], [id, joined, serial, packSteps(steps, isFull), acknowledged.commit])
+
+    const results = await run(steps.some(needsMemory) ? 'commit' : 'commitWhenFull').catch((error: unknown) => {
+      if (!errorMessage(error).startsWith('OOM')) throw error
+      return run('commitWhenFull', true)
+    })
     return (results as Buffer | null)?.toString('latin1')
   }
 
   async get(store: string, keys: readonly string[]): Promise<Row[]> {
-    const records = (await this.#run('get', store, keys)) as (Buffer | null)[]
+    const records = (await this.#run('get', [store], keys)) as (Buffer | null)[]
     return records.flatMap((record, i) => (record === null ? [] : [toRow(keys[i] as string, record)]))
   }
 
@@ -125,7 +130,7 @@ export class RedisConnection implements Connection {
     // UTF-8 never contains 0xff.
     const to = Buffer.concat([Buffer.from(`(${prefix}`), Buffer.of(0xff)])
     const range = [after === undefined ? `[${prefix}` : `(${after}`, to, withValues ? 1 : 0]
-    const rows = (await this.#run('scan', store, range)) as [key: Buffer, record: Buffer, size: number][]
+    const rows = (await this.#run('scan', [store], range)) as [key: Buffer, record: Buffer, size: number][]
     return rows.map(([key, record, size]) => {
       if (size < 0) return toRow(`${key}`, Buffer.alloc(HEADER_BYTES))
       return withValues ? toRow(`${key}`, record) : { ...toRow(`${key}`, record), value: size }
@@ -133,7 +138,8 @@ export class RedisConnection implements Connection {
   }
 
   async changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined> {
-    const reply = await this.#run('changes', session.store, [session.id, session.joined, cursor, ...prefixes])
+    const { store, id, joined, acknowledged } = session
+    const reply = await this.#run('changes', [store], [id, joined, cursor, acknowledged.heartbeat, ...prefixes])
     if (reply === null) return undefined
 
     const [changes, last, hasMore] = reply as [Buffer[], Buffer, number]
@@ -144,34 +150,25 @@ export class RedisConnection implements Connection {
     return { rows, cursor: Number(`${last}`), hasMore: hasMore === 1 }
   }
 
-  #run(script: Script, store: string, args: readonly Argument[]): Promise<unknown> {
-    return this.#client.callBuffer('evalsha', [
-      this.#hashes.get(script) as string,
-      1,
-      `${this.#prefix}{${store}}`,
-      ...args,
-    ])
+  async #sendHeartbeats(group: readonly QueuedHeartbeat[]): Promise<void> {
+    const stores = group.map(({ store }) => store)
+    const allArgs = group.flatMap(({ args }) => [args.length, ...args])
+    try {
+      const replies = (await this.#run('heartbeats', stores, allArgs)) as unknown[]
+      for (const [i, { resolve }] of group.entries()) resolve(replies[i])
+    } catch (error) {
+      if (group.length > 1 && isErrorReply(error)) {
+        // An ACL can deny a single store, and a sharding proxy refuses a script that spans stores.
+        this.groupsHeartbeats = false
+        for (const heartbeat of group) void this.#sendHeartbeats([heartbeat])
+      } else for (const { reject } of group) reject(error)
+    }
   }
-}
 
-async function connect({ url, client: options }: RedisSettings, context: ConnectContext): Promise<Client> {
-  const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
-  context.signal.throwIfAborted()
-  const client = new (Redis as unknown as ClientClass)(url, { ...options, ...CLIENT_OPTIONS })
-  addAbortCallback(context.signal, () => client.disconnect())
-
-  // The error event has the reason, whereas `connect` only reports that the connection is closed.
-  let failure: Error | undefined
-  client.on('error', (error: Error) => {
-    failure ??= error
-  })
-  await client.connect().catch((error: Error) => {
-    failure ??= error
-  })
-  if (failure !== undefined) throw failure
-
-  client.on('close', () => context.lost())
-  return client
+  #run(script: Script, stores: readonly string[], args: readonly Argument[]): Promise<unknown> {
+    const keys = stores.map((store) => `${this.#prefix}{${store}}`)
+    return this.#client.callBuffer('evalsha', [this.#hashes.get(script) as string, keys.length, ...keys, ...args])
+  }
 }
 
 /** Returns the server's run ID. @throws StoreError `ERR_STORE_REFUSED` if the server cannot keep a store safely */
@@ -200,15 +197,24 @@ async function checkServer(client: Client, context: ConnectContext): Promise<str
   return info('run_id')
 }
 
-function packSteps(steps: readonly Step[]): Buffer {
+/** Whether a full server must refuse a step. The keys of roles are small, and are exempt. */
+function needsMemory({ op, key, value }: Step): boolean {
+  return op === Op.add || (value !== undefined && !isSharedKey(key) && !isStartupKey(key))
+}
+
+/** @param isFull whether to skip the commands that need memory */
+function packSteps(steps: readonly Step[], isFull: boolean): Buffer {
   let size = 0
   for (const { op, key, value } of steps) {
     size += op === Op.begin ? 1 : STEP_BYTES + Buffer.byteLength(key) + (value?.length ?? 0)
   }
 
   const packed = Buffer.allocUnsafe(size)
-  let offset = 0
-  for (const { op, key, value, number = 0, ttl = -1, stale = 0, isEphemeral } of steps) {
+  let [offset, commandOffset] = [0, 0]
+  for (const step of steps) {
+    const { op, key, value, number = 0, ttl = -1, stale = 0, isEphemeral } = step
+    if (op === Op.begin) commandOffset = offset
+    else if (isFull && needsMemory(step)) packed.write(BEGIN_SKIPPED, commandOffset)
     packed[offset++] = op.charCodeAt(0)
     if (op === Op.begin) continue
 

@@ -1,6 +1,19 @@
 // The Lua scripts of the Redis driver. `KEYS[1]` is a store's main hash, and its other keys share that name's hash tag.
 
-import { PAGE_BYTES, PAGE_ROWS, SESSION_RETENTION_MS, SHARED_PREFIXES } from '../driver.ts'
+import { NODE_PREFIX, PAGE_BYTES, PAGE_ROWS, REFUSED, SESSION_RETENTION_MS, SHARED_PREFIXES } from '../driver.ts'
+
+/** Takes the place of `Op.begin` in a command that a full server must skip. */
+export const BEGIN_SKIPPED = 's'
+
+const luaString = (text: string): string => `'${text.replaceAll('\0', '\\000')}'`
+
+/** Compares a stored session with the last heartbeat and the cursor of its node. */
+const IS_BEHIND = `
+local function isBehind(own, heartbeat, cursor)
+  local version = string.format('%d', cursor)
+  return own.serial < heartbeat
+    or (cursor > own.cursor and redis.call('ZCOUNT', KEYS[1] .. ':changes', version, version) == 0)
+end`
 
 const COMMON = `
 local meta = KEYS[1]
@@ -33,7 +46,7 @@ local function matches(key, prefixes)
 end
 
 local function logChange(key, record)
-  local isLogged = string.byte(key) == 0 and matches(key, {${SHARED_PREFIXES.map((it) => `'${it.replaceAll('\0', '\\000')}'`)}})
+  local isLogged = string.byte(key) == 0 and matches(key, {${SHARED_PREFIXES.map(luaString)}})
   wakesAll = wakesAll or isLogged
   for id, prefixes in pairs(watchers) do
     if matches(key, prefixes) then woken[id], isLogged = true, true end
@@ -66,7 +79,7 @@ local function remove(key, old)
   logChange(key, struct.pack(HEADER, version, 0, isLive(old.expiresAt) and 0 or old.expiresAt, 0))
 end`
 
-/** Arguments: the session, its `joined`, the commit's serial, and the packed steps. */
+/** Arguments: the session, its `joined`, the commit's serial, the packed steps, and the acknowledged commit. */
 const COMMIT_BODY = `${WRITING}
 local function write(key, old, value, staleAt, expiresAt, owner)
   local record = struct.pack(HEADER, version, staleAt, expiresAt, owner) .. value
@@ -116,15 +129,17 @@ local state = redis.call('HMGET', meta, 'version', 'live:' .. session, 'commit:'
 if state[2] ~= ARGV[2] then return false end
 local lastSerial, lastResults = string.match(state[3] or '0 ', '^(%d+) (.*)$')
 if lastSerial == ARGV[3] then return lastResults end
-if tonumber(lastSerial) > tonumber(ARGV[3]) then return false end
+if tonumber(lastSerial) > tonumber(ARGV[3]) or tonumber(lastSerial) < tonumber(ARGV[5]) then return false end
 load(state[1])
 
 local steps, offset, results, isSkipped = ARGV[4], 1, {}, false
 while offset <= #steps do
-  local result = ''
-  if string.sub(steps, offset, offset) == 'b' then
+  local result, kind = '', string.sub(steps, offset, offset)
+  if kind == 'b' then
     version, isSkipped, offset = version + 1, false, offset + 1
     result = decimal(version)
+  elseif kind == '${BEGIN_SKIPPED}' then
+    result, isSkipped, offset = '${REFUSED}it has reached maxmemory (OOM)', true, offset + 1
   else
     local op, isEphemeral, number, ttl, stale, keyBytes, valueBytes, start = struct.unpack('>c1BdddI4I4', steps, offset)
     offset = start + keyBytes + valueBytes
@@ -141,14 +156,13 @@ redis.call('HSET', meta, 'version', decimal(version), 'commit:' .. session, ARGV
 notify()
 return joined`
 
-/** Arguments: the session, the request as JSON, and the prefixes. */
-const HEARTBEAT = `#!lua flags=allow-oom
-${WRITING}
+/** Arguments: the session, the request as JSON, and the prefixes. Returns 0 after a rewind, or an error's message. */
+const HEARTBEAT_BODY = `${WRITING}${IS_BEHIND}
 local request = cjson.decode(ARGV[2])
 redis.call('HSETNX', meta, 'format', request.format)
 local format = redis.call('HGET', meta, 'format')
 if format ~= request.format then
-  return redis.error_reply('ERR the store has format ' .. format .. ': upgrade Tsunagi on this node')
+  return 'the store has format ' .. format .. ': upgrade Tsunagi on this node'
 end
 redis.call('HSETNX', meta, 'id', request.newStoreId)
 load(math.max(tonumber(redis.call('HGET', meta, 'version')) or 0, request.floor))
@@ -156,7 +170,15 @@ version = version + 1
 
 local stored = redis.call('HGET', sessions, session)
 local own = stored and cmsgpack.unpack(stored) or { joined = version, subscribed = version, cursor = version, serial = 0 }
-if own.serial >= request.serial then return redis.error_reply('TRYAGAIN the heartbeat was overtaken') end
+if own.serial >= request.serial then return 'TRYAGAIN the heartbeat was overtaken' end
+
+if stored and request.joined > 0 then
+  local lastCommit = tonumber(string.match(redis.call('HGET', meta, 'commit:' .. session) or '0', '^%d+'))
+  if lastCommit < request.commit or isBehind(own, request.heartbeat, request.cursor) then return 0 end
+  -- A script that deletes keys by pattern can remove the values and leave the sessions.
+  local node = ${luaString(NODE_PREFIX)} .. session
+  if not read(node) and redis.call('SISMEMBER', meta .. ':owned:' .. session, node) == 1 then return 0 end
+end
 
 local prefixes = #ARGV > 2 and cmsgpack.pack({ unpack(ARGV, 3) })
 if prefixes ~= redis.call('HGET', watches, session) then
@@ -180,7 +202,9 @@ local oldestCursor, fields = version, redis.call('HGETALL', sessions)
 for i = 1, #fields, 2 do
   local id, other = fields[i], cmsgpack.unpack(fields[i + 1])
   if other.deadline <= now then
-    for _, key in ipairs(redis.call('SMEMBERS', meta .. ':owned:' .. id)) do remove(key, read(key)) end
+    for _, key in ipairs(redis.call('SMEMBERS', meta .. ':owned:' .. id)) do
+      remove(key, read(key) or { expiresAt = 0, owner = tonumber(id) })
+    end
     redis.call('HDEL', meta, 'live:' .. id)
     if other.isLive and id ~= session then
       other.isLive, other.deadline = false, now + ${SESSION_RETENTION_MS}
@@ -193,11 +217,28 @@ for i = 1, #fields, 2 do
 end
 
 local expired = redis.call('ZRANGE', expiries, '-inf', decimal(now), 'BYSCORE', 'LIMIT', 0, ${PAGE_ROWS})
-for _, key in ipairs(expired) do remove(key, read(key)) end
+for _, key in ipairs(expired) do
+  local old = read(key) or { expiresAt = now, owner = 0 }
+  if isLive(old.expiresAt) then redis.call('ZREM', expiries, key) else remove(key, old) end
+end
 redis.call('ZREMRANGEBYSCORE', log, '-inf', decimal(oldestCursor))
 redis.call('HSET', meta, 'version', decimal(version))
 notify()
-return { redis.call('HGET', meta, 'id'), decimal(own.joined), decimal(own.subscribed), decimal(now), #expired }`
+local last = redis.call('ZRANGE', log, -1, -1, 'WITHSCORES')[2] or 0
+return { redis.call('HGET', meta, 'id'), decimal(own.joined), decimal(own.subscribed), decimal(now), #expired, last }`
+
+/** Runs one heartbeat for each of `KEYS`. The arguments of each are preceded by their number. */
+const HEARTBEATS = `#!lua flags=allow-oom
+local function heartbeat(KEYS, ARGV) ${HEARTBEAT_BODY}
+end
+
+local replies, offset = {}, 1
+for i, key in ipairs(KEYS) do
+  local last = offset + tonumber(ARGV[offset])
+  local _, reply = pcall(heartbeat, { key }, { unpack(ARGV, offset + 1, last) })
+  replies[i], offset = type(reply) == 'table' and reply.err or reply, last + 1
+end
+return replies`
 
 const READ_ONLY = `#!lua flags=no-writes
 ${COMMON}
@@ -226,10 +267,11 @@ return rows`
 /** The log is read in small chunks, because Redis copies each row into the script, and rows can be large. */
 const CHUNK_ROWS = 16
 
-/** Arguments: the session, its `joined`, the cursor, and the prefixes. */
-const CHANGES = `#!lua flags=no-writes
+/** Arguments: the session, its `joined`, the cursor, the acknowledged heartbeat, and the prefixes. */
+const CHANGES = `#!lua flags=no-writes${IS_BEHIND}
 local log, stored = KEYS[1] .. ':changes', redis.call('HGET', KEYS[1] .. ':sessions', ARGV[1])
-if not stored or cmsgpack.unpack(stored).joined ~= tonumber(ARGV[2]) then return false end
+local own = stored and cmsgpack.unpack(stored)
+if not own or own.joined ~= tonumber(ARGV[2]) or isBehind(own, tonumber(ARGV[4]), tonumber(ARGV[3])) then return false end
 
 local start, rows, cursor, count, bytes = redis.call('ZCOUNT', log, '-inf', ARGV[3]), {}, tonumber(ARGV[3]), 0, 0
 repeat
@@ -242,7 +284,7 @@ repeat
     end
 
     cursor, count, bytes = version, count + 1, bytes + #row
-    for i = 4, #ARGV do
+    for i = 5, #ARGV do
       if #ARGV[i] <= keyBytes and string.sub(row, 9, 8 + #ARGV[i]) == ARGV[i] then
         rows[#rows + 1] = row
         break
@@ -259,7 +301,7 @@ return { rows, string.format('%d', cursor), 0 }`
 export const SCRIPTS = {
   commit: `#!lua\n${COMMIT_BODY}`,
   commitWhenFull: `#!lua flags=allow-oom\n${COMMIT_BODY}`,
-  heartbeat: HEARTBEAT,
+  heartbeats: HEARTBEATS,
   get: GET,
   scan: SCAN,
   changes: CHANGES,
