@@ -257,6 +257,7 @@ function backupSubcommand(name: string, description: string, location: string): 
     .description(description)
     .argument(location, 'name of a node that has the store open, or a postgres://, redis://, nats:// or file: URL')
     .argument('<file>', 'backup file')
+    .option('--prefix <prefix>', 'with a Redis URL, the prefix of its keys (default: "tsunagi:")')
     .addHelpText('after', example(`tsunagi store ${name} app@127.0.0.1 shop.jsonl --cookie secret`))
   return withConnectionOptions(command, { timeout: 60_000 })
 }

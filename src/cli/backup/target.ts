@@ -5,6 +5,7 @@ import { type BackupSteps, localSteps } from '../../backup/backup-steps.ts'
 import { visitorName } from '../../base/node-name.ts'
 import { redactUrl } from '../../base/redact.ts'
 import type { EngineFactory } from '../../engine/engine.ts'
+import { redis } from '../../engine-database/redis/index.ts'
 import { mesh } from '../../engine-embedded/embedded-engine.ts'
 import { storeInternals } from '../../store/store.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
@@ -19,6 +20,8 @@ export interface TargetOptions extends CliNodeOptions {
   readonly store: string
   /** The name under which the command connects to a node. */
   readonly as?: string | undefined
+  /** The `prefix` option of the Redis engine. */
+  readonly prefix?: string | undefined
   /** Set by an export: a path at which a copy of a store's directory can be kept temporarily. */
   readonly scratch?: string
 }
@@ -28,9 +31,15 @@ type Action<T> = (steps: BackupSteps, location: string) => Promise<T>
 
 /** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
 export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
-  const { as: name, scratch, store, timeout } = options
+  const { as: name, prefix, scratch, store, timeout } = options
   if (!/[@:]/.test(target)) {
     throw new UsageError(`${target} is neither a node name nor a URL`, `For a directory, write file:${target}`)
+  }
+  if (prefix !== undefined && !/^rediss?:/.test(target)) {
+    throw new UsageError(
+      '--prefix applies only to a Redis URL',
+      'It is the `prefix` option of redis(), not a key filter',
+    )
   }
 
   // A node name has no colon before its `@`.
@@ -44,7 +53,8 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
     )
   }
 
-  const { engine = mesh(), directory: path } = await readStoreUrl(target, 'the store URL')
+  const { engine = mesh(), directory: path } =
+    prefix === undefined ? await readStoreUrl(target, 'the store URL') : { engine: redis(target, { prefix }) }
   const open = (location: string, directory?: string): Promise<T> =>
     withOwnStore(engine, { name: store, ...(directory && { directory }) }, timeout, (it) => action(it, location))
   if (path === undefined) return await open(redactUrl(target))
