@@ -7,6 +7,7 @@
 // written or applied, so the node's copies and locks remain valid, even after a restart.
 
 import type { Clock } from '../base/clock.ts'
+import type { KeyRange } from '../engine/engine.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
 import { ROLE_PREFIX } from '../engine/role-rules.ts'
 
@@ -146,6 +147,8 @@ export interface Connection {
   get(store: string, keys: readonly string[]): Promise<Row[]>
   /** Returns the rows that follow the key `after`, or none at the end. A very long prefix may be truncated. */
   scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]>
+  /** Returns the first page of a range's rows, with their values. */
+  range?(store: string, range: KeyRange): Promise<Row[]>
   /** Reads the change log. Returns undefined if the server has forgotten the session, or has rewound. */
   changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined>
 }
@@ -155,6 +158,8 @@ export interface ConnectContext {
   readonly clock: Clock
   /** Closes the connections, even if they hang, and rejects their pending requests. */
   readonly signal: AbortSignal
+  /** Whether this node has been connected to the server before. */
+  readonly isReconnect: boolean
   /** Called when the change log has new rows for a session. */
   wake(sessionId: number): void
   /** Called when a connection has closed unexpectedly. */
@@ -163,6 +168,8 @@ export interface ConnectContext {
   failedOver(): void
   /** Reports a setting that is ignored, or that can lose acknowledged writes. */
   warn(message: string): void
+  /** Reports that data is gone. */
+  error(message: string): void
 }
 
 /** Connects to one kind of server. */

@@ -1,5 +1,5 @@
 import type { WaitOptions } from '../base/wait.ts'
-import type { Entry, EntryPage } from '../engine/engine.ts'
+import type { Entry, EntryPage, KeyRange } from '../engine/engine.ts'
 import { FrozenValues, type ValueReader } from '../engine/stored-entry.ts'
 import type { Commits } from './commits.ts'
 import type { Connection, Row } from './driver.ts'
@@ -35,18 +35,27 @@ export class Reads {
 
   /** Pages through the live entries with a prefix. `options` apply to each page. */
   async *scan(prefix: string, withValues: boolean, options: WaitOptions = {}, reader = this.reader) {
-    const { pool, ref } = this.#session
+    const { store } = this.#session.ref
     for (let after: string | undefined; ; ) {
-      const request = () => this.#request((connection) => connection.scan(ref.store, prefix, after, withValues))
-      const rows = await within(this.#session, options, 'got no reply', (signal) => pool.retry(request, signal))
+      const rows = await this.#page((connection) => connection.scan(store, prefix, after, withValues), options)
       if (rows.length === 0) return
 
       after = (rows.at(-1) as Row).key
-      yield rows.flatMap((row): EntryPage => {
-        const entry = row.key.startsWith(prefix) ? toEntry(reader, row) : undefined
-        return entry === undefined ? [] : [[row.key, entry]]
-      })
+      yield liveEntries(reader, rows, prefix)
     }
+  }
+
+  /** See `RemoteValues.range`. */
+  async range(range: KeyRange): Promise<EntryPage> {
+    const rows = await this.#page(async (connection) => connection.range?.(this.#session.ref.store, range) ?? [])
+    const [page, last] = [liveEntries(this.reader, rows), rows.at(-1)?.key]
+    if (page.length > 0 || last === undefined) return page
+    return this.range(range.reverse ? { ...range, end: last } : { ...range, start: `${last}\0` })
+  }
+
+  #page(send: (connection: Connection) => Promise<Row[]>, options: WaitOptions = {}): Promise<Row[]> {
+    const session = this.#session
+    return within(session, options, 'got no reply', (signal) => session.pool.retry(() => this.#request(send), signal))
   }
 
   async #sendGroup(): Promise<void> {
@@ -67,4 +76,11 @@ export class Reads {
     if (!session.isRegistered) await session.renew()
     return session.pool.request(send)
   }
+}
+
+function liveEntries(reader: ValueReader, rows: readonly Row[], prefix = ''): EntryPage {
+  return rows.flatMap((row): EntryPage => {
+    const entry = row.key.startsWith(prefix) ? toEntry(reader, row) : undefined
+    return entry === undefined ? [] : [[row.key, entry]]
+  })
 }

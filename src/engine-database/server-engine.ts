@@ -1,3 +1,4 @@
+import type { Timer } from '../base/clock.ts'
 import { errorMessage } from '../base/errors.ts'
 import { Callbacks } from '../base/events.ts'
 import { until, type WaitOptions } from '../base/wait.ts'
@@ -23,7 +24,7 @@ import { ChangeFeed } from './change-feed.ts'
 import { Commits } from './commits.ts'
 import { ComputeLeases } from './compute-leases.ts'
 import { type Driver, LEASE_PREFIX, NODE_PREFIX } from './driver.ts'
-import { reportSessionLoss } from './problems.ts'
+import { reportSessionLoss, watchUnconnectedNodes } from './problems.ts'
 import { Reads } from './reads.ts'
 import { within } from './request-queue.ts'
 import { isRefusal, isSameServer } from './server-pool.ts'
@@ -69,6 +70,7 @@ class ServerEngine implements StoreEngine {
   readonly #stateListeners = new Callbacks<[]>()
   readonly #nodeKey: string
   readonly #unregister: () => void
+  readonly #connectionCheck: Timer
   #isAnnouncing = false
   #hasLoaded = false
   /** The server's address while the session is valid. It takes the place of the loader. */
@@ -109,6 +111,8 @@ class ServerEngine implements StoreEngine {
       hasCaughtUp: true,
       handOver: () => this.#handOver(),
     })
+    const others = () => (this.session.isValid ? this.#otherNodes : [])
+    this.#connectionCheck = watchUnconnectedNodes(context, driver.address, others)
     this.session.start()
   }
 
@@ -198,6 +202,7 @@ class ServerEngine implements StoreEngine {
 
   close(): Promise<void> {
     this.#unregister()
+    this.#connectionCheck.cancel()
     this.#loader = undefined
     this.#closing ??= this.session.close()
     return this.#closing
@@ -215,8 +220,12 @@ class ServerEngine implements StoreEngine {
   }
 
   get #nodes(): string[] {
-    const others = Array.from(this.#feed.nodes.values(), ({ bytes }) => decode(bytes) as string)
-    return [...new Set([this.#context.host.name, ...others])].sort()
+    return [...new Set([this.#context.host.name, ...this.#otherNodes])].sort()
+  }
+
+  /** The names of the other sessions' nodes. A node on another machine can have the same name as this one. */
+  get #otherNodes(): string[] {
+    return [...this.#feed.nodes].flatMap(([key, { bytes }]) => (key === this.#nodeKey ? [] : [decode(bytes) as string]))
   }
 
   readonly #waitUntilLoaded = async <T extends WaitOptions>(options: T): Promise<T> => {
@@ -282,6 +291,7 @@ function remoteValues(commits: Commits, reads: Reads, writes: Writes, feed: Chan
         yield page.filter(([key]) => !key.startsWith(NODE_PREFIX) && !key.startsWith(LEASE_PREFIX))
       }
     },
+    range: (range) => reads.range(range),
     watch: (prefix, options) => feed.watch(prefix, options),
     mirror: (prefix, signal) => feed.mirror(prefix, signal),
   }

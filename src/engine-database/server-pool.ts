@@ -47,8 +47,9 @@ export class ServerPool {
   readonly #siblings: Set<ServerPool>
   /** The sessions of the open stores, by ID. */
   readonly #sessions = new Map<number, Member>()
-  readonly #warnings = new Set<string>()
+  readonly #logged = new Set<string>()
   #attempt: Attempt | undefined
+  #hasConnected = false
 
   private constructor(driver: Driver, { clock, logger }: EngineContext, siblings: Set<ServerPool>) {
     this.driver = driver
@@ -143,18 +144,21 @@ export class ServerPool {
     const opening = this.driver.connect({
       clock: this.#clock,
       signal: closer.signal,
+      isReconnect: this.#hasConnected,
       wake: (sessionId) => this.#sessions.get(sessionId)?.wake(),
       lost: () => this.#drop(attempt, new Error('the connection was closed')),
       failedOver: () => {
         this.#drop(attempt, new Error('it is no longer the primary'))
         for (const member of this.#sessions.values()) member.failedOver()
       },
-      warn: (message) => this.#warnOnce(message),
+      warn: (message) => this.#logOnce('warn', message),
+      error: (message) => this.#logOnce('error', message),
     })
 
     const connecting = opening.then((connection) => {
       closer.signal.throwIfAborted()
       attempt.connection = connection
+      this.#hasConnected = true
       return connection
     })
     const attempt: Attempt = { closer, connecting, requests: new Set() }
@@ -166,10 +170,10 @@ export class ServerPool {
     attempt?.closer.abort(reason)
   }
 
-  #warnOnce(message: string): void {
-    if (this.#warnings.has(message)) return
-    this.#warnings.add(message)
-    this.#logger.warn({ server: this.driver.address }, `${this.driver.address}: ${message}`)
+  #logOnce(level: 'warn' | 'error', message: string): void {
+    if (this.#logged.has(message)) return
+    this.#logged.add(message)
+    this.#logger[level]({ server: this.driver.address }, `${this.driver.address}: ${message}`)
   }
 
   /** The error has no `cause`, because client libraries attach commands and their arguments, including passwords. */

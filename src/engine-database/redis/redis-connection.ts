@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { errorMessage } from '../../base/errors.ts'
 import { soon } from '../../base/turn.ts'
+import type { KeyRange } from '../../engine/engine.ts'
 import { isStartupKey } from '../../engine/role-rules.ts'
 import { StoreError } from '../../engine/store-error.ts'
 import {
@@ -126,15 +127,15 @@ export class RedisConnection implements Connection {
     return records.flatMap((record, i) => (record === null ? [] : [toRow(keys[i] as string, record)]))
   }
 
-  async scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]> {
+  scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]> {
     // UTF-8 never contains 0xff.
     const to = Buffer.concat([Buffer.from(`(${prefix}`), Buffer.of(0xff)])
-    const range = [after === undefined ? `[${prefix}` : `(${after}`, to, withValues ? 1 : 0]
-    const rows = (await this.#run('scan', [store], range)) as [key: Buffer, record: Buffer, size: number][]
-    return rows.map(([key, record, size]) => {
-      if (size < 0) return toRow(`${key}`, Buffer.alloc(HEADER_BYTES))
-      return withValues ? toRow(`${key}`, record) : { ...toRow(`${key}`, record), value: size }
-    })
+    return this.#scan(store, [after === undefined ? `[${prefix}` : `(${after}`, to], PAGE_ROWS, withValues)
+  }
+
+  range(store: string, { start, end, reverse, limit }: KeyRange): Promise<Row[]> {
+    const bounds = reverse ? [`(${end}`, `[${start}`, 'REV'] : [`[${start}`, `(${end}`]
+    return this.#scan(store, bounds, Math.min(limit, PAGE_ROWS), true)
   }
 
   async changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined> {
@@ -148,6 +149,15 @@ export class RedisConnection implements Connection {
       return toRow(change.toString('utf8', CHANGE_BYTES, keyEnd), change.subarray(keyEnd))
     })
     return { rows, cursor: Number(`${last}`), hasMore: hasMore === 1 }
+  }
+
+  async #scan(store: string, bounds: readonly Argument[], limit: number, withValues: boolean): Promise<Row[]> {
+    const args = [withValues ? 1 : 0, ...bounds, 'BYLEX', 'LIMIT', 0, limit]
+    const rows = (await this.#run('scan', [store], args)) as [key: Buffer, record: Buffer, size: number][]
+    return rows.map(([key, record, size]) => {
+      if (size < 0) return toRow(`${key}`, Buffer.alloc(HEADER_BYTES))
+      return withValues ? toRow(`${key}`, record) : { ...toRow(`${key}`, record), value: size }
+    })
   }
 
   async #sendHeartbeats(group: readonly QueuedHeartbeat[]): Promise<void> {

@@ -253,12 +253,12 @@ local records = {}
 for i, key in ipairs(ARGV) do records[i] = liveRecord(key) end
 return records`
 
-/** Arguments: the range, and 1 for values. Returns each key with its record and size; an expired key has no record. */
+/** Arguments: 1 for values, and those of `ZRANGE`. Returns each key with its record and size; an expired key has no record. */
 const SCAN = `${READ_ONLY}
 local rows, bytes = {}, 0
-for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', ARGV[1], ARGV[2], 'BYLEX', 'LIMIT', 0, ${PAGE_ROWS})) do
+for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do
   local record = liveRecord(key) or ''
-  rows[i] = { key, ARGV[3] == '1' and record or string.sub(record, 1, HEADER_BYTES), #record - HEADER_BYTES }
+  rows[i] = { key, ARGV[1] == '1' and record or string.sub(record, 1, HEADER_BYTES), #record - HEADER_BYTES }
   bytes = bytes + #record
   if bytes > ${PAGE_BYTES} then break end
 end
