@@ -2,7 +2,7 @@ import { bindContext, captureContext, withoutContext } from '../base/async-conte
 import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { describeError } from '../calls/errors.ts'
-import { isAsyncIterable } from '../calls/streams.ts'
+import { discardResult, isAsyncIterable } from '../calls/streams.ts'
 import { decodeValue, encodeValue } from '../calls/wire.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
@@ -236,10 +236,20 @@ export class Activation implements ActorContext {
       return turn.abandoned(new TsunagiError('ERR_LIMIT', message))
     }
 
+    if (turn instanceof CallTurn && this.mailbox.length >= this.type.queue && this.#isOverloaded()) {
+      const message = `the actor ${this.address} is overloaded: its queue of ${this.type.queue} calls is full`
+      return turn.refuse(refusalWithError(REJECTED, 'ERR_OVERLOADED', message))
+    }
+
     const isFree = this.#phase === 'running' && this.running === undefined
     if (isFree && this.mailbox.length === 0) this.#take(turn)
     else this.mailbox.push(turn)
     if (isFree) this.#drain()
+  }
+
+  #isOverloaded(): boolean {
+    this.#dropCanceledCalls()
+    return this.mailbox.length + (this.running === undefined ? 0 : 1) > this.type.queue
   }
 
   #drain(): void {
@@ -262,7 +272,7 @@ export class Activation implements ActorContext {
 
   /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
   #admit(turn: CallTurn): boolean {
-    const verdict = turn.call.isCanceled ? 'out-of-order' : this.#record.replies.check(turn.header)
+    const verdict = turn.call.isAbandoned(turn.startedAt) ? 'out-of-order' : this.#record.replies.check(turn.header)
     if (verdict === 'run') return true
 
     if (verdict === 'out-of-order') turn.refuse(AGAIN)
@@ -308,7 +318,7 @@ export class Activation implements ActorContext {
 
   #finish(turn: Turn, isError: boolean, outcome: unknown): void {
     turn.isFinished = true
-    if (this.isStopped) return
+    if (this.isStopped) return turn instanceof CallTurn ? discardResult(outcome) : undefined
 
     turn.isError = isError
     turn.outcome = outcome
@@ -338,6 +348,7 @@ export class Activation implements ActorContext {
       if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn.outcome)
       if (!this.#isReadOnly(turn) && !turn.deletesActor) state = this.#encodeWithinLimit()
     } catch (error) {
+      if (turn instanceof CallTurn) discardResult(turn.outcome)
       turn.isError = true
       turn.outcome = error
       return false

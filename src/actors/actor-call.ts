@@ -1,7 +1,14 @@
 import { OptionError, type TsunagiError } from '../base/errors.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
 import type { CallChannel } from '../calls/channel.ts'
-import { asIterable, type CallRouter, type CallSettings, resolveCallSettings, TypedCall } from '../calls/outgoing.ts'
+import {
+  asIterable,
+  CALL_OPTIONS,
+  type CallRouter,
+  type CallSettings,
+  resolveCallSettings,
+  TypedCall,
+} from '../calls/outgoing.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
 import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { atom, type Term } from '../term/index.ts'
@@ -65,7 +72,7 @@ export function callActor(
 
 /** @throws OptionError */
 export function resolveActorOptions(options: ActorOptions): CallSettings {
-  rejectUnknownOptions(options, ['timeout', 'signal', 'errors'])
+  rejectUnknownOptions(options, CALL_OPTIONS)
   const settings = resolveCallSettings({ ...options, timeout: options.timeout ?? DEFAULT_TIMEOUT_MS })
   if (settings.timeout <= MAX_TIMEOUT_MS) return settings
   throw new OptionError('timeout', settings.timeout, `at most ${MAX_TIMEOUT_MS} ms (use background work for more)`)

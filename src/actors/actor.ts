@@ -1,6 +1,7 @@
 import { systemClock } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { fn } from '../base/options.ts'
+import { matchAcrossCopies, sharedAcrossCopies } from '../base/package-copies.ts'
 import { pause } from '../base/wait.ts'
 import type { TypedCallOptions } from '../calls/outgoing.ts'
 import type { Remote } from '../calls/types.ts'
@@ -49,18 +50,18 @@ export interface ActorContext {
 }
 
 /** The context of the actor that is being constructed. Passing it this way frees subclasses from forwarding it. */
-let nextContext: ActorContext | undefined
+const next = sharedAcrossCopies('actor-context.v1', () => ({ context: undefined as ActorContext | undefined }))
 
 /** Returns an actor's context, for the base classes that extend {@link Actor}. */
 export let contextOf: (actor: Actor) => ActorContext
 
 /** Constructs an actor for a host. */
 export function createActor(Class: new () => Actor, context: ActorContext): Actor {
-  nextContext = context
+  next.context = context
   try {
     return new Class()
   } finally {
-    nextContext = undefined
+    next.context = undefined
   }
 }
 
@@ -94,12 +95,13 @@ export abstract class Actor {
 
   static {
     contextOf = (actor) => actor.#context
+    matchAcrossCopies(Actor, 'Actor')
   }
 
   /** @param id the id of an actor that runs without a host, as in a unit test */
   constructor(id = '') {
-    this.#context = nextContext ?? new DetachedContext(id)
-    nextContext = undefined
+    this.#context = next.context ?? new DetachedContext(id)
+    next.context = undefined
   }
 
   /** The id that callers pass to `node.actor`. */

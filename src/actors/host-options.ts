@@ -1,6 +1,8 @@
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { checkErrorDetails, type ErrorDetails } from '../calls/errors.ts'
+import { checkQueue } from '../calls/limiter.ts'
+import { PROVIDER_OPTIONS, type ProviderOptions } from '../calls/methods.ts'
 import type { CannotBeSent, CheckedMethods, IsSendable, MethodSchemas } from '../calls/types.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
@@ -20,7 +22,9 @@ export type CheckedActors<Classes extends ActorClasses> = {
 }
 
 /** Options of `node.hostActors`. */
-export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> {
+export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> extends ProviderOptions {
+  /** How many calls may wait for one actor. Others fail with `ERR_OVERLOADED`. Default: only `limits.actorMailbox`. */
+  readonly queue?: number
   /** Milliseconds without a call after which an actor stops, or `Infinity`. Default 60,000. */
   readonly idleTimeout?: number
   /** Standard Schemas by class and method. They are checked on the host, whoever calls. */
@@ -47,14 +51,16 @@ export function parseHostOptions(
   current: Store | undefined,
 ): { readonly types: readonly HostedClass[]; readonly store: Store } {
   const entries = Object.entries(plainObject(classes, 'classes', 'actor classes by name, such as { Room }'))
-  rejectUnknownOptions(options, ['idleTimeout', 'schemas', 'errors', 'store'])
+  rejectUnknownOptions(options, [...PROVIDER_OPTIONS, 'idleTimeout', 'queue', 'schemas', 'errors', 'store'])
+  boolean(options.replace ?? false, 'replace')
+  checkQueue(options.queue ?? 0, 'queue')
   const idleTimeout = duration(options.idleTimeout ?? DEFAULT_IDLE_TIMEOUT_MS, 'idleTimeout')
   const errors = checkErrorDetails(options.errors)
   const schemas = plainObject<Record<string, unknown>>(options.schemas ?? {}, 'schemas', 'schemas by class name')
   rejectUnknownOptions(schemas, Object.keys(classes), 'schemas.')
 
   const types = entries.map(
-    ([name, Class]) => new HostedClass(name, Class, { idleTimeout, errors, schemas: schemas[name] }),
+    ([name, Class]) => new HostedClass(name, Class, { ...options, idleTimeout, errors, schemas: schemas[name] }),
   )
   if (current !== undefined && options.store === undefined) return { types, store: current }
 

@@ -55,8 +55,11 @@ export class ActorHost implements ActivationHost {
     this.#committer = new Committer(environment)
   }
 
+  /** The actors of a class that this one replaces stop gracefully, and restart with the new code. */
   add(type: HostedClass): void {
+    const replaced = this.classes.get(type.name)
     this.classes.set(type.name, type)
+    if (replaced !== undefined) void this.#forEach((activation) => activation.type === replaced && activation.stop())
 
     const idleTimeouts = Array.from(this.classes.values(), ({ idleTimeout }) => idleTimeout)
     const interval = Math.max(MIN_SWEEP_INTERVAL_MS, Math.min(MAX_SWEEP_INTERVAL_MS, Math.min(...idleTimeouts) / 4))
@@ -77,6 +80,7 @@ export class ActorHost implements ActivationHost {
     const type = known?.type ?? this.#findClass(header.address)
     if (type === undefined) return call.refuse(UNAVAILABLE)
     if (!type.methods.has(call.method) && call.method !== WAKE_METHOD) {
+      if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
       const message = `the actor class ${type.name} has no method ${call.method} on ${this.environment.node.name}`
       return call.refuse(refusalWithError(DECLINED, 'ERR_RPC_UNDEF', message))
     }

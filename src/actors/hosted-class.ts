@@ -2,15 +2,16 @@ import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
 import { listOf, string } from '../base/options.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
-import { MethodTable } from '../calls/methods.ts'
+import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
-import { checkClassName } from './protocol.ts'
+import { checkClassName, decodeHeader, splitAddress } from './protocol.ts'
 
 /** An actor as its host sees it, including the hooks, which are `protected`. */
 export type HostedActor = Pick<Actor, 'state'> & Record<'onStart' | 'onAlarm' | 'onStop', () => unknown>
 
 /** The settings of one class. */
-export interface ClassSettings {
+export interface ClassSettings extends ProviderOptions {
+  readonly queue?: number
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly schemas?: unknown
@@ -24,6 +25,7 @@ export class HostedClass {
   readonly readOnly: ReadonlySet<string>
   readonly idleTimeout: number
   readonly errors: ErrorDetails
+  readonly queue: number
   readonly hasStopHook: boolean
   /** Whether turns can outlast their first `await`. It also becomes true when an ordinary function returns a promise. */
   isAsync: boolean
@@ -33,7 +35,11 @@ export class HostedClass {
   turns = 0
 
   /** @throws OptionError */
-  constructor(name: string, Class: unknown, { idleTimeout, errors, schemas }: ClassSettings) {
+  constructor(
+    name: string,
+    Class: unknown,
+    { idleTimeout, errors, schemas, intercept, context, queue }: ClassSettings,
+  ) {
     this.name = checkClassName(name)
     if (typeof Class !== 'function' || !(Class.prototype instanceof Actor)) {
       throw new OptionError(`classes.${name}`, Class, 'a class that extends Actor')
@@ -45,7 +51,11 @@ export class HostedClass {
       base: Actor.prototype,
       schemas,
       schemasOption: `schemas.${name}`,
+      intercept,
+      context,
+      actorIdOf: (target) => splitAddress(decodeHeader(target)?.address ?? '')[1],
     })
+    this.queue = queue ?? Number.POSITIVE_INFINITY
     this.readOnly = new Set(listOf(string)((Class as typeof Actor).readOnly, `${name}.readOnly`))
     this.idleTimeout = idleTimeout
     this.errors = errors
@@ -54,7 +64,7 @@ export class HostedClass {
     const functions = [...this.methods.names, 'onStart', 'onAlarm', 'onStop'].map((method) => prototype[method])
     const isAsyncMethod = (method: unknown): boolean =>
       types.isAsyncFunction(method) && !types.isGeneratorFunction(method)
-    this.isAsync = schemas !== undefined || functions.some(isAsyncMethod)
+    this.isAsync = (schemas ?? intercept) !== undefined || context === true || functions.some(isAsyncMethod)
 
     for (const method of this.readOnly) {
       if (!this.methods.has(method)) throw new OptionError(`${name}.readOnly`, method, `only methods of ${name}`)

@@ -1,6 +1,8 @@
 import { bindContext, withoutContext } from '../base/async-context.ts'
 import { Callbacks } from '../base/events.ts'
 import { abortable, addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
+import { runDetached } from '../calls/current-call.ts'
+import { openSource } from '../calls/streams.ts'
 import { encodeValue } from '../calls/wire.ts'
 import type { ActorRecord } from './record.ts'
 import { runInTurn, stoppedError } from './turn.ts'
@@ -42,7 +44,7 @@ export class Lifetime {
     try {
       // The work starts a little later, so that it cannot interrupt the delivery of a commit's replies.
       await Promise.resolve()
-      await runInTurn(undefined, false, () => work(controller.signal))
+      await runInTurn(undefined, false, () => runDetached(() => work(controller.signal)))
     } catch (error) {
       if (!controller.signal.aborted) throw error
     } finally {
@@ -65,7 +67,7 @@ export class Lifetime {
    * The stream fails when the actor stops, even while its source is waiting.
    */
   guardStream(source: AsyncIterable<unknown>, record: ActorRecord): AsyncIterable<unknown> {
-    const iterator = source[Symbol.asyncIterator]()
+    const reader = openSource(source)
     let isOpen = true
     this.#tasks++
 
@@ -75,16 +77,15 @@ export class Lifetime {
       return { done: true, value: undefined }
     }
     const next = async (): Promise<IteratorResult<unknown>> => {
-      const { done, value } = await abortable(() => iterator.next(), this.signal)
+      const { done, value } = await abortable(reader.next, this.signal)
       const item = done === true ? undefined : encodeValue(value)
       if (!(await record.flush())) throw stoppedError(this.#address)
       return done === true ? close() : { value: item }
     }
     // The stream's producer also calls this after an error.
     const stop = async (): Promise<IteratorResult<unknown>> => {
-      const step = close()
-      await iterator.return?.()
-      return step
+      reader.close()
+      return close()
     }
     return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }
   }

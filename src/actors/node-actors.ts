@@ -1,6 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
-import type { CallRouter } from '../calls/outgoing.ts'
+import { createStub } from '../calls/intercepted-call.ts'
+import type { CallRouter, CallSettings } from '../calls/outgoing.ts'
 import { createProxy } from '../calls/proxy.ts'
 import type { Store } from '../store/store.ts'
 import type { Atom, Term } from '../term/index.ts'
@@ -31,12 +32,11 @@ export class NodeActors implements CallRouter<ActorCall> {
     const { calls } = this.#node.serviceHost
     const address = actorAddress(className, id)
     const settings = options === undefined ? DEFAULT_CALL_SETTINGS : resolveActorOptions(options)
-    return createProxy(
-      `RemoteActor<${address}>`,
-      (method) =>
-        (...args) =>
-          callActor(calls, this.#client ?? this, className, address, method, args, settings),
-    )
+    return createProxy(`RemoteActor<${address}>`, (method) => {
+      const send = (args: readonly unknown[], own: CallSettings): Promise<unknown> =>
+        callActor(calls, this.#client ?? this, className, address, method, args, own)
+      return createStub({ core: calls.core, module: className, actorId: id, method, settings, send })
+    })
   }
 
   /** See `node.hostActors`. */
@@ -51,7 +51,7 @@ export class NodeActors implements CallRouter<ActorCall> {
     if (this.#server === undefined) await waitUntilWritable(store)
 
     this.#server ??= new ActorServer(this.#node, client, store)
-    await this.#server.add(types)
+    await this.#server.add(types, options.replace === true)
   }
 
   report(): ActorsReport {

@@ -3,6 +3,7 @@ import { queueMicrotask } from '../base/timers.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
 import { deferred, withTimeout } from '../base/wait.ts'
 import { collectStream, isAsyncIterable } from '../calls/streams.ts'
+import { snapshotMeta } from '../calls/wire.ts'
 import type { HandoverState } from '../kernel/replicated-data.ts'
 import type { From } from '../process/from.ts'
 import { noReply } from '../process/gen-server.ts'
@@ -12,6 +13,7 @@ import { trackStart } from '../store/stalled-work.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import { atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
 import { isList } from '../term/term.ts'
+import { isPlainObject } from '../term/type-guards.ts'
 import type { ActorNode } from './actor.ts'
 import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
@@ -72,17 +74,21 @@ export class ActorServer {
   }
 
   /** Resolves when this node takes calls for the classes. @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
-  async add(types: readonly HostedClass[]): Promise<void> {
-    const taken = types.find(({ name }) => this.#host.classes.has(name))
-    if (taken !== undefined) throw new TsunagiError('ERR_NAME_TAKEN', `the actor class ${taken.name} is already hosted`)
+  async add(types: readonly HostedClass[], replace: boolean): Promise<void> {
+    const added = types.filter(({ name }) => !this.#host.classes.has(name))
+    const taken = types.find((type) => !added.includes(type))
+    if (taken !== undefined && !replace) {
+      const hint = 'for hot reloading, pass { replace: true }'
+      throw new TsunagiError('ERR_NAME_TAKEN', `the actor class ${taken.name} is already hosted; ${hint}`)
+    }
     if (this.store.closed) throw storeInternals(this.store).core.closedError()
 
     for (const type of types) {
       this.#host.add(type)
-      if (this.#hasLock) this.#client.scope.join(type.name, this.#process.pid)
+      if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }
     await this.#ready.promise
-    if (!this.store.closed) for (const { name } of types) void this.#watchAlarms(name)
+    if (!this.store.closed) for (const { name } of added) void this.#watchAlarms(name)
   }
 
   report(): ActorsReport {
@@ -166,9 +172,11 @@ export class ActorServer {
     }
   }
 
-  #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
+  #call(address: string, method: string, args: readonly unknown[], meta = {}): Promise<unknown> {
     const [className] = splitAddress(address)
-    return callActor(this.#node.serviceHost.calls, this.#client, className, address, method, args)
+    const { calls, limits } = this.#node.serviceHost
+    const settings = { ...DEFAULT_CALL_SETTINGS, meta: snapshotMeta(meta, limits.callMetaBytes) }
+    return callActor(calls, this.#client, className, address, method, args, settings)
   }
 
   #sendProbe(node: string, probe: Probe): void {
@@ -192,10 +200,11 @@ export class ActorServer {
     return process
   }
 
-  /** Answers a `GenServer.call` of the form `{class, id, method, args}`. The actor may be on any host. */
+  /** Answers a `GenServer.call` of the form `{class, id, method, args[, meta]}`. The actor may be on any host. */
   async #forward(request: Term, from: From): Promise<void> {
     try {
-      const [className, id, method, args] = isTuple(request) && request.length === 4 ? request.map(toName) : []
+      const [className, id, method, args, meta = {}] =
+        isTuple(request) && request.length <= 5 ? request.map(toName) : []
       if (typeof method !== 'string' || !isList(args)) {
         throw new OptionError(
           'request',
@@ -204,7 +213,10 @@ export class ActorServer {
         )
       }
 
-      const result = await this.#call(actorAddress(className as string, id as string), method, args)
+      const fields: unknown = meta instanceof Map ? Object.fromEntries(meta) : meta
+      if (!isPlainObject(fields)) throw new OptionError('meta', undefined, '', 'meta: expected a map')
+
+      const result = await this.#call(actorAddress(className as string, id as string), method, args, fields)
       const value = isAsyncIterable(result) ? await this.#collect(result as AsyncIterableIterator<unknown>) : result
       from.reply(tuple(atom('ok'), value as Term))
     } catch (error) {

@@ -4,12 +4,16 @@ import { TsunagiError } from '../base/errors.ts'
 import { deferred } from '../base/wait.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import type { IncomingCall } from '../calls/incoming.ts'
+import { discardResult } from '../calls/streams.ts'
 import type { Term } from '../term/index.ts'
 import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError } from './protocol.ts'
 import type { CommitWaiter } from './record.ts'
 
 /** The part of an incoming typed call that actors use. */
-export type Invocation = Pick<IncomingCall, 'target' | 'method' | 'isCanceled' | 'run' | 'reply' | 'failAs' | 'refuse'>
+export type Invocation = Pick<
+  IncomingCall,
+  'target' | 'method' | 'isCanceled' | 'isAbandoned' | 'run' | 'reply' | 'failAs' | 'refuse'
+>
 
 /** An unanswered call that a turn has made to an actor. */
 export interface AwaitedCall {
@@ -87,6 +91,7 @@ export class CallTurn extends Turn {
   }
 
   refuse(reason: Term): void {
+    discardResult(this.outcome)
     this.call.refuse(reason)
   }
 

@@ -1,3 +1,4 @@
+import { matchAcrossCopies } from './package-copies.ts'
 import { redactUrl } from './redact.ts'
 
 /** The codes of all errors that Tsunagi throws. Each has an entry in `docs/errors.md`. */
@@ -67,6 +68,7 @@ export type ErrorCode =
   | 'ERR_NO_QUORUM'
   | 'ERR_NO_VALUE'
   | 'ERR_OBSERVE_REFUSED'
+  | 'ERR_OVERLOADED'
   | 'ERR_PACKAGE_MISSING'
   | 'ERR_PARSE'
   | 'ERR_PROTOCOL'
@@ -104,6 +106,7 @@ export class TsunagiError extends Error {
 
   static {
     TsunagiError.prototype.name = 'TsunagiError'
+    matchAcrossCopies(TsunagiError, 'TsunagiError')
   }
 }
 

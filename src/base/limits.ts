@@ -49,8 +49,10 @@ const defaults = {
    * `fragmentedBytes`, until the queue is below this limit again. Default 256 MiB.
    */
   linkMax: 256 * MiB,
-  /** The maximum number of concurrent exposed function calls, and of output requests, per peer. Default 10,000. */
+  /** The maximum number of concurrent calls, of open streams, and of output requests, per peer. Default 10,000. */
   spawnedPerPeer: 10_000,
+  /** The maximum encoded size of a typed call's `meta`. Default 16 KiB. */
+  callMetaBytes: 16 * KiB,
   /** The maximum number of messages queued for a node while connecting to it. Default 10,000. */
   dialQueue: 10_000,
   /** The maximum number of nodes that a topology accepts from one result of its strategy. Default 10,000. */

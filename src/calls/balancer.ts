@@ -1,10 +1,10 @@
-import { TsunagiError } from '../base/errors.ts'
+import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { soon } from '../base/turn.ts'
 import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } from '../kernel/rpc/outcome.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
-import { type Atom, atom, type Term } from '../term/index.ts'
+import { type Atom, atom, isTuple, type Term } from '../term/index.ts'
 import type { CallRouter } from './outgoing.ts'
-import { UNAVAILABLE, UNDEF } from './wire.ts'
+import { DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Comparing more providers costs time on every call and hardly improves the balance. */
 const MAX_PROVIDERS_COMPARED = 8
@@ -34,6 +34,7 @@ export interface BalancedCall {
   /** Sends the call to a connected node. Earlier attempts keep running, and the first reply wins. */
   attempt(node: Atom): void
   fail(error: unknown): void
+  restoreError?(description: Term): unknown
 }
 
 /** What this node knows about a provider that it has called recently. */
@@ -78,7 +79,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
   refused(call: BalancedCall, node: Atom, reason: Term): void {
     call.refusals ??= new Map()
-    call.refusals.set(node, reason)
+    // A provider that has misjudged the deadline has corrected its estimate by now.
+    if (reason !== EXPIRED) call.refusals.set(node, reason)
     if (this.#nodesRunning(call).length === 0) this.dispatch(call)
   }
 
@@ -210,11 +212,19 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 }
 
 /** The error for a call that every available provider has refused. Undefined if waiting may help. */
-function refusalError(call: BalancedCall): Error | undefined {
-  for (const [node, reason] of call.refusals ?? []) {
-    if (reason === UNAVAILABLE) continue
-    const target = { ...call.target, node: node.name }
-    return reason === UNDEF ? undefinedFunction(target, []) : refused(target, reason)
-  }
-  return undefined
+function refusalError(call: BalancedCall): unknown {
+  const refusals = [...(call.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE)
+  const find = (kind: Atom) => refusals.find(([, reason]) => (isTuple(reason) ? reason[0] : reason) === kind)
+  // An overloaded provider might have accepted the call, and a schema says more than a provider that lacks the method.
+  const [node, reason] = find(OVERLOADED) ?? find(INVALID) ?? refusals[0] ?? []
+  if (node === undefined) return undefined
+
+  const target = { ...call.target, node: node.name }
+  const [kind, detail, message] = isTuple(reason) ? reason : [reason]
+  if (kind === UNDEF) return undefinedFunction(target, [])
+  if (kind === DECLINED) return new TsunagiError(detail as ErrorCode, String(message))
+  if (kind === INVALID) return call.restoreError?.(detail) ?? refused(target, kind)
+  if (kind !== OVERLOADED) return refused(target, reason)
+  const failure = { code: 'ERR_OVERLOADED', class: 'error', reason } as const
+  return new RpcError(target, failure, 'was refused: every provider that could take it is overloaded')
 }

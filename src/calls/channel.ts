@@ -1,11 +1,12 @@
 import { TsunagiError } from '../base/errors.ts'
+import { soon } from '../base/turn.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import { CallDeadlines } from '../process/call-deadlines.ts'
 import type { Atom, Term } from '../term/index.ts'
 import { IdMap } from './id-map.ts'
 import { type CallHandler, CallServer } from './incoming.ts'
 import { CallTransport } from './transport.ts'
-import { ACK, CALL, CANCEL, CLOSED, REFUSED, UNAVAILABLE, type WireMessage } from './wire.ts'
+import { ACK, ASK_TIME, CALL, CANCEL, CLOSED, REFUSED, TIME, UNAVAILABLE, type WireMessage } from './wire.ts'
 
 /** An outgoing call that is waiting for replies. */
 export interface TrackedCall {
@@ -76,8 +77,18 @@ export class CallChannel implements NodeService {
     return id
   }
 
+  /** Refuses an attempt that was not sent, as if `node` had. Routers expect refusals to arrive asynchronously. */
+  refuseLocally(node: Atom, id: number, reason: Term): void {
+    soon(() => this.#receive(node, [REFUSED, id, reason], 0))
+  }
+
   untrack(id: number): void {
     this.#attempts.delete(id)
+  }
+
+  /** Called when a peer has listed its features. */
+  greeted(peer: Atom): void {
+    this.#server.greeted(peer)
   }
 
   down(peer: Atom): void {
@@ -102,10 +113,12 @@ export class CallChannel implements NodeService {
     const id = message[1]
     if (typeof id !== 'number') return
 
-    if (kind === CALL) return this.#server.accept(node, id, message)
+    if (kind === CALL) return this.#server.accept(node, id, message, bytes)
     if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
     if (kind === CANCEL) return this.#server.find(node, id)?.cancel()
     if (kind === CLOSED) return this.#refuseAfter(node, id)
+    if (kind === ASK_TIME) return this.transport.notify(node, [TIME, this.core.options.clock.now()])
+    if (kind === TIME) return this.#server.receiveTime(node, id)
 
     const call = this.#attempts.get(id)
     if (call?.node === node) call.receive(kind, message[2], bytes)

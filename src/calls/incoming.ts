@@ -1,35 +1,47 @@
 import { withoutContext } from '../base/async-context.ts'
+import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
+import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../process/call-trace.ts'
 import { exact } from '../term/exact.ts'
-import { type Atom, EncodeError, type Term } from '../term/index.ts'
+import { type Atom, EncodeError, type Term, tuple } from '../term/index.ts'
+import { isPlainObject } from '../term/type-guards.ts'
+import { CallerSession } from './caller-session.ts'
+import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
-import { IdMap } from './id-map.ts'
-import type { CurrentCall, MethodTable } from './methods.ts'
-import { isAsyncIterable, StreamProducer } from './streams.ts'
+import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
+import type { MethodTable } from './methods.ts'
+import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
 import type { CallTransport } from './transport.ts'
-import { CLOSED, ERROR, ITEM, REFUSED, RESULT, STREAM, SYSTEM_LIMIT, UNAVAILABLE, type WireMessage } from './wire.ts'
+import {
+  CLOSED,
+  DELAYED,
+  ERROR,
+  EXPIRED,
+  encodeValue,
+  INVALID,
+  ITEM,
+  REFUSED,
+  RESULT,
+  STREAM,
+  SYSTEM_LIMIT,
+  snapshotMeta,
+  UNAVAILABLE,
+  type WireMessage,
+} from './wire.ts'
 
 /** Handles the calls to one service, in the order of their arrival. */
 export type CallHandler = (call: IncomingCall) => void
 
-/** The calls from one node, for as long as its connection lasts. */
-interface CallerSession {
-  readonly core: NodeCore
-  readonly transport: CallTransport
-  readonly node: Atom
-  /** A canceled call stays here until its method returns, so that it still counts toward the limit. */
-  readonly calls: IdMap<IncomingCall>
-  lastId: number
-}
+type Session = CallerSession<IncomingCall>
 
 /** The callee's side of typed calls. */
 export class CallServer {
   readonly #core: NodeCore
   readonly #transport: CallTransport
   readonly #handlers = new Map<Term, CallHandler>()
-  readonly #sessions = new Map<Atom, CallerSession>()
+  readonly #sessions = new Map<Atom, Session>()
   #hasServed = false
   #isClosed = false
 
@@ -46,25 +58,47 @@ export class CallServer {
 
   serve(service: Atom, handler: CallHandler): () => void {
     this.#hasServed = true
+    for (const { peer } of this.#core.peers.links) this.greeted(peer)
     this.#handlers.set(service, handler)
     return () => {
       if (this.#handlers.get(service) === handler) this.#handlers.delete(service)
     }
   }
 
-  /** Handles a `call` message. */
-  accept(node: Atom, id: number, message: WireMessage): void {
+  /** Reads a peer's clock in advance, because even its first call may arrive late. */
+  greeted(node: Atom): void {
+    if (!this.#hasServed || this.#sessions.has(node)) return
+    if (this.#transport.supportsContext(node)) this.#openSession(node).askTime()
+  }
+
+  receiveTime(node: Atom, time: number): void {
+    this.#sessions.get(node)?.receiveTime(time)
+  }
+
+  /** Handles a `call` message of `bytes` bytes. */
+  accept(node: Atom, id: number, message: WireMessage, bytes: number): void {
     const session = this.#sessions.get(node) ?? this.#openSession(node)
     if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > session.lastId)) return
     session.lastId = id
 
-    const call = new IncomingCall(session, id, message)
-    const handler = this.#isClosed ? undefined : this.#handlers.get(message[2])
-    if (handler === undefined) return call.refuse(UNAVAILABLE)
-    if (session.calls.size >= this.#core.options.limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
+    const { clock, limits } = this.#core.options
+    const now = clock.now()
+    const call = new IncomingCall(session, id, message, now)
+    if (session.calls.size - session.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
 
     session.calls.add(id, call)
+    if (session.hasBacklog) session.defer(() => this.#handle(call, message[2], bytes, clock.now()))
+    else this.#handle(call, message[2], bytes, now)
+  }
+
+  #handle(call: IncomingCall, service: Term, bytes: number, now: number): void {
+    const handler = this.#isClosed ? undefined : this.#handlers.get(service)
+    if (handler === undefined) return call.refuse(UNAVAILABLE)
+    if (call.isAbandoned(now)) return call.refuse(EXPIRED)
+
     try {
+      const { callMetaBytes } = this.#core.options.limits
+      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes)
       // Calls arrive in batches, and a method may set a context with `enterWith`.
       withoutContext(() => handler(call))
     } catch (error) {
@@ -79,7 +113,10 @@ export class CallServer {
   down(node: Atom): void {
     const session = this.#sessions.get(node)
     this.#sessions.delete(node)
-    for (const { value: call } of session?.calls.entries() ?? []) call.cancel()
+    // A canceled stream frees its slot, which must not go to another of these calls.
+    const calls = session?.calls.entries() ?? []
+    for (const { value: call } of calls) call.isCanceled = true
+    for (const { value: call } of calls) call.cancel()
   }
 
   /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */
@@ -93,27 +130,39 @@ export class CallServer {
     for (const node of this.#sessions.keys()) this.down(node)
   }
 
-  #openSession(node: Atom): CallerSession {
-    const session: CallerSession = { core: this.#core, transport: this.#transport, node, calls: new IdMap(), lastId: 0 }
+  #openSession(node: Atom): Session {
+    const session: Session = new CallerSession(this.#core, this.#transport, node)
     this.#sessions.set(node, session)
     return session
   }
 }
 
 /** A call that has arrived. Its handler must finish it with `reply`, `fail` or `refuse`, even if it is canceled. */
-export class IncomingCall implements CurrentCall {
-  readonly #session: CallerSession
+export class IncomingCall implements ServedCall {
+  args: readonly unknown[]
+  hasValidArgs: boolean | undefined = undefined
+  /** Whether the caller has stopped waiting. */
+  isCanceled = false
+  isFinished = false
+  readonly #session: Session
   readonly #id: number
   readonly #message: WireMessage
+  /** On the node's clock. */
+  #expiresAt = Number.POSITIVE_INFINITY
+  #methods: MethodTable | undefined
+  #meta: CallMeta | undefined
+  #ticket: (Ticket & { readonly limiter: ConcurrencyLimiter }) | undefined
   #controller: AbortController | undefined
   #producer: StreamProducer | undefined
-  #isCanceled = false
-  #isFinished = false
 
-  constructor(session: CallerSession, id: number, message: WireMessage) {
+  constructor(session: Session, id: number, message: WireMessage, now: number) {
+    this.args = message[5] as readonly unknown[]
     this.#session = session
     this.#id = id
     this.#message = message
+    if (typeof message[8] === 'number' && typeof message[9] === 'number') {
+      this.#expiresAt = session.toLocalTime(message[8], now) + message[9]
+    }
   }
 
   get caller(): string {
@@ -129,24 +178,50 @@ export class IncomingCall implements CurrentCall {
     return this.#message[4] as string
   }
 
-  get args(): readonly unknown[] {
-    return this.#message[5] as readonly unknown[]
+  get module(): string {
+    return this.#methods?.name ?? ''
+  }
+
+  get actorId(): string | undefined {
+    return this.#methods?.actorIdOf?.(this.target)
+  }
+
+  get meta(): CallMeta {
+    this.#meta ??= isPlainObject(this.#message[10]) ? this.#message[10] : {}
+    return this.#meta
+  }
+
+  get remainingMs(): number {
+    return this.#expiresAt - this.#session.core.options.clock.now()
+  }
+
+  get deadline(): number {
+    return wallClock() + Math.round(this.remainingMs)
   }
 
   /** Created on first use, because most methods never use it. */
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
-    if (this.#isCanceled) this.#controller.abort()
+    if (this.isCanceled) this.#controller.abort()
     return this.#controller.signal
   }
 
-  /** Whether the caller has stopped waiting. */
-  get isCanceled(): boolean {
-    return this.#isCanceled
+  /** Whether the call must not start, because it is canceled or its deadline has passed. */
+  isAbandoned(now: number): boolean {
+    return this.isCanceled || now >= this.#expiresAt
+  }
+
+  /** Calls `run` when the limiter has a free slot, which the call keeps until it finishes. */
+  waitFor(limiter: ConcurrencyLimiter, run: () => void): void {
+    const { clock } = this.#session.core.options
+    const start = (): void => (this.isAbandoned(clock.now()) ? this.refuse(EXPIRED) : run())
+    this.#ticket = { limiter, start, isStarted: false, lateAt: (clock.now() + this.#expiresAt) / 2 }
+    limiter.add(this.#ticket)
   }
 
   /** Calls the method, which `methods` must have, and traces it. Returns the method's result or a promise. */
   run(methods: MethodTable, receiver: object): unknown {
+    this.#methods = methods
     const { args, method } = this
     const { processes, self } = this.#session.core
     const signalPositions = this.#message[6]
@@ -176,8 +251,7 @@ export class IncomingCall implements CurrentCall {
   reply(value: unknown, errors?: ErrorDetails): void {
     try {
       if (isAsyncIterable(value)) return this.#stream(value, errors)
-      this.#send(RESULT, exact(value))
-      this.#finish()
+      this.#sendLast(RESULT, exact(value))
     } catch (error) {
       this.#producer?.stop()
       this.fail(EncodeError.of(error, 2))
@@ -185,7 +259,10 @@ export class IncomingCall implements CurrentCall {
   }
 
   fail(error: unknown, errors?: ErrorDetails): void {
-    this.failAs(describeError(error, errors))
+    const description = describeError(error, errors)
+    const { node, transport } = this.#session
+    if (this.hasValidArgs === false && transport.supportsContext(node)) this.refuse(tuple(INVALID, description))
+    else this.failAs(description)
   }
 
   /** Sends an error that `describeError` has already converted. */
@@ -195,7 +272,15 @@ export class IncomingCall implements CurrentCall {
 
   /** Tells the caller that the method has not run and will not run, so that it is safe to send the call elsewhere. */
   refuse(reason: Term): void {
+    // If the estimate was wrong, the caller's answer corrects it before the call arrives again.
+    if (reason === EXPIRED && !this.isCanceled) this.#session.askTime()
     this.#conclude(REFUSED, reason)
+  }
+
+  /** Tells the caller why it has no reply yet. */
+  explainDelay(reason: string): void {
+    const { node, transport } = this.#session
+    if (transport.supportsContext(node)) transport.notify(node, [DELAYED, this.#id, reason])
   }
 
   /** Handles an `ack` message. */
@@ -205,56 +290,90 @@ export class IncomingCall implements CurrentCall {
 
   /** Called when the caller gives up or disconnects. */
   cancel(): void {
-    this.#isCanceled = true
+    this.isCanceled = true
     withoutContext(() => this.#controller?.abort())
-    if (this.#producer === undefined) return
-    this.#producer.stop()
-    this.#finish()
+    this.#producer?.stop()
+    if (this.#producer !== undefined || this.#ticket?.isStarted === false) this.#finish()
   }
 
   #stream(source: AsyncIterable<unknown>, errors: ErrorDetails | undefined): void {
-    const { node, transport } = this.#session
+    if (this.isFinished) return discardResult(source)
+    const { core, node, transport } = this.#session
+    this.#expiresAt = Number.POSITIVE_INFINITY
     this.#producer = new StreamProducer(source, {
-      item: (value) => {
-        this.#send(ITEM, value as unknown as Term)
-        return transport.whenWritable(node)
-      },
+      item: (value) => this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node),
       end: (failure) => {
-        if (failure === undefined) this.#endStream(RESULT, undefined)
-        else this.#endStream(ERROR, describeError(failure.error, errors))
+        if (failure === undefined) this.#conclude(RESULT, undefined)
+        else this.#conclude(ERROR, describeError(failure.error, errors))
       },
     })
 
-    if (this.#isCanceled) return this.cancel()
-    transport.send(node, [STREAM, this.#id])
+    const { spawnedPerPeer } = core.options.limits
+    if (++this.#session.streams > spawnedPerPeer) {
+      throw new TsunagiError('ERR_LIMIT', `${node.name} has ${spawnedPerPeer} open streams (limits.spawnedPerPeer)`)
+    }
+    if (this.isCanceled) return this.cancel()
+    this.#send(STREAM, undefined)?.catch(() => {})
     this.#producer.start()
   }
 
-  /** An open stream has no timeout, so its last message waits for room on the connection instead of being dropped. */
-  #endStream(kind: Atom, value: Term): void {
-    const { node, transport } = this.#session
-    const congested = this.#isCanceled ? undefined : transport.whenWritable(node)
-    if (congested === undefined) this.#conclude(kind, value)
-    else void congested.then(() => this.#endStream(kind, value))
+  /** Returns a promise if the message has to wait for room on the connection. @throws like `CallTransport.send` */
+  #send(kind: Atom, value: Term): Promise<void> | undefined {
+    if (this.isCanceled || this.isFinished) return undefined
+    const session = this.#session
+    // A stream's messages must stay in order. Calls over the peer's limit cannot wait: nothing bounds their number.
+    const mustWait = session.isCongested || (this.#producer !== undefined && session.hasBacklog)
+    if (!mustWait || value === SYSTEM_LIMIT) return void session.transport.send(session.node, [kind, this.#id, value])
+
+    const snapshot = encodeValue(value) as unknown as Term
+    return new Promise((resolve, reject) => {
+      session.defer(() => {
+        try {
+          if (!this.isCanceled) session.transport.send(session.node, [kind, this.#id, snapshot])
+          resolve()
+        } catch (error) {
+          reject(error)
+        }
+      })
+    })
   }
 
-  #send(kind: Atom, value: Term): void {
-    if (this.#isCanceled || this.#isFinished) return
-    this.#session.transport.send(this.#session.node, [kind, this.#id, value])
+  #sendLast(kind: Atom, value: Term): void {
+    const sending = this.#send(kind, value)
+    if (sending === undefined) return this.#finish()
+
+    // A caller that reads slowly must not keep slots from other callers.
+    this.#freeSlot()
+    sending.then(
+      () => this.#finish(),
+      (error: unknown) => (kind === RESULT ? this.fail(error) : this.#dropReply(error)),
+    )
   }
 
   #conclude(kind: Atom, value: Term): void {
     try {
-      this.#send(kind, value)
+      this.#sendLast(kind, value)
     } catch (error) {
-      // The caller's connection is full, or accepts only very small messages. The call times out.
-      this.#session.core.options.logger.debug({ node: this.caller, err: error }, 'could not reply to a call')
+      this.#dropReply(error)
     }
+  }
+
+  /** The caller accepts only very small messages, or floods this node without reading. The call times out. */
+  #dropReply(err: unknown): void {
+    this.#session.core.options.logger.debug({ node: this.caller, err }, 'could not reply to a call')
     this.#finish()
   }
 
   #finish(): void {
-    this.#isFinished = true
+    if (this.#producer !== undefined && !this.isFinished) this.#session.streams--
+    this.isFinished = true
     this.#session.calls.delete(this.#id)
+    this.#freeSlot()
+  }
+
+  #freeSlot(): void {
+    const ticket = this.#ticket
+    this.#ticket = undefined
+    ticket?.limiter.remove(ticket)
   }
 }

@@ -1,41 +1,35 @@
 import { EventEmitter } from 'node:events'
 import { bindContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { boolean, fn } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
+import { addAbortCallback } from '../base/wait.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../kernel/rpc/schema.ts'
 import type { Term } from '../term/index.ts'
-import { closeSource, isAsyncIterable } from './streams.ts'
+import { type Interceptor, runInScope, type ServedCall, swapCurrentCall } from './current-call.ts'
+import { isAsyncIterable, openSource, toIterable } from './streams.ts'
 import { insertSignal } from './wire.ts'
 
-/** The call that a method is handling; see {@link currentCall}. */
-export interface CurrentCall {
-  /** The calling node, as established by the connection that the call arrived on. */
-  readonly caller: string
-  /** Aborts when the result is no longer needed, because the caller gave up or disconnected. */
-  readonly signal: AbortSignal
+/** The options that `node.expose` and `node.hostActors` share. */
+export interface ProviderOptions {
+  /** Runs around every call, whoever makes it, and before the schemas. */
+  readonly intercept?: Interceptor | undefined
+  /**
+   * Whether `currentCall()` works after an `await`, and nested calls inherit the deadline, the cancellation and `meta`.
+   * It uses `AsyncLocalStorage`. Default false.
+   */
+  readonly context?: boolean | undefined
+  /** Whether to replace whatever this node provides under the same names, for hot reloading. Default false. */
+  readonly replace?: boolean | undefined
 }
 
-let current: CurrentCall | undefined
-
-/**
- * Returns the call that the running method is handling. Call it before the method's first `await`.
- *
- * @throws TsunagiError `ERR_UNSUPPORTED` after an `await`, or outside a remote call
- * @example
- * async remove(id: string) {
- *   const { caller } = currentCall()
- *   await audit(`${caller} removes ${id}`)
- * }
- */
-// `AsyncLocalStorage` would lift the restriction, but before Node.js 24 it slows down every promise in the process.
-export function currentCall(): CurrentCall {
-  if (current !== undefined) return current
-  const message = 'currentCall() works only in a method that a proxy has called, before the first await'
-  throw new TsunagiError('ERR_UNSUPPORTED', message)
-}
+/** The names of {@link ProviderOptions}. */
+export const PROVIDER_OPTIONS = ['intercept', 'context', 'replace']
 
 /** Options for a {@link MethodTable}. */
-export interface MethodTableOptions {
+export interface MethodTableOptions extends Pick<ProviderOptions, 'intercept' | 'context'> {
+  /** Reads the actor's id from the target of a call. */
+  readonly actorIdOf?: (target: Term) => string
   /** The `schemas` option, by method name. */
   readonly schemas?: unknown
   /** The name of that option, for error messages. Default `schemas`. */
@@ -46,12 +40,15 @@ export interface MethodTableOptions {
 
 type Methods = Record<string, (...args: unknown[]) => unknown>
 
-/** The methods of an object that peers may call, and their schemas. */
+/** The methods of an object that peers may call. Every route to them passes its interceptor and schemas. */
 export class MethodTable {
   /** The name of the module or class. */
   readonly name: string
   readonly names: ReadonlySet<string>
+  readonly actorIdOf: MethodTableOptions['actorIdOf']
   readonly #schemas: ReadonlyMap<string, SchemaPair>
+  readonly #intercept: Interceptor | undefined
+  readonly #hasContext: boolean
 
   /** @param source an object, a class instance or a prototype @throws OptionError */
   constructor(name: string, source: object, options: MethodTableOptions = {}) {
@@ -59,6 +56,9 @@ export class MethodTable {
     this.name = name
     this.names = findMethods(source, base)
     this.#schemas = checkSchemas(schemas, schemasOption)
+    this.actorIdOf = options.actorIdOf
+    this.#intercept = options.intercept === undefined ? undefined : fn(options.intercept, 'intercept')
+    this.#hasContext = boolean(options.context ?? false, 'context')
 
     for (const method of this.#schemas.keys()) {
       if (!this.names.has(method)) throw new OptionError(schemasOption, method, `only methods of ${name}`)
@@ -74,70 +74,111 @@ export class MethodTable {
    *
    * @param signalPositions where the caller passed abort signals. They are inserted after the arguments are validated.
    */
-  apply(
-    receiver: object,
-    method: string,
-    args: readonly unknown[],
-    call: CurrentCall,
-    signalPositions?: Term,
-  ): unknown {
-    const schemas = this.#schemas.size === 0 ? undefined : this.#schemas.get(method)
-    if (schemas !== undefined) return this.#applyWithSchemas(schemas, receiver, method, args, call, signalPositions)
+  apply(receiver: object, method: string, args: readonly unknown[], call: ServedCall, signalPositions?: Term): unknown {
+    if (this.#intercept === undefined && !this.#hasContext)
+      return this.#run(receiver, method, args, call, signalPositions)
 
-    const result = invoke(receiver, method, args, call, signalPositions)
+    const next = (): Promise<unknown> => {
+      try {
+        assertAwaited(call)
+        return Promise.resolve(bindLaterStream(this.#run(receiver, method, call.args, call, signalPositions), call))
+      } catch (error) {
+        return Promise.reject(error)
+      }
+    }
+    const intercept = this.#intercept
+    if (intercept === undefined) return runInScope(call, next)
+    if (!this.#hasContext) return invoke(intercept, undefined, [call, next], call)
+    return runInScope(call, () => bindLaterStream(Promise.resolve(intercept(call, next)), call))
+  }
+
+  #run(receiver: object, method: string, args: readonly unknown[], call: ServedCall, signalPositions: Term): unknown {
+    const schemas = this.#schemas.size === 0 ? undefined : this.#schemas.get(method)
+    if (schemas !== undefined) return this.#runWithSchemas(schemas, receiver, method, args, call, signalPositions)
+
+    const result = invoke((receiver as Methods)[method], receiver, args, call, signalPositions)
     return !isPromiseLike(result) && isAsyncIterable(result) ? bindStream(result, call) : result
   }
 
-  async #applyWithSchemas(
+  async #runWithSchemas(
     schemas: SchemaPair,
     receiver: object,
     method: string,
     given: readonly unknown[],
-    call: CurrentCall,
+    call: ServedCall,
     signalPositions: Term,
   ): Promise<unknown> {
     const where = `${this.name}.${method}`
+    // An interceptor may call `next` again after the method has run.
+    call.hasValidArgs ??= false
     const args = await validateArgs(schemas, given, where, where)
-    const result = await invoke(receiver, method, args, call, signalPositions)
+    call.hasValidArgs = true
 
+    assertAwaited(call)
+    const result = await invoke((receiver as Methods)[method], receiver, args, call, signalPositions)
     const validate = (value: unknown): Promise<unknown> => validateResult(schemas, value, where)
     return isAsyncIterable(result) ? bindStream(result, call, validate) : await validate(result)
   }
 }
 
-function invoke(receiver: object, method: string, given: readonly unknown[], call: CurrentCall, positions: Term) {
+/** The caller may have given up while an interceptor or a schema was waiting. */
+function assertAwaited(call: ServedCall): void {
+  if (call.isCanceled) throw call.signal.reason
+  if (call.remainingMs > 0) return
+  throw new TsunagiError('ERR_TIMEOUT', `${call.module}.${call.method} was not called: its deadline has passed`)
+}
+
+function invoke(method: unknown, receiver: unknown, given: readonly unknown[], call: ServedCall, positions?: Term) {
   const args = positions === undefined ? given : insertSignal(given, positions, call.signal)
-  const outer = current
-  current = call
+  const outer = swapCurrentCall(call)
   try {
-    return Reflect.apply((receiver as Methods)[method] as Methods[string], receiver, args) as unknown
+    return Reflect.apply(method as Methods[string], receiver, args) as unknown
   } finally {
-    current = outer
+    swapCurrentCall(outer)
   }
 }
 
-/** A generator's body runs during `next()`, so `next()` needs the call and the trace context that the method had. */
+/** A generator's body runs during `next()`, so `next()` needs the call and the async context that the method had. */
 function bindStream(
   source: AsyncIterable<unknown>,
-  call: CurrentCall,
+  call: ServedCall,
   validate?: (item: unknown) => Promise<unknown>,
 ): AsyncIterable<unknown> {
-  const iterator = source[Symbol.asyncIterator]()
-  const pull = bindContext(() => invoke(iterator, 'next', [], call, undefined) as IteratorResult<unknown>)
+  const reader = openSource(source)
+  const pull = bindContext(() => invoke(reader.next, undefined, [], call) as IteratorResult<unknown>)
+  const close = bindContext(reader.close)
+  // An interceptor may wrap the stream in a generator, which cannot pass on `return` while it waits.
+  if (call.isCanceled) close()
+  else addAbortCallback(call.signal, close)
 
   const next = async (): Promise<IteratorResult<unknown>> => {
     const step = await pull()
     return step.done === true || validate === undefined ? step : { value: await validate(step.value) }
   }
-  const stop = async (): Promise<IteratorResult<unknown>> => {
-    await closeSource(source, iterator)
-    return { done: true, value: undefined }
-  }
-  return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }
+  return toIterable({ next, close })
 }
 
-/** Properties that `await` and `JSON.stringify` read, so a proxy cannot offer them. */
-export const NOT_REMOTE: ReadonlySet<string> = new Set(['then', 'toJSON'])
+/** Applies {@link bindStream} to the stream that a promise may resolve to. */
+function bindLaterStream(result: unknown, call: ServedCall): unknown {
+  if (!isPromiseLike(result)) return result
+  return Promise.resolve(result).then((value) => (isAsyncIterable(value) ? bindStream(value, call) : value))
+}
+
+/** Methods that `await`, `JSON.stringify`, test matchers and NestJS look for on any object, and call if they exist. */
+const PROBED_METHODS = [
+  'then',
+  'toJSON',
+  'asymmetricMatch',
+  'onModuleInit',
+  'onApplicationBootstrap',
+  'onModuleDestroy',
+  'beforeApplicationShutdown',
+  'onApplicationShutdown',
+] as const
+
+/** The names that a proxy does not offer. */
+export type NotRemote = (typeof PROBED_METHODS)[number]
+export const NOT_REMOTE: ReadonlySet<string> = new Set(PROBED_METHODS)
 
 /** Lists own and inherited methods without running any getter. */
 function findMethods(source: object, base: object): Set<string> {

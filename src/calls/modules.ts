@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import type { PgScope, PgScopeRegistry } from '../kernel/pg/pg-scope.ts'
 import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../kernel/rpc/exposed.ts'
 import type { NodeCore } from '../node/node-core.ts'
@@ -9,20 +9,22 @@ import { isPlainObject } from '../term/type-guards.ts'
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
 import type { CallChannel } from './channel.ts'
 import { checkErrorDetails, type ErrorDetails } from './errors.ts'
+import { ErpcCall } from './erpc-call.ts'
 import type { IncomingCall } from './incoming.ts'
-import { MethodTable } from './methods.ts'
-import { asIterable, resolveCallSettings, TypedCall, type TypedCallOptions } from './outgoing.ts'
+import { createStub } from './intercepted-call.ts'
+import { ConcurrencyLimiter, type ConcurrencyOptions } from './limiter.ts'
+import { MethodTable, PROVIDER_OPTIONS, type ProviderOptions } from './methods.ts'
+import { CALL_OPTIONS, type CallSettings, resolveCallSettings, TypedCall, type TypedCallOptions } from './outgoing.ts'
 import { createProxy, resolveIdempotent } from './proxy.ts'
-import { collectStream, isAsyncIterable } from './streams.ts'
 import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
-import { UNAVAILABLE, UNDEF } from './wire.ts'
+import { OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
 const SERVICE = atom('module')
 
 /** Options for `node.expose({ name: object })`. */
-export interface ExposeModulesOptions<Modules> {
+export interface ExposeModulesOptions<Modules> extends ProviderOptions, ConcurrencyOptions {
   /** Standard Schemas by module and method. They are checked on this node, whoever calls. */
   readonly schemas?: { readonly [Name in keyof Modules]?: MethodSchemas<Modules[Name]> }
   /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
@@ -54,6 +56,9 @@ interface ExposedModule {
   readonly methods: MethodTable
   readonly receiver: object
   readonly errors: ErrorDetails
+  readonly limiter: ConcurrencyLimiter | undefined
+  /** Removes the functions for `erpc`. */
+  unregister?: () => void
 }
 
 /** Exposes modules to the whole cluster, and calls them on any node that exposes them. */
@@ -76,10 +81,15 @@ export class ModuleDirectory {
 
   /** @throws TsunagiError `ERR_NAME_TAKEN`, in which case nothing is exposed; OptionError */
   expose(given: object, options: ExposeModulesOptions<Record<string, object>> = {}): ModulesExposure {
-    const modules = parseModules(given, options)
+    const modules = parseModules(this.#core, given, options)
     const names = modules.map(({ methods }) => methods.name)
-    const taken = names.find((name) => this.#registry.hasModule(atom(name).value))
-    if (taken !== undefined) throw new TsunagiError('ERR_NAME_TAKEN', `the module ${taken} is already exposed`)
+    const replace = boolean(options.replace ?? false, 'replace')
+    for (const name of names) {
+      const isReplaceable = this.#exposed.has(atom(name).value)
+      if ((replace && isReplaceable) || !this.#registry.hasModule(atom(name).value)) continue
+      const hint = isReplaceable ? '; for hot reloading, pass { replace: true }' : ''
+      throw new TsunagiError('ERR_NAME_TAKEN', `the module ${name} is already exposed${hint}`)
+    }
 
     const scope = this.#openScope()
     const pid = this.#channel.transport.pid
@@ -95,7 +105,7 @@ export class ModuleDirectory {
   /** @throws OptionError */
   proxy<Api>(module: string, options: ModuleProxyOptions<Api> = {}): Remote<Api> {
     checkAtom(module, 'module')
-    rejectUnknownOptions(options, ['timeout', 'signal', 'errors', 'idempotent'])
+    rejectUnknownOptions(options, [...CALL_OPTIONS, 'idempotent'])
     const settings = resolveCallSettings(options)
     const isIdempotent = resolveIdempotent(options.idempotent)
     const pool = this.#createPool(atom(module))
@@ -103,16 +113,13 @@ export class ModuleDirectory {
     return createProxy(`Remote<${module}>`, (method) => {
       checkAtom(method, 'method')
       const idempotent = isIdempotent(method)
-      return (...args) => {
-        try {
-          const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, settings)
-          call.pool = pool
-          call.isIdempotent = idempotent
-          return call.start()
-        } catch (error) {
-          return asIterable(Promise.reject(error))
-        }
+      const send = (args: readonly unknown[], own: CallSettings): Promise<unknown> => {
+        const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, own)
+        call.pool = pool
+        call.isIdempotent = idempotent
+        return call.start()
       }
+      return createStub({ core: this.#core, module, actorId: undefined, method, settings, send })
     }) as Remote<Api>
   }
 
@@ -142,58 +149,73 @@ export class ModuleDirectory {
     return this.#scope
   }
 
-  /** Returns a function that withdraws the module. */
+  /** Returns a function that withdraws the module, unless it has been replaced. */
   #add(module: ExposedModule, scope: PgScope, pid: Pid): () => void {
     const { name, names } = module.methods
     const group = atom(name).value
     const functions = new Map(Array.from(names, (method) => [method, this.#toRpcFunction(module, method)]))
-    const unregister = this.#registry.exposeVariadic(name, functions)
+    const replaced = this.#exposed.get(group)
+    replaced?.unregister?.()
+    module.unregister = this.#registry.exposeVariadic(name, functions)
     this.#exposed.set(group, module)
-    scope.join(group, pid)
+    if (replaced === undefined) scope.join(group, pid)
 
     return () => {
-      unregister()
+      if (this.#exposed.get(group) !== module) return
+      module.unregister?.()
       this.#exposed.delete(group)
       if (!scope.closed) scope.leave(group, pid)
     }
   }
 
-  /** Adapts a method for `erpc` and `node.rpc`, whose callers expect a single result. */
-  #toRpcFunction({ methods, receiver }: ExposedModule, method: string): ExposedFunction {
+  #toRpcFunction({ limiter, methods, receiver }: ExposedModule, method: string): ExposedFunction {
     const { mailboxBytes } = this.#core.options.limits
-    return async function (...args) {
-      const result = await methods.apply(receiver, method, args, this)
-      return isAsyncIterable(result) ? await collectStream(result, mailboxBytes, this.signal) : result
+    return function (...args) {
+      return new ErpcCall(this, methods, method, args).run(receiver, limiter, mailboxBytes)
     }
   }
 
   #handle(call: IncomingCall): void {
     const module = this.#exposed.get(call.target)
-    if (module === undefined) call.refuse(UNAVAILABLE)
-    else if (!module.methods.has(call.method)) call.refuse(UNDEF)
-    else call.runAndReply(module.methods, module.receiver, module.errors)
+    if (module === undefined) return call.refuse(UNAVAILABLE)
+
+    const { errors, limiter, methods, receiver } = module
+    if (!methods.has(call.method)) call.refuse(UNDEF)
+    else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
+    else if (limiter.rejects()) call.refuse(OVERLOADED)
+    else call.waitFor(limiter, () => call.runAndReply(methods, receiver, errors))
   }
 }
 
-function parseModules(given: object, options: ExposeModulesOptions<Record<string, object>>): ExposedModule[] {
+function parseModules(
+  core: NodeCore,
+  given: object,
+  options: ExposeModulesOptions<Record<string, object>>,
+): ExposedModule[] {
   // Otherwise `expose(new Orders(db))` would expose the instance's fields, such as `db`, instead of its methods.
   const entries = Object.entries(
     instance<object>(given, 'modules', 'objects by module name, such as { pricing }', isPlainObject),
   )
-  rejectUnknownOptions(options, ['schemas', 'errors'])
+  rejectUnknownOptions(options, [...PROVIDER_OPTIONS, 'schemas', 'errors', 'concurrency', 'queue'])
   const errors = checkErrorDetails(options.errors)
   const schemas = plainObject<Record<string, unknown>>(options.schemas ?? {}, 'schemas', 'schemas by module name')
   rejectUnknownOptions(schemas, Object.keys(given), 'schemas.')
+  const isLimited = (options.concurrency ?? options.queue) !== undefined
+  const limiter = isLimited ? new ConcurrencyLimiter(core, Object.keys(given).join(', '), options) : undefined
 
   return entries.map(([name, receiver]: [string, unknown]) => {
     checkAtom(name, 'modules')
     const expected = 'an object or a class instance with methods'
     if (typeof receiver !== 'object' || receiver === null) throw new OptionError(`modules.${name}`, receiver, expected)
 
-    const methods = new MethodTable(name, receiver, { schemas: schemas[name], schemasOption: `schemas.${name}` })
+    const methods = new MethodTable(name, receiver, {
+      ...options,
+      schemas: schemas[name],
+      schemasOption: `schemas.${name}`,
+    })
     if (methods.names.size === 0) throw new OptionError(`modules.${name}`, receiver, expected)
     for (const method of methods.names) checkAtom(method, `modules.${name}`)
-    return { methods, receiver, errors }
+    return { methods, receiver, errors, limiter }
   })
 }
 

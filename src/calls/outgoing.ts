@@ -1,6 +1,6 @@
 import { captureContext, type RunInContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
-import { duration, instance } from '../base/options.ts'
+import { duration, fn, instance } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred, type WaitOptions } from '../base/wait.ts'
 import { type RpcTarget, timedOut } from '../kernel/rpc/outcome.ts'
@@ -8,16 +8,21 @@ import type { DeadlineQueue, Expiring } from '../process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-trace.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
 import { exact } from '../term/exact.ts'
-import { type Atom, atom, EncodeError, type Term } from '../term/index.ts'
+import { type Atom, atom, EncodeError, type Term, tuple } from '../term/index.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
+import type { Interceptor } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
+import type { ProxyCall } from './intercepted-call.ts'
 import { OpenStream } from './open-stream.ts'
 import { isAsyncIterable } from './streams.ts'
 import {
   CALL,
   CANCEL,
   copyPlainData,
+  DECLINED,
+  DELAYED,
   ERROR,
+  EXPIRED,
   encodeValue,
   onAnyAbort,
   REFUSED,
@@ -30,22 +35,33 @@ import {
 export interface TypedCallOptions extends WaitOptions {
   /** Error classes that thrown errors keep, so that `instanceof` works. They are matched by name. */
   readonly errors?: readonly ErrorClass[]
+  /** Runs around each call, including its retries. Use it to set `call.meta`. */
+  readonly intercept?: Interceptor<ProxyCall>
 }
+
+/** The names of {@link TypedCallOptions}. */
+export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept']
 
 /** Validated {@link TypedCallOptions}. */
 export interface CallSettings {
   readonly timeout: number
   readonly signals: readonly AbortSignal[]
   readonly errors: readonly ErrorClass[]
+  readonly intercept: Interceptor<ProxyCall> | undefined
+  /** From `snapshotMeta`. */
+  readonly meta: Term
 }
 
 /** Ignores other options. @throws OptionError */
-export function resolveCallSettings({ timeout = 5000, signal, errors = [] }: TypedCallOptions): CallSettings {
+export function resolveCallSettings(options: TypedCallOptions): CallSettings {
+  const { timeout = 5000, signal, errors = [], intercept } = options
   if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
   return {
     timeout: duration(timeout, 'timeout'),
     signals: signal === undefined ? [] : [signal],
     errors: checkErrorClasses(errors, 'errors'),
+    intercept: intercept === undefined ? undefined : fn(intercept, 'intercept'),
+    meta: undefined,
   }
 }
 
@@ -77,6 +93,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   lastNode: Atom | undefined = undefined
   /** Whether the outcome of any attempt will do. Otherwise only the current attempt counts. */
   isIdempotent = false
+  /** Why the current attempt has no reply yet, if its node has said so. */
+  delayReason: string | undefined = undefined
   readonly #channel: CallChannel
   readonly #router: CallRouter<TypedCall>
   readonly #name: string
@@ -161,10 +179,30 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.node = node
     this.lastNode = node
     this.#id = this.#channel.track(this)
+    this.delayReason = undefined
+
+    const { meta, timeout } = this.#settings
+    if (meta !== undefined && !transport.supportsContext(node)) {
+      const why = `${this.#label} was not sent to ${node.name}: the call has meta, which needs Tsunagi 0.5.0 on that node`
+      this.#channel.refuseLocally(node, this.#id, tuple(DECLINED, 'ERR_UNSUPPORTED', why))
+      return true
+    }
 
     try {
-      const token = this.#trace?.token
-      transport.send(node, [CALL, this.#id, service, target, this.#method, this.#args, this.#signalPositions, token])
+      const hasDeadline = timeout !== Number.POSITIVE_INFINITY
+      transport.send(node, [
+        CALL,
+        this.#id,
+        service,
+        target,
+        this.#method,
+        this.#args,
+        this.#signalPositions,
+        this.#trace?.token,
+        hasDeadline ? Math.ceil(this.deadline - timeout) : undefined,
+        hasDeadline ? timeout : undefined,
+        meta,
+      ])
     } catch (error) {
       this.#endAttempt(false)
       this.fail(EncodeError.of(error, 5))
@@ -174,6 +212,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
   /** Handles a message from the node of the current attempt. */
   receive(kind: Term, value: Term): void {
+    if (kind === DELAYED && typeof value === 'string') this.delayReason = value
+    // The call's own timer is about to report the timeout.
+    if (kind === REFUSED && value === EXPIRED && this.#channel.core.options.clock.now() >= this.deadline) return
     if (kind !== RESULT && kind !== ERROR && kind !== REFUSED && kind !== STREAM) return
     const node = this.#endAttempt(true)
     if (kind === REFUSED) return this.#router.refused(this, node, value)
@@ -181,10 +222,15 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const { conditions } = this.#channel.core.processes
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, this.#label)
 
-    if (kind === ERROR) return this.fail(restoreError(value, this.#settings.errors))
+    if (kind === ERROR) return this.fail(this.restoreError(value))
     if (kind === STREAM) return this.#openStream(node)
     this.#trace?.end()
     this.resolve(value)
+  }
+
+  /** Restores an error that a provider has described. */
+  restoreError(description: Term): unknown {
+    return restoreError(description, this.#settings.errors)
   }
 
   /** Called when the connection to the node of the current attempt is lost. */
@@ -308,7 +354,7 @@ export function asIterable(promise: Promise<unknown>): Promise<unknown> {
 
 function iterateResult(this: Promise<unknown>): AsyncIterableIterator<unknown> {
   const opened = this.then((result) => {
-    if (isAsyncIterable(result)) return result as AsyncIterableIterator<unknown>
+    if (isAsyncIterable(result)) return result[Symbol.asyncIterator]()
     throw new TypeError('the remote method did not return an async iterable')
   })
   // The error is reported by `next()`, which may be called later.

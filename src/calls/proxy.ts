@@ -10,13 +10,14 @@ export type Stub = (...args: unknown[]) => unknown
 class RemoteProxy {}
 
 /**
- * Creates an object whose every property is a stub for the remote method of the same name.
+ * Creates an object whose every property is a stub for the remote method of the same name. A test can replace
+ * a stub like any other method.
  *
  * @param description what `console.log` shows
  */
 export function createProxy(description: string, createStub: (method: string) => Stub): object {
   const stubs = new Map<string | symbol, Stub>()
-  const target = Object.freeze(Object.assign(new RemoteProxy(), { [inspect.custom]: () => description }))
+  const target = Object.assign(new RemoteProxy(), { [inspect.custom]: () => description })
 
   const get = (_: object, name: string | symbol): unknown => {
     const known = stubs.get(name)
@@ -28,7 +29,18 @@ export function createProxy(description: string, createStub: (method: string) =>
     stubs.set(name, stub)
     return stub
   }
-  return new Proxy(target, { get })
+
+  // Mocking libraries and assignments read a method's descriptor first. From then on, it is an ordinary property.
+  const getOwnPropertyDescriptor = (_: object, name: string | symbol): PropertyDescriptor | undefined => {
+    const value = name in target ? undefined : get(target, name)
+    if (value !== undefined) defineProperty(target, name, { value, writable: true, configurable: true })
+    return Reflect.getOwnPropertyDescriptor(target, name)
+  }
+  const defineProperty = (_: object, name: string | symbol, descriptor: PropertyDescriptor): boolean => {
+    stubs.delete(name)
+    return Reflect.defineProperty(target, name, descriptor)
+  }
+  return new Proxy(target, { get, getOwnPropertyDescriptor, defineProperty })
 }
 
 /** Checks the `idempotent` option, and returns a test for method names. @throws OptionError */

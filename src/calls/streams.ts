@@ -1,9 +1,10 @@
 // Streams use window-based flow control. The producer stops when a window's worth of items or bytes is unacknowledged,
 // and the consumer acknowledges whenever it has read half a window. The consumer counts whole messages and the producer
 // only their values, so a consumer that has read everything always owes a blocked producer an acknowledgement.
+import type { Readable } from 'node:stream'
 import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
-import { type Deferred, deferred } from '../base/wait.ts'
+import { abortable, type Deferred, deferred } from '../base/wait.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { encodeValue } from './wire.ts'
 
@@ -16,10 +17,54 @@ export function isAsyncIterable(value: unknown): value is AsyncIterable<unknown>
   return typeof value === 'object' && value !== null && Symbol.asyncIterator in value
 }
 
-/** Stops a source early. A Node.js stream that was never read ignores its iterator's `return`, and must be disposed. */
-export async function closeSource(source: AsyncIterable<unknown>, iterator: AsyncIterator<unknown>): Promise<void> {
-  await iterator.return?.()
-  await (source as Partial<AsyncDisposable>)[Symbol.asyncDispose]?.()
+/** Reads the async iterable that a method has returned. */
+export interface SourceReader {
+  next(): Promise<IteratorResult<unknown>>
+  /** Stops the source early. Idempotent. The consumer is gone by then, so a failed cleanup is ignored. */
+  close(): void
+}
+
+/**
+ * An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
+ * and web streams are closed through their own methods.
+ */
+export function openSource(source: AsyncIterable<unknown>): SourceReader {
+  const stream = source as Partial<Readable & Pick<ReadableStream, 'getReader'>>
+  const reader = stream.getReader?.() as ReadableStreamDefaultReader | undefined
+  const iterator = reader === undefined ? source[Symbol.asyncIterator]() : undefined
+
+  const close = async (): Promise<unknown> => {
+    if (reader !== undefined) return await reader.cancel()
+    // A file that fails to open emits its error even after it was destroyed.
+    if (stream.pipe !== undefined && stream.destroy !== undefined) return stream.on?.('error', () => {}).destroy()
+    await iterator?.return?.()
+    return await stream[Symbol.asyncDispose]?.()
+  }
+  let closing: Promise<unknown> | undefined
+  return {
+    next: () => (reader?.read() ?? iterator?.next()) as Promise<IteratorResult<unknown>>,
+    close() {
+      closing ??= close().catch(() => {})
+    },
+  }
+}
+
+/** Closes a result that will not be sent, if it is a stream. Never throws. */
+export function discardResult(result: unknown): void {
+  try {
+    if (isAsyncIterable(result)) openSource(result).close()
+  } catch {
+    // The stream is locked, so another reader is responsible for it.
+  }
+}
+
+/** The reverse of {@link openSource}. */
+export function toIterable({ next, close }: SourceReader): AsyncIterable<unknown> {
+  const stop = async (): Promise<IteratorResult<unknown>> => {
+    close()
+    return DONE
+  }
+  return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }
 }
 
 /** Where a {@link StreamProducer} sends its items. */
@@ -32,8 +77,7 @@ export interface StreamSink {
 
 /** The callee's end of a stream. */
 export class StreamProducer {
-  readonly #source: AsyncIterable<unknown>
-  readonly #iterator: AsyncIterator<unknown>
+  readonly #source: SourceReader
   readonly #sink: StreamSink
   /** The size of each unacknowledged item. */
   readonly #sizes: number[] = []
@@ -42,8 +86,7 @@ export class StreamProducer {
   #isStopped = false
 
   constructor(source: AsyncIterable<unknown>, sink: StreamSink) {
-    this.#source = source
-    this.#iterator = source[Symbol.asyncIterator]()
+    this.#source = openSource(source)
     this.#sink = sink
   }
 
@@ -61,15 +104,14 @@ export class StreamProducer {
   stop(): void {
     if (this.#isStopped) return
     this.#isStopped = true
-    // The consumer is gone or already has an error, so a failed cleanup cannot be reported.
-    withoutContext(() => closeSource(this.#source, this.#iterator)).catch(() => {})
+    withoutContext(this.#source.close)
   }
 
   async #pump(): Promise<void> {
     this.#isPumping = true
     try {
       while (!this.#isStopped && this.#sizes.length < WINDOW_ITEMS && this.#unackedBytes < WINDOW_BYTES) {
-        const { done, value } = await this.#iterator.next()
+        const { done, value } = await this.#source.next()
         if (this.#isStopped) return
         if (done === true) {
           this.#isStopped = true
@@ -225,13 +267,18 @@ export async function collectStream(
   const items: unknown[] = []
   let bytes = 0
 
-  for await (const item of source) {
-    signal.throwIfAborted()
-    bytes += encodeValue(item).bytes.length
-    if (items.push(item) <= MAX_COLLECTED_ITEMS && bytes <= maxBytes) continue
-
+  const reader = openSource(source)
+  try {
+    while (items.length <= MAX_COLLECTED_ITEMS && bytes <= maxBytes) {
+      const { done, value } = await abortable(reader.next, signal)
+      if (done === true) return items
+      bytes += encodeValue(value).bytes.length
+      items.push(value)
+    }
     const limit = bytes > maxBytes ? `${maxBytes} bytes` : `${MAX_COLLECTED_ITEMS} items`
     throw new TsunagiError('ERR_LIMIT', `a stream of more than ${limit} cannot be returned as a list; use node.proxy`)
+  } catch (error) {
+    reader.close()
+    throw error
   }
-  return items
 }

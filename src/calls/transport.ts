@@ -36,6 +36,11 @@ export class CallTransport {
     return node === this.#core.self || this.#core.peers.linkTo(node) !== undefined
   }
 
+  /** Whether a node knows deadlines and `meta`. Version 0.4.0 does not. */
+  supportsContext(node: Atom): boolean {
+    return node === this.#core.self || this.#core.peers.linkTo(node)?.supports('call-context') === true
+  }
+
   /**
    * Sends a message, or drops it if the node is not connected.
    *

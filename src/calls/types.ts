@@ -1,6 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import type { StandardSchemaV1 } from '../kernel/rpc/schema.ts'
 import type { Term } from '../term/index.ts'
+import type { NotRemote } from './methods.ts'
 
 type Method = (...args: never[]) => unknown
 
@@ -60,8 +61,7 @@ type IsCallable<F> = F extends (...args: infer Args) => infer Result
 
 type NeverRemote<Api> =
   | keyof typeof Object.prototype
-  | 'then'
-  | 'toJSON'
+  | NotRemote
   | (Api extends EventEmitter ? keyof EventEmitter : Api extends EventTarget ? keyof EventTarget : never)
 
 /** `Name`, if it is the name of a method that peers can call. */

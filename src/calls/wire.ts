@@ -2,9 +2,10 @@
 // stay in order. The caller chooses the id, which increases with every attempt.
 //
 //   caller to callee
-//     [call, Id, Service, Target, Method, Args, Signals, TraceToken]
+//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta]
 //     [ack, Id, Count]       the consumer has read Count more items
 //     [cancel, Id]
+//     [time, Now]            answers `ask_time`; like StartedAt, Now is on the caller's monotonic clock
 //
 //   callee to caller
 //     [result, Id, Value]    also ends a stream
@@ -13,15 +14,20 @@
 //     [stream, Id]           the result is a stream
 //     [item, Id, Value]
 //     [closed, Id]           the node is closing, and will not run any call with a higher id
+//     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
+//     [ask_time, 0]          see caller-session.ts
+//
+// Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.
+import { TsunagiError } from '../base/errors.ts'
 import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
 import { Decoder } from '../term/decoder.ts'
 import { encodeTerm } from '../term/encode.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { exact } from '../term/exact.ts'
-import { atom, type DecodeOptions, type Term } from '../term/index.ts'
+import { atom, type DecodeOptions, EncodeError, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 
@@ -37,6 +43,9 @@ export const REFUSED = atom('refused')
 export const STREAM = atom('stream')
 export const ITEM = atom('item')
 export const CLOSED = atom('closed')
+export const DELAYED = atom('delayed')
+export const ASK_TIME = atom('ask_time')
+export const TIME = atom('time')
 
 /** Refusal: the node does not provide the target, or no longer does. */
 export const UNAVAILABLE = atom('unavailable')
@@ -44,6 +53,14 @@ export const UNAVAILABLE = atom('unavailable')
 export const UNDEF = atom('undef')
 /** Refusal: the caller has reached `limits.spawnedPerPeer`. */
 export const SYSTEM_LIMIT = atom('system_limit')
+/** Refusal: the provider's queue is full. */
+export const OVERLOADED = atom('overloaded')
+/** Refusal: the deadline has passed, by the provider's estimate. */
+export const EXPIRED = atom('expired')
+/** Refusal, as `{invalid, Error}`: the method's schema has rejected the arguments. */
+export const INVALID = atom('invalid')
+/** Refusal, as `{declined, Code, Message}`: this node cannot run the call, but another one may. */
+export const DECLINED = atom('declined')
 
 /** Typed calls ignore the node's term options, because a value must arrive as it was sent. */
 export const VALUE_TERMS: DecodeOptions = {}
@@ -104,6 +121,39 @@ export function copyPlainData(container: object, depth = 0): object | undefined 
 
 function isPrimitive(value: unknown): boolean {
   return value === null || (typeof value !== 'object' && typeof value !== 'function' && typeof value !== 'symbol')
+}
+
+/** More than the encoding of a field takes besides its name and the characters of a string. */
+const FIELD_OVERHEAD_BYTES = 32
+
+/** Copies a call's `meta`. Returns undefined if it has no values. @throws TsunagiError `ERR_LIMIT`, `ERR_ENCODE` */
+export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number): Term {
+  // An upper bound on the size saves encoding the usual few strings twice.
+  let bound = 0
+  let isEmpty = true
+  for (const key in meta) {
+    const value = meta[key]
+    const isSmall = value === undefined || typeof value === 'number' || typeof value === 'boolean'
+    const length = typeof value === 'string' ? value.length : isSmall ? 0 : maxBytes
+    bound += FIELD_OVERHEAD_BYTES + 3 * (key.length + length)
+    if (value !== undefined) isEmpty = false
+  }
+  if (isEmpty) return undefined
+  if (bound <= maxBytes) return exact({ ...meta })
+
+  const encoded = encodeMeta(meta)
+  if (encoded.bytes.length <= maxBytes) return encoded as unknown as Term
+  const message = `the call's meta has ${encoded.bytes.length} bytes, and the limit is ${maxBytes}`
+  throw new TsunagiError('ERR_LIMIT', `${message} (limits.callMetaBytes)`)
+}
+
+function encodeMeta(meta: object): EncodedTerm {
+  try {
+    return encodeValue(meta)
+  } catch (error) {
+    // The encoder's message may quote the value.
+    throw error instanceof EncodeError ? new EncodeError('a value cannot be sent', `meta${error.path}`) : error
+  }
 }
 
 /** Erlang's limit on the number of parameters. */

@@ -107,6 +107,7 @@ export class ServiceHost implements NodeService {
     this.#mesh = mesh
 
     mesh.onGreeted = (peer) => {
+      calls.greeted(peer)
       for (const observer of [...this.#observers]) observer.greeted?.(peer)
       // Services have just introduced themselves, and only a later ping proves that the peer has heard them.
       core.health.forget(peer.name)

@@ -219,7 +219,11 @@ describe('a call that did not run', () => {
 
   it('fails with ERR_RPC_REFUSED if every provider is at its limit, which canceled calls count toward', async () => {
     const { caller, remote, worker } = await setup({ limits: { spawnedPerPeer: 1 } })
-    await failure(caller.proxy<Worker>('worker', { timeout: 0 }).hold())
+    const controller = new AbortController()
+    const canceled = failure(caller.proxy<Worker>('worker', { signal: controller.signal }).hold())
+    await roundTrip(caller)
+    controller.abort()
+    await canceled
 
     const error = await failure(remote.where())
     expect([error.code, error.reason]).toEqual(['ERR_RPC_REFUSED', atom('system_limit')])

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { currentCall } from '../../src/calls/methods.ts'
+import { currentCall } from '../../src/calls/current-call.ts'
 import { schema } from '../calls/support.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'

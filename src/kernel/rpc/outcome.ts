@@ -134,7 +134,13 @@ function frames(stack: Term): readonly Term[] {
 /** How a remote call can fail. */
 export type RpcErrorCode = Extract<
   ErrorCode,
-  'ERR_CALL_EXIT' | 'ERR_NOCONNECTION' | 'ERR_RPC_EXCEPTION' | 'ERR_RPC_REFUSED' | 'ERR_RPC_UNDEF' | 'ERR_TIMEOUT'
+  | 'ERR_CALL_EXIT'
+  | 'ERR_NOCONNECTION'
+  | 'ERR_OVERLOADED'
+  | 'ERR_RPC_EXCEPTION'
+  | 'ERR_RPC_REFUSED'
+  | 'ERR_RPC_UNDEF'
+  | 'ERR_TIMEOUT'
 >
 
 /** The class of an Erlang exception: raised by `error(Reason)`, `exit(Reason)` or `throw(Value)`. */
@@ -164,6 +170,7 @@ export interface RpcTarget {
  * - `ERR_RPC_UNDEF`: the function does not exist, or is not exposed.
  * - `ERR_CALL_EXIT`: the process that ran the function was killed, with `reason`.
  * - `ERR_RPC_REFUSED`: the node did not run the function; `reason` is an atom such as `system_limit` or `notsup`.
+ * - `ERR_OVERLOADED`: the method did not run, because the queue of every provider was full.
  * - `ERR_NOCONNECTION`: the node cannot be reached, and `cause` is a `ConnectError` with the details; or the
  *   connection was lost during the call, and the function may have run.
  * - `ERR_TIMEOUT`: there was no result in time. The function may still be running; its result is dropped.

@@ -86,6 +86,10 @@ export class SimulatedAttempt implements Invocation {
     this.method = call.method
   }
 
+  isAbandoned(): boolean {
+    return this.isCanceled
+  }
+
   run(methods: MethodTable, receiver: object): unknown {
     return methods.apply(receiver, this.method, [this.call.item], this as never)
   }

@@ -1,0 +1,91 @@
+import type { Link } from '../link/link.ts'
+import type { NodeCore } from '../node/node-core.ts'
+import type { Atom } from '../term/index.ts'
+import { IdMap } from './id-map.ts'
+import type { CallTransport } from './transport.ts'
+import { ASK_TIME } from './wire.ts'
+
+/** A call that seems to have been under way for this long may instead show that the clocks have drifted. */
+const MAX_UNCHECKED_DELAY_MS = 100
+
+/** The calls from one node, for as long as its connection lasts. */
+export class CallerSession<Call> {
+  readonly core: NodeCore
+  readonly transport: CallTransport
+  readonly node: Atom
+  /** A canceled call stays here until its method returns, so that it still counts toward the limit. */
+  readonly calls = new IdMap<Call>()
+  /** How many of the calls are open streams. They have their own limit, so that they never block other calls. */
+  streams = 0
+  lastId = 0
+  /** Undefined for local calls. */
+  readonly #link: Link | undefined
+  /** The replies and new calls that wait for room on the connection, in order. */
+  readonly #backlog: (() => void)[] = []
+  /** This node's monotonic clock minus the caller's, plus at most the shortest delay of a message. */
+  #clockOffset: number
+  #askedTimeAt: number | undefined
+
+  constructor(core: NodeCore, transport: CallTransport, node: Atom) {
+    this.core = core
+    this.transport = transport
+    this.node = node
+    this.#link = core.peers.linkTo(node)
+    this.#clockOffset = node === core.self ? 0 : Number.POSITIVE_INFINITY
+  }
+
+  // Deadlines. A timeout that started on arrival would ignore the time that a call has spent in the sockets of a busy
+  // node, and wall clocks may disagree. So the session estimates the offset between the two monotonic clocks, as in
+  // Cristian's algorithm: every message gives an upper bound, and a round trip gives a lower bound.
+
+  /** Converts the time at which the caller made a call to this node's clock. */
+  toLocalTime(startedAt: number, now: number): number {
+    const offset = now - startedAt
+    if (offset < this.#clockOffset) this.#clockOffset = offset
+    else if (offset > this.#clockOffset + MAX_UNCHECKED_DELAY_MS) this.askTime()
+    return startedAt + this.#clockOffset
+  }
+
+  askTime(): void {
+    if (this.#askedTimeAt !== undefined || this.#link === undefined) return
+    this.#askedTimeAt = this.core.options.clock.now()
+    this.transport.notify(this.node, [ASK_TIME, 0])
+  }
+
+  /** Handles a `time` message. */
+  receiveTime(time: number): void {
+    if (this.#askedTimeAt === undefined) return
+    const [lowest, highest] = [this.#askedTimeAt - time, this.core.options.clock.now() - time]
+    if (this.#clockOffset < lowest || this.#clockOffset > highest) this.#clockOffset = highest
+    this.#askedTimeAt = undefined
+  }
+
+  // Backpressure
+
+  /** Whether replies must wait. Half of `limits.linkMax` is left to other senders, which cannot wait. */
+  get isCongested(): boolean {
+    const sender = this.#link?.send
+    return sender?.full === true && sender.queuedBytes > this.core.options.limits.linkMax / 2
+  }
+
+  /** Whether new calls must wait, so that they neither add to the waiting replies nor overtake earlier calls. */
+  get hasBacklog(): boolean {
+    return this.#backlog.length > 0
+  }
+
+  /** Calls `work`, which must not throw, when the connection has room or has closed. */
+  defer(work: () => void): void {
+    if (this.#backlog.push(work) === 1) void this.#flush()
+  }
+
+  async #flush(): Promise<void> {
+    while (this.#backlog.length > 0) {
+      const congested = this.transport.whenWritable(this.node)
+      if (congested !== undefined) await congested
+      else {
+        this.#backlog[0]?.()
+        this.#backlog.shift()
+      }
+    }
+  }
+}

@@ -1,0 +1,113 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { TsunagiError } from '../base/errors.ts'
+import { sharedAcrossCopies } from '../base/package-copies.ts'
+
+/**
+ * Values that travel with a call, such as a token or a request id, up to `limits.callMetaBytes`. Any node with the
+ * cookie can forge them. Augment this interface to type your fields.
+ */
+export interface CallMeta {
+  [field: string]: unknown
+}
+
+/** What both sides know about a call. */
+export interface CallInfo {
+  /** The name of the module or actor class. */
+  readonly module: string
+  /** Undefined in a call to a module. */
+  readonly actorId: string | undefined
+  readonly method: string
+  /** An interceptor can replace the arguments before it calls `next`. */
+  args: readonly unknown[]
+  /** An interceptor can set and delete fields before it calls `next`. */
+  readonly meta: CallMeta
+}
+
+/** The call that a provider is handling; see {@link currentCall}. */
+export interface CurrentCall extends CallInfo {
+  /** The calling node, as established by the connection that the call arrived on. */
+  readonly caller: string
+  /** Aborts when the result is no longer needed, because the caller gave up or disconnected. */
+  readonly signal: AbortSignal
+  /** When the call times out, in milliseconds since 1970. `Infinity` if that is unknown, and in an open stream. */
+  readonly deadline: number
+}
+
+/**
+ * Runs around each call. It must return the result of `next`, which continues the call, or throw.
+ *
+ * @example
+ * const authenticate: Interceptor = async (call, next) => {
+ *   call.meta.user = await verify(call.meta.token)
+ *   return next()
+ * }
+ */
+export type Interceptor<Call = CurrentCall> = <Result>(
+  call: Call,
+  next: () => Promise<Result>,
+) => Result | Promise<Result>
+
+/** A {@link CurrentCall}, with the members that applications do not see. */
+export interface ServedCall extends CurrentCall {
+  /** The time until the deadline, which does not depend on the wall clock. */
+  readonly remainingMs: number
+  readonly isCanceled: boolean
+  readonly isFinished: boolean
+  /** Whether the method's schema has accepted the arguments. If this is false, the method has not run. */
+  hasValidArgs: boolean | undefined
+}
+
+/** The async context of a call to a provider with the `context` option. */
+interface CallScope {
+  readonly call: ServedCall
+  /** Whether the code is meant to outlive the call, and so inherits only its `meta`. */
+  readonly isDetached: boolean
+}
+
+const shared = sharedAcrossCopies('current-call.v1', () => ({
+  /** The call whose code is on the stack. */
+  call: undefined as ServedCall | undefined,
+  /** Needs an opt-in, because before Node.js 24 a storage slows down every promise in the process. */
+  scopes: undefined as AsyncLocalStorage<CallScope> | undefined,
+}))
+
+/**
+ * Returns the call that the running method is handling. After an `await`, this needs the `context` option of `expose`
+ * or `hostActors`.
+ *
+ * @throws TsunagiError `ERR_UNSUPPORTED` outside a remote call, or after an `await` without that option
+ * @example
+ * async remove(id: string) {
+ *   const { caller } = currentCall()
+ *   await audit(`${caller} removes ${id}`)
+ * }
+ */
+export function currentCall(): CurrentCall {
+  const call = shared.call ?? currentScope()?.call
+  if (call !== undefined) return call
+  const message = 'currentCall() works only in a method that a proxy has called, before the first await'
+  throw new TsunagiError('ERR_UNSUPPORTED', `${message} unless expose or hostActors has the option \`context: true\``)
+}
+
+/** Sets the call for synchronous code. Returns the previous one, which the caller must restore. */
+export function swapCurrentCall(call: ServedCall | undefined): ServedCall | undefined {
+  const outer = shared.call
+  shared.call = call
+  return outer
+}
+
+/** The scope that a nested call inherits from. */
+export function currentScope(): CallScope | undefined {
+  return shared.scopes?.getStore()
+}
+
+export function runInScope<T>(call: ServedCall, work: () => T, isDetached = false): T {
+  shared.scopes ??= new AsyncLocalStorage()
+  return shared.scopes.run({ call, isDetached }, work)
+}
+
+/** Runs `work` without the deadline and the cancellation of the current call. */
+export function runDetached<T>(work: () => T): T {
+  const scope = currentScope()
+  return scope === undefined ? work() : runInScope(scope.call, work, true)
+}
