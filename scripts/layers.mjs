@@ -30,7 +30,7 @@ const LAYERS = {
   'engine-nats': { layers: ['base', 'term', 'pubsub', 'engine'], packages: ['@nats-io/*'] },
   'engine-database': {
     layers: ['base', 'term', 'engine'],
-    files: ['../../cluster/strategies/postgres-database.ts'],
+    files: ['../../cluster/strategies/postgres-database.ts', '../../cluster/strategies/postgres-client.ts'],
     packages: ['ioredis'],
   },
   'key-value': { layers: ['base', 'term', 'engine'], packages: [SCHEMA] },
@@ -63,7 +63,12 @@ const LAYERS = {
   config: { layers: ['base', 'term', 'cluster', ROOT] },
   cli: {
     layers: [...CORE, 'observe', 'serve', 'testing', 'config', 'elixir-client', ROOT],
-    files: ['../../engine-embedded/embedded-engine.ts', '../../engine-embedded/disk/*'],
+    files: [
+      '../../engine-embedded/embedded-engine.ts',
+      '../../engine-embedded/disk/*',
+      '../engine-database/postgres/schema.ts',
+      '../../engine-database/*/index.ts',
+    ],
     packages: ['commander', 'pino'],
   },
 }

@@ -11,6 +11,7 @@ type ReadUrl = (url: string) => Promise<StoreDefaults> | StoreDefaults
 const READERS: ReadonlyMap<string, ReadUrl> = new Map<string, ReadUrl>([
   ['postgres', readPostgresUrl],
   ['postgresql', readPostgresUrl],
+  ['ecto', readPostgresUrl],
   ['redis', readRedisUrl],
   ['rediss', readRedisUrl],
   ['nats', readNatsUrl],

@@ -186,6 +186,15 @@ export function createCommands(): Command[] {
           .option('--restart', 'discard an interrupted import and everything written since, instead of resuming it')
           .action(lazily(async () => (await import('./backup/backup.ts')).importStore)),
       )
+      .addCommand(
+        new Command('schema')
+          .description('Print the SQL that sets up, upgrades or repairs the tables of PostgreSQL stores.')
+          .option('--schema <name>', 'schema of the tables', 'tsunagi')
+          .option('--role <name>', 'also grant access to this role')
+          .addOption(jsonOption())
+          .action(lazily(async () => (await import('./store-schema.ts')).printSchema))
+          .addHelpText('after', example('tsunagi store schema --role shop')),
+      )
       .addHelpText('after', example(`tsunagi store put app@127.0.0.1 hello '<<"world">>' --cookie secret`)),
     remoteCommand('doctor', 'Find out why a node cannot be reached.', { timeout: 30_000 })
       .option('--as <name>', 'connect under this name, which must not be in use (default: random)')
@@ -258,6 +267,7 @@ function backupSubcommand(name: string, description: string, location: string): 
     .argument(location, 'name of a node that has the store open, or a postgres://, redis://, nats:// or file: URL')
     .argument('<file>', 'backup file')
     .option('--prefix <prefix>', 'with a Redis URL, the prefix of its keys (default: "tsunagi:")')
+    .option('--schema <name>', 'with a PostgreSQL URL, the schema option of its engine')
     .addHelpText('after', example(`tsunagi store ${name} app@127.0.0.1 shop.jsonl --cookie secret`))
   return withConnectionOptions(command, { timeout: 60_000 })
 }

@@ -65,7 +65,8 @@ function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers
   const url = items.find((item): item is string => typeof item === 'string' && item.includes('://'))
   if (url !== undefined) {
     const database = url.trim().replace(/^(["'])(.*)\1$/, '$2')
-    if (items.length === 1 && /^postgres(ql)?:\/\//.test(database)) return { peers: [redactUrl(database)], database }
+    if (items.length === 1 && /^(postgres|postgresql|ecto):\/\//.test(database))
+      return { peers: [redactUrl(database)], database }
     const option = given === undefined ? 'TSUNAGI_PEERS' : 'cluster.peers'
     throw new OptionError(option, redactUrl(url), 'host names or addresses, or a single postgres:// URL')
   }

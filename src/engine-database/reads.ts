@@ -47,7 +47,7 @@ export class Reads {
 
   /** See `RemoteValues.range`. */
   async range(range: KeyRange): Promise<EntryPage> {
-    const rows = await this.#page(async (connection) => connection.range?.(this.#session.ref.store, range) ?? [])
+    const rows = await this.#page((connection) => connection.range(this.#session.ref.store, range))
     const [page, last] = [liveEntries(this.reader, rows), rows.at(-1)?.key]
     if (page.length > 0 || last === undefined) return page
     return this.range(range.reverse ? { ...range, end: last } : { ...range, start: `${last}\0` })

@@ -1,17 +1,13 @@
 /** @module-tag long */
-import client from 'postgres'
 import { expect, it, vi } from 'vitest'
 import { postgres } from '../../src/engine-database/postgres/index.ts'
+import { runCommand } from '../cli/support.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
 import { describeTools } from '../support/tools.ts'
 import { startPgBouncer } from './pgbouncer.ts'
+import { connect } from './postgres-admin.ts'
 import { describeServer, openStores, POSTGRES, readyStores } from './servers.ts'
 import { EVENTUALLY, Workload } from './workload.ts'
-
-function connect(url: string) {
-  const sql = client(url, { max: 2, fetch_types: false, onnotice() {} })
-  return Object.assign(sql, { [Symbol.asyncDispose]: () => sql.end({ timeout: 0 }) })
-}
 
 describeServer(POSTGRES, 'the driver', (server) => {
   it('explains missing privileges without the password, and recovers once they are granted', async () => {
@@ -29,10 +25,7 @@ describeServer(POSTGRES, 'the driver', (server) => {
     await expect(store.put('k', 1)).rejects.toMatchObject(refusal)
     expect(JSON.stringify([nodes.warnings, store.status])).not.toContain('hunter2')
 
-    // Another role creates the tables, and this one gets only the privileges that the manual lists.
-    await using _owner = await readyStores([postgres(server().url)])
-    await sql`grant select, insert, update, delete on all tables in schema public to shop`
-    await sql`grant usage on sequence tsunagi_versions to shop`
+    await sql.unsafe((await runCommand(['store', 'schema', '--role', 'shop'])).text)
     await store.ready({ timeout: Number.POSITIVE_INFINITY })
     expect(await store.lock('job', () => store.increment('n'))).toBe(1)
   })
@@ -75,6 +68,46 @@ describeServer(POSTGRES, 'the driver', (server) => {
     })
     await blocked
     expect(await b.getMany(['blocked', 'free'])).toEqual([2, 1])
+  })
+
+  it.for([0, 5000])('delivers commits in order although a later one finishes first, %i versions apart', async (gap) => {
+    await using sql = connect(server().url)
+    await using nodes = await readyStores(
+      [0, 1, 2].map(() => postgres(server().url)),
+      { keep: 'all', lease: 120_000 },
+    )
+    const [a, b, reader] = nodes.stores
+    await a.put('first', 1)
+    await reader.get('first', { consistent: 'strict' })
+    const seen: string[] = []
+    reader.on('change', ({ key }) => seen.push(key))
+    const waitFor = (count: number) =>
+      vi.waitUntil(async () => (await sql`select from pg_locks where not granted`).length >= count, EVENTUALLY)
+
+    const { puts } = await sql.begin(async (transaction) => {
+      await transaction`select from tsunagi_entries where store = ${a.name} and id = 'first' for update`
+      const first = a.put('first', 2)
+      await waitFor(1)
+      await sql`select count(nextval('tsunagi_versions')) from generate_series(1, ${gap})`
+      const second = b.put('second', 2)
+      // The second put has committed, and all three nodes wait for the first one before they read it.
+      await waitFor(4)
+      expect(await sql`select from tsunagi_entries where store = ${a.name} and id = 'second'`).toHaveLength(1)
+      return { puts: [first, second] }
+    })
+    await Promise.all(puts)
+    await expect.poll(() => seen, EVENTUALLY).toEqual(['first', 'second'])
+  })
+
+  it('moves its receipt to new keys, so that an open transaction cannot pile up versions of one row', async () => {
+    await using sql = connect(server().url)
+    await using nodes = await readyStores([postgres(server().url)])
+    const [store] = nodes.stores
+    for (let i = 0; i < 100; i++) await store.put(`k${i}`, i)
+
+    const rows = await sql`select bucket > 2 as moved, s.last_commit = 0 as untouched
+      from tsunagi_receipts join tsunagi_sessions s using (store, joined) where store = ${store.name}`
+    expect([...rows]).toEqual([{ moved: true, untouched: true }])
   })
 
   it('leaves no expired values, change log or sessions behind', async () => {
@@ -126,6 +159,20 @@ describeServer(POSTGRES, 'the driver', (server) => {
   })
 
   describeTools('behind PgBouncer in transaction mode', ['pgbouncer'], () => {
+    it('serves more stores than it has connections', async () => {
+      await using pooler = await startPgBouncer(server().port)
+      const engine = postgres(`${pooler.url}?pgbouncer=true`, { schema: 'pooled' })
+      await using nodes = await readyStores([engine], { lease: 120_000 })
+      const use = async (name: string): Promise<void> => {
+        const store = nodes.cluster.nodes[0].store({ name, engine, keep: 'none', lease: 120_000 })
+        for (let i = 0; i < 30; i++) {
+          await store.put('k', i, { timeout: 25_000 })
+          expect(await store.get('k', { timeout: 25_000 })).toBe(i)
+        }
+      }
+      await Promise.all(Array.from('abcdefghij', use))
+    })
+
     it('applies every write once, never has two lock holders, and delivers changes', async () => {
       await using pooler = await startPgBouncer(server().port)
       await using nodes = await readyStores([0, 1, 2].map(() => postgres(pooler.url)))

@@ -4,7 +4,10 @@ import { remoteSteps } from '../../backup/backup-server.ts'
 import { type BackupSteps, localSteps } from '../../backup/backup-steps.ts'
 import { visitorName } from '../../base/node-name.ts'
 import { redactUrl } from '../../base/redact.ts'
+import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
+import type { StoreDefaults } from '../../store/store-defaults.ts'
 import type { EngineFactory } from '../../engine/engine.ts'
+import { postgres } from '../../engine-database/postgres/index.ts'
 import { redis } from '../../engine-database/redis/index.ts'
 import { mesh } from '../../engine-embedded/embedded-engine.ts'
 import { storeInternals } from '../../store/store.ts'
@@ -22,6 +25,8 @@ export interface TargetOptions extends CliNodeOptions {
   readonly as?: string | undefined
   /** The `prefix` option of the Redis engine. */
   readonly prefix?: string | undefined
+  /** The `schema` option of the PostgreSQL engine. */
+  readonly schema?: string | undefined
   /** Set by an export: a path at which a copy of a store's directory can be kept temporarily. */
   readonly scratch?: string
 }
@@ -31,7 +36,7 @@ type Action<T> = (steps: BackupSteps, location: string) => Promise<T>
 
 /** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
 export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
-  const { as: name, prefix, scratch, store, timeout } = options
+  const { as: name, prefix, schema, scratch, store, timeout } = options
   if (!/[@:]/.test(target)) {
     throw new UsageError(`${target} is neither a node name nor a URL`, `For a directory, write file:${target}`)
   }
@@ -40,6 +45,9 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
       '--prefix applies only to a Redis URL',
       'It is the `prefix` option of redis(), not a key filter',
     )
+  }
+  if (schema !== undefined && !POSTGRES_URL.test(target)) {
+    throw new UsageError('--schema applies only to a PostgreSQL URL', 'It is the `schema` option of postgres()')
   }
 
   // A node name has no colon before its `@`.
@@ -53,8 +61,7 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
     )
   }
 
-  const { engine = mesh(), directory: path } =
-    prefix === undefined ? await readStoreUrl(target, 'the store URL') : { engine: redis(target, { prefix }) }
+  const { engine = mesh(), directory: path } = await readTarget(target, options)
   const open = (location: string, directory?: string): Promise<T> =>
     withOwnStore(engine, { name: store, ...(directory && { directory }) }, timeout, (it) => action(it, location))
   if (path === undefined) return await open(redactUrl(target))
@@ -96,4 +103,10 @@ async function withOwnStore<T>(
   } finally {
     await node.close()
   }
+}
+
+async function readTarget(url: string, { prefix, schema }: TargetOptions): Promise<StoreDefaults> {
+  if (prefix !== undefined) return { engine: redis(url, { prefix }) }
+  if (schema !== undefined) return { engine: postgres(url, { schema }) }
+  return await readStoreUrl(url, 'the store URL')
 }

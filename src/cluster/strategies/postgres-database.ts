@@ -1,15 +1,13 @@
-import { lookup } from 'node:dns/promises'
 import { readFile, stat } from 'node:fs/promises'
-import { connect, isIP, isIPv6, type Socket } from 'node:net'
+import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
 import type { ConnectionOptions } from 'node:tls'
-import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import { TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
-import { loadOptional } from '../../base/optional-package.ts'
 import { withoutUndefined } from '../../base/options.ts'
-import { abortable, addAbortCallback } from '../../base/wait.ts'
-import type { StrategyContext } from '../strategy.ts'
-import { staggeredRace } from './staggered-race.ts'
+
+/** The beginning of a PostgreSQL URL. Ecto has its own scheme. */
+export const POSTGRES_URL = /^(?:postgres|postgresql|ecto):\/\//
 
 /** A URL, or options for the `postgres` package. */
 export type Connection = string | { readonly [option: string]: unknown } | undefined
@@ -33,10 +31,14 @@ export interface Database {
   readonly hosts: readonly DatabaseHost[]
   /** Options for the `postgres` package, excluding the host. */
   readonly options: Readonly<Record<string, unknown>>
+  /** Whether a server that refuses TLS is tried without it. */
+  readonly isTlsOptional: boolean
+  /** Whether a primary whose transactions are read-only is skipped. */
+  readonly mustBeWritable: boolean
   /** Names of settings that are ignored. */
   readonly ignored: readonly string[]
   /** Settings for the connections that do not listen. By default there is one, without prepared statements. */
-  readonly pool?: { readonly max: number; readonly prepare: boolean }
+  readonly pool?: { readonly max: number; readonly prepare: boolean; readonly max_pipeline: number }
 }
 
 /** The libpq and `postgres` package environment variables for each setting. The first one that is set wins. */
@@ -64,11 +66,13 @@ const ENVIRONMENT: Readonly<Record<string, readonly string[]>> = {
   requirepeer: ['PGREQUIREPEER'],
   sslcrl: ['PGSSLCRL'],
   sslcrldir: ['PGSSLCRLDIR'],
+  sslcertmode: ['PGSSLCERTMODE'],
+  gssencmode: ['PGGSSENCMODE'],
   service: ['PGSERVICE'],
 }
 
 /** Security settings that the `postgres` package does not support. Ignoring them would be unsafe, so they fail. */
-const UNSUPPORTED_SETTINGS = ['require_auth', 'requirepeer', 'sslcrl', 'sslcrldir']
+const UNSUPPORTED_SETTINGS = /^(requirepeer|sslcrl|sslcrldir)(?==)|^(gssencmode|sslcertmode)=require$/
 
 /**
  * libpq settings that the package does not support, and the package's pool settings, which are irrelevant for two
@@ -76,11 +80,32 @@ const UNSUPPORTED_SETTINGS = ['require_auth', 'requirepeer', 'sslcrl', 'sslcrldi
  */
 const IGNORED_SETTINGS = [
   ...['service', 'servicefile', 'client_encoding', 'replication', 'load_balance_hosts', 'tcp_user_timeout'],
-  ...['keepalives_interval', 'keepalives_count', 'sslcompression', 'sslcertmode', 'sslsni', 'sslkeylogfile'],
+  ...['keepalives_interval', 'keepalives_count', 'sslcompression', 'sslsni', 'sslkeylogfile'],
   ...['gssencmode', 'gssdelegation', 'gsslib', 'krbsrvname', 'min_protocol_version', 'max_protocol_version'],
   ...['max', 'idle_timeout', 'max_lifetime', 'max_pipeline', 'backoff', 'prepare', 'debug', 'fetch_types'],
-  'publications',
+  ...['publications', 'min', 'queue_timeout', 'cancel_timeout'],
 ]
+
+/**
+ * The settings of clients that share the URL: Prisma, Ecto, and then `pg` and hosting providers. Prisma's `schema` is
+ * where the application's tables are, so it says nothing about ours.
+ */
+const FOREIGN_SETTINGS = [
+  ...['schema', 'pgbouncer', 'connection_limit', 'pool_timeout', 'socket_timeout', 'statement_cache_size'],
+  ...['max_connection_lifetime', 'max_idle_connection_lifetime'],
+  ...['pool', 'pool_size', 'pool_count', 'timeout', 'queue_target', 'queue_interval', 'idle_interval'],
+  ...['uselibpqcompat', 'query_timeout', 'supa', 'workaround', 'pool_mode'],
+]
+
+/** `no-verify` and the boolean aliases come from the `pg` package and Ecto. */
+const SSL_MODES = ['disable', 'prefer', 'no-verify', 'require', 'verify-ca', 'verify-full']
+const SSL_MODE_ALIASES: Readonly<Record<string, string>> = {
+  allow: 'prefer',
+  false: 'disable',
+  0: 'disable',
+  true: 'verify-full',
+  1: 'verify-full',
+}
 
 const TARGETS = ['any', 'read-write', 'primary', 'prefer-standby']
 
@@ -100,7 +125,8 @@ export async function readDatabase(connection: Connection, env = process.env): P
   const { host, hostname, port, path, user, username, pass, password, database, db, target_session_attrs, ...own } =
     typeof connection === 'object' ? connection : {}
 
-  const refused = UNSUPPORTED_SETTINGS.find((name) => settings.has(name))
+  for (const name of FOREIGN_SETTINGS) settings.delete(name)
+  const refused = [...settings].map((setting) => UNSUPPORTED_SETTINGS.exec(setting.join('='))?.[0]).find(Boolean)
   if (refused !== undefined) throw invalidConnection(`the postgres package does not support ${refused}`)
   const target = target_session_attrs ?? take(settings, 'target_session_attrs') ?? 'any'
   if (!TARGETS.includes(target as string)) {
@@ -123,7 +149,7 @@ export async function readDatabase(connection: Connection, env = process.env): P
   const file = take(settings, 'passfile') ?? homeFile('.pgpass')
   const passwords = login.pass === undefined && file !== undefined ? await readPasswords(file) : []
 
-  const ssl = await resolveTls(settings)
+  const { ssl, isOptional } = await resolveTls(settings)
   const idle = seconds(settings, 'keepalives_idle')
   const keepAlive = seconds(settings, 'keep_alive') ?? idle ?? 60
   const ignored = IGNORED_SETTINGS.filter((name) => settings.delete(name))
@@ -138,6 +164,8 @@ export async function readDatabase(connection: Connection, env = process.env): P
     options: {
       ...login,
       ssl,
+      channel_binding: take(settings, 'channel_binding'),
+      require_auth: take(settings, 'require_auth'),
       sslnegotiation: take(settings, 'sslnegotiation'),
       connect_timeout: seconds(settings, 'connect_timeout') ?? 10,
       keep_alive: take(settings, 'keepalives') === '0' ? 0 : keepAlive,
@@ -148,13 +176,15 @@ export async function readDatabase(connection: Connection, env = process.env): P
         ...(own.connection as object | undefined),
       },
     },
+    isTlsOptional: 'ssl' in own ? own.ssl === 'prefer' : isOptional,
+    mustBeWritable: target === 'read-write',
     ignored,
   }
 }
 
 /** @throws TsunagiError */
 function parseUrl(url: string): [string, string][] {
-  const parts = /^postgres(?:ql)?:\/\/(?:([^/?]*)@)?([^/?]*)(?:\/([^?]*))?(?:\?(.*))?$/s.exec(url) ?? []
+  const parts = /^\w+:\/\/(?:([^/?]*)@)?([^/?]*)(?:\/([^?]*))?(?:\?(.*))?$/s.exec(url) ?? []
   const [login = '', host = '', dbname = '', query = ''] = parts.slice(1)
   const [user = '', password = ''] = login.split(/:(.*)/s)
   try {
@@ -237,31 +267,47 @@ function osUserName(): string | undefined {
 }
 
 /** Builds the `postgres` package's `ssl` option. @throws TsunagiError */
-async function resolveTls(settings: Settings): Promise<ConnectionOptions | 'prefer' | false> {
-  const [ca, cert, key] = ['sslrootcert', 'sslcert', 'sslkey'].map((name) => take(settings, name))
-  const passphrase = take(settings, 'sslpassword')
-  const minVersion = take(settings, 'ssl_min_protocol_version')
-  const maxVersion = take(settings, 'ssl_max_protocol_version')
+async function resolveTls(
+  settings: Settings,
+): Promise<{ ssl: ConnectionOptions | 'prefer' | false; isOptional: boolean }> {
+  const [root, sslcert, key, pfx] = ['sslrootcert', 'sslcert', 'sslkey', 'sslidentity'].map((name) =>
+    take(settings, name),
+  )
+  // For Prisma, `sslcert` is the CA, and `sslidentity` holds the client's certificate and key.
+  const [ca, cert] = key === undefined ? [root ?? sslcert] : [root, sslcert]
+  const identity = take(settings, 'sslcertmode') === 'disable' ? {} : { cert, key, pfx }
+  const given: Record<string, unknown> = withoutUndefined({
+    passphrase: take(settings, 'sslpassword'),
+    minVersion: take(settings, 'ssl_min_protocol_version'),
+    maxVersion: take(settings, 'ssl_max_protocol_version'),
+  })
 
-  const given = take(settings, 'sslmode') ?? (ca === 'system' ? 'verify-full' : 'prefer')
-  // The package lacks channel binding, so verify the certificate instead, which also prevents man-in-the-middle
-  // attacks.
-  const mode = take(settings, 'channel_binding') === 'require' ? 'verify-full' : given
-  if (mode === 'disable' || mode === 'false') return false
-  if (mode === 'allow' || mode === 'prefer') return 'prefer'
-  // `no-verify` is specific to the `pg` package, which often shares the same URL.
-  if (!['no-verify', 'require', 'verify-ca', 'verify-full', 'true'].includes(mode))
-    throw invalidConnection('unknown sslmode')
-
-  const files = Object.entries({ ca: ca === 'system' ? undefined : ca, cert, key })
-  const read = files.map(async ([name, file]) => (file === undefined ? [] : [[name, await readFile(file)]]))
-  return {
-    ...Object.fromEntries((await Promise.all(read)).flat()),
-    ...withoutUndefined({ passphrase, minVersion, maxVersion }),
-    // When a CA is given, `require` verifies the certificate chain but not the host name.
-    rejectUnauthorized: mode !== 'no-verify' && (mode !== 'require' || ca !== undefined),
-    ...(mode === 'require' || mode === 'verify-ca' ? { checkServerIdentity: () => undefined } : {}),
+  const mode = resolveSslMode(settings, ca === 'system' ? 'verify-full' : 'prefer')
+  if (mode === 'disable') return { ssl: false, isOptional: false }
+  for (const [name, file] of Object.entries({ ca: ca === 'system' ? undefined : ca, ...identity })) {
+    if (file !== undefined) given[name] = await readFile(file)
   }
+
+  const isOptional = mode === 'prefer'
+  if (isOptional && ca === undefined && Object.keys(given).length === 0) return { ssl: 'prefer', isOptional }
+  // When a CA is given, `prefer` and `require` verify the certificate chain but not the host name.
+  const rejectUnauthorized = mode.startsWith('verify') || (mode !== 'no-verify' && ca !== undefined)
+  const anyName = mode === 'verify-full' ? {} : { checkServerIdentity: () => undefined }
+  return { ssl: { ...given, rejectUnauthorized, ...anyName }, isOptional }
+}
+
+/** Combines `sslmode` with the settings that make it stricter. @throws TsunagiError */
+function resolveSslMode(settings: Settings, fallback: string): string {
+  const written = take(settings, 'sslmode') ?? fallback
+  const mode = SSL_MODE_ALIASES[written] ?? written
+  const accept = take(settings, 'sslaccept')
+  const binding = settings.get('channel_binding')
+  if (!SSL_MODES.includes(mode)) throw invalidConnection('unknown sslmode')
+  if (![undefined, 'strict', 'accept_invalid_certs'].includes(accept)) throw invalidConnection('unknown sslaccept')
+  if (![undefined, 'disable', 'prefer', 'require'].includes(binding)) throw invalidConnection('unknown channel_binding')
+
+  if (accept === 'strict' && mode !== 'disable') return 'verify-full'
+  return binding === 'require' && (mode === 'disable' || mode === 'prefer') ? 'require' : mode
 }
 
 /**
@@ -281,240 +327,4 @@ async function readPasswords(file: string): Promise<string[][] | undefined> {
 
 function invalidConnection(what: string): TsunagiError {
   return new TsunagiError('ERR_DISCOVERY', `the connection option: ${what}`)
-}
-
-/** Receives events from a {@link NotifyClient}. */
-export interface NotifyListener {
-  onPayload(payload: string): void
-  /** The connection for notifications has closed. */
-  onClose(): void
-}
-
-/**
- * The subset of the `postgres` client that is used here. Referring to the package's own type would break type checking
- * in projects that don't have it installed.
- */
-export interface Sql {
-  readonly options: object
-  unsafe(text: string, parameters?: readonly unknown[], options?: { prepare: boolean }): { values(): Promise<SqlRows> }
-  listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
-  notify(channel: string, payload: string): Promise<unknown>
-  end(options: { readonly timeout: number }): Promise<void>
-}
-
-/** A query's rows, and the process ID that the server announced for their connection. */
-type SqlRows = readonly (readonly unknown[])[] & { readonly state: { readonly pid: number } }
-
-/** How long to wait for a server before also trying the next one. */
-const HEAD_START_MS = 1000
-
-/**
- * Connects to the primary server. Like libpq, it tries the servers in order, and each IP address of a host name
- * separately. A slow attempt keeps running while the next one starts.
- *
- * @throws TsunagiError, or the signal's reason
- */
-export async function openNotifyClient(
-  { hosts, options: settings, pool }: Database,
-  channels: readonly string[],
-  listener: NotifyListener,
-  { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
-): Promise<NotifyClient> {
-  const { default: postgres } = await loadOptional('postgres', 'a PostgreSQL connection', () => import('postgres'))
-  // A pooler may not support prepared statements.
-  const options: Database['options'] = { ...settings, max: 1, prepare: false, ...pool }
-  const servers =
-    options.socket === undefined ? await abortable(Promise.all(hosts.map(resolveAddresses)), signal) : [hosts]
-
-  try {
-    return await staggeredRace(servers.flat(), { headStart: HEAD_START_MS, clock, signal }, async (server, limit) => {
-      const open = (given: Database['options']) => NotifyClient.open(postgres, server, given, channels, listener, limit)
-      try {
-        return await open(options)
-      } catch (error) {
-        if (options.ssl !== 'prefer' || !REFUSED_WITH_TLS.test((error as NodeJS.ErrnoException).code ?? '')) throw error
-        // Fall back to plaintext, as libpq does. If that fails too, report both errors: either may be the useful one.
-        return await open({ ...options, ssl: false }).catch((second) => {
-          throw new AggregateError([error, second], 'with and without TLS')
-        })
-      }
-    })
-  } catch (error) {
-    signal.throwIfAborted()
-    throw toDiscoveryError(error)
-  }
-}
-
-/** The TLS handshake failed, or (28000) the server has no rule that allows this connection with TLS. */
-const REFUSED_WITH_TLS = /^(28000|ECONNRESET|EPROTO|ERR_SSL|ERR_TLS)/
-
-/** Resolves a host to its IP addresses, each of which may be a different server. */
-async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
-  if (server.path !== undefined || server.address !== undefined || isIP(server.host) !== 0) return [server]
-  // If there are none, the connection attempt reports the error.
-  const found = await lookup(server.host, { all: true }).catch(() => [])
-  return found.length === 0 ? [server] : found.map(({ address }) => ({ ...server, address }))
-}
-
-/** The SQLSTATE with which a standby rejects `LISTEN`. */
-const READ_ONLY_TRANSACTION = '25006'
-
-/**
- * Creates a client that sends no internal queries. The package does not handle their rejection, so a connection that
- * closed during one would crash the process. With `target_session_attrs` it sends one to servers before PostgreSQL 14.
- */
-function createClient(postgres: (options: object) => Sql, given: object): Sql {
-  // Only parsed options can turn the setting off, because the package falls back to PGTARGETSESSIONATTRS.
-  const { options } = postgres({ ...given, target_session_attrs: 'primary', fetch_types: false })
-  return postgres({ ...options, target_session_attrs: null })
-}
-
-/**
- * Two connections to one server, as in libcluster_postgres. One listens, and is reconnected by the package when it
- * drops. The other sends notifications.
- */
-export class NotifyClient {
-  readonly #server: DatabaseHost
-  readonly #sockets = new Set<Socket>()
-  #sql: Sql | undefined
-  #state: 'opening' | 'open' | 'closed' = 'opening'
-
-  private constructor(server: DatabaseHost) {
-    this.#server = server
-  }
-
-  /**
-   * Resolves once the client is listening on all `channels`. The client closes when the signal aborts.
-   *
-   * @throws Error, or the signal's reason
-   */
-  static async open(
-    postgres: (options: object) => Sql,
-    server: DatabaseHost,
-    options: Database['options'],
-    channels: readonly string[],
-    listener: NotifyListener,
-    signal: AbortSignal,
-  ): Promise<NotifyClient> {
-    signal.throwIfAborted()
-    const client = new NotifyClient(server)
-    addAbortCallback(signal, () => void client.close())
-
-    try {
-      const sql = createClient(postgres, client.#options(options, listener))
-      client.#sql = sql
-      const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
-      await abortable(Promise.all(listening), signal)
-      client.#state = 'open'
-      return client
-    } catch (error) {
-      await client.close()
-      const { host, port } = server
-      if ((error as { code?: string }).code !== READ_ONLY_TRANSACTION) throw error
-      throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is a standby, which supports neither LISTEN nor NOTIFY`)
-    }
-  }
-
-  /** The client of the connections that do not listen. */
-  get sql(): Sql {
-    return this.#sql as Sql
-  }
-
-  /** @throws TsunagiError */
-  async notify(channel: string, payload: string): Promise<void> {
-    try {
-      await this.sql.notify(channel, payload)
-    } catch (error) {
-      throw toDiscoveryError(error)
-    }
-  }
-
-  /** Closes both connections, even if they hang. The package may leave a queued request unsettled. */
-  async close(): Promise<void> {
-    if (this.#state === 'closed') return
-    this.#state = 'closed'
-    await this.#sql?.end({ timeout: 0 }).catch(() => {
-      // The sockets are destroyed below either way.
-    })
-    // Otherwise the package would keep waiting for an unresponsive server.
-    for (const socket of this.#sockets) destroyWithTls(socket)
-  }
-
-  #options(given: Database['options'], listener: NotifyListener): object {
-    const { host, port, path, password } = this.#server
-    return {
-      ...given,
-      ...(password === undefined ? {} : { pass: password }),
-      host: [host],
-      port: [port],
-      ...(path === undefined ? {} : { path, ssl: false }),
-      // The connections are permanent.
-      idle_timeout: null,
-      max_lifetime: null,
-      // By default, the package prints notices.
-      onnotice: () => {},
-      onclose: () => {
-        if (this.#state === 'open') listener.onClose()
-      },
-      socket: (target: unknown) => this.#connect(target, given.socket),
-    }
-  }
-
-  /**
-   * Opens a socket as the package would, but keeps a reference so that {@link close} can destroy it. Like the package,
-   * it returns before the socket has connected.
-   */
-  async #connect(target: unknown, own: unknown): Promise<Socket> {
-    if (this.#state === 'closed') throw new TsunagiError('ERR_CLOSED', 'the strategy has been closed')
-    for (const socket of this.#sockets) {
-      if (!socket.destroyed) continue
-      // Without this error, the package would reconnect immediately in an endless loop.
-      if (this.#state === 'opening') throw new TsunagiError('ERR_DISCOVERY', 'the server closed the connection')
-      this.#sockets.delete(socket)
-    }
-
-    const socket = typeof own === 'function' ? ((await own(target)) as Socket) : this.#dial()
-    this.#sockets.add(socket)
-    if ((this.#state as string) !== 'closed') return socket
-    socket.destroy()
-    throw new TsunagiError('ERR_CLOSED', 'the strategy has been closed')
-  }
-
-  #dial(): Socket {
-    const { host, port, address = host, path } = this.#server
-    const socket = connect(path === undefined ? { host: address, port } : { path })
-    // The package verifies the certificate against `host`, and uses both in its errors.
-    return Object.assign(
-      socket.on('error', () => {}),
-      { host, port },
-    )
-  }
-}
-
-/**
- * Destroys a socket, starting with the TLS socket that the package may have wrapped around it. Otherwise a pending TLS
- * write would fail after the package has removed its `error` listener, and crash the process.
- */
-function destroyWithTls(socket: Socket): void {
-  // The package does not expose the TLS socket, which destroys itself on this event.
-  if (!socket.destroyed) socket.emit('close', false)
-  // That event also makes the package remove all listeners, and fails any write that is waiting for the connection.
-  socket.on('error', () => {}).destroy()
-}
-
-/**
- * Converts a driver error to a TsunagiError. The package attaches the query to its errors, including the channel name,
- * which may be the cookie. To avoid leaking it, the `cause` is a copy with only the message and code.
- */
-function toDiscoveryError(error: unknown): Error {
-  if (error instanceof TsunagiError) return error
-  const { code: ownCode, message, errors } = error as { code?: string; message?: string; errors?: readonly Error[] }
-  // If several servers failed, there are several errors. A code that they all share is kept.
-  const parts = errors?.map(toDiscoveryError)
-  const text =
-    parts === undefined ? message || ownCode || String(error) : [...new Set(parts.map(errorMessage))].join('; ')
-  const codes = new Set(parts?.map(({ cause }) => (cause as NodeJS.ErrnoException | undefined)?.code))
-  const code = ownCode ?? (codes.size === 1 ? [...codes][0] : undefined)
-  const cause = Object.assign(new Error(text), code === undefined ? {} : { code })
-  return new TsunagiError('ERR_DISCOVERY', text, { cause })
 }

@@ -1,252 +1,127 @@
-import { FORMAT_VERSION, PAGE_ROWS, SESSION_RETENTION_MS } from '../driver.ts'
+import { OptionError } from '../../base/errors.ts'
+import { FORMAT_VERSION } from '../driver.ts'
+import { COMMIT_FUNCTION, HEARTBEAT_FUNCTION } from './functions.ts'
+import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 
-/** The server's time in milliseconds. */
-export const NOW = `(date_part('epoch', clock_timestamp()) * 1000)::bigint`
+export const DEFAULT_SCHEMA = 'tsunagi'
 
-/** Cached plans must keep using the indexes, even if they were made while the tables were empty. */
-const FUNCTION_SETTINGS = 'set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan'
-
-/**
- * The most common commit, one unconditional put that no node follows, as a plain statement: it costs half as much as
- * `tsunagi_commit`. It returns the version, or no row if that function is needed. The statement's snapshot predates its
- * locks, but the session's row is checked again if another transaction has updated it.
- */
-export const SINGLE_PUT = `
-  with claimed as (
-    update tsunagi_sessions set last_commit = $4, last_results = (base + nextval('tsunagi_versions'))::text || ','
-    where store = $1 and id = $2 and joined = $3 and last_commit < $4 and is_live and not has_watchers
-      and server_start = pg_postmaster_start_time()
-      and pg_advisory_xact_lock_shared(hashtext($1), 0)::text || pg_advisory_xact_lock(hashtext($1), $5)::text = ''
-    returning rtrim(last_results, ',')::bigint as version, ${NOW} + $8 as stale_at)
-  insert into tsunagi_entries select $1, $6, null, version, $7, stale_at, stale_at + $9 from claimed
-  on conflict (store, id) do update set version = excluded.version, value = excluded.value,
-    stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = null
-  returning version`
-
-/**
- * Creates the tables and functions, unless another node has just done so. A change requires a new format version.
- *
- * Transactions take advisory locks in this order, each identified by the hash of the store's name and a number:
- *
- * - 0, the store. Commits share it. It is exclusive for large batches, for expiry, and for changes to subscriptions, so
- *   that a commit always knows whether someone follows its keys.
- * - 3 and above, the hashes of a commit's keys. Commits of different keys therefore run in parallel.
- * - 1, the change log. Only commits of followed keys take it, so that they become visible in the order of their versions.
- *
- * Lock 2 is never waited for. Its holder trims the log.
- */
-export const SCHEMA = `do $schema$ begin
-perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
-if exists (select from pg_tables where schemaname = current_schema and tablename = 'tsunagi_format') then return; end if;
-
-create table tsunagi_format (version integer primary key);
-insert into tsunagi_format values (${FORMAT_VERSION});
-create sequence tsunagi_versions;
-
-create table tsunagi_stores (
+/** The statements that create the tables of format 1, by name. Only installations since 0.5.0 have `installed_at`. */
+export const TABLES = {
+  tsunagi_format: 'create table tsunagi_format (version integer primary key, installed_at timestamptz default now());',
+  tsunagi_stores: `create table tsunagi_stores (
   store text collate "C" primary key, id uuid not null default gen_random_uuid(), base bigint not null,
-  server_start timestamptz not null);
-
-create table tsunagi_entries (
+  server_start timestamptz not null);`,
+  tsunagi_entries: `create table tsunagi_entries (
   store text collate "C", id bytea, long_key bytea, version bigint not null, value bytea not null,
   stale_at bigint, expires_at bigint, owner bigint, primary key (store, id));
 create index on tsunagi_entries (store, expires_at) where expires_at is not null;
-create index on tsunagi_entries (store, owner) where owner is not null;
-
-create table tsunagi_changes (
+create index on tsunagi_entries (store, owner) where owner is not null;`,
+  tsunagi_changes: `create table tsunagi_changes (
   store text collate "C", version bigint, ordinal integer, id bytea not null, long_key bytea, value bytea,
-  stale_at bigint, expires_at bigint, owner bigint, primary key (store, version, ordinal));
-
-create table tsunagi_sessions (
+  stale_at bigint, expires_at bigint, owner bigint, primary key (store, version, ordinal));`,
+  tsunagi_sessions: `create table tsunagi_sessions (
   store text collate "C", id bigint, joined bigint not null, channel text, is_live boolean not null,
   deadline bigint not null, heartbeat bigint not null, log_cursor bigint not null, prefixes bytea[] not null,
   subscribed bigint not null, last_commit bigint not null default 0, last_results text,
   -- Copies of the store's state, so that a commit reads only this row.
   base bigint, server_start timestamptz, has_watchers boolean, primary key (store, id)
-) with (fillfactor = 20);
+) with (fillfactor = 20);`,
+}
 
-create type tsunagi_step as (
-  op "char", id bytea, long_key bytea, value bytea, number bigint, ttl bigint, stale bigint, is_ephemeral boolean);
+/** Everything that a store cannot work without. */
+export const REQUIRED_OBJECTS = {
+  ...TABLES,
+  tsunagi_versions: 'create sequence tsunagi_versions;',
+  tsunagi_step: `create type tsunagi_step as (
+  op "char", id bytea, long_key bytea, value bytea, number bigint, ttl bigint, stale bigint, is_ephemeral boolean);`,
+  tsunagi_commit: COMMIT_FUNCTION,
+  tsunagi_heartbeat: HEARTBEAT_FUNCTION,
+}
 
-create function tsunagi_commit(
-  p_store text, p_session bigint, p_joined bigint, p_serial bigint, p_steps tsunagi_step[], p_key_locks integer[],
-  p_is_shared boolean
-) returns text language plpgsql ${FUNCTION_SETTINGS} as $$
+export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS }
+
+const TABLE_PRIVILEGES = 'select, insert, update, delete'
+const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`
+
+/** Returns the SQL that creates whatever is missing in a schema, in one transaction. */
+export function setupSql(schema: string): string {
+  const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
+  return `do $setup$
 declare
-  store_lock integer := hashtext(p_store);
-  key_lock integer; ignored text; state record; woken bigint[]; is_logged boolean := p_is_shared;
-  now_ms bigint; step tsunagi_step; next_version bigint; is_skipped boolean; is_live boolean; total bigint;
-  old_row tsunagi_entries; new_row tsunagi_entries; result text; results text[] := '{}';
+  original_path text := current_setting('search_path'); home oid; existing name[]; item record;
 begin
-  -- An assignment is cheaper than PERFORM, which starts the executor.
-  if p_key_locks is null then ignored := pg_advisory_xact_lock(store_lock, 0);
-  else
-    ignored := pg_advisory_xact_lock_shared(store_lock, 0);
-    foreach key_lock in array p_key_locks loop ignored := pg_advisory_xact_lock(store_lock, key_lock); end loop;
-  end if;
+perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
+if not exists (select from pg_namespace where nspname = ${literal(schema)}) then create schema ${identifier(schema)}; end if;
+home := (select oid from pg_namespace where nspname = ${literal(schema)});
+perform set_config('search_path', ${literal(identifier(schema))}, true);
 
-  select last_commit, last_results, s.is_live and server_start = pg_postmaster_start_time() as is_usable, base, has_watchers
-  into state from tsunagi_sessions s where store = p_store and id = p_session and joined = p_joined;
-  if state.last_commit = p_serial then return state.last_results; end if;
-  if not found or not state.is_usable or state.last_commit > p_serial then return null; end if;
+if exists (select from pg_class where relnamespace = home and relname = 'tsunagi_format' and relkind = 'c') then
+  drop type tsunagi_format;
+end if;
+existing := array(select relname from pg_class where relnamespace = home
+  union select proname from pg_proc where pronamespace = home);
 
-  if state.has_watchers and not p_is_shared then
-    woken := array(select id from tsunagi_sessions where store = p_store and prefixes <> '{}' and exists (
-      select from unnest(prefixes) prefix, unnest(p_steps) s
-      where s.op not in ('b', 'c') and substr(s.id, 1, length(prefix)) = prefix));
-    is_logged := woken <> '{}';
-  end if;
-  if is_logged then ignored := pg_advisory_xact_lock(store_lock, 1); end if;
-  now_ms := ${NOW};
+${creations.join('\n\n')}
 
-  foreach step in array p_steps loop
-    result := '';
-    if step.op = 'b' then
-      next_version := state.base + nextval('tsunagi_versions');
-      is_skipped := false;
-      result := next_version;
-    elsif not is_skipped then
-      new_row := null;
-      if step.op = 'd' then
-        delete from tsunagi_entries where store = p_store and id = step.id returning expires_at into old_row.expires_at;
-      elsif step.op = 'c' then
-        select version, expires_at into old_row.version, old_row.expires_at
-        from tsunagi_entries where store = p_store and id = step.id;
-      elsif step.op <> 'p' then
-        select * into old_row from tsunagi_entries where store = p_store and id = step.id;
-      end if;
-      is_live := step.op <> 'p' and found and coalesce(old_row.expires_at > now_ms, true);
+-- Sessions cannot outlive a part of their state. Ending them makes running nodes reload, and frees their locks.
+if not existing @> '{${Object.keys(TABLES)},tsunagi_versions}' or not exists (select from tsunagi_format) then
+  insert into tsunagi_format select ${FORMAT_VERSION} where not exists (select from tsunagi_format);
+  delete from tsunagi_sessions;
+  delete from tsunagi_entries where owner is not null;
+end if;
 
-      if step.op = 'c' then
-        is_skipped := case when step.number = 0 then is_live else old_row.version is distinct from step.number end;
-        if is_skipped then result := case when is_live then old_row.version else 0 end; end if;
-      elsif step.op = 'd' then
-        if is_live then result := '1'; end if;
-        if found then new_row.id := step.id; end if;
-      else
-        new_row := row(p_store, step.id, step.long_key, next_version, step.value, now_ms + step.ttl,
-          now_ms + step.ttl + step.stale, case when step.is_ephemeral then p_session end);
-        if is_live then
-          if step.op = 'v' then new_row.value := old_row.value;
-          elsif step.op = 'e' or old_row.expires_at is not null then
-            new_row.stale_at := old_row.stale_at;
-            new_row.expires_at := old_row.expires_at;
-          end if;
-          if step.op <> 'a' then new_row.owner := old_row.owner; end if;
-        end if;
+-- Default privileges can expose new tables, for example to the roles of an HTTP API.
+for item in select distinct relname, grantee from pg_class, aclexplode(relacl)
+  where relnamespace = home and relname = any('{${Object.keys(OBJECTS)}}') and relname <> all(existing)
+    and grantee <> relowner
+loop
+  execute format('revoke all on %I from %s', item.relname, ${GRANTEE});
+end loop;
+-- The roles that already use an installation keep working.
+for item in select distinct added.relname, added.relkind, grantee
+  from pg_class added, pg_class entries, aclexplode(coalesce(entries.relacl, acldefault('r', entries.relowner)))
+  where added.relnamespace = home and added.relname = any('{${Object.keys(OBJECTS)}}')
+    and added.relname <> all(existing) and added.relkind <> 'c' and entries.oid = 'tsunagi_entries'::regclass
+    and privilege_type = 'INSERT' and (grantee = entries.relowner or not entries.relrowsecurity)
+loop
+  execute format('grant %s on %I to %s', case item.relkind when 'S' then 'usage' else '${TABLE_PRIVILEGES}' end,
+    item.relname, ${GRANTEE});
+end loop;
 
-        if step.op = 'a' then
-          total := step.number + case when not is_live then 0
-            when get_byte(old_row.value, 0) <> 131 then encode(old_row.value, 'escape')::bigint end;
-          if abs(total) <= ${Number.MAX_SAFE_INTEGER} then
-            new_row.value := decode(total::text, 'escape');
-            result := concat(total, ':', new_row.expires_at);
-          else new_row := null;
-          end if;
-        end if;
+-- A 0.4.0 node that does not find tsunagi_format would start an empty installation. A type of that name stops it.
+perform set_config('search_path', original_path, true);
+if to_regclass('tsunagi_format') is null and has_schema_privilege(current_schema, 'create') then
+  create type tsunagi_format as (placeholder boolean);
+  comment on type tsunagi_format is ${literal(`Stops Tsunagi 0.4.0, which needs search_path=${schema}`)};
+end if;
+end $setup$;`
+}
 
-        if new_row.id is not null then
-          insert into tsunagi_entries values (new_row.*) on conflict (store, id) do update set version = next_version,
-            value = excluded.value, stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = excluded.owner;
-        end if;
-      end if;
+/** Returns the SQL that lets a role use an installation. */
+export function grantSql(schema: string, role: string): string {
+  const qualified = (names: readonly string[]) => names.map((name) => `${identifier(schema)}.${name}`).join(', ')
+  const ofKind = (kind: RegExp) =>
+    qualified(Object.entries(OBJECTS).flatMap(([name, sql]) => (kind.test(sql) ? name : [])))
+  return [
+    `usage on schema ${identifier(schema)}`,
+    `${TABLE_PRIVILEGES} on ${ofKind(/^create table/)}`,
+    `usage on sequence ${ofKind(/^create sequence/)}`,
+    `execute on routine ${ofKind(/^create (function|procedure)/)}`,
+  ]
+    .map((privileges) => `grant ${privileges} to ${identifier(role)};`)
+    .join('\n')
+}
 
-      if is_logged and new_row.id is not null then
-        insert into tsunagi_changes values (p_store, next_version, cardinality(results), step.id, step.long_key,
-          new_row.value, new_row.stale_at, new_row.expires_at, new_row.owner);
-      end if;
-    end if;
-    results := array_append(results, result);
-  end loop;
+/** Checks the name of a schema or a role. The server would truncate a longer one. @throws OptionError */
+export function checkName(value: unknown, option: string): string {
+  if (typeof value === 'string' && /^[^\0$\\]+$/.test(value) && Buffer.byteLength(value) <= 63) return value
+  throw new OptionError(option, value, 'a name of 1 to 63 bytes, without $ or \\')
+}
 
-  if is_logged then
-    perform pg_notify(s.channel, s.id::text) from tsunagi_sessions s
-    where s.store = p_store and s.id <> p_session and s.channel is not null and (p_is_shared or s.id = any(woken));
-  end if;
-  result := array_to_string(results, ',');
-  -- The session may have abandoned this commit, and the next one has run in parallel if it has other keys.
-  update tsunagi_sessions set last_commit = p_serial, last_results = result
-  where store = p_store and id = p_session and last_commit < p_serial;
-  return result;
-end $$;
+export function identifier(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`
+}
 
-create function tsunagi_heartbeat(
-  p_store text, p_session bigint, p_serial bigint, p_channel text, p_lease_ms bigint, p_cursor bigint,
-  p_prefixes bytea[], p_floor bigint
-) returns json language plpgsql ${FUNCTION_SETTINGS} as $$
-declare
-  store_lock integer := hashtext(p_store);
-  now_ms bigint := ${NOW};
-  next_version bigint; ended bigint[]; expired bytea[] := '{}'; is_watched boolean; is_exclusive boolean;
-begin
-  -- Values are removed with a short delay, so that one heartbeat collects many of them.
-  is_exclusive := p_floor > 0 or p_lease_ms = 0
-    or not exists (select from tsunagi_sessions where store = p_store
-      and id = p_session and is_live and prefixes = p_prefixes and server_start = pg_postmaster_start_time())
-    or exists (select from tsunagi_sessions where store = p_store and deadline <= now_ms)
-    or exists (select from tsunagi_entries where store = p_store and expires_at <= now_ms - 250);
-
-  if is_exclusive then
-    perform pg_advisory_xact_lock(store_lock, 0);
-    now_ms := ${NOW};
-    -- A failover can rewind the sequence, so versions restart from the time in microseconds.
-    next_version := nextval('tsunagi_versions');
-    insert into tsunagi_stores as t (store, base, server_start)
-    values (p_store, greatest(now_ms * 1000, p_floor) - next_version, pg_postmaster_start_time())
-    on conflict (store) do update set base = greatest(t.base, excluded.base), server_start = excluded.server_start
-    where p_floor > 0 or t.server_start <> excluded.server_start;
-    next_version := next_version + (select base from tsunagi_stores where store = p_store);
-
-    insert into tsunagi_sessions as s
-    values (p_store, p_session, next_version, p_channel, true, 0, 0, next_version, p_prefixes, next_version)
-    on conflict (store, id) do update set is_live = true, prefixes = p_prefixes,
-      subscribed = case when s.prefixes = p_prefixes then s.subscribed else next_version end
-    where s.heartbeat < p_serial;
-  end if;
-
-  update tsunagi_sessions set heartbeat = p_serial, channel = p_channel, deadline = now_ms + p_lease_ms,
-    log_cursor = greatest(log_cursor, least(p_cursor, (select max(version) from tsunagi_changes where store = p_store)))
-  where store = p_store and id = p_session and is_live and heartbeat < p_serial;
-  if not found then raise serialization_failure using message = 'the session changed concurrently'; end if;
-
-  if is_exclusive then
-    delete from tsunagi_sessions where store = p_store and deadline <= now_ms and not is_live;
-    with updated as (
-      update tsunagi_sessions set is_live = false, deadline = now_ms + ${SESSION_RETENTION_MS}
-      where store = p_store and deadline <= now_ms returning id)
-    select array(select id from updated) into ended;
-    if p_lease_ms = 0 then delete from tsunagi_sessions where store = p_store and id = p_session; end if;
-
-    expired := array(select id from tsunagi_entries where store = p_store and expires_at <= now_ms
-      order by expires_at limit ${PAGE_ROWS});
-    is_watched := exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}');
-    update tsunagi_sessions s set base = t.base, server_start = t.server_start, has_watchers = is_watched
-    from tsunagi_stores t where s.store = p_store and t.store = p_store
-      and (s.base, s.server_start, s.has_watchers) is distinct from (t.base, t.server_start, is_watched);
-
-    next_version := nextval('tsunagi_versions') + (select base from tsunagi_stores where store = p_store);
-    with removed as (
-      delete from tsunagi_entries where store = p_store
-        and id = any(expired || array(select id from tsunagi_entries where store = p_store and owner = any(ended)))
-      returning id, long_key, expires_at, owner)
-    insert into tsunagi_changes (store, version, ordinal, id, long_key, expires_at)
-    select p_store, next_version, row_number() over (), id, long_key, case when expires_at <= now_ms then expires_at end
-    from removed where is_watched or owner is not null;
-
-    if found then
-      perform pg_notify(channel, id::text) from tsunagi_sessions
-      where store = p_store and channel is not null and (ended <> '{}' or prefixes <> '{}');
-    end if;
-  end if;
-
-  if pg_try_advisory_xact_lock(store_lock, 2) then
-    delete from tsunagi_changes where store = p_store and version <= (
-      select coalesce(min(log_cursor), ${Number.MAX_SAFE_INTEGER}) from tsunagi_sessions where store = p_store);
-  end if;
-
-  return (select json_build_object('storeId', t.id, 'serverRun', t.server_start, 'joined', s.joined,
-    'subscribed', s.subscribed, 'now', now_ms, 'hasWatchers', s.has_watchers,
-    'hasBacklog', cardinality(expired) = ${PAGE_ROWS})
-    from tsunagi_sessions s join tsunagi_stores t using (store) where store = p_store and s.id = p_session);
-end $$;
-end $schema$`
+export function literal(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`
+}

@@ -92,9 +92,27 @@ describe('the postgres connection option', () => {
       { ssl: { rejectUnauthorized: true, minVersion: 'TLSv1.3' } },
     ],
     ['postgres://u@h?sslrootcert=system', { ssl: { rejectUnauthorized: true } }],
-    ['postgres://u@h?sslmode=require&channel_binding=require', { ssl: { rejectUnauthorized: true } }],
+    ['postgres://u@h?channel_binding=require', { ssl: expect.any(Object), channel_binding: 'require' }],
+    ['postgres://u@h?require_auth=scram-sha-256', { require_auth: 'scram-sha-256' }],
+    ['postgres://u@h?sslaccept=strict', { ssl: { rejectUnauthorized: true } }],
+    ['postgres://u@h?ssl_min_protocol_version=TLSv1.3', { ssl: { minVersion: 'TLSv1.3' } }],
+    ['ecto://u:p@h/d?ssl=true', { user: 'u', database: 'd', ssl: { rejectUnauthorized: true } }],
   ])('%s: its options', async (url, expected) => {
     expect((await readDatabase(url, {})).options).toMatchObject(expected)
+  })
+
+  it.each([
+    'schema=shop&pgbouncer=true&connection_limit=1&pool_timeout=0&sslaccept=accept_invalid_certs',
+    'pool_size=10&timeout=15000&queue_target=50',
+    'sslmode=require&supa=base-pooler.x&uselibpqcompat=true',
+  ])("neither sends nor reports other clients' settings in ?%s", async (query) => {
+    const { options, ignored } = await readDatabase(`postgres://u@h?${query}`, {})
+    expect([options.connection, ignored]).toEqual([{ application_name: 'tsunagi' }, []])
+  })
+
+  it("reads Prisma's certificate settings", async () => {
+    const { options } = await readDatabase(`postgres://u@h?sslcert=${file('a', 'a')}&sslidentity=${file('b', 'b')}`, {})
+    expect(options.ssl).toMatchObject({ ca: Buffer.from('a'), pfx: Buffer.from('b'), rejectUnauthorized: true })
   })
 
   it('uses environment variables for missing settings', async () => {
@@ -156,6 +174,8 @@ describe('the postgres connection option', () => {
     ['postgres://u:hunter2@h/d?connect_timeout=soon', /connect_timeout/],
     ['postgres://u:hunter2@h/d?sslmode=full', /sslmode/],
     ['postgres://u:hunter2@h/d?sslcrl=x', /sslcrl/],
+    ['postgres://u:hunter2@h/d?gssencmode=require', /gssencmode/],
+    ['postgres://u:hunter2@h/d?channel_binding=required', /channel_binding/],
     ['postgres://u:hunter2@h/d?target_session_attrs=standby', /target_session_attrs/],
   ])('rejects %s without showing its password', async (url, reason) => {
     const error = (await readDatabase(url, {}).catch((it: unknown) => it)) as Error

@@ -8,8 +8,10 @@ import postgresPackage, { type Sql } from 'postgres'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
 import { splitNodeName } from '../../../src/base/node-name.ts'
+import { abortable } from '../../../src/base/wait.ts'
 import { postgres } from '../../../src/cluster/strategies/postgres.ts'
-import { openNotifyClient, readDatabase } from '../../../src/cluster/strategies/postgres-database.ts'
+import { openNotifyClient } from '../../../src/cluster/strategies/postgres-client.ts'
+import { readDatabase } from '../../../src/cluster/strategies/postgres-database.ts'
 import type { StrategyUnderTest } from '../../../src/testing/strategy-checks.ts'
 import { Cluster, event } from '../../node/cluster.ts'
 import { makeCertificates } from '../../support/certificates.ts'
@@ -327,6 +329,64 @@ const checks = (): void => {
       void Promise.allSettled([A, B, C].map((name) => client.notify('channel', name)))
       await new Promise(setImmediate)
       await client.close()
+    }
+    expect(uncaught).not.toHaveBeenCalled()
+  })
+
+  it('survives a reset, garbage or a close at each step of a TLS connection', {
+    tags: ['long'],
+    timeout: 120_000,
+  }, async () => {
+    await using secured = await PostgresServer.start()
+    await secured.stop()
+    secured.secure(makeCertificates())
+    await secured.resume()
+    const uncaught = vi.fn()
+    process.on('uncaughtExceptionMonitor', uncaught)
+    onTestFinished(() => void process.off('uncaughtExceptionMonitor', uncaught))
+
+    for (const fault of ['reset', 'end', 'garbage', 'abort', 'reset and abort']) {
+      for (let step = 0; step < 26; step++) {
+        const controller = new AbortController()
+        let chunks = 0
+        const proxy = createServer((near) => {
+          const far = connect(secured.port, '127.0.0.1')
+          const forward = (to: Socket) => (data: Buffer) => {
+            if (chunks++ !== step) return void to.write(data)
+            if (fault.includes('reset')) near.resetAndDestroy()
+            else if (fault !== 'abort') near.end(fault === 'end' ? '' : 'This is not TLS')
+            if (fault.includes('abort')) controller.abort()
+            else setTimeout(() => controller.abort(), 10)
+          }
+          near
+            .on('data', forward(far))
+            .on('error', () => {})
+            .on('close', () => far.destroy())
+          far
+            .on('data', forward(near))
+            .on('error', () => {})
+            .on('close', () => near.destroy())
+        })
+        await once(proxy.listen(0, '127.0.0.1'), 'listening')
+
+        const { signal } = controller
+        const database = await readDatabase(
+          `postgres://tsunagi@127.0.0.1:${(proxy.address() as AddressInfo).port}/postgres?sslmode=require`,
+        )
+        const opening = openNotifyClient(
+          database,
+          ['channel'],
+          { onPayload() {}, onClose() {} },
+          { signal, clock: systemClock },
+        )
+        await abortable(
+          opening.then((client) => client.notify('channel', A)),
+          signal,
+        ).catch(() => {})
+        controller.abort()
+        // This also proves that the client has closed all its sockets.
+        await once(proxy.close(), 'close')
+      }
     }
     expect(uncaught).not.toHaveBeenCalled()
   })

@@ -1,0 +1,272 @@
+import { lookup } from 'node:dns/promises'
+import { connect, isIP, type Socket } from 'node:net'
+import { checkServerIdentity } from 'node:tls'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import { loadOptional } from '../../base/optional-package.ts'
+import { abortable, addAbortCallback } from '../../base/wait.ts'
+import type { StrategyContext } from '../strategy.ts'
+import type { Database, DatabaseHost } from './postgres-database.ts'
+import { staggeredRace } from './staggered-race.ts'
+
+/** Receives events from a {@link NotifyClient}. */
+export interface NotifyListener {
+  onPayload(payload: string): void
+  /** The connection for notifications has closed. */
+  onClose(): void
+}
+
+/**
+ * The subset of the `postgres` client that is used here. Referring to the package's own type would break type checking
+ * in projects that don't have it installed.
+ */
+export interface Sql {
+  readonly options: { readonly max: number; max_pipeline?: number }
+  unsafe(text: string, parameters?: readonly unknown[], options?: { prepare: boolean }): { values(): Promise<SqlRows> }
+  listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
+  notify(channel: string, payload: string): Promise<unknown>
+  end(options: { readonly timeout: number }): Promise<void>
+}
+
+/** A query's rows, and the process ID that the server announced for their connection. */
+type SqlRows = readonly (readonly unknown[])[] & { readonly state: { readonly pid: number } }
+
+/** How long to wait for a server before also trying the next one. */
+const HEAD_START_MS = 1000
+
+/**
+ * Connects to the primary server. Like libpq, it tries the servers in order, and each IP address of a host name
+ * separately. A slow attempt keeps running while the next one starts.
+ *
+ * @throws TsunagiError, or the signal's reason
+ */
+export async function openNotifyClient(
+  { hosts, options: settings, pool, isTlsOptional, mustBeWritable }: Database,
+  channels: readonly string[],
+  listener: NotifyListener,
+  { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
+): Promise<NotifyClient> {
+  const { default: postgres } = await loadOptional('postgres', 'a PostgreSQL connection', () => import('postgres'))
+  // A pooler may not support prepared statements.
+  const options: Database['options'] = { ...withSupportedSecurity(postgres, settings), max: 1, prepare: false, ...pool }
+  const servers =
+    options.socket === undefined ? await abortable(Promise.all(hosts.map(resolveAddresses)), signal) : [hosts]
+
+  try {
+    return await staggeredRace(servers.flat(), { headStart: HEAD_START_MS, clock, signal }, async (server, limit) => {
+      const open = (given: Database['options']) =>
+        NotifyClient.open(postgres, server, { options: given, mustBeWritable }, channels, listener, limit)
+      try {
+        return await open(options)
+      } catch (error) {
+        if (!isTlsOptional || !REFUSED_WITH_TLS.test((error as NodeJS.ErrnoException).code ?? '')) throw error
+        // Fall back to plaintext, as libpq does. If that fails too, report both errors: either may be the useful one.
+        return await open({ ...options, ssl: false }).catch((second) => {
+          throw new AggregateError([error, second], 'with and without TLS')
+        })
+      }
+    })
+  } catch (error) {
+    signal.throwIfAborted()
+    throw toDiscoveryError(error)
+  }
+}
+
+/** The TLS handshake failed, or (28000) the server has no rule that allows this connection with TLS. */
+const REFUSED_WITH_TLS = /^(28000|ECONNRESET|EPROTO|ERR_SSL|ERR_TLS|SSL_NOT_SUPPORTED)/
+
+/** Version 3 of the package would silently ignore `require_auth` and `channel_binding`. @throws TsunagiError */
+function withSupportedSecurity(postgres: (options: object) => Sql, given: Database['options']): Database['options'] {
+  const supported = postgres({ target_session_attrs: 'primary' }).options
+  if (given.require_auth && !('require_auth' in supported)) {
+    throw new TsunagiError('ERR_PACKAGE_MISSING', 'require_auth needs a newer postgres package: npm install postgres@4')
+  }
+  if (given.channel_binding !== 'require' || 'channel_binding' in supported) return given
+
+  // Verifying the certificate also prevents man-in-the-middle attacks.
+  const tls = typeof given.ssl === 'object' ? given.ssl : {}
+  return { ...given, ssl: { ...tls, rejectUnauthorized: true, checkServerIdentity } }
+}
+
+/** Resolves a host to its IP addresses, each of which may be a different server. */
+async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
+  if (server.path !== undefined || server.address !== undefined || isIP(server.host) !== 0) return [server]
+  // If there are none, the connection attempt reports the error.
+  const found = await lookup(server.host, { all: true }).catch(() => [])
+  return found.length === 0 ? [server] : found.map(({ address }) => ({ ...server, address }))
+}
+
+/** The SQLSTATE with which a standby rejects `LISTEN`. */
+const READ_ONLY_TRANSACTION = '25006'
+
+/** Version 3 of the package has no public API for some of what we need. It is recognized by an option that it lacks. */
+function needsWorkarounds({ options }: Sql): boolean {
+  return !('require_auth' in options)
+}
+
+/**
+ * Creates a client that sends no internal queries. Version 3 does not handle their rejection, so a connection that
+ * closed during one would crash the process. With `target_session_attrs` it sends one to servers before PostgreSQL 14.
+ */
+function createClient(postgres: (options: object) => Sql, given: object): Sql {
+  const sql = postgres({ ...given, target_session_attrs: 'primary', fetch_types: false })
+  if (!needsWorkarounds(sql)) return postgres({ ...given, target_session_attrs: 'any', fetch_types: false })
+  // Only parsed options can turn the setting off, because the package falls back to PGTARGETSESSIONATTRS.
+  return postgres({ ...sql.options, target_session_attrs: null })
+}
+
+/**
+ * Two connections to one server, as in libcluster_postgres. One listens, and is reconnected by the package when it
+ * drops. The other sends notifications.
+ */
+export class NotifyClient {
+  readonly #server: DatabaseHost
+  readonly #sockets = new Set<Socket>()
+  #sql: Sql | undefined
+  #state: 'opening' | 'open' | 'closed' = 'opening'
+
+  private constructor(server: DatabaseHost) {
+    this.#server = server
+  }
+
+  /**
+   * Resolves once the client is listening on all `channels`. The client closes when the signal aborts.
+   *
+   * @throws Error, or the signal's reason
+   */
+  static async open(
+    postgres: (options: object) => Sql,
+    server: DatabaseHost,
+    { options, mustBeWritable }: Pick<Database, 'options' | 'mustBeWritable'>,
+    channels: readonly string[],
+    listener: NotifyListener,
+    signal: AbortSignal,
+  ): Promise<NotifyClient> {
+    signal.throwIfAborted()
+    const { host, port } = server
+    const client = new NotifyClient(server)
+    addAbortCallback(signal, () => void client.close())
+
+    try {
+      const sql = createClient(postgres, client.#options(options, listener))
+      client.#sql = sql
+      const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
+      await abortable(Promise.all(listening), signal)
+      if (mustBeWritable) {
+        const [row] = await abortable(sql.unsafe('show transaction_read_only').values(), signal)
+        if (row?.[0] === 'on') throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is read-only`)
+      }
+      client.#state = 'open'
+      return client
+    } catch (error) {
+      await client.close()
+      if ((error as { code?: string }).code !== READ_ONLY_TRANSACTION) throw error
+      throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is a standby, which supports neither LISTEN nor NOTIFY`)
+    }
+  }
+
+  /** The client of the connections that do not listen. */
+  get sql(): Sql {
+    return this.#sql as Sql
+  }
+
+  /** @throws TsunagiError */
+  async notify(channel: string, payload: string): Promise<void> {
+    try {
+      await this.sql.notify(channel, payload)
+    } catch (error) {
+      throw toDiscoveryError(error)
+    }
+  }
+
+  /** Closes both connections, even if they hang. The package may leave a queued request unsettled. */
+  async close(): Promise<void> {
+    if (this.#state === 'closed') return
+    this.#state = 'closed'
+    await this.#sql?.end({ timeout: 0 }).catch(() => {
+      // The sockets are destroyed below either way.
+    })
+    // Otherwise the package would keep waiting for an unresponsive server.
+    for (const socket of this.#sockets) {
+      if (needsWorkarounds(this.sql)) destroyWithTls(socket)
+      else socket.destroy()
+    }
+  }
+
+  #options(given: Database['options'], listener: NotifyListener): object {
+    const { host, port, path, password } = this.#server
+    return {
+      ...given,
+      ...(password === undefined ? {} : { pass: password }),
+      host: [host],
+      port: [port],
+      ...(path === undefined ? {} : { path, ssl: false }),
+      // The connections are permanent.
+      idle_timeout: null,
+      max_lifetime: null,
+      // By default, the package prints notices.
+      onnotice: () => {},
+      onclose: () => {
+        if (this.#state === 'open') listener.onClose()
+      },
+      socket: (target: unknown) => this.#connect(target, given.socket),
+    }
+  }
+
+  /**
+   * Opens a socket as the package would, but keeps a reference so that {@link close} can destroy it. Like the package,
+   * it returns before the socket has connected.
+   */
+  async #connect(target: unknown, own: unknown): Promise<Socket> {
+    if (this.#state === 'closed') throw new TsunagiError('ERR_CLOSED', 'the strategy has been closed')
+    for (const socket of this.#sockets) {
+      if (!socket.destroyed) continue
+      // Without this error, the package would reconnect immediately in an endless loop.
+      if (this.#state === 'opening') throw new TsunagiError('ERR_DISCOVERY', 'the server closed the connection')
+      this.#sockets.delete(socket)
+    }
+
+    const socket = typeof own === 'function' ? ((await own(target)) as Socket) : this.#dial()
+    this.#sockets.add(socket)
+    if ((this.#state as string) !== 'closed') return socket
+    socket.destroy()
+    throw new TsunagiError('ERR_CLOSED', 'the strategy has been closed')
+  }
+
+  #dial(): Socket {
+    const { host, port, address = host, path } = this.#server
+    const socket = connect(path === undefined ? { host: address, port } : { path })
+    // The package verifies the certificate against `host`, and uses both in its errors.
+    return Object.assign(
+      socket.on('error', () => {}),
+      { host, port },
+    )
+  }
+}
+
+/**
+ * Destroys a socket, starting with the TLS socket that version 3 may have wrapped around it. Otherwise a pending TLS
+ * write would fail after the package has removed its `error` listener, and crash the process.
+ */
+function destroyWithTls(socket: Socket): void {
+  // The package does not expose the TLS socket, which destroys itself on this event.
+  if (!socket.destroyed) socket.emit('close', false)
+  // That event also makes the package remove all listeners, and fails any write that is waiting for the connection.
+  socket.on('error', () => {}).destroy()
+}
+
+/**
+ * Converts a driver error to a TsunagiError. The package attaches the query to its errors, including the channel name,
+ * which may be the cookie. To avoid leaking it, the `cause` is a copy with only the message and code.
+ */
+function toDiscoveryError(error: unknown): Error {
+  if (error instanceof TsunagiError) return error
+  const { code: ownCode, message, errors } = error as { code?: string; message?: string; errors?: readonly Error[] }
+  // If several servers failed, there are several errors. A code that they all share is kept.
+  const parts = errors?.map(toDiscoveryError)
+  const text =
+    parts === undefined ? message || ownCode || String(error) : [...new Set(parts.map(errorMessage))].join('; ')
+  const codes = new Set(parts?.map(({ cause }) => (cause as NodeJS.ErrnoException | undefined)?.code))
+  const code = ownCode ?? (codes.size === 1 ? [...codes][0] : undefined)
+  const cause = Object.assign(new Error(text), code === undefined ? {} : { code })
+  return new TsunagiError('ERR_DISCOVERY', text, { cause })
+}

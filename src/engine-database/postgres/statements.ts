@@ -1,0 +1,102 @@
+import { PAGE_BYTES } from '../driver.ts'
+import { hasCursor, pageEnd, pageRows } from './change-log.ts'
+import { NOW } from './functions.ts'
+import type { Installation } from './installation.ts'
+import { BUCKET_COMMITS, hasReceipt, IS_RECEIPT } from './parallel-commits.ts'
+import { identifier, literal } from './schema.ts'
+
+/** Plain SQL cannot raise an error, so a statement divides by zero if a restore has replaced the tables. */
+export const REPLACED_STATE = '22012'
+
+const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
+
+/**
+ * The statements for one installation, with their parameters. A session is five parameters: the store, its ID, `joined`,
+ * and the serials of its last acknowledged heartbeat and commit. A server that has lost either one yields no result.
+ */
+export interface Statements {
+  /** Session, cursor, serial, channel, lease, prefixes, floor, the node's key, and whether that key existed last time. */
+  readonly heartbeat: string
+  /** Session, serial, steps, key locks, and whether a key is shared. */
+  readonly commit: string
+  /**
+   * Session, serial, key lock, key, value, TTL and stale time. The most common commit, one unconditional put that no
+   * node follows, costs half as much as a plain statement. It returns the version, or no row if `commit` is needed. Its
+   * snapshot predates its locks, but the rows that it locks are checked again if another transaction has updated them.
+   */
+  readonly singlePut: string
+  /** Session, cursor and prefixes. */
+  readonly changes: string
+  /** Store and IDs. */
+  readonly get: string
+  /** Store, the range of IDs, and the maximum number of rows. */
+  readonly scanValues: string
+  readonly scanBackward: string
+  readonly scanSizes: string
+}
+
+export function createStatements({ schema, entriesOid, isParallel }: Installation): Statements {
+  const prefix = `${identifier(schema)}.`
+  const [entries, sessions] = [`${prefix}tsunagi_entries`, `${prefix}tsunagi_sessions`]
+  const searchPath = literal(identifier(schema))
+
+  // This is evaluated during planning, which is repeated when the table is dropped.
+  const isSameTable = `1 / (${literal(entries)}::regclass = ${entriesOid}::oid)::integer = 1`
+  // `pg_restore --clean` locks the entries first. Doing the same avoids deadlocks with it.
+  const oneRow = `(select) one left join ${entries} on false`
+  // The setting ends with the transaction, so it does not affect the other clients of a pooler.
+  const canCall = `${isSameTable} and set_config('search_path', ${searchPath}, true) <> ''`
+
+  const isSession = 's.store = $1 and s.id = $2 and s.joined = $3'
+  const hasLastCommit = isParallel ? hasReceipt(prefix) : 's.last_commit >= $5'
+  const isIntact = `s.heartbeat >= $4 and ${hasLastCommit}`
+  const hasNodeKey = `exists (select from ${entries} where store = $1 and id = $12)`
+  // A node's key is only deleted when its session expires. Otherwise, someone has emptied the table.
+  const isEmptied = `$13 and s.is_live and s.heartbeat = $4 and not ${hasNodeKey}`
+  // The snapshot predates the heartbeat, so it can show a key that has expired since.
+  const keepsNodeKey = `${hasNodeKey} and exists (select from ${sessions} s where ${isSession} and deadline > ${NOW})`
+
+  const canPut = `${isSameTable} and ${isSession} and s.heartbeat >= $4 and is_live and not has_watchers
+    and server_start = pg_postmaster_start_time()
+    and pg_advisory_xact_lock_shared(hashtext($1), 0)::text || pg_advisory_xact_lock(hashtext($1), $7)::text = ''`
+  const receipt = `last_commit = $6, last_results = (base + nextval(${literal(`${prefix}tsunagi_versions`)}))::text || ','`
+  const claim = isParallel
+    ? `update ${prefix}tsunagi_receipts r set ${receipt}, bucket = $6 / ${BUCKET_COMMITS}
+      from (select base from ${sessions} s where ${canPut} for share) s where ${IS_RECEIPT}`
+    : `update ${sessions} s set ${receipt} where ${canPut} and ${hasLastCommit}`
+
+  const scan = (value: string, maxBytes: number, order = 'id'): string => `
+    select coalesce(long_key, id), version, case when ${IS_LIVE} then ${value} end, stale_at, expires_at, owner
+    from (
+      select *, sum(length(value)) over (order by ${order} rows unbounded preceding) - length(value) as bytes_before
+      from ${entries} where ${isSameTable} and store = $1 and id >= $2 and id < $3 order by ${order} limit $4
+    ) page where bytes_before < ${maxBytes} order by ${order}`
+
+  return {
+    heartbeat: `
+      select ${prefix}tsunagi_heartbeat($1, $2, $7, $8, $9, $6, $10, $11),
+        ${keepsNodeKey}
+      from ${oneRow} where ${canCall} and not exists (
+        select from ${sessions} s where ${isSession} and (not (${isIntact} and ${hasCursor(prefix)}) or ${isEmptied}))`,
+    commit: isParallel
+      ? `call ${prefix}tsunagi_commit_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, ${entriesOid}::oid, ${searchPath}, null)`
+      : `select ${prefix}tsunagi_commit($1, $2, $3, $6, $7::text::${prefix}tsunagi_step[], $8, $9)
+        from ${oneRow} where ${canCall} and exists (select from ${sessions} s where ${isSession} and ${isIntact})`,
+    singlePut: `
+      with claimed as (
+        ${claim} and last_commit < $6 returning rtrim(last_results, ',')::bigint as version, ${NOW} + $10 as stale_at)
+      insert into ${entries} select $1, $8, null, version, $9, stale_at, stale_at + $11 from claimed
+      on conflict (store, id) do update set version = excluded.version, value = excluded.value,
+        stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = null
+      returning version`,
+    changes: isParallel
+      ? `select c.* from ${oneRow}, ${prefix}tsunagi_changes_v2(case when ${canCall} then $1::text end, $2, $3, $4, $5, $6, $7) c`
+      : pageRows(prefix, pageEnd(prefix), `${isSameTable} and ${hasLastCommit}`),
+    get: `
+      select coalesce(long_key, id), version, value, stale_at, expires_at, owner
+      from ${entries} where ${isSameTable} and store = $1 and id = any($2) and ${IS_LIVE}`,
+    scanValues: scan('value', PAGE_BYTES),
+    scanBackward: scan('value', PAGE_BYTES, 'id desc'),
+    scanSizes: scan('length(value)', Number.MAX_SAFE_INTEGER),
+  }
+}
