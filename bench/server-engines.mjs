@@ -7,14 +7,13 @@
  * Each figure is the median of the rounds, which alternate between the variants.
  */
 import { execFileSync } from 'node:child_process'
-import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { postgres } from '../dist/engine-database/postgres/index.js'
 import { redis } from '../dist/engine-database/redis/index.js'
 import { startCluster } from '../dist/testing/index.js'
-import { startPostgres, startRedis } from './harness/servers.mjs'
+import { processTreeCpuUs, startPostgres, startRedis } from './harness/servers.mjs'
 import { median } from './harness/statistics.mjs'
 
 const MAX_CPU_RATIO = 2
@@ -35,7 +34,7 @@ const KINDS = {
     start: startPostgres,
     /** @param {string} url */
     async connect(url) {
-      const sql = requireClient('postgres')(url, { max: 1, onnotice() {} })
+      const sql = requireClient('postgres').default(url, { max: 1, onnotice() {} })
       await sql`create table if not exists plain (key text primary key, value text)`
       /** @type {Write} */
       const write = (key) =>
@@ -127,20 +126,6 @@ async function cpuPerWrite(server, writers, concurrency) {
   }
   await Promise.all(writers.flatMap((write) => Array.from({ length: concurrency }, () => run(write))))
   return (cpuUs() - before) / count
-}
-
-/** @param {number} pid @returns {number} */
-function processTreeCpuUs(pid) {
-  try {
-    return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => {
-      const read = (/** @type {string} */ file) => readFileSync(`/proc/${pid}/task/${task}/${file}`, 'utf8')
-      const children = (read('children').match(/\d+/g) ?? []).map((child) => processTreeCpuUs(Number(child)))
-      return children.reduce((a, b) => a + b, sum + Number.parseInt(read('schedstat'), 10) / 1000)
-    }, 0)
-  } catch {
-    // The process has just exited.
-    return 0
-  }
 }
 
 /** @param {keyof typeof KINDS} name @param {Server} server @param {number} sessions */

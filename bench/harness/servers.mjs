@@ -1,7 +1,7 @@
 // Private PostgreSQL and Redis servers on loopback, which sync every commit to disk.
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './stage.mjs'
@@ -47,6 +47,20 @@ export async function startRedis() {
     'always',
   ]
   return start(['redis-server', ...settings], directory, `redis://127.0.0.1:${port}`)
+}
+
+/** @param {number} pid @returns {number} */
+export function processTreeCpuUs(pid) {
+  try {
+    return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => {
+      const read = (/** @type {string} */ file) => readFileSync(`/proc/${pid}/task/${task}/${file}`, 'utf8')
+      const children = (read('children').match(/\d+/g) ?? []).map((child) => processTreeCpuUs(Number(child)))
+      return children.reduce((a, b) => a + b, sum + Number.parseInt(read('schedstat'), 10) / 1000)
+    }, 0)
+  } catch {
+    // The process has just exited.
+    return 0
+  }
 }
 
 /** @param {string[]} command @param {string} directory @param {string} url @returns {Promise<Server>} */
