@@ -8,6 +8,11 @@ import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '..
 
 type Api = typeof import('@opentelemetry/api')
 
+/** Numbers, UUIDs and hexadecimal ids in a registered name. */
+const ID = /(?<![a-z\d])(?:[\da-f]{8}(?:-[\da-f]{4,12}){4}|(?=[a-f]*\d)[\da-f]{8,}|\d+)(?![a-z\d])/gi
+/** Bounds the span names if ids cannot be recognized. */
+const MAX_SERVER_NAMES = 200
+
 /** Options of {@link openTelemetry}. */
 export interface OpenTelemetryOptions {
   /** Creates the tracer. Default: the global provider. */
@@ -23,6 +28,8 @@ export interface OpenTelemetryOptions {
    * receives one. Default false.
    */
   readonly beam?: boolean
+  /** Also records the messages and stacks of errors, which often quote arguments. Default false. */
+  readonly errorMessages?: boolean
 }
 
 /**
@@ -34,13 +41,14 @@ export interface OpenTelemetryOptions {
  * Spans follow the stable semantic conventions for RPC: `rpc.system.name` is `erlang`, `rpc.method` is `shop/call` or
  * `math:double/1`, and `server.address` is the host of the answering node. They also have the earlier
  * `rpc.system` and `rpc.service` attributes, unless the `OTEL_SEMCONV_STABILITY_OPT_IN` environment variable is `rpc`.
- * Arguments and results are never recorded.
+ * Arguments and results are never recorded, and by default neither are error messages.
  *
  * `open` rejects with TsunagiError `ERR_PACKAGE_MISSING` if the optional peer dependency `@opentelemetry/api` is
  * missing.
  */
 export function openTelemetry(options: OpenTelemetryOptions = {}): Tracing {
-  rejectUnknownOptions(options, ['tracerProvider', 'propagator', 'beam'])
+  rejectUnknownOptions(options, ['tracerProvider', 'propagator', 'beam', 'errorMessages'])
+  boolean(options.errorMessages ?? false, 'errorMessages')
   boolean(options.beam ?? false, 'beam')
   return {
     async open() {
@@ -56,11 +64,14 @@ class OpenTelemetryTracer implements CallTracer {
   readonly #tracer: Tracer
   readonly #propagator: Pick<TextMapPropagator, 'inject' | 'extract'>
   readonly #beam: boolean
+  readonly #errorMessages: boolean
+  readonly #serverNames = new Set<string>()
   readonly #isStable = usesStableConventions()
 
-  constructor(api: Api, { tracerProvider, propagator, beam = false }: OpenTelemetryOptions) {
+  constructor(api: Api, { tracerProvider, propagator, beam = false, errorMessages = false }: OpenTelemetryOptions) {
     this.#api = api
     this.#beam = beam
+    this.#errorMessages = errorMessages
     this.#tracer = (tracerProvider ?? api.trace).getTracer('tsunagi')
     this.#propagator = propagator ?? api.propagation
   }
@@ -88,14 +99,13 @@ class OpenTelemetryTracer implements CallTracer {
 
   #start(call: TracedCall, kind: SpanKind, addresses: Attributes, parent: Context): Span {
     const { kind: what, node, self, target } = call
-    // Methods and span names should have low cardinality, so they don't include pids.
-    const method = what === 'rpc' ? target : target.startsWith('#Pid<') ? 'call' : `${target}/call`
-    const service = what === 'rpc' ? target.slice(0, target.indexOf(':')) : target
+    const service = what === 'rpc' ? target.slice(0, target.indexOf(':')) : this.#serverName(target)
+    const method = what === 'rpc' ? target : service === undefined ? 'call' : `${service}/call`
 
     const attributes = {
       'rpc.system.name': 'erlang',
       'rpc.method': method,
-      ...(this.#isStable ? {} : { 'rpc.system': 'erlang', 'rpc.service': service }),
+      ...(this.#isStable ? {} : { 'rpc.system': 'erlang', 'rpc.service': service ?? target }),
       ...addresses,
       'tsunagi.node': self,
       'tsunagi.peer': node,
@@ -104,12 +114,23 @@ class OpenTelemetryTracer implements CallTracer {
     return this.#tracer.startSpan(method, { kind, attributes }, parent)
   }
 
+  /** A server's name without ids, because span names must have low cardinality. Undefined if there is no such name. */
+  #serverName(target: string): string | undefined {
+    if (target.startsWith('#')) return undefined
+    const name = target.replace(ID, '{id}')
+    if (this.#serverNames.size < MAX_SERVER_NAMES) this.#serverNames.add(name)
+    return this.#serverNames.has(name) ? name : undefined
+  }
+
   #end(span: Span, failure?: { readonly error: unknown }): void {
     if (failure !== undefined) {
       const { error } = failure
-      const message = errorMessage(error)
-      span.recordException(error instanceof Error ? error : message)
-      span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message })
+      if (this.#errorMessages) span.recordException(error instanceof Error ? error : errorMessage(error))
+      else span.recordException({ name: error instanceof Error ? error.name : typeof error })
+      span.setStatus({
+        code: this.#api.SpanStatusCode.ERROR,
+        ...(this.#errorMessages && { message: errorMessage(error) }),
+      })
       span.setAttribute('error.type', errorType(error))
     }
     span.end()

@@ -187,9 +187,31 @@ describe('OpenTelemetry traces', () => {
     const server = find(spans, 'shop/call', SpanKind.SERVER)
     expect(client?.status.code).toBe(SpanStatusCode.ERROR)
     expect(client?.attributes['error.type']).toBe('ERR_CALL_EXIT')
-    expect(server?.status).toEqual({ code: SpanStatusCode.ERROR, message: 'out of stock' })
+    expect(server?.status).toEqual({ code: SpanStatusCode.ERROR })
     expect(server?.attributes['error.type']).toBe('TypeError')
+    expect(server?.events[0]?.attributes).toEqual({ 'exception.type': 'TypeError' })
+    expect(JSON.stringify([client?.status, client?.events, client?.attributes])).not.toContain('out of stock')
+  })
+
+  it('record error messages on request', async () => {
+    const c = await cluster.start('c', {
+      tracing: openTelemetry({ tracerProvider: provider, propagator, errorMessages: true }),
+    })
+    await c.start(Shop, { name: 'shop' })
+    const server = find((await traced(() => c.call('shop', 'crash'))).spans, 'shop/call', SpanKind.SERVER)
+    expect(server?.status).toEqual({ code: SpanStatusCode.ERROR, message: 'out of stock' })
     expect(server?.events[0]?.attributes).toMatchObject({ 'exception.message': 'out of stock' })
+  })
+
+  it('have a bounded number of span names if registered names contain ids', async () => {
+    const spanNames = async (names: string[]) => {
+      exporter.reset()
+      for (const name of names) await a.call(name, 'hello').catch(() => {})
+      return new Set(exporter.getFinishedSpans().map(({ name }) => name))
+    }
+    const known = ['room:1', 'room:3f2504e0-4f89-11d3-9a0c-0305e82c3301', 'room:507f1f77bcf86cd799439011', 's3']
+    expect(await spanNames(known)).toEqual(new Set(['room:{id}/call', 's3/call']))
+    expect((await spanNames(Array.from({ length: 300 }, (_, i) => `user${i}`))).size).toBeLessThanOrEqual(201)
   })
 
   it('record the timeout of an unanswered call', async () => {
