@@ -5,9 +5,9 @@
 // There is a single CommonJS build, so that `import`, `require` and Jest get the same classes. Each entry point also
 // has an ES module wrapper that exports the same names.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join, relative, sep } from 'node:path'
+import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { build } from 'vite'
+import { build, normalizePath } from 'vite'
 
 const top = fileURLToPath(new URL('..', import.meta.url))
 const manifest = JSON.parse(readFileSync(`${top}package.json`, 'utf8'))
@@ -119,11 +119,19 @@ async function bundle(names, output, plugins = []) {
 
 /** @returns {import('vite').Plugin} */
 function replace(file, code) {
-  const path = `${top}src/${file}`.split('/').join(sep)
+  const path = normalizePath(`${top}src/${file}`)
+  let isUsed = false
   return {
     name: `replace ${file}`,
     enforce: 'pre',
-    load: (id) => (id === path ? { code, map: null } : undefined),
+    load(id) {
+      if (normalizePath(id) !== path) return undefined
+      isUsed = true
+      return { code, map: null }
+    },
+    buildEnd(error) {
+      if (!error && !isUsed) throw new Error(`${path} was not replaced, so the build would lack its contents`)
+    },
   }
 }
 
@@ -134,7 +142,7 @@ function pageFiles() {
   return Object.fromEntries(
     files.map(({ parentPath, name }) => {
       const path = join(parentPath, name)
-      return [relative(folder, path).split(sep).join('/'), readFileSync(path, 'base64')]
+      return [normalizePath(relative(folder, path)), readFileSync(path, 'base64')]
     }),
   )
 }

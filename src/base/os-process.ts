@@ -1,11 +1,12 @@
-import { createHash } from 'node:crypto'
+import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
-import { hostname } from 'node:os'
+import { hostname, networkInterfaces } from 'node:os'
 
 /** Prefix of the link feature whose value is the node's {@link processIdentity}. */
 export const PROCESS_FEATURE = 'process:'
 
 let identity: string | undefined
+let fingerprint: string | undefined
 
 /** Describes this process, so that a peer on the same system can check whether it is still running. */
 export function processIdentity(): string {
@@ -37,14 +38,34 @@ export function startTime(pid: number): string | undefined {
   return statFields(pid)?.[19]
 }
 
-/** Identifies the host's current boot and the pid namespace. Linux only. */
-export function systemId(): string | undefined {
+/** Equal only in processes that see the same pids. On Linux, it identifies the current boot and the pid namespace. */
+export function systemId(): string {
   const boot = readIfPresent('/proc/sys/kernel/random/boot_id')?.trim()
-  if (boot === undefined) return undefined
+  if (boot === undefined) {
+    fingerprint ??= networkFingerprint()
+    return fingerprint
+  }
   try {
     return `${boot} ${readlinkSync('/proc/self/ns/pid')}`
   } catch {
     return boot
+  }
+}
+
+/**
+ * Tells apart machines that have the same host name. If the network changes, earlier processes count as remote, which
+ * only delays the takeover of their locks.
+ */
+function networkFingerprint(): string {
+  try {
+    const all = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
+    // Temporary IPv6 addresses change daily.
+    const parts = new Set(all.map(({ address, family, mac }) => (family === 'IPv4' ? `${mac} ${address}` : mac)))
+    return createHash('sha256')
+      .update([...parts].sort().join())
+      .digest('hex')
+  } catch {
+    return randomUUID()
   }
 }
 

@@ -2,7 +2,7 @@
 /** @module-tag isolated */
 import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { fileURLToPath } from 'node:url'
+import { fileURLToPath, pathToFileURL } from 'node:url'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { every } from '../../src/base/clock.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
@@ -37,7 +37,7 @@ describe.each(['before', 'after'])('fake timers that are installed %s the import
   it('do not affect a node under node:test, which then exits', () =>
     runUnderNodeTest(`
       import { mock } from 'node:test'
-      import { runScenario } from '${scenario}'
+      import { runScenario } from '${pathToFileURL(scenario)}'
       ${when === 'after' ? "await import('tsunagi')" : ''}
       mock.timers.enable()
       await runScenario((await import('tsunagi')).startNode, (ms) => mock.timers.tick(ms))`))
@@ -70,6 +70,7 @@ describe('the source', () => {
   /** The lines of code that match, outside the layers that run in their own process. */
   function linesWith(pattern: RegExp, exempt?: RegExp): string[] {
     return readdirSync(`${top}src`, { recursive: true, encoding: 'utf8' })
+      .map((file) => file.replaceAll('\\', '/'))
       .filter((file) => file.endsWith('.ts') && !/^(cli\/|serve\/|base\/timers\.ts)/.test(file) && !exempt?.test(file))
       .flatMap((file) =>
         readFileSync(`${top}src/${file}`, 'utf8')

@@ -170,7 +170,9 @@ describe('a disk', () => {
     await disk.write([save([entry(1), entry(2)], undefined, meta(2))])
     // Makes writing the table fail.
     mkdirSync(join(directory, '2.table.new'))
-    await expect(disk.write([save([entry(11)], table(10), meta(3))])).rejects.toMatchObject({ code: 'EISDIR' })
+    await expect(disk.write([save([entry(11)], table(10), meta(3))])).rejects.toMatchObject({
+      code: expect.stringMatching(/^(EISDIR|EPERM)$/),
+    })
     await disk.close()
     rmdirSync(join(directory, '2.table.new'))
     const { saved } = open()

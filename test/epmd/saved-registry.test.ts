@@ -125,11 +125,14 @@ const tamperings = {
     rmSync(file)
     mkdirSync(file)
   },
-  'is a symbolic link': (file: string) => {
-    renameSync(file, `${file}.target`)
-    onTestFinished(() => rmSync(`${file}.target`))
-    symlinkSync(`${file}.target`, file)
-  },
+  // Windows has no O_NOFOLLOW, but its temporary directory is private.
+  ...(process.platform !== 'win32' && {
+    'is a symbolic link': (file: string) => {
+      renameSync(file, `${file}.target`)
+      onTestFinished(() => rmSync(`${file}.target`))
+      symlinkSync(`${file}.target`, file)
+    },
+  }),
   // Only root can give a file away.
   ...(process.getuid?.() === 0 && { 'belongs to another user': (file: string) => chownSync(file, 1, 1) }),
 }

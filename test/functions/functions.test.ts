@@ -1,3 +1,4 @@
+import { pathToFileURL } from 'node:url'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { definitionTerm, readDefinition } from '../../src/functions/definition.ts'
@@ -346,7 +347,7 @@ describe('options', () => {
     const imports = { 'node:fs': 'fs', here: '/tmp/x.mjs', there: 'file:///tmp/y.mjs' }
     expect([...resolveFunctionOptions({ from: [], imports }).imports]).toEqual([
       ['node:fs', 'fs'],
-      ['here', 'file:///tmp/x.mjs'],
+      ['here', pathToFileURL('/tmp/x.mjs').href],
       ['there', 'file:///tmp/y.mjs'],
     ])
   })

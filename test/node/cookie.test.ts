@@ -11,7 +11,7 @@ beforeEach(() => {
   home = mkdtempSync(join(tmpdir(), 'tsunagi-cookie-'))
   vi.stubEnv('HOME', home)
   // An application without a home directory may have left a cookie in the default temp directory.
-  vi.stubEnv('TMPDIR', join(home, 'tmp'))
+  setTempDirectory(join(home, 'tmp'))
   vi.stubEnv('XDG_CONFIG_HOME', '')
   vi.stubEnv('TSUNAGI_COOKIE', '')
 })
@@ -20,6 +20,10 @@ afterEach(() => {
   vi.unstubAllEnvs()
   rmSync(home, { recursive: true })
 })
+
+function setTempDirectory(path: string): void {
+  for (const name of ['TMPDIR', 'TEMP']) vi.stubEnv(name, path)
+}
 
 function write(text: string | Buffer, mode = 0o400, ...folders: string[]): void {
   const folder = join(home, ...folders)
@@ -65,8 +69,8 @@ describe("a node's cookie", () => {
   })
 
   it('stays the same after the system deletes the cookie file in the temp directory', async () => {
-    vi.stubEnv('TMPDIR', home)
-    const file = join(home, `.erlang.cookie-${process.getuid?.()}`)
+    setTempDirectory(home)
+    const file = join(home, `.erlang.cookie-${process.getuid?.() ?? process.env.USERNAME}`)
     writeFileSync(file, 'of_tmp', { mode: 0o400 })
     expect(await findCookie(undefined, true)).toEqual({ value: 'of_tmp', source: 'file' })
     rmSync(file)
@@ -81,13 +85,13 @@ describe("a node's cookie", () => {
   })
 
   it('falls back to the temp directory, unless another user wrote the file', async () => {
-    vi.stubEnv('TMPDIR', home)
-    const file = join(home, `.erlang.cookie-${process.getuid?.()}`)
+    setTempDirectory(home)
+    const file = join(home, `.erlang.cookie-${process.getuid?.() ?? process.env.USERNAME}`)
     writeFileSync(file, 'of_tmp', { mode: 0o400 })
     expect((await findCookie(undefined)).value).toBe('of_tmp')
   })
 
-  it('must not be readable by other users, as in Erlang', async () => {
+  it.skipIf(process.platform === 'win32')('must not be readable by other users, as in Erlang', async () => {
     for (const mode of [0o440, 0o404, 0o644, 0o410]) {
       write('5318008', mode)
       await expect(findCookie(undefined)).rejects.toMatchObject({ code: 'ERR_COOKIE_FILE', message: /chmod 400/ })

@@ -25,7 +25,7 @@ interface LockFile {
   /** When the process was started, in the system's own unit. Linux only. */
   readonly started: string | undefined
   readonly host: string
-  /** Identifies the host's current boot and the pid namespace. Linux only. */
+  /** See {@link systemId}. Versions up to 0.4.0 write it only on Linux. */
   readonly system: string | undefined
   /** Unique for each lock. */
   readonly token: string
