@@ -26,11 +26,11 @@ jobs:
       # chroot and for the fault tests' network namespaces.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The last release is built from the Git history.
           fetch-depth: 0
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: |
             /var/cache/tsunagi-node
@@ -49,8 +49,8 @@ jobs:
           - { node: '20.19', otp: '26', elixir: '1.16' }
           - { node: '24', otp: '28', elixir: '1.19' }
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: ${{ matrix.node }}
           cache: npm
@@ -74,8 +74,8 @@ jobs:
           - { phoenix: '2.1', otp: '27', elixir: '1.18' }
           - { phoenix: '2.2', otp: '28', elixir: '1.19' }
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
           cache: npm
@@ -106,12 +106,15 @@ jobs:
       matrix:
         system: [macos-latest, windows-latest]
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 24
           cache: npm
       - run: npm ci
+      # Some tests bind a second loopback address, which macOS does not have by default.
+      - run: sudo ifconfig lo0 alias 127.0.0.2 up
+        if: runner.os == 'macOS'
       - run: npx vitest run --mode short test/{base,link,epmd,node,process,engine-embedded,functions,store,term}/
         shell: bash
         env:
@@ -123,8 +126,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
           cache: npm

@@ -16,7 +16,7 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: echo "parts=$(.ci/long --list | jq -Rnc '[inputs]')" >> "$GITHUB_OUTPUT"
 
@@ -36,16 +36,16 @@ jobs:
       # chroot and for the scenarios' network namespaces.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The last release is built from the Git history.
           fetch-depth: 0
       # The Kubernetes control plane is installed from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: .ci/long ${{ matrix.part }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ matrix.part }}
