@@ -33,8 +33,8 @@ spec:
       labels:
         app: tsunagi
     spec:
-      # node.leave() may need 25 s to hand over its data.
-      terminationGracePeriodSeconds: 30
+      # 5 s for preStop, 5 s to drain HTTP, and up to 25 s for node.leave() to hand over its data.
+      terminationGracePeriodSeconds: 35
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
@@ -60,6 +60,11 @@ spec:
               path: /ready
               port: http
             periodSeconds: 2
+          # Keeps serving until proxies have stopped routing to this pod. Needs Kubernetes 1.30.
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: 5
           livenessProbe:
             httpGet:
               path: /alive

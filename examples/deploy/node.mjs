@@ -6,7 +6,11 @@ import { startNode } from 'tsunagi'
 // statefulset.yaml sets all three variables. Without them, nodes name themselves and keep the count in memory.
 const { DATA_DIR, MEMBERS, NODE_NAME } = process.env
 
-const node = await startNode({ cluster: 'example', name: NODE_NAME })
+// On Fly.io, `<app>.internal` resolves to all Machines. Elsewhere, the peers come from TSUNAGI_PEERS.
+const { FLY_APP_NAME } = process.env
+const peers = FLY_APP_NAME && `${FLY_APP_NAME}.internal`
+
+const node = await startNode({ cluster: { name: 'example', peers }, name: NODE_NAME })
 console.log(`${node.name} started`)
 node.on('nodeup', (name) => console.log(`+ ${name}`))
 node.on('nodedown', (name, { reason }) => console.log(`- ${name}: ${reason}`))
@@ -41,5 +45,7 @@ async function shutDown() {
   server.closeAllConnections()
 
   await node.leave()
+  // Otherwise, a worker of pm2 or `node:cluster` would keep running.
+  process.exit()
 }
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutDown)

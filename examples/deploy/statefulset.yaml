@@ -32,7 +32,7 @@ spec:
       labels:
         app: tsunagi
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 35
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
@@ -76,6 +76,11 @@ spec:
               path: /ready?quorum=true
               port: http
             periodSeconds: 2
+          # Keeps serving until proxies have stopped routing to this pod. Needs Kubernetes 1.30.
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: 5
           livenessProbe:
             httpGet:
               path: /alive

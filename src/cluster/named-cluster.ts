@@ -1,14 +1,11 @@
 import { createHash } from 'node:crypto'
-import { createSocket } from 'node:dgram'
-import { lookup } from 'node:dns/promises'
-import { once } from 'node:events'
-import { isIP, isIPv6 } from 'node:net'
-import { networkInterfaces } from 'node:os'
+import { isIP } from 'node:net'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
 import type { NodeOptions } from '../node/node-options.ts'
+import { ownAddress, resolveAddresses } from './own-address.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
 import type { PushStrategy, Strategy } from './strategy.ts'
 import { clusterTag, isBuildStep, isTestRun, tagsMatch } from './test-run.ts'
@@ -127,54 +124,6 @@ export function programName(): string {
     name = basename(path)
   }
   return name.replace(/[^\w-]/g, '') || 'node'
-}
-
-/**
- * Returns the address at which `peers` can reach this machine. Prefers a local address that `peers` resolves to, and
- * otherwise uses the source address of the route to them.
- */
-export async function ownAddress(peers: readonly string[]): Promise<string> {
-  const own = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
-
-  const theirs = await resolveAddresses(peers).catch((): string[] => [])
-  const shared = own.find(({ address }) => theirs.includes(address))
-  if (shared !== undefined) return shared.address
-
-  for (const address of theirs) {
-    const source = await routeSourceAddress(address)
-    if (source !== undefined) return source
-  }
-  return own.find(({ family, internal }) => family === 'IPv4' && !internal)?.address ?? '127.0.0.1'
-}
-
-/** Returns the address from which the system would send to `address`. Connecting a UDP socket sends nothing. */
-async function routeSourceAddress(address: string): Promise<string | undefined> {
-  const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4')
-  try {
-    socket.connect(9, address)
-    await once(socket, 'connect')
-    return socket.address().address
-  } catch {
-    return undefined
-  } finally {
-    socket.close()
-  }
-}
-
-/**
- * Resolves `peers` to IP addresses. Names that do not resolve are skipped, because the first machine with that name may
- * still be starting. Other DNS errors are propagated.
- */
-async function resolveAddresses(peers: readonly string[]): Promise<string[]> {
-  const found = await Promise.all(
-    peers.map((peer) =>
-      lookup(peer, { all: true }).catch((error: NodeJS.ErrnoException) => {
-        if (error.code === 'ENOTFOUND') return []
-        throw error
-      }),
-    ),
-  )
-  return [...new Set(found.flat().map(({ address }) => address))]
 }
 
 /**

@@ -44,10 +44,6 @@ describe('examples/deploy', () => {
   const pods = Object.fromEntries(container.env.map((it: Document) => [it.name, it.value ?? it.valueFrom]))
   const compose = (client.loadYaml(read('compose.yaml')) as Document).services.app
   const fly = read('fly.toml')
-  const [, flyEnv = ''] = /\[env\]\n([^[]*)/.exec(fly) ?? []
-  const machines = Object.fromEntries(
-    Array.from(flyEnv.matchAll(/^(\w+) = "(.*)"$/gm), ([, name, value]) => [name, value]),
-  )
   const program = read('node.mjs')
   const members = client.loadAllYaml(read('statefulset.yaml')) as Document[]
   const statefulSet = members.find(({ kind }) => kind === 'StatefulSet')
@@ -92,7 +88,7 @@ describe('examples/deploy', () => {
 
   it('all examples use variables documented in docs/nodes.md, and allow enough time for a graceful shutdown', () => {
     const page = readFileSync(new URL('../../docs/nodes.md', import.meta.url), 'utf8')
-    for (const variables of [pods, compose.environment, machines]) {
+    for (const variables of [pods, compose.environment]) {
       expect(Object.keys(variables)).toContain('TSUNAGI_PEERS')
       const names = Object.keys(variables).filter((name) => name.startsWith('TSUNAGI_'))
       for (const name of names) expect(page).toContain(`**\`${name}\`**`)
@@ -106,7 +102,7 @@ describe('examples/deploy', () => {
       Number.parseInt(compose.stop_grace_period, 10),
       Number(/kill_timeout = "(\d+)s"/.exec(fly)?.[1]),
     ]
-    expect(killTimeouts).toEqual([30, 30, 30, 30])
+    expect(killTimeouts).toEqual([35, 35, 30, 30])
   })
 
   const containers = (): void => {
@@ -119,9 +115,9 @@ describe('examples/deploy', () => {
         { TSUNAGI_PEERS: compose.environment.TSUNAGI_PEERS, TSUNAGI_COOKIE: 'secret' },
         ipv4,
       ],
-      ['fly.toml: two machines', { ...machines, TSUNAGI_COOKIE: 'secret' }, ipv6],
-    ])('%s find each other by service name, become ready, and leave', async (_, env, addresses) => {
-      const name = env.TSUNAGI_PEERS
+      ['fly.toml: two machines', { FLY_APP_NAME: 'renamed', TSUNAGI_COOKIE: 'secret' }, ipv6],
+    ])('%s find each other by service name, become ready, and leave', async (_, env: Document, addresses) => {
+      const name = env.TSUNAGI_PEERS ?? `${env.FLY_APP_NAME}.internal`
       using networks = Networks.open(1)
       for (const [i, side] of (['left', 'right'] as const).entries()) {
         networks.resolvConf(side, 'nameserver 10.83.0.1\n')
@@ -144,6 +140,30 @@ describe('examples/deploy', () => {
       expect(await first.exited).toEqual({ code: 0, signal: null })
       await second.waitForOutput(/^- /)
     })
+
+    it.each([
+      ['on Fargate', ['169.254.172.2/22', '172.17.0.1/16', '10.83.0.1/24'], true, {}, '10.83.0.1'],
+      ['without a default route', ['169.254.172.2/22', '10.83.0.1/24'], false, {}, '10.83.0.1'],
+      ['on Fly.io', ['10.83.0.1/24', 'fd83::1/64'], true, { FLY_PRIVATE_IP: 'fd83::1' }, 'fd83::1'],
+    ])(
+      'the first node takes a reachable address before its peers resolve, %s',
+      async (_, addresses, hasRoute, env, host) => {
+        using networks = Networks.open(1)
+        networks.resolvConf('left', 'nameserver 127.0.0.1\n')
+        networks.ip('left', 'addr', 'flush', 'dev', 'cable')
+        for (const address of addresses) {
+          networks.ip('left', 'addr', 'add', address, 'dev', 'cable', ...(address.includes(':') ? ['nodad'] : []))
+        }
+        if (hasRoute) networks.ip('left', 'route', 'add', 'default', 'via', '10.83.0.101')
+
+        await using first = within(networks, 'left', [process.execPath, 'node.mjs'], {
+          ...env,
+          TSUNAGI_PEERS: 'app.test',
+          TSUNAGI_COOKIE: 'secret',
+        })
+        expect(await first.waitForOutput(/ started$/, { timeout: 45_000 })).toBe(`node-${first.pid}@${host} started`)
+      },
+    )
   }
   const missing = [...(hasTool('dnsmasq') ? [] : ['dnsmasq']), ...missingForNetworks()]
   if (missing.length === 0) describe('in containers', containers)

@@ -1,7 +1,7 @@
 // Stands in for the scheduler and the kubelet, which would need a container runtime. Each pod is a process with its own network,
 // mount, PID and UTS namespaces, and the address, variables, hosts file and resolver that Kubernetes would give it.
 //
-// Readiness probes, grace periods and volume claims work. Images, liveness probes, resource limits and network policies are ignored.
+// Readiness probes, preStop delays, grace periods and volume claims work. Images, liveness probes, resource limits and network policies are ignored.
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,6 +15,8 @@ import { GATEWAY, ip } from './control-plane.mjs'
 const SYNC_INTERVAL_MS = 200
 /** A real kubelet reports a pod's address about a second after it starts the container. */
 const STATUS_DELAY_MS = 1000
+/** Proxies learn that a pod is terminating later than its kubelet does. */
+const ENDPOINT_REMOVAL_DELAY_MS = 2000
 
 // A Node.js process normally looks up its peers before its own address is published, so a DNS cache keeps an incomplete answer. On
 // a busy machine it starts too slowly for that, so `getent` does the early lookup instead.
@@ -42,7 +44,7 @@ export class Kubelet {
 
   /** The pods that a Service would send traffic to. */
   get urls() {
-    return [...this.#pods.values()].filter((pod) => pod.isReady && !pod.isTerminating).map(({ url }) => url)
+    return [...this.#pods.values()].filter((pod) => pod.isReady && pod.isEndpoint).map(({ url }) => url)
   }
 
   /** Waits until every terminating pod has exited. */
@@ -63,7 +65,7 @@ export class Kubelet {
           this.#pods.set(uid, pod)
           void pod.run()
         }
-        if (deletionTimestamp !== undefined) this.#pods.get(uid).terminate(deletionGracePeriodSeconds * 1000)
+        if (deletionTimestamp !== undefined) void this.#pods.get(uid).terminate(deletionGracePeriodSeconds * 1000)
       }
     }
   }
@@ -72,6 +74,7 @@ export class Kubelet {
 class Pod {
   isReady = false
   isTerminating = false
+  isEndpoint = true
   /** Resolves with the container's exit code and signal. */
   exited
   #manifest
@@ -114,16 +117,18 @@ class Pod {
     await this.#api('DELETE', '', { gracePeriodSeconds: 0, preconditions: { uid } })
   }
 
-  terminate(gracePeriodMs) {
+  async terminate(gracePeriodMs) {
     if (this.isTerminating || this.#child === undefined) return
     this.isTerminating = true
+    setTimeout(() => this.#child.kill('SIGKILL'), gracePeriodMs)
+    setTimeout(() => (this.isEndpoint = false), ENDPOINT_REMOVAL_DELAY_MS)
+    await sleep(1000 * (this.#container.lifecycle?.preStop?.sleep.seconds ?? 0))
     this.#log('gets SIGTERM')
 
     // `unshare` does not forward signals to the container's first process.
     const { pid } = this.#child
     const init = Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8'), 10)
     process.kill(init, 'SIGTERM')
-    setTimeout(() => this.#child.kill('SIGKILL'), gracePeriodMs)
   }
 
   #api(method, suffix, body) {

@@ -39,7 +39,13 @@ await controlPlane.kubectl('apply', '--filename', join(examples, manifest))
 // Traffic starts with the first ready pod, so pods that are ready before they have found each other lose writes.
 if (!(await until(() => kubelet.urls.length > 0, 120_000))) throw new Error('no pod became ready')
 log('seeding')
-const checker = new (isExample ? Visitor : Ledger)({ targets: () => kubelet.urls, size, jobLog })
+// A Service does not retry.
+const checker = new (isExample ? Visitor : Ledger)({
+  targets: () => kubelet.urls,
+  size,
+  jobLog,
+  retriesConnections: false,
+})
 await checker.start()
 await controlPlane.kubectl('rollout', 'status', resource)
 

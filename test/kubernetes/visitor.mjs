@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../scenarios/clock.mjs'
-import { isConnectionError, request, summarize } from '../scenarios/ledger.mjs'
+import { request, summarize } from '../scenarios/ledger.mjs'
 
 /** The `Ledger` for examples/deploy/node.mjs, whose only state is a visit counter: the count must keep increasing. */
 export class Visitor {
@@ -47,7 +47,7 @@ export class Visitor {
         if (count <= this.#count) this.#problems.push(`visit ${count} followed visit ${this.#count}`)
         this.#count = count
       } catch (error) {
-        if (!isConnectionError(error)) this.#problems.push(error.message)
+        this.#problems.push(error.message)
       }
     }
   }

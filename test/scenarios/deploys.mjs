@@ -49,7 +49,7 @@ const strategies = {
 }
 
 /** Every combination of a strategy, a readiness probe and a directory, by names such as `deploy/surge+probe`. */
-export const deploys = Object.fromEntries(
+const combinations = Object.fromEntries(
   Object.entries(strategies).flatMap(([name, strategy]) =>
     [false, true].flatMap((hasProbe) =>
       [false, true].map((hasDirectory) => [
@@ -59,3 +59,12 @@ export const deploys = Object.fromEntries(
     ),
   ),
 )
+
+/** Shows why the manual recommends a directory with pm2: the data survives only if there is one. */
+const brokenReload = { processes: 1, Manager: Pm2, hasProbe: true, deploy: (pm2) => pm2.reloadBroken() }
+
+export const deploys = {
+  ...combinations,
+  'deploy/pm2-broken': { ...brokenReload, expectsLoss: true },
+  'deploy/pm2-broken+directory': { ...brokenReload, hasDirectory: true },
+}

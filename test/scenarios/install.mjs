@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
+  appendFileSync,
   copyFileSync,
   existsSync,
   mkdirSync,
@@ -32,6 +33,13 @@ export function installDependencies() {
   mkdirSync(cache, { recursive: true })
 }
 
+/** The code that docs/deployment.md gives for shutdown and for pm2's readiness, with its advice for BullMQ applied. */
+function documentedCode() {
+  const page = readFileSync(join(here, '../../docs/deployment.md'), 'utf8')
+  const firstBlock = (heading) => /```[jt]s\n(.*?)```/s.exec(page.split(`\n## ${heading}\n`)[1])[1]
+  return firstBlock('Graceful shutdown').replace('await node.leave()', 'await workload.close()\n$&') + firstBlock('pm2')
+}
+
 /** Installs a tarball or a built checkout, and returns the folder that contains the shop with that build. */
 export function install(path) {
   const work = mkdtempSync(join(cache, 'new-'))
@@ -48,6 +56,7 @@ export function install(path) {
       renameSync(work, folder)
     }
     for (const file of ['app.mjs', 'shop.mjs', 'workload.mjs']) copyFileSync(join(here, file), join(folder, file))
+    appendFileSync(join(folder, 'app.mjs'), documentedCode())
     return folder
   } finally {
     rmSync(work, { recursive: true, force: true })

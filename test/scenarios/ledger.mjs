@@ -24,7 +24,7 @@ export function request(url, timeoutMs = REQUEST_TIMEOUT_MS) {
 }
 
 /** Whether a process closed its port just as the request was routed to it. Load balancers retry these requests. */
-export const isConnectionError = ({ code }) => code === 'ECONNREFUSED' || code === 'ECONNRESET'
+const isConnectionError = ({ code }) => code === 'ECONNREFUSED' || code === 'ECONNRESET'
 
 async function call(url, operation, parameters = {}) {
   const { status, body } = await request(`${url}/workload/${operation}?${new URLSearchParams(parameters)}`)
@@ -59,9 +59,10 @@ export class Ledger {
    * @param options.size the numbers of `sessions` and `jobs` to seed
    * @param options.hasFaults whether processes crash, freeze or are partitioned. Requests may then fail and jobs may run twice, and
    *   the service is not called, because each side of a partition would issue the same invoice numbers.
+   * @param options.retriesConnections whether a refused or reset connection is acceptable. Default true
    */
   constructor(options) {
-    this.#options = options
+    this.#options = { retriesConnections: true, ...options }
     writeFileSync(options.jobLog, '')
   }
 
@@ -122,7 +123,7 @@ export class Ledger {
         this.#acknowledged++
         this.#slowestMs = Math.max(this.#slowestMs, now() - startedAt)
       } catch (error) {
-        if (!isConnectionError(error)) this.#failedRequests.push(error.message)
+        if (!this.#options.retriesConnections || !isConnectionError(error)) this.#failedRequests.push(error.message)
       }
     }
   }

@@ -1,6 +1,6 @@
 // The two process managers that run app.mjs in the deploy scenarios.
 import { once } from 'node:events'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -97,6 +97,7 @@ export class Pm2 {
   urls = []
   #options
   #daemon
+  #hasKilled = false
 
   constructor(options) {
     const env = {
@@ -107,7 +108,11 @@ export class Pm2 {
       PM2_DISCRETE_MODE: 'true',
       PM2_NO_INTERACTION: 'true',
     }
-    this.#options = { ...options, cwd: options.build, env }
+    const log = (line) => {
+      this.#hasKilled ||= line.includes('SIGKILL')
+      options.log(line)
+    }
+    this.#options = { ...options, cwd: options.build, env, log }
   }
 
   async start(count) {
@@ -149,6 +154,17 @@ export class Pm2 {
     return this.#run('reload', 'shop')
   }
 
+  /** Reloads a release that never becomes ready, and then starts the working one again. */
+  async reloadBroken() {
+    const marker = join(this.#options.env.HOME, 'broken')
+    const { length } = this.urls.splice(0)
+    writeFileSync(marker, '')
+    await this.reload()
+    await this.stop()
+    rmSync(marker)
+    await this.start(length)
+  }
+
   stop() {
     this.urls = []
     return this.#run('delete', 'shop')
@@ -157,5 +173,6 @@ export class Pm2 {
   async #run(...args) {
     const [code] = await once(launchLogged([resolve('pm2/bin/pm2'), '--silent', ...args], this.#options), 'exit')
     if (code !== 0) throw new Error(`pm2 ${args.join(' ')} exited with ${code}`)
+    if (this.#hasKilled) throw new Error('pm2 had to kill a worker')
   }
 }

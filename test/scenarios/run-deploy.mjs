@@ -5,7 +5,7 @@ import { Ledger } from './ledger.mjs'
 import { openScenario } from './scenario.mjs'
 
 const { name, build, old, size, env, jobLog, log, logFile, finish } = await openScenario()
-const { Manager, deploy, from, hasDirectory, hasProbe, processes } = deploys[name]
+const { Manager, deploy, expectsLoss, from, hasDirectory, hasProbe, processes } = deploys[name]
 
 if (hasDirectory) env.DATA_DIR = join(env.HOME, 'data')
 const manager = new Manager({ build, env: { ...env, HOST: '127.0.0.1' }, hasProbe, log, logFile })
@@ -28,4 +28,9 @@ if (hasDirectory) {
 }
 
 log('auditing')
-finish(await ledger.audit(), ledger.summary)
+const problems = await ledger.audit()
+if (!expectsLoss) finish(problems, ledger.summary)
+else {
+  const loss = problems.find((problem) => problem.includes('sessions lost'))
+  finish(loss === undefined ? ['nothing was lost, so the manual is outdated'] : [], `as documented, ${loss}`)
+}
