@@ -1,3 +1,4 @@
+import { PauseDetector } from '../base/pause-detector.ts'
 import { createHash } from 'node:crypto'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from '../engine/role-rules.ts'
 import type { Version } from '../engine/version.ts'
@@ -114,12 +115,14 @@ export class Candidates {
   #isGrantDue = false
   /** When the loader was lost, or undefined while there is a loader. */
   #noLoaderSince: number | undefined = Number.NEGATIVE_INFINITY
-  #tickedAt = Number.POSITIVE_INFINITY
+  readonly #pauses: PauseDetector
   /** When the renewal that is in flight was requested. */
   #renewingSince: number | undefined
 
   constructor(options: CandidateOptions) {
     this.#options = options
+    // The loader may have last heard from this node one heartbeat plus one tick before a freeze began.
+    this.#pauses = new PauseDetector(options.lease, options.lease - 1.25 * options.heartbeat)
   }
 
   /** The number of candidate keys in the table. */
@@ -208,11 +211,9 @@ export class Candidates {
 
   /** Checks the leases of held roles. Must be called four times per heartbeat. */
   tick(): void {
-    const { hasMembers, heartbeat, lease } = this.#options
+    const { hasMembers, heartbeat } = this.#options
     const now = this.#options.now()
-    // The loader may have last heard from this node one heartbeat plus one tick before the freeze began.
-    const wasFrozen = now - this.#tickedAt >= lease - 1.25 * heartbeat
-    this.#tickedAt = now
+    const wasFrozen = this.#pauses.tick(now)
     if (this.#isGrantDue) this.#grantAll()
 
     const hasNoLoader = this.#noLoaderSince !== undefined && now - this.#noLoaderSince >= 3 * heartbeat

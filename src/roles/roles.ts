@@ -137,8 +137,8 @@ export class Roles {
     this.#core = core
     const { heartbeat, lease, members } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
-    const isCurrent = (): boolean => core.engine.isCurrent !== false
-    const isSessionExpiring = (): boolean => core.engine.session?.isValid === false
+    const isCurrent = (): boolean => core.features.isCurrent()
+    const isSessionExpiring = (): boolean => !core.features.session.isValid
     const now = (): number => core.clock.now()
     const client = `${self}#${randomUUID()}`
     const hasMembers = members !== undefined
@@ -256,7 +256,7 @@ export class Roles {
    * @throws any error from `start` or `store.put`
    */
   async whileStarting({ fence, signal }: LockHandle, start: () => Promise<void>): Promise<void> {
-    const { engine } = this.#core
+    const { engine, features } = this.#core
     const [holder] = [...this.#requests].find(([, request]) => request.fence === fence) ?? ['']
     const key = startupKey(fence)
     const options = { fence, signal, timeout: Number.POSITIVE_INFINITY }
@@ -264,7 +264,7 @@ export class Roles {
     try {
       await engine.submit({ kind: 'put', key, value: null, ephemeral: true, ttl: STARTUP_GRACE_MS }, options)
       this.#candidates.setStarting(holder, true)
-      await (engine.session?.extendDuring(STARTUP_GRACE_MS, start) ?? start())
+      await features.session.extendDuring(STARTUP_GRACE_MS, start)
       // This fenced write fails if the role was lost during startup.
       await engine.submit({ kind: 'delete', key }, options)
     } finally {
@@ -316,7 +316,7 @@ export class Roles {
     await Promise.race([request.granted, written])
     if (durability === 'all') await written
     // While a snapshot's changes are being delivered, the queue is behind the table and may even lack this candidate.
-    if (timeout === 0 && this.#core.engine.isCurrent === false)
+    if (timeout === 0 && !this.#core.features.isCurrent())
       await Promise.race([request.granted, this.#core.engine.ready()])
     if (request.fence > 0) return
 
