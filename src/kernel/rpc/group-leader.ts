@@ -5,7 +5,7 @@ import type { ServiceProcess } from '../../process/service-process.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, decode, encode, ImproperList, isTuple, Pid, print, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
-import { writeLogEvent } from './log-event.ts'
+import { isDiscarded, writeLogEvent } from './log-event.ts'
 
 /** Calls a function on a peer, and decodes the result with {@link LOSSLESS}. */
 export type InternalCall = (node: string, module: string, name: string, args: readonly Term[]) => Promise<Term>
@@ -66,6 +66,7 @@ export class GroupLeader {
     const [label, from, replyAs, request] = message
 
     if (label === LOG) {
+      if (isDiscarded(logger, message[1])) return
       if (!full) void this.#track(bytes, this.#log(message, peer))
       else if (!this.#isDropping) logger.warn({ node: peer }, `dropping log events from ${peer}: the backlog is full`)
       this.#isDropping = full

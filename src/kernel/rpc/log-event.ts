@@ -1,5 +1,6 @@
+import { stripVTControlCharacters } from 'node:util'
 import { asBuffer } from '../../base/layout.ts'
-import { type Logger, stderrLogger } from '../../base/logger.ts'
+import { type Logger, silentLogger, stderrLogger } from '../../base/logger.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, Float, isTuple, Pid, type Term } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
@@ -22,7 +23,16 @@ const LEVELS: ReadonlyMap<string, keyof Logger> = new Map([
 ])
 
 /** Metadata that only controls the BEAM's own log handlers. */
-const INTERNAL_KEYS = new Set(['gl', 'time', 'domain', 'report_cb', 'erl_level', 'error_logger', 'logger_formatter'])
+const INTERNAL_KEYS = new Set([
+  'gl',
+  'time',
+  'domain',
+  'report_cb',
+  'erl_level',
+  'error_logger',
+  'logger_formatter',
+  'ansi_color',
+])
 
 /** Metadata that the BEAM adds to every event. It would only clutter a line of plain text. */
 const ORIGIN_KEYS = new Set(['pid', 'mfa', 'file', 'line', 'application'])
@@ -32,16 +42,25 @@ const MAX_DEPTH = 4
 
 const STRUCT = atom('__struct__')
 
+/**
+ * Whether an event is known to be below the logger's level. Debug events include Ecto's queries with their parameters,
+ * so the default logger must not print them. An application's logger applies its own level.
+ */
+export function isDiscarded(logger: Logger, level: Term): boolean {
+  return logger === silentLogger || (logger === stderrLogger && level === atom('debug'))
+}
+
 /** Writes a BEAM process's log event to this node's logger, with its original level as `severity`. */
 export function writeLogEvent(logger: Logger, event: LogEvent): void {
-  const { node, text } = event
+  const { node } = event
+  const text = stripVTControlCharacters(event.text)
   const severity = atomName(event.level) ?? 'error'
   const metadata = readMetadata(event.metadata)
   if (logger !== stderrLogger) {
     return logger[LEVELS.get(severity) ?? 'error']({ node, severity, metadata }, `${node}: ${text}`)
   }
 
-  // The default logger prints only messages, and none below `warn`. No other node logs these events, so show them all.
+  // The default logger prints only messages, and none below `warn`. No other node logs these events, so show them.
   const fields = Object.entries(metadata)
     .filter(([key]) => !ORIGIN_KEYS.has(key))
     .map(([key, value]) => ` ${key}=${JSON.stringify(value)}`)

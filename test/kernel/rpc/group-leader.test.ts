@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { stderrLogger } from '../../../src/base/logger.ts'
 import { writeLogEvent } from '../../../src/kernel/rpc/log-event.ts'
-import { atom, type Term, tuple } from '../../../src/term/index.ts'
+import { atom, charlist, type Term, tuple } from '../../../src/term/index.ts'
 import { Cluster } from '../../node/cluster.ts'
 
 const event = (text: string) => tuple(atom('log'), atom('error'), text, {})
@@ -43,4 +43,19 @@ it('a log event with malformed metadata is still logged', async () => {
     a.send({ name: 'logger_proxy', node: b.name }, tuple(atom('log'), atom('error'), 'odd metadata', metadata))
   }
   await vi.waitFor(() => expect(cluster.lines('error', 'odd metadata')).toHaveLength(malformed.length))
+})
+
+it("a peer's debug events reach only an application's logger, and without color codes", async () => {
+  await using cluster = await Cluster.create()
+  const [a, b] = [await cluster.start('a'), await cluster.start('b', { logger: stderrLogger })]
+  using write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  a.expose('logger_formatter', { format: ({ msg }: { msg: Term[] }, _config: Term) => msg[1] })
+  b.expose('logger_formatter', { format: ({ msg }: { msg: Term[] }, _config: Term) => msg[1] })
+  const query = tuple(atom('log'), atom('debug'), charlist('\u001b[90mQUERY OK\u001b[0m ["secret"]'), {})
+
+  b.send({ name: 'logger_proxy', node: a.name }, query)
+  for (const message of [query, event('done')]) a.send({ name: 'logger_proxy', node: b.name }, message)
+  await vi.waitUntil(() => write.mock.calls.join().includes('done'), { timeout: 20_000 })
+  expect(write.mock.calls.join()).not.toContain('secret')
+  await expect.poll(() => cluster.lines('debug', ': QUERY OK ["secret"]'), { timeout: 20_000 }).toHaveLength(1)
 })
