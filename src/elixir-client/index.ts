@@ -12,7 +12,7 @@ export { fromElixir, toElixir } from './convert.ts'
 export { ElixirError } from './exception.ts'
 export type { Range, StructOptions } from './objects.ts'
 export { structName } from './origin.ts'
-export type { Params, ParamValue } from './params.ts'
+export type { Params, ParamValue, PropertyAlias } from './params.ts'
 export type { Opaque } from './scalars.ts'
 export type { OptionalParameter, Spec } from './spec.ts'
 // biome-ignore lint/performance/noReExportAll: unlike an object, a namespace keeps its members' docstrings.

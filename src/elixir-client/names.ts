@@ -25,6 +25,18 @@ export function propertyNames(keys: readonly string[]): Map<string, string> {
   )
 }
 
+/** `addressLine1` for `addressLine_1`. It is only accepted, because results keep the spelling that can be undone. */
+export function propertyAlias(property: string): string {
+  return property.replace(/_(?=\d)/g, '')
+}
+
+/** The Elixir key for a property or its alias. `names` is the result of {@link propertyNames}. */
+export function keyFor(property: string, names: ReadonlyMap<string, string>): string {
+  return (
+    names.get(property) ?? [...names].find(([name]) => propertyAlias(name) === property)?.[1] ?? toSnakeCase(property)
+  )
+}
+
 /** `Elixir.MyApp.User` becomes `MyApp.User`, and Erlang's `lists` becomes `:lists`, as in Elixir source. */
 export function moduleAlias(atomText: string): string {
   return atomText.startsWith('Elixir.') ? atomText.slice('Elixir.'.length) : `:${atomText}`

@@ -5,7 +5,7 @@ import { isList, isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
 import { needsDefaults } from './defaults.ts'
-import { moduleAlias, moduleAtomText, propertyNames, toSnakeCase } from './names.ts'
+import { keyFor, moduleAlias, moduleAtomText, propertyNames } from './names.ts'
 import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
 import { integer } from './scalars.ts'
 import { atomFields, atomMap, isBareMap, present, structModule } from './terms.ts'
@@ -41,7 +41,7 @@ class FieldConverter {
     const names = this.#names(before)
     return new Map(
       properties.map(([name, value]) => {
-        const key = names.get(name) ?? toSnakeCase(name)
+        const key = keyFor(name, names)
         if (this.#isClosed && !this.#types.has(key) && !before.has(key)) {
           const known = [...this.#declaredNames.keys()].join(', ') || 'none'
           throw encoding.error(`${JSON.stringify(name)} is not a known key (known keys: ${known})`)

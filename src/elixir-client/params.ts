@@ -4,11 +4,13 @@ import { types } from 'node:util'
 import { entries, isList, isMapLike, type Term } from '../term/term.ts'
 import { isMap, isPlainObject } from '../term/type-guards.ts'
 import { formatInstant } from './calendar.ts'
-import { definedEntries, isArray } from './collections.ts'
-import { propertyNames, toSnakeCase } from './names.ts'
+import { definedEntries, isArray, list, record } from './collections.ts'
+import { keyFor, propertyNames } from './names.ts'
 import { findOrigin } from './origin.ts'
+import { atom, string } from './scalars.ts'
 import { present } from './terms.ts'
 import { defineType, type Encoding, type Type, term } from './type.ts'
+import { union } from './unions.ts'
 
 /** The value that `Ecto.Changeset.cast/4` takes for a field. Dates and times can be a `Date` or a string. */
 export type ParamValue<Field> = Field extends Uint8Array
@@ -25,9 +27,22 @@ export type ParamValue<Field> = Field extends Uint8Array
             : Params<Field>
           : Field
 
-/** The params for a changeset of an Ecto schema. Use a `Map` to send keys that are not fields of the schema. */
+/** A property without the underscores before its digits: `addressLine1` for `addressLine_1`. */
+export type PropertyAlias<Key extends string> = Key extends `${infer Head}_${infer Tail}`
+  ? `${Head}${Tail extends `${number}${string}` ? '' : '_'}${PropertyAlias<Tail>}`
+  : Key
+
+/**
+ * The params for a changeset of an Ecto schema: its fields, and keys such as `passwordConfirmation` for
+ * `validate_confirmation/3`. Use a `Map` to send other keys.
+ */
 export type Params<Schema> =
-  | { readonly [Key in keyof Schema]?: ParamValue<Schema[Key]> | null | undefined }
+  | {
+      readonly [Key in keyof Schema as Key | PropertyAlias<Key & string> | `${Key & string}Confirmation`]?:
+        | ParamValue<Schema[Key]>
+        | null
+        | undefined
+    }
   | ReadonlyMap<string, unknown>
 
 type ConvertObject = (value: object, encoding: Encoding) => Term
@@ -66,6 +81,15 @@ function hasReceivedForm(value: unknown): boolean {
 /** Free-form data, as in an Ecto `:map` field. Keys are sent as strings, without changing their case. */
 export const json: Type = stringKeyed(verbatim, hasReceivedForm)
 
+/** The values in an Ecto `:map` field. Unlike `json`, it also keeps the spelling of the atom keys that it receives. */
+export const data: Type = {
+  ...json,
+  decode: (received, decode) => decode(received, isList(received) ? dataList : dataMap),
+}
+
+const dataList = list(data)
+const dataMap = record(union(string, atom), data)
+
 const anyParams: Type = stringKeyed((value, encoding) => snakeCased(value, encoding, undefined), hasReceivedForm)
 
 function snakeCased(value: object, encoding: Encoding, schema: Type | undefined): Term {
@@ -73,7 +97,7 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
   const keys = propertyNames(Object.keys(fields))
   return new Map(
     definedEntries(value).map(([name, item]) => {
-      const key = keys.get(name) ?? toSnakeCase(name)
+      const key = keyFor(name, keys)
       return [key, encoding.encode(name, item, Object.hasOwn(fields, key) ? forField(fields[key]) : anyParams)]
     }),
   )

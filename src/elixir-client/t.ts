@@ -5,7 +5,7 @@ export { list, map, record, set, tuple } from './collections.ts'
 export { decimal } from './decimal.ts'
 export { exception } from './exception.ts'
 export { keyword, object, range, struct } from './objects.ts'
-export { json, params } from './params.ts'
+export { data, json, params } from './params.ts'
 export {
   atom,
   binary,
