@@ -2,7 +2,7 @@ import { checkNodeName } from '../base/node-name.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
 import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { rethrowToCaller } from '../kernel/rpc/outcome.ts'
-import type { Rpc, RpcOptions } from '../kernel/rpc/rpc.ts'
+import type { RpcOptions } from '../kernel/rpc/rpc.ts'
 import { checkSchemas, type StandardSchemaV1, validateArgs, validateResult } from '../kernel/rpc/schema.ts'
 import type { Term } from '../term/index.ts'
 import { createProxy } from './proxy.ts'
@@ -37,7 +37,7 @@ export const PROXY_OPTIONS = ['timeout', 'signal', 'terms', 'schemas']
 
 /** Creates a proxy for a module on one node. @throws OptionError */
 export function createNodeProxy<Api>(
-  rpc: Rpc['call'],
+  rpc: (node: string, module: string, name: string, args: readonly Term[], options: RpcOptions) => Promise<Term>,
   node: string,
   module: string,
   options: ProxyOptions<Api> = {},

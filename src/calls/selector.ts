@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { captureContext } from '../base/async-context.ts'
-import { errorMessage, OptionError } from '../base/errors.ts'
+import { errorMessage, hasCode, OptionError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
@@ -15,10 +15,11 @@ import { encodeTerm } from '../term/encode.ts'
 import { type Atom, atom, type EncodeOptions, type Term } from '../term/index.ts'
 import { fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
+import { type BeamApplication, BeamApplications } from './beam-applications.ts'
 import { resolveCallSettings } from './outgoing.ts'
 import { resolveIdempotent } from './proxy.ts'
 import { createRpcProxy, PROXY_OPTIONS, type ProxyOptions, type RemoteModule } from './rpc-proxy.ts'
-import { decodeValue, onAnyAbort, splitSignals } from './wire.ts'
+import { decodeValue, onAnyAbort, splitSignals, UNAVAILABLE } from './wire.ts'
 
 const REDIAL_INTERVAL_MS = 1000
 
@@ -35,7 +36,7 @@ export interface NodeSelector {
 export interface SelectorProxyOptions<Api> extends ProxyOptions<Api> {
   /**
    * The functions that are safe to run more than once, or true for all. They are sent to another node if theirs
-   * disconnects or stops responding. Default: none.
+   * disconnects, shuts down or stops responding. Default: none.
    */
   readonly idempotent?: boolean | readonly (keyof Api & string)[]
 }
@@ -50,11 +51,13 @@ export class SelectorCalls {
   readonly core: NodeCore
   readonly balancer: LoadBalancer
   readonly rpc: Rpc
+  readonly applications: BeamApplications
 
   constructor(core: NodeCore, balancer: LoadBalancer, rpc: Rpc) {
     this.core = core
     this.balancer = balancer
     this.rpc = rpc
+    this.applications = new BeamApplications(core, rpc, () => balancer.wake())
   }
 
   /** Makes one call with raw terms: the node's `values` and `atoms` options do not apply. @throws like `node.rpc` */
@@ -65,13 +68,13 @@ export class SelectorCalls {
     args: readonly Term[],
     options: SelectorCallOptions = {},
   ): Promise<Term> {
-    return await new SelectorCall(this, new NodePool(this.core, selector), module, name, args, options).start([])
+    return await new SelectorCall(this, new NodePool(this, selector, module), module, name, args, options).start([])
   }
 
   /** @throws OptionError */
   proxy<Api>(selector: NodeSelector, module: string, options: SelectorProxyOptions<Api> = {}): RemoteModule<Api> {
     rejectUnknownOptions(options, [...PROXY_OPTIONS, 'idempotent'])
-    const pool = new NodePool(this.core, selector)
+    const pool = new NodePool(this, selector, module)
     const isIdempotent = resolveIdempotent(options.idempotent)
     const { terms } = this.core.options
 
@@ -84,17 +87,18 @@ export class SelectorCalls {
   }
 }
 
-/** The connected nodes that match a selector. */
+/** The connected nodes that match a selector, unless the module's application is known not to be running there. */
 class NodePool implements ProviderPool {
   cursor = randomInt(2 ** 16)
   readonly description: string
+  readonly applicationOn: (node: Atom) => BeamApplication | undefined
   readonly #core: NodeCore
   readonly #matchers: readonly ((name: string) => boolean)[]
   readonly #named: readonly Atom[]
   #dialedAt = Number.NEGATIVE_INFINITY
   #dialError: unknown
 
-  constructor(core: NodeCore, selector: NodeSelector) {
+  constructor({ core, applications }: SelectorCalls, selector: NodeSelector, module: string) {
     rejectUnknownOptions(plainObject(selector, 'selector', '{ nodes }'), ['nodes'])
     const patterns: readonly string[] = Array.isArray(selector.nodes) ? selector.nodes : [selector.nodes]
     if (patterns.length === 0 || patterns.some((pattern) => typeof pattern !== 'string')) {
@@ -102,6 +106,7 @@ class NodePool implements ProviderPool {
     }
 
     this.description = patterns.join(', ')
+    this.applicationOn = (node) => applications.of(node, module)
     this.#core = core
     this.#matchers = patterns.map(wildcardMatcher)
     this.#named = patterns.filter((name) => !hasWildcard(name)).map((name) => atom(checkNodeName(name, 'nodes').full))
@@ -109,6 +114,18 @@ class NodePool implements ProviderPool {
 
   providers(): { readonly nodeAtom: Atom }[] {
     this.#dialNamedNodes()
+    const matching = this.#matching()
+    const available = matching.filter(({ nodeAtom }) => {
+      const application = this.applicationOn(nodeAtom)
+      if (application?.status !== 'stopped' && application?.status !== 'loaded') return true
+      void application.refresh()
+      return false
+    })
+    if (available.length > 0) return available
+    return matching.filter(({ nodeAtom }) => this.applicationOn(nodeAtom)?.status === 'loaded')
+  }
+
+  #matching(): { readonly nodeAtom: Atom }[] {
     const { peers, self } = this.#core
     const matching: { readonly nodeAtom: Atom }[] = this.#named.includes(self) ? [{ nodeAtom: self }] : []
     for (const { peer } of peers.links) {
@@ -118,6 +135,8 @@ class NodePool implements ProviderPool {
   }
 
   explainAbsence(): string {
+    const names = this.#matching().map(({ nodeAtom }) => nodeAtom.name)
+    if (names.length > 0) return `the module's application is not running on ${names.join(', ')}`
     const why = this.#dialError === undefined ? '' : `: ${errorMessage(this.#dialError)}`
     return `no connected node matches ${this.description}${why}`
   }
@@ -197,19 +216,42 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     this.#attempts.set(node, attempt)
     this.target = { ...this.target, node: node.name }
 
+    const application = this.pool.applicationOn(node)
+    const checking = application?.refresh()
+    if (checking === undefined) return this.#send(node, application, attempt.signal)
+
+    void checking.then(() => {
+      if (attempt.signal.aborted) return
+      const isProvider = this.pool.providers().some(({ nodeAtom }) => nodeAtom === node)
+      if (isProvider && application?.status !== 'stopped') return this.#send(node, application, attempt.signal)
+      this.#endAttempt(node, true)
+      this.#calls.balancer.refused(this, node, UNAVAILABLE)
+    })
+  }
+
+  #send(node: Atom, application: BeamApplication | undefined, signal: AbortSignal): void {
+    const { balancer, rpc } = this.#calls
     const { module, name } = this.target
     const { terms } = this.#options
-    const options = { timeout: Number.POSITIVE_INFINITY, signal: attempt.signal, ...(terms && { terms }) }
-    const send = (): Promise<Term> => this.#calls.rpc.call(node.name, module.name, name.name, this.#args, options)
+    const options = { timeout: Number.POSITIVE_INFINITY, signal, ...(terms && { terms }) }
+    const send = () => rpc.call(node.name, module.name, name.name, this.#args, options, application?.wrapper)
 
     this.#inCallerContext(send).then(
       (result) => {
-        if (attempt.signal.aborted) return
+        if (signal.aborted) return
         this.#endAttempt(node, true)
         this.resolve(result)
       },
-      (error: unknown) => {
-        if (!attempt.signal.aborted) this.#attemptFailed(node, error)
+      async (error: unknown) => {
+        // A shutdown looks like any other crash: a table or a process that the function needs is gone.
+        const hasCrashed = hasCode(error, 'ERR_RPC_EXCEPTION') || hasCode(error, 'ERR_CALL_EXIT')
+        const hasStopped = hasCrashed && application?.hasStopped()
+        // Other calls do not wait for the check, whose result still steers the calls after them.
+        const wasInterrupted = this.isIdempotent && (await hasStopped)
+        if (signal.aborted) return
+        if (!wasInterrupted) return this.#attemptFailed(node, error)
+        this.#endAttempt(node, true)
+        balancer.lost(this)
       },
     )
   }

@@ -46,6 +46,8 @@ const MONITORED: Term = [atom('monitor')]
 interface RpcRequest extends RpcTarget {
   readonly peer: Atom
   readonly args: readonly Term[]
+  /** A module of the Elixir package whose `execute_call/4` replaces `erpc`'s. It also continues traces. */
+  readonly wrapper?: Atom | undefined
 }
 
 /**
@@ -80,10 +82,17 @@ export class Rpc implements NodeService {
     name: string,
     args: readonly Term[] = [],
     options: RpcOptions = {},
+    wrapper?: Atom,
   ): Promise<Term> {
     rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
     warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
-    return await this.#call(checkRequest(node, module, name, args), options, true)
+    return await this.#call({ ...checkRequest(node, module, name, args), wrapper }, options, true)
+  }
+
+  /** Makes an untraced call on Tsunagi's own behalf, which waits for as long as the connection lasts. */
+  probe(node: string, module: string, name: string, args: readonly Term[]): Promise<Term> {
+    const options = { timeout: Number.POSITIVE_INFINITY, terms: LOSSLESS }
+    return this.#call(checkRequest(node, module, name, args), options, false)
   }
 
   async #call(rpcRequest: RpcRequest, options: RpcOptions, isTraced: boolean): Promise<Term> {
@@ -250,8 +259,8 @@ export class Rpc implements NodeService {
   #spawnCall(link: Link, pending: PendingResult, rpcRequest: RpcRequest, token: Term, entry = EXECUTE_CALL): void {
     this.#assertQueueSpace(link)
     const { ref } = this.#remote(pending, rpcRequest)
-    const { module, name, args } = rpcRequest
-    this.#spawn(link, ref, entry, [ref, module, name, args], MONITORED, token)
+    const { module, name, args, wrapper = entry[0] } = rpcRequest
+    this.#spawn(link, ref, [wrapper, entry[1]], [ref, module, name, args], MONITORED, token)
   }
 
   #spawn(
@@ -332,6 +341,6 @@ function formatTarget({ arity, module, name, node }: RpcTarget): string {
 }
 
 /** Whether the peer accepts spawn requests. */
-function supportsSpawn(link: Link): boolean {
+export function supportsSpawn(link: Link): boolean {
   return (link.flags & DFLAG.SPAWN) !== 0n
 }

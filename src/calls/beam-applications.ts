@@ -1,0 +1,148 @@
+// A BEAM node is connected before its applications start and after they stop. OTP announces neither to other nodes,
+// so we ask the node, and only while there are calls for it.
+import { withoutContext } from '../base/async-context.ts'
+import type { Clock } from '../base/clock.ts'
+import { hasCode } from '../base/errors.ts'
+import { getOrAdd } from '../base/maps.ts'
+import { type Rpc, supportsSpawn } from '../kernel/rpc/rpc.ts'
+import type { Link } from '../link/link.ts'
+import type { NodeCore } from '../node/node-core.ts'
+import { type Atom, atom, ExternalFun, isTuple, Pid, type Term } from '../term/index.ts'
+import { isList } from '../term/term.ts'
+
+/** An older status is refreshed in the background, so that a steady flow of calls never waits for a check. */
+const REFRESH_AFTER_MS = 100
+/** No call is sent on an older status. `Tsunagi.Drain` delays the shutdown for longer than this. */
+const MAX_AGE_MS = 250
+/** The application controller answers nothing while it stops an application. */
+const CONTROLLER_TIMEOUT_MS = 1000
+
+const DRAIN = atom('Elixir.Tsunagi.Drain')
+const GET_KEY = new ExternalFun(atom('application'), atom('get_key'), 2)
+
+/**
+ * - `none`: the module belongs to no application, or the node cannot tell.
+ * - `loaded`: the application is not started, and may never be, because it is a library or is included in another.
+ * - `stopped`: the application has yet to start, is stopping, or has stopped.
+ */
+type ApplicationStatus = 'none' | 'running' | 'loaded' | 'stopped'
+
+type Ask = (module: string, name: string, ...args: Term[]) => Promise<Term>
+
+const elements = (term: Term): readonly Term[] => (isList(term) || isTuple(term) ? Array.from(term) : [])
+
+/** The applications of the modules that this node calls. What is known about a peer ends with its connection. */
+export class BeamApplications {
+  readonly #core: NodeCore
+  readonly #rpc: Rpc
+  readonly #onChange: () => void
+  readonly #byLink = new WeakMap<Link, Map<string, BeamApplication>>()
+
+  constructor(core: NodeCore, rpc: Rpc, onChange: () => void) {
+    this.#core = core
+    this.#rpc = rpc
+    this.#onChange = onChange
+  }
+
+  /** Undefined if the node is not connected, or is known not to be a BEAM node. */
+  of(node: Atom, module: string): BeamApplication | undefined {
+    const { link, ours } = this.#core.peers.find(node) ?? {}
+    if (link === undefined || ours || !supportsSpawn(link)) return undefined
+
+    const byModule = getOrAdd(this.#byLink, link, () => new Map<string, BeamApplication>())
+    return getOrAdd(byModule, module, () => {
+      const ask: Ask = (of, name, ...args) => this.#rpc.probe(node.name, of, name, args)
+      return new BeamApplication(atom(module), ask, this.#core.options.clock, this.#onChange)
+    })
+  }
+}
+
+/** The application of one module on one node. */
+export class BeamApplication {
+  /** Undefined until the first check has finished. */
+  status: ApplicationStatus | undefined
+  /** `Tsunagi.Drain`, if the node runs it. */
+  wrapper: Atom | undefined
+  readonly #module: Atom
+  readonly #ask: Ask
+  readonly #clock: Clock
+  readonly #onChange: () => void
+  #name: Term
+  #mustStart: boolean | undefined
+  #checkedAt = Number.NEGATIVE_INFINITY
+  #checking: Promise<void> | undefined
+
+  constructor(module: Atom, ask: Ask, clock: Clock, onChange: () => void) {
+    this.#module = module
+    this.#ask = ask
+    this.#clock = clock
+    this.#onChange = onChange
+  }
+
+  /** Starts a check if one is due. Returns the check if the current status is too old to rely on. */
+  refresh(): Promise<void> | undefined {
+    const age = this.#clock.now() - this.#checkedAt
+    const checking = age >= REFRESH_AFTER_MS ? this.#check() : undefined
+    return age >= MAX_AGE_MS && this.status !== 'none' ? checking : undefined
+  }
+
+  /** Whether a shutdown explains a failure that has just happened. */
+  async hasStopped(): Promise<boolean> {
+    if (this.status === 'none') return false
+    // A check that is under way may have been answered before the failure.
+    if (this.status !== 'stopped') await this.#checking
+    if (this.status !== 'stopped') await this.#check()
+    return this.status === 'stopped'
+  }
+
+  #check(): Promise<void> {
+    this.#checking ??= withoutContext(async () => {
+      const before = this.status
+      this.status = await this.#read().catch((error: unknown) => {
+        if (hasCode(error, 'ERR_NOCONNECTION')) return 'stopped'
+        if (this.#name === undefined) return 'none'
+        // Other errors, such as a full send queue, say nothing about the application.
+        return hasCode(error, 'ERR_RPC_EXCEPTION') || hasCode(error, 'ERR_CALL_EXIT') ? 'stopped' : before
+      })
+      this.#checkedAt = this.#clock.now()
+      this.#checking = undefined
+      if (this.status !== before) this.#onChange()
+    })
+    return this.#checking
+  }
+
+  async #read(): Promise<ApplicationStatus> {
+    const ask = this.#ask
+    if (this.#name === undefined) {
+      // This fails on a Tsunagi node that has yet to introduce itself, which would warn about any module but `code`.
+      await ask('code', 'is_loaded', this.#module)
+      this.#name = elements(await ask('application', 'get_application', this.#module))[1]
+      if (this.#name === undefined) return 'none'
+    }
+
+    const replies = Promise.all([
+      ask('application', 'which_applications', CONTROLLER_TIMEOUT_MS),
+      ask('erlang', 'whereis', DRAIN),
+    ])
+    replies.catch(() => {})
+    // Unlike the application controller, `init` answers throughout a shutdown.
+    if (elements(await ask('init', 'get_status'))[0] === atom('stopping')) return 'stopped'
+
+    const [running, drain] = await replies
+    this.wrapper = drain instanceof Pid ? DRAIN : undefined
+    if (elements(running).some((entry) => elements(entry)[0] === this.#name)) return 'running'
+    this.#mustStart ??= await this.#readMustStart()
+    return this.#mustStart ? 'stopped' : 'loaded'
+  }
+
+  /** Whether the application has a supervision tree, and no other application is responsible for starting that tree. */
+  async #readMustStart(): Promise<boolean> {
+    const ask = this.#ask
+    if (!isTuple(elements(await ask('application', 'get_key', this.#name, atom('mod')))[1])) return false
+
+    const names = elements(await ask('application', 'loaded_applications')).map((entry) => elements(entry)[0])
+    const keys = names.map(() => atom('included_applications'))
+    const included = elements(await ask('lists', 'zipwith', GET_KEY, names, keys))
+    return !included.some((reply) => elements(elements(reply)[1]).includes(this.#name))
+  }
+}
