@@ -21,6 +21,8 @@ export function processIdentity(): string {
 export function processState(other: string): 'running' | 'exited' | undefined {
   const [, system, pid, started] = /^(\w+):([1-9]\d{0,8}):(\d*)$/.exec(other) ?? []
   if (system === undefined || !processIdentity().startsWith(`${system}:`)) return undefined
+  // If a permission model hides /proc, two containers with the same host name look like one system.
+  if (process.platform === 'linux' && started === '') return undefined
 
   try {
     process.kill(Number(pid), 0)

@@ -2,7 +2,7 @@ import { TsunagiError } from '../base/errors.ts'
 import { isLoopbackHost } from '../base/node-name.ts'
 import { instance, rejectUnknownOptions } from '../base/options.ts'
 import { type WaitOptions, withTimeout } from '../base/wait.ts'
-import { LocalNode } from '../kernel/local-node.ts'
+import type { LocalNode } from '../kernel/local-node.ts'
 import { epmdDirectory, isReachableRemotely } from '../node/epmd-directory.ts'
 import { parsePeer } from '../node/node-options.ts'
 import { atom, isAtom, isTuple, type Term } from '../term/index.ts'
@@ -42,7 +42,7 @@ export async function diagnose(
   options: WaitOptions = {},
 ): Promise<Diagnosis> {
   const node = await given
-  instance(node, 'node', 'a node', (it) => it instanceof LocalNode)
+  instance(node, 'node', 'a node', (it) => 'serviceHost' in it)
   rejectUnknownOptions(options, ['timeout', 'signal'])
   const peer = parsePeer(name, 'name')
   const { timeout = 30_000, signal } = options

@@ -13,9 +13,12 @@ const server = new EpmdServer({
 })
 server.on('addresses', (addresses) => send({ type: 'listening', addresses }))
 
+// Deno's port has no `close`. In a worker, `exit` stops only the thread.
+const stop = (): void => (parentPort?.close === undefined ? process.exit() : parentPort.close())
+
 parentPort?.once('message', async () => {
   await server.close()
-  parentPort?.close()
+  stop()
 })
 
 void server
@@ -24,5 +27,5 @@ void server
   .catch((error: Error) => {
     const cause = error.cause as NodeJS.ErrnoException
     send({ type: 'failed', code: cause.code, text: cause.message })
-    parentPort?.close()
+    stop()
   })

@@ -190,7 +190,8 @@ async function readCookieFile(path: string): Promise<string | undefined> {
     // A process that has switched users may still have the original user's HOME.
     const isOtherUsersHome = code === 'EACCES' && syscall === 'stat'
     if (code === 'ENOENT' || code === 'ENOTDIR' || isOtherUsersHome) return undefined
-    throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} cannot be read`, { cause })
+    const advice = code === 'ERR_ACCESS_DENIED' ? ': set TSUNAGI_COOKIE, or pass the file to --allow-fs-read' : ''
+    throw new TsunagiError('ERR_COOKIE_FILE', `the cookie file ${path} cannot be read${advice}`, { cause })
   }
 
   if (process.platform !== 'win32' && (mode & 0o077) !== 0) {

@@ -1,4 +1,5 @@
 import { OptionError } from '../base/errors.ts'
+import { matchAcrossCopies } from '../base/package-copies.ts'
 import { atom } from '../term/atom.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { type Sendable, type Term, tuple } from '../term/term.ts'
@@ -8,7 +9,7 @@ import type { From } from './from.ts'
 import type { Process } from './process.ts'
 
 /** Returned by `handleCall` to reply later with `from.reply(value)`. */
-export const noReply: unique symbol = Symbol('tsunagi.noReply')
+export const noReply: unique symbol = Symbol.for('tsunagi.noReply')
 
 /** A server's process. Extends {@link Process} with server-specific methods. */
 export interface ServerProcess extends Process {
@@ -79,8 +80,8 @@ export interface ServerRef<Request extends Sendable = Term, Reply extends Sendab
   close(reason?: Term): Promise<void>
 }
 
-/** Binds a server instance to its process. Throws if the instance has already been started. */
-let bind: (server: GenServer, self: ServerProcess) => void
+/** The key of the function that binds a server to its process. The class may come from another copy of the package. */
+const BIND = Symbol.for('tsunagi.bind-server.v1')
 
 /**
  * A server that handles `GenServer.call` and `cast` from Erlang, Elixir and TypeScript. Keep its state in fields.
@@ -106,10 +107,12 @@ export abstract class GenServer<
   #self: ServerProcess | undefined
 
   static {
-    bind = (server, self) => {
+    const bind = (server: GenServer, self: ServerProcess): void => {
       if (server.#self !== undefined) throw new OptionError('server', server, 'an instance that was not started before')
       server.#self = self
     }
+    Object.defineProperty(GenServer.prototype, BIND, { value: bind })
+    matchAcrossCopies(GenServer, 'GenServer')
   }
 
   /** The server's process. Available once `init` has been called. */
@@ -169,7 +172,7 @@ export function makeServer(source: ServerSource, self: ServerProcess): ServerHan
       'a class, a function that returns a server, an object of handlers, or an instance',
     )
   }
-  if (handlers instanceof GenServer) bind(handlers, self)
+  if (handlers instanceof GenServer) Reflect.get(handlers, BIND)(handlers, self)
   return handlers
 }
 

@@ -116,7 +116,9 @@ const environments: Readonly<Record<string, Environment>> = {
   'worker threads': { run: 'node thread.mjs', once: true },
   'no home directory': { run: 'node job.mjs', env: { HOME: '/nowhere', XDG_CONFIG_HOME: '/nowhere' } },
   Bun: { run: `${bun} job.mjs` },
-  Deno: { run: `${deno} run -A --node-modules-dir=manual job.mjs` },
+  Deno: {
+    run: `${deno} run --allow-net --allow-env --allow-sys --allow-read --allow-write --node-modules-dir=manual job.mjs`,
+  },
 }
 
 const work = mkdtempSync(join(tmpdir(), 'tsunagi-environments-'))
