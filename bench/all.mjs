@@ -10,6 +10,7 @@ import { describeMachine, describeVersions } from './harness/machine.mjs'
 /** @type {Record<string, string>} */
 const COMMANDS = {
   calls: 'node compare.mjs',
+  'typed-calls': 'node typed-calls.mjs',
   actors: 'node actors.mjs',
   'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
   'write-cost': 'node cost.mjs --only writes',

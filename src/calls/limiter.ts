@@ -1,7 +1,8 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError } from '../base/errors.ts'
 import { integer } from '../base/options.ts'
-import { nextTurn, takeTurn } from '../base/turn.ts'
+import { TimeSlice } from '../base/time-slice.ts'
+import { nextTurn } from '../base/turn.ts'
 import type { NodeCore } from '../node/node-core.ts'
 
 /** By default, a call waits for about this many calls before it. */
@@ -44,6 +45,7 @@ export class ConcurrencyLimiter {
   readonly #subject: string
   /** Oldest first. */
   readonly #waiting: Ticket[] = []
+  readonly #slice = new TimeSlice()
   #running = 0
   /** Whether `#drain` is running or scheduled. */
   #isDraining = false
@@ -93,8 +95,7 @@ export class ConcurrencyLimiter {
   #drain(): void {
     this.#isDraining = true
     while (this.#running < this.#concurrency && this.#waiting.length > 0) {
-      // A synchronous method frees its slot at once. Without a pause, its backlog would grow unseen in the sockets.
-      if (!takeTurn()) return nextTurn(() => this.#drain())
+      if (!this.#slice.take()) return nextTurn(() => this.#drain())
 
       const isLate = this.#waiting.length > 1 && (this.#waiting[0] as Ticket).lateAt <= this.#core.options.clock.now()
       const ticket = (isLate ? this.#waiting.pop() : this.#waiting.shift()) as Ticket

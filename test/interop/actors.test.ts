@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { Actor } from '../../src/index.ts'
+import { Actor, type Interceptor } from '../../src/index.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 
@@ -46,6 +46,22 @@ describeOtp(
       expect(await fails('{"Room", "lobby", :onStart, []}', 'code')).toBe('"ERR_RPC_UNDEF"')
       expect(await fails('{"Room", 7, :players, []}', 'code')).toBe('"ERR_INVALID_OPTION"')
       expect(await fails(':join', 'message')).toContain('{class, id, method, args}')
+    })
+
+    it('run the interceptor for calls from Elixir, as modules do', async () => {
+      const [elixir, host] = await scene.connected('elixir')
+      const intercept: Interceptor = (call, next) =>
+        call.meta.user === 'ada' ? next() : Promise.reject(new Error('denied'))
+      await host.hostActors({ Guarded: Room }, { intercept })
+      host.expose({ guarded: { read() {} } }, { intercept })
+      const join = (meta: string): Promise<string> =>
+        elixir.eval(
+          `GenServer.call({:tsunagi_actors, :"${host.name}"}, {"Guarded", "a", :join, ["ada"]${meta}}, 30_000)`,
+        )
+
+      expect(await join('')).toContain('denied')
+      expect(await join(', %{user: "ada"}')).toBe('{:ok, 1}')
+      expect(await elixir.eval(`:rpc.call(:"${host.name}", :guarded, :read, [])`)).toContain('denied')
     })
   },
   { elixir: true },
