@@ -1,31 +1,43 @@
 import { bindContext, captureContext, withoutContext } from '../base/async-context.ts'
-import { TsunagiError } from '../base/errors.ts'
+import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { describeError } from '../calls/errors.ts'
 import { discardResult, isAsyncIterable } from '../calls/streams.ts'
-import { decodeValue, encodeValue } from '../calls/wire.ts'
+import { encodeValue } from '../calls/wire.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import type { Term } from '../term/index.ts'
-import { isPlainObject } from '../term/type-guards.ts'
 import { type ActorContext, type ActorNode, createActor } from './actor.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
 import { Lifetime } from './lifetime.ts'
-import { AGAIN, INTERRUPTED, REJECTED, REPEATED, refusalWithError, splitAddress, WAKE_METHOD } from './protocol.ts'
+import type { ActorProblems } from './problems.ts'
+import {
+  AGAIN,
+  DELETE_METHOD,
+  STOP_METHOD,
+  STUCK_TURN_MS,
+  INTERRUPTED,
+  REJECTED,
+  REPEATED,
+  refusalWithError,
+  splitAddress,
+  WAKE_METHOD,
+} from './protocol.ts'
 import type { ActorRecord } from './record.ts'
 import { REPLY_TTL_MS } from './reply-cache.ts'
-import { snapshotState } from './snapshot.ts'
+import { ActorState } from './state.ts'
+import { HostedStorage } from './storage.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, stoppedError, type Turn } from './turn.ts'
 
 const START = 'onStart'
 const STOP = 'onStop'
-const NO_STATE = snapshotState(undefined)
 
 /** The host of an {@link Activation}. */
 export interface ActivationHost {
   readonly environment: HostEnvironment
+  readonly problems: ActorProblems
   /** Returns the current time. */
   turnFinished(activation: Activation, turn: Turn): number
   remove(activation: Activation, hasStarted: boolean): void
@@ -49,9 +61,13 @@ export class Activation implements ActorContext {
   /** Set by {@link Activation.start}, before any turn runs. */
   #record!: ActorRecord
   #actor: HostedActor | undefined
-  /** The state after the last successful turn. */
-  #snapshot: EncodedTerm = NO_STATE
+  #state: ActorState | undefined
+  #storage: HostedStorage | undefined
   #lifetime: Lifetime | undefined
+  /** A call that has stopped or deleted the actor. It is answered once the claim is released. */
+  #stopRequest: CallTurn | undefined
+  /** Turns wait, because the store has fallen behind. */
+  #isPaused = false
   #isDeleted = false
   #usedAt = 0
   #refreshedAt = 0
@@ -90,7 +106,15 @@ export class Activation implements ActorContext {
     return this.#ensureLifetime().signal
   }
 
+  get storage(): HostedStorage {
+    this.#storage ??= new HostedStorage(this, this.#record, this.#host.environment)
+    return this.#storage
+  }
+
   setAlarm(time: number | null): void {
+    if (time !== null && this.#actor?.onAlarm === this.type.emptyAlarmHook) {
+      this.#host.problems.warnOnce(this, 'alarm', 'setAlarm() has no effect, because the class has no onAlarm() method')
+    }
     if (this.turn !== undefined) this.alarm = time
     else void this.runExclusive(() => this.setAlarm(time))
   }
@@ -101,6 +125,7 @@ export class Activation implements ActorContext {
   }
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
+    if (this.turn !== undefined) this.turn.mayAwait = 'runExclusive'
     const turn = new LocalTurn('runExclusive', this.address, work, captureContext())
     this.enqueue(turn)
     return turn.result as Promise<Awaited<T>>
@@ -121,6 +146,7 @@ export class Activation implements ActorContext {
   }
 
   waitForState(condition: () => boolean, signal: AbortSignal | undefined): Promise<void> {
+    if (this.turn !== undefined) this.turn.mayAwait = 'waitForState'
     return this.#ensureLifetime().waitFor(condition, signal)
   }
 
@@ -145,6 +171,7 @@ export class Activation implements ActorContext {
     this.#refreshedAt = this.#host.environment.clock.now()
     this.fence = toFencingToken(record.version as Version)
     this.alarm = record.alarm
+    if (isStopRequest(this.mailbox[0])) return this.#stopWithoutHook()
 
     const turn = new LocalTurn(START, this.address, () => this.#construct().onStart())
     turn.result.catch(() => {})
@@ -154,11 +181,7 @@ export class Activation implements ActorContext {
 
   #construct(): HostedActor {
     const actor = createActor(this.type.Class, this) as unknown as HostedActor
-    if (this.#record.state !== undefined) {
-      const stored = decodeValue(this.#record.state.bytes)
-      actor.state = isPlainObject(stored) && isPlainObject(actor.state) ? { ...actor.state, ...stored } : stored
-    }
-    this.#snapshot = snapshotState(actor.state, this.#record.state ?? NO_STATE)
+    this.#state = new ActorState(this.#host, this, actor, this.#record.state)
     this.#actor = actor
     return actor
   }
@@ -190,13 +213,17 @@ export class Activation implements ActorContext {
     this.#host.remove(this, !wasClaiming)
 
     if (!wasClaiming) this.#record.close()
+    if (this.running === undefined) this.#state?.checkBetweenTurns(this.#host.environment.clock.now(), false)
+    else this.#stopWatching(this.running)
     this.running?.abandoned(undefined)
+    this.#stopRequest?.abandoned(undefined)
     this.#lifetime?.stop()
     for (const turn of this.mailbox.splice(0)) turn.refuse(reason)
   }
 
   /** Called periodically. `now` is on the monotonic clock. */
   sweep(now: number, wallTime: number): void {
+    if (this.running !== undefined && now - this.running.startedAt >= STUCK_TURN_MS) this.#stuck(this.running, now)
     if (this.#phase !== 'running') return
     this.#record.replies.expire(wallTime)
 
@@ -218,9 +245,54 @@ export class Activation implements ActorContext {
     for (const turn of canceled) turn.refuse(AGAIN)
   }
 
-  #release(): void {
+  /** Stops an instance that must not run any more code. A queued request to stop or delete it still takes effect. */
+  #stopWithoutHook(reject = (turn: Turn): void => turn.refuse(AGAIN)): void {
+    this.#phase = 'stopping'
+    this.#state = undefined
+    this.#lifetime?.stop()
+
+    const queued = this.mailbox.splice(0)
+    const request = queued.find(isStopRequest)
+    for (const turn of queued) {
+      if (turn === request) this.#take(turn)
+      else reject(turn)
+    }
+    void this.#release()
+  }
+
+  #stuck(turn: Turn, now: number): void {
+    if (this.#stopRequest !== undefined || this.mailbox.some(isStopRequest))
+      return this.#interrupt(turn, 'a stop request')
+
+    const reason = turn.describeDelay(now)
+    this.#host.problems.stuck(this.address, turn, reason)
+    turn.isStuck = true
+    for (const each of [turn, ...this.mailbox]) if (each instanceof CallTurn) each.call.explainDelay(reason)
+  }
+
+  /** Fails the running turn. Its code cannot be stopped, so the instance is discarded with it. */
+  #interrupt(turn: Turn, cause: string): void {
+    const delay = turn.describeDelay(this.#host.environment.clock.now())
+    const error = new TsunagiError('ERR_TIMEOUT', `the actor ${this.address} was aborted by ${cause}: ${delay}`)
+    this.#host.logFailure(this.address, turn.label, error)
+    this.#stopWatching(turn)
+    this.#finish(turn, true, error)
+    if (turn.name !== START && turn.name !== STOP) this.#stopWithoutHook()
+  }
+
+  #stopWatching(turn: Turn): void {
+    turn.timer?.cancel()
+    if (turn.isStuck) this.#host.problems.unstuck(this.address)
+  }
+
+  async #release(): Promise<void> {
+    if (this.#record.state === undefined && this.#record.storageId !== undefined) await this.storage.dropIfEmpty()
+    if (this.isStopped) return
+
     this.#record.owner = null
     this.#record.save()
+    if (this.#stopRequest !== undefined) this.#record.afterCommit(this.#stopRequest)
+    this.#stopRequest = undefined
     this.#record.afterCommit({ committed: () => this.abort(), abandoned: () => {} })
   }
 
@@ -241,7 +313,11 @@ export class Activation implements ActorContext {
       return turn.refuse(refusalWithError(REJECTED, 'ERR_OVERLOADED', message))
     }
 
-    const isFree = this.#phase === 'running' && this.running === undefined
+    if (this.running?.isStuck && turn instanceof CallTurn) {
+      turn.call.explainDelay(this.running.describeDelay(this.#host.environment.clock.now()))
+    }
+
+    const isFree = this.#phase === 'running' && this.running === undefined && !this.#isPaused
     if (isFree && this.mailbox.length === 0) this.#take(turn)
     else this.mailbox.push(turn)
     if (isFree) this.#drain()
@@ -254,7 +330,9 @@ export class Activation implements ActorContext {
 
   #drain(): void {
     if (this.mailbox.length === 0) return
-    while (this.running === undefined && this.mailbox.length > 0) this.#take(this.mailbox.shift() as Turn)
+    while (this.running === undefined && !this.#isPaused && this.mailbox.length > 0) {
+      this.#take(this.mailbox.shift() as Turn)
+    }
     // An emptied array keeps its capacity, which adds up over many actors.
     if (this.mailbox.length === 0) this.mailbox = []
   }
@@ -286,6 +364,8 @@ export class Activation implements ActorContext {
 
   #run(turn: CallTurn | LocalTurn): void {
     this.running = turn
+    if (!this.#isReadOnly(turn))
+      turn.isSampled = this.#state?.checkBetweenTurns(turn.startedAt, turn.name === STOP) === true
 
     let result: unknown
     try {
@@ -299,21 +379,35 @@ export class Activation implements ActorContext {
 
     turn.isUntracked = !this.type.isAsync
     this.type.isAsync = true
+    const { turnTimeout } = this.type
+    if (turnTimeout !== Number.POSITIVE_INFINITY) {
+      turn.timer = this.#host.environment.clock.after(turnTimeout, () => this.#interrupt(turn, 'turnTimeout'))
+    }
+
     const resume = (isError: boolean) => (outcome: unknown) => {
+      if (turn.isFinished) return turn instanceof CallTurn ? discardResult(outcome) : undefined
+      this.#stopWatching(turn)
       this.#finish(turn, isError, outcome)
       this.#drain()
     }
     Promise.resolve(result).then(resume(false), resume(true))
   }
 
-  #invoke({ call }: CallTurn): unknown {
-    const actor = this.#actor as HostedActor
-    if (call.method !== WAKE_METHOD) return call.run(this.type.methods, actor)
+  #invoke(turn: CallTurn): unknown {
+    if (turn.name === WAKE_METHOD) return this.fireAlarm()
+    if (turn.name === DELETE_METHOD) turn.deletesActor = true
+    return isStopRequest(turn) ? undefined : turn.call.run(this.type.methods, this.#actor as HostedActor)
+  }
+
+  /** The work of a wake's turn. If the alarm is due, runs it and returns the next time or null. */
+  fireAlarm(): unknown {
+    const turn = this.running as Turn
     if (this.alarm === null || this.alarm > this.#host.environment.wallClock()) return this.#record.repairAlarm()
 
     this.alarm = null
-    const result = actor.onAlarm()
-    return isPromiseLike(result) ? result.then(() => {}) : undefined
+    turn.firesAlarm = true
+    const result = this.#actor?.onAlarm(this.#record.alarmFailures + 1)
+    return isPromiseLike(result) ? result.then(() => this.alarm) : this.alarm
   }
 
   #finish(turn: Turn, isError: boolean, outcome: unknown): void {
@@ -324,6 +418,8 @@ export class Activation implements ActorContext {
     turn.outcome = outcome
     const isChange = this.#keepChanges(turn)
     if (turn.isError) this.#rollBack(turn)
+    // The lost write stays in the old copy, where a retry would change nothing and go unnoticed.
+    const hasStaleFields = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 
     this.running = undefined
     this.#usedAt = this.#host.turnFinished(this, turn)
@@ -331,9 +427,17 @@ export class Activation implements ActorContext {
     else this.#record.afterCommit(turn)
 
     if (turn instanceof LocalTurn && turn.name === START) this.#started(turn)
-    if (turn instanceof LocalTurn && turn.name === STOP) this.#release()
+    if (turn instanceof LocalTurn && turn.name === STOP) void this.#release()
     if (isChange) this.#lifetime?.changes.call()
-    if (this.#isDeleted) this.stop()
+    if (this.#isDeleted || hasStaleFields || turn === this.#stopRequest) this.stop()
+    if (this.#record.isBacklogged) void this.#pauseUntilCommitted()
+  }
+
+  async #pauseUntilCommitted(): Promise<void> {
+    this.#isPaused = true
+    await this.#record.flush()
+    this.#isPaused = false
+    this.#drain()
   }
 
   /**
@@ -343,10 +447,10 @@ export class Activation implements ActorContext {
   #keepChanges(turn: Turn): boolean {
     if (turn.isError || this.#isDeleted) return false
 
-    let state = this.#snapshot
+    let state: EncodedTerm | undefined
     try {
       if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn.outcome)
-      if (!this.#isReadOnly(turn) && !turn.deletesActor) state = this.#encodeWithinLimit()
+      if (!this.#isReadOnly(turn) && !turn.deletesActor) state = this.#state?.encode(turn.label, turn.isSampled)
     } catch (error) {
       if (turn instanceof CallTurn) discardResult(turn.outcome)
       turn.isError = true
@@ -360,44 +464,37 @@ export class Activation implements ActorContext {
     const record = this.#record
     if (turn.deletesActor) {
       this.#isDeleted = true
-      record.state = undefined
+      this.#state = undefined
+      record.clear()
       this.alarm = null
-    } else if (state !== this.#snapshot) {
-      this.#snapshot = state
+    } else if (state !== undefined && this.#state?.keep(state)) {
       record.state = state
-    } else if (this.alarm === record.alarm && !hasWrites) return false
+    } else if (this.alarm === record.alarm && !hasWrites && !turn.firesAlarm) return false
 
+    if (record.alarmFailures > 0 && (turn.firesAlarm || this.alarm !== record.alarm)) {
+      record.alarmFailures = 0
+      this.#host.problems.alarmRecovered(this.address)
+    }
     record.alarm = this.alarm
     record.save()
     return true
   }
 
-  /** Returns the current snapshot if the state is unchanged. */
-  #encodeWithinLimit(): EncodedTerm {
-    const state = snapshotState(this.#actor?.state, this.#snapshot)
-    if (state === this.#snapshot) return state
-
-    // A state that is over a lowered limit may still shrink.
-    const { length } = state.bytes
-    const { actorStateBytes } = this.#host.environment.limits
-    if (length <= actorStateBytes || length < this.#snapshot.bytes.length) return state
-    const message = `the state of ${this.address} would have ${length} bytes, and the limit is ${actorStateBytes}`
-    throw new TsunagiError('ERR_LIMIT', `${message} (limits.actorStateBytes)`)
-  }
-
   #isReadOnly(turn: Turn): boolean {
-    return turn instanceof CallTurn && this.type.readOnly.has(turn.name)
+    return turn instanceof CallTurn && (this.type.readOnly.has(turn.name) || isStopRequest(turn))
   }
 
   #rollBack(turn: Turn): void {
     for (const effect of turn.effects?.toReversed() ?? []) effect.rollBack?.()
     this.alarm = this.#record.alarm
-    if (this.#actor !== undefined && !this.#isReadOnly(turn) && !hasState(this.#actor, this.#snapshot)) {
-      this.#actor.state = decodeValue(this.#snapshot.bytes)
+    if (!this.#isReadOnly(turn)) this.#state?.rollBack()
+    if (turn.firesAlarm) {
+      this.#host.problems.alarmFailed(this.address, ++this.#record.alarmFailures, turn.outcome)
+      this.#record.save()
     }
 
     // A hook may have no caller that would see its error.
-    const hook = turn.name === WAKE_METHOD ? 'onAlarm' : turn.name
+    const hook = turn.label
     if (hook === 'onAlarm' || hook === START || hook === STOP) this.#host.logFailure(this.address, hook, turn.outcome)
   }
 
@@ -418,7 +515,9 @@ export class Activation implements ActorContext {
       // A stream cannot be repeated.
       record.replies.add(turn.header, true, describeError(stoppedError(this.address)), isStored, now)
     } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
-    record.afterCommit(turn)
+
+    if (isStopRequest(turn)) this.#stopRequest = turn
+    else record.afterCommit(turn)
   }
 
   /** After a failed start, the waiting calls fail, and the claim is released so that another host can try. */
@@ -426,25 +525,17 @@ export class Activation implements ActorContext {
     this.#host.environment.started(this.type.name, isError ? { error: outcome } : undefined)
     if (!isError) return
 
-    this.#phase = 'stopping'
-    this.#lifetime?.stop()
     const description = describeError(outcome, this.type.errors)
-    for (const turn of this.mailbox.splice(0)) {
-      if (!(turn instanceof CallTurn)) turn.refuse(AGAIN)
+    this.#stopWithoutHook((turn) => {
+      if (!(turn instanceof CallTurn) || isStopRequest(turn)) turn.refuse(AGAIN)
       else if (typeof this.#record.replies.check(turn.header) === 'string') turn.call.failAs(description)
       else this.#admit(turn)
-    }
-    this.#release()
+    })
   }
 }
 
-/** Whether a failed turn has left the state alone. If so, the object is kept, because the actor may refer to its parts. */
-function hasState(actor: HostedActor, snapshot: EncodedTerm): boolean {
-  try {
-    return snapshotState(actor.state, snapshot) === snapshot
-  } catch {
-    return false
-  }
+function isStopRequest(turn: Turn | undefined): boolean {
+  return turn?.name === STOP_METHOD || turn?.name === DELETE_METHOD
 }
 
 /** A result may be a part of the state, which later turns can change before the reply is sent. @throws EncodeError */

@@ -10,6 +10,7 @@ import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
+import type { StorageBackend } from './storage-actor.ts'
 
 /** How often an actor without a host checks the condition of `waitForState`. */
 const DETACHED_POLL_MS = 5
@@ -42,6 +43,7 @@ export interface ActorContext {
   readonly fence: number
   readonly signal: AbortSignal
   readonly alarm: number | null
+  readonly storage?: StorageBackend
   setAlarm(time: number | null): void
   deleteSelf(): void
   runExclusive<T>(work: () => T): Promise<Awaited<T>>
@@ -181,8 +183,12 @@ export abstract class Actor {
     return undefined
   }
 
-  /** Runs when the alarm is due. If it throws, it is retried with exponential backoff. */
-  protected onAlarm(): unknown {
+  /**
+   * Runs when the alarm is due. If it throws, it is retried with exponential backoff.
+   *
+   * @param _attempt 1 at first, and one more after each failure
+   */
+  protected onAlarm(_attempt?: number): unknown {
     return undefined
   }
 

@@ -6,9 +6,13 @@ const MIN_SCAN_INTERVAL_MS = 50
 const MAX_SCAN_INTERVAL_MS = 10_000
 /** If the responsible host has not fired an alarm after this time, every host tries. */
 const TAKEOVER_DELAY_MS = 5000
+/** The takeover is postponed at most this often while the responsible host works through a backlog. */
+const MAX_POSTPONEMENTS = 12
 const MIN_RETRY_DELAY_MS = 1000
 const MAX_RETRY_DELAY_MS = 60_000
 const MAX_CONCURRENT_WAKES = 1000
+/** If no wake has ended for this long, the unfinished ones no longer hold up the other alarms. */
+const STALLED_WAKES_MS = 15_000
 
 /** Everything that {@link Alarms} needs from its host. */
 export interface AlarmEnvironment {
@@ -16,19 +20,21 @@ export interface AlarmEnvironment {
   wallClock(): number
   /** Whether this host is the first to try firing an actor's alarm. */
   isResponsible(address: string): boolean
-  /** Asks an actor to run its alarm if it is due. */
+  /** Asks an actor to run its alarm if it is due. If the alarm ran, resolves with the next time or null. */
   wake(address: string): Promise<unknown>
 }
 
 interface Alarm {
+  readonly address: string
   readonly time: number
   /** When to look at the alarm next. */
   dueAt: number
   attempts: number
+  postponements: number
 }
 
 /**
- * Wakes actors whose alarms are due. A wake is an ordinary call, and the actor decides from its own record whether the
+ * Wakes actors whose alarms are due. A wake is an ordinary turn, and the actor decides from its own record whether the
  * alarm fires, so extra wakes are harmless. An alarm is retried until its key changes.
  */
 export class Alarms {
@@ -36,7 +42,12 @@ export class Alarms {
   readonly #alarms = new Map<string, Alarm>()
   #timer: Timer | undefined
   #scanAt = Number.POSITIVE_INFINITY
-  #wakes = 0
+  /** The alarms that wait for one of the concurrent wakes, with the next one last. */
+  #due: Alarm[] = []
+  readonly #waking = new Set<Alarm>()
+  #lastWakeAt = 0
+  /** The time of the latest postponed alarm that another host has fired, and when that was. */
+  #firedElsewhere = { time: 0, at: Number.NEGATIVE_INFINITY }
   #isClosed = false
 
   constructor(environment: AlarmEnvironment) {
@@ -44,16 +55,19 @@ export class Alarms {
   }
 
   /** Called when an alarm key has changed. `time` is undefined if it was deleted. */
-  changed(address: string, time: number | undefined): void {
-    if (time === undefined) return void this.#alarms.delete(address)
-    if (this.#alarms.get(address)?.time === time) return
+  changed(address: string, time: unknown): void {
+    const previous = this.#alarms.get(address)
+    if (previous?.time === time) return
+    if (previous?.postponements) this.#firedElsewhere = { time: previous.time, at: this.#environment.wallClock() }
+    if (typeof time !== 'number') return void this.#alarms.delete(address)
 
-    this.#alarms.set(address, { time, dueAt: time, attempts: 0 })
+    this.#alarms.set(address, { address, time, dueAt: time, attempts: 0, postponements: 0 })
     this.#scheduleScan(time)
   }
 
   close(): void {
     this.#isClosed = true
+    this.#due = []
     this.#timer?.cancel()
   }
 
@@ -69,33 +83,58 @@ export class Alarms {
   }
 
   #scan(): void {
-    const { isResponsible, wallClock } = this.#environment
-    const now = wallClock()
+    const now = this.#environment.wallClock()
+    const due: Alarm[] = []
     let next = Number.POSITIVE_INFINITY
 
-    for (const [address, alarm] of this.#alarms) {
-      if (alarm.dueAt <= now && this.#wakes < MAX_CONCURRENT_WAKES) {
-        const isFirstLook = alarm.dueAt === alarm.time
-        if (isFirstLook && !isResponsible(address)) alarm.dueAt = now + TAKEOVER_DELAY_MS
-        else this.#wake(address, alarm)
+    for (const alarm of this.#alarms.values()) {
+      if (alarm.dueAt <= now && !this.#postpone(alarm, now)) {
+        alarm.dueAt = Number.POSITIVE_INFINITY
+        due.push(alarm)
       }
       next = Math.min(next, alarm.dueAt)
     }
 
+    if (now - this.#lastWakeAt >= STALLED_WAKES_MS) this.#waking.clear()
     this.#scanAt = Number.POSITIVE_INFINITY
-    if (next < Number.POSITIVE_INFINITY) this.#scheduleScan(next)
+    this.#due = due.reverse().concat(this.#due)
+    this.#wakeDue()
+    if (next < Number.POSITIVE_INFINITY || this.#due.length > 0) this.#scheduleScan(next)
   }
 
-  #wake(address: string, alarm: Alarm): void {
+  /** Leaves a due alarm to its responsible host for now, unless that host has had its chance. */
+  #postpone(alarm: Alarm, now: number): boolean {
+    const { time, at } = this.#firedElsewhere
+    const isBacklog = time <= alarm.time && now - at < TAKEOVER_DELAY_MS && alarm.postponements < MAX_POSTPONEMENTS
+    if ((alarm.dueAt !== alarm.time && !isBacklog) || this.#environment.isResponsible(alarm.address)) return false
+
+    alarm.postponements++
+    alarm.dueAt = now + TAKEOVER_DELAY_MS
+    return true
+  }
+
+  #wakeDue(): void {
+    while (this.#waking.size < MAX_CONCURRENT_WAKES && this.#due.length > 0) {
+      const alarm = this.#due.pop() as Alarm
+      if (this.#alarms.get(alarm.address) === alarm) this.#wake(alarm)
+    }
+  }
+
+  #wake(alarm: Alarm): void {
     const { wake, wallClock } = this.#environment
-    const scheduleRetry = (): void => {
-      this.#wakes--
-      alarm.dueAt = wallClock() + Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** alarm.attempts++)
-      if (this.#alarms.get(address) === alarm) this.#scheduleScan(alarm.dueAt)
+    const ended = (nextTime: unknown): void => {
+      if (nextTime !== undefined) alarm.attempts = 0
+      // An alarm that was set again for the same time leaves its key unchanged.
+      const delay = nextTime === alarm.time ? 0 : MIN_RETRY_DELAY_MS * 2 ** alarm.attempts++
+      alarm.dueAt = wallClock() + Math.min(MAX_RETRY_DELAY_MS, delay)
+      if (this.#alarms.get(alarm.address) === alarm) this.#scheduleScan(alarm.dueAt)
+
+      this.#waking.delete(alarm)
+      this.#wakeDue()
     }
 
-    this.#wakes++
-    alarm.dueAt = Number.POSITIVE_INFINITY
-    wake(address).then(scheduleRetry, scheduleRetry)
+    this.#waking.add(alarm)
+    this.#lastWakeAt = wallClock()
+    wake(alarm.address).then(ended, () => ended(undefined))
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Limits } from '../base/limits.ts'
 import type { Logger } from '../base/logger.ts'
-import type { Entry } from '../engine/engine.ts'
+import type { Entry, KeyRange } from '../engine/engine.ts'
 import type { ActorNode } from './actor.ts'
 import type { Probe } from './protocol.ts'
 import type { CommitterHost } from './record.ts'
@@ -13,14 +13,16 @@ export interface HostEnvironment extends CommitterHost {
   readonly caller: number
   readonly clock: Clock
   readonly logger: Logger
-  readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes'>
+  readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes' | 'actorWriteBytes'>
   wallClock(): number
   /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */
   hostLock(now: number): string | undefined
   /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */
   locate(hostLock: string): Promise<string | undefined>
-  /** Reads a key. The result may be out of date. */
+  /** Reads a key. The result may be out of date, but is never older than this host's last commit. */
   read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>
+  /** Like `read`, for the first page of a range within one actor's storage. */
+  range(range: KeyRange): Promise<readonly (readonly [key: string, entry: Pick<Entry, 'bytes'>])[]>
   sendProbe(node: string, probe: Probe): void
   /** Called when an actor has started, or has failed to. */
   started(className: string, failure: { readonly error: unknown } | undefined): void

@@ -27,6 +27,17 @@ export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> 
   readonly queue?: number
   /** Milliseconds without a call after which an actor stops, or `Infinity`. Default 60,000. */
   readonly idleTimeout?: number
+  /**
+   * Milliseconds after which a method or hook fails with `ERR_TIMEOUT`. The actor then restarts from its committed
+   * state. Default `Infinity`.
+   */
+  readonly turnTimeout?: number
+  /**
+   * Synchronous functions by class. At each start, one receives the stored state before the initial state's fields are
+   * added, and returns the state to use.
+   */
+  // biome-ignore lint/suspicious/noExplicitAny: the stored state has the type of an earlier version of the class.
+  readonly migrate?: { readonly [Name in keyof Classes]?: (stored: any, id: string) => unknown }
   /** Standard Schemas by class and method. They are checked on the host, whoever calls. */
   readonly schemas?: { readonly [Name in keyof Classes]?: MethodSchemas<InstanceType<Classes[Name]>, ActorMember> }
   /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
@@ -51,16 +62,28 @@ export function parseHostOptions(
   current: Store | undefined,
 ): { readonly types: readonly HostedClass[]; readonly store: Store } {
   const entries = Object.entries(plainObject(classes, 'classes', 'actor classes by name, such as { Room }'))
-  rejectUnknownOptions(options, [...PROVIDER_OPTIONS, 'idleTimeout', 'queue', 'schemas', 'errors', 'store'])
+  rejectUnknownOptions(options, [
+    ...PROVIDER_OPTIONS,
+    'idleTimeout',
+    'queue',
+    'turnTimeout',
+    'migrate',
+    'schemas',
+    'errors',
+    'store',
+  ])
   boolean(options.replace ?? false, 'replace')
   checkQueue(options.queue ?? 0, 'queue')
   const idleTimeout = duration(options.idleTimeout ?? DEFAULT_IDLE_TIMEOUT_MS, 'idleTimeout')
   const errors = checkErrorDetails(options.errors)
   const schemas = plainObject<Record<string, unknown>>(options.schemas ?? {}, 'schemas', 'schemas by class name')
   rejectUnknownOptions(schemas, Object.keys(classes), 'schemas.')
+  const migrate = plainObject<Record<string, unknown>>(options.migrate ?? {}, 'migrate', 'functions by class name')
+  rejectUnknownOptions(migrate, Object.keys(classes), 'migrate.')
 
   const types = entries.map(
-    ([name, Class]) => new HostedClass(name, Class, { ...options, idleTimeout, errors, schemas: schemas[name] }),
+    ([name, Class]) =>
+      new HostedClass(name, Class, { ...options, idleTimeout, errors, schemas: schemas[name], migrate: migrate[name] }),
   )
   if (current !== undefined && options.store === undefined) return { types, store: current }
 

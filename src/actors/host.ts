@@ -1,14 +1,17 @@
 import { every, type Timer } from '../base/clock.ts'
-import { errorMessage, errorMessageWithName, hasCode } from '../base/errors.ts'
+import { errorMessage, hasCode } from '../base/errors.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
+import { RECORD_PREFIX } from '../engine/actor-keys.ts'
 import { type Term, tuple } from '../term/index.ts'
 import { Activation, type ActivationHost } from './activation.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedClass } from './hosted-class.ts'
+import { ActorProblems } from './problems.ts'
 import {
   AGAIN,
-  type CallHeader,
+  DELETE_METHOD,
+  STOP_METHOD,
   DECLINED,
   decodeHeader,
   FROM_TURN,
@@ -22,26 +25,25 @@ import {
   UNOWNED,
   WAKE_METHOD,
 } from './protocol.ts'
-import { ActorRecord, Committer, RECORD_PREFIX } from './record.ts'
+import { ActorRecord, Committer } from './record.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
-import { CallTurn, type Invocation, type Turn } from './turn.ts'
+import { CallTurn, type Invocation, WakeTurn, type Turn } from './turn.ts'
 
 /** Bounds on the time between two searches for idle actors. */
 const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
-/** A failure that repeats, such as an alarm handler's, is logged once per class in this time. */
-const LOG_INTERVAL_MS = 1000
+const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
 export class ActorHost implements ActivationHost {
   readonly environment: HostEnvironment
   readonly classes = new Map<string, HostedClass>()
+  readonly problems: ActorProblems
   readonly #live = new Map<string, Activation>()
   readonly #committer: Committer
   readonly #slowTurns = new SlowTurns()
-  readonly #loggedAt = new Map<string, number>()
   /** The number of actors that are claimed or being claimed. */
   #claims = 0
   #sweepTimer: Timer | undefined
@@ -52,6 +54,7 @@ export class ActorHost implements ActivationHost {
 
   constructor(environment: HostEnvironment) {
     this.environment = environment
+    this.problems = new ActorProblems(environment)
     this.#committer = new Committer(environment)
   }
 
@@ -79,18 +82,29 @@ export class ActorHost implements ActivationHost {
 
     const type = known?.type ?? this.#findClass(header.address)
     if (type === undefined) return call.refuse(UNAVAILABLE)
-    if (!type.methods.has(call.method) && call.method !== WAKE_METHOD) {
+    if (!type.methods.has(call.method) && !BUILT_IN_METHODS.includes(call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
       const message = `the actor class ${type.name} has no method ${call.method} on ${this.environment.node.name}`
       return call.refuse(refusalWithError(DECLINED, 'ERR_RPC_UNDEF', message))
     }
 
-    const activation = known ?? this.#activate(type, header)
+    const activation = known ?? this.#activate(type, header.address, header.flags)
     if (activation === undefined) return call.refuse(UNAVAILABLE)
 
     const turn = new CallTurn(call, header, type.errors)
     activation.enqueue(turn)
     if ((header.flags & FROM_TURN) !== 0 && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
+  }
+
+  /** See `AlarmEnvironment.wake`. The actor usually belongs on this host, so `call` is only the fallback. */
+  wake(address: string, call: (address: string) => Promise<unknown>): Promise<unknown> {
+    const type = this.#stopping === undefined ? this.#findClass(address) : undefined
+    const activation = type && (this.#live.get(address) ?? this.#activate(type, address))
+    if (activation === undefined) return call(address)
+
+    const turn = new WakeTurn(address, () => activation.fireAlarm(), call)
+    activation.enqueue(turn)
+    return turn.result
   }
 
   receiveProbe(probe: Probe): void {
@@ -164,16 +178,7 @@ export class ActorHost implements ActivationHost {
   }
 
   logFailure(address: string, what: string, error: unknown): void {
-    const { clock, logger } = this.environment
-    const [className, id] = splitAddress(address)
-    const kind = `${className} ${what}`
-    if (clock.now() - (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return
-
-    this.#loggedAt.set(kind, clock.now())
-    logger.error(
-      { err: error, actor: className, id },
-      `actor ${address}: ${what} failed: ${errorMessageWithName(error)}`,
-    )
+    this.problems.failed(address, what, error)
   }
 
   #findClass(address: string): HostedClass | undefined {
@@ -181,7 +186,7 @@ export class ActorHost implements ActivationHost {
     return isValidId(id) ? this.classes.get(className) : undefined
   }
 
-  #activate(type: HostedClass, { address, flags }: CallHeader): Activation | undefined {
+  #activate(type: HostedClass, address: string, flags = 0): Activation | undefined {
     const hostLock = this.environment.hostLock(this.environment.clock.now())
     if (hostLock === undefined) return undefined
 

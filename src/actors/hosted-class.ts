@@ -1,13 +1,18 @@
 import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
-import { listOf, string } from '../base/options.ts'
+import { duration, fn, listOf, string } from '../base/options.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
 import { checkClassName, decodeHeader, splitAddress } from './protocol.ts'
 
+/** Checking a state for mistakes costs more than a turn, so a class checks its first turns and then a sample. */
+const SAMPLE_BURST_MS = 100_000
+const MIN_SAMPLE_INTERVAL_MS = 1000
+const SAMPLED_BYTES_PER_MS = 100
+
 /** An actor as its host sees it, including the hooks, which are `protected`. */
-export type HostedActor = Pick<Actor, 'state'> & Record<'onStart' | 'onAlarm' | 'onStop', () => unknown>
+export type HostedActor = Pick<Actor, 'state'> & Record<'onStart' | 'onAlarm' | 'onStop', (attempt?: number) => unknown>
 
 /** The settings of one class. */
 export interface ClassSettings extends ProviderOptions {
@@ -15,6 +20,8 @@ export interface ClassSettings extends ProviderOptions {
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly schemas?: unknown
+  readonly migrate?: unknown
+  readonly turnTimeout?: number
 }
 
 /** An actor class on a host. */
@@ -26,6 +33,9 @@ export class HostedClass {
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly queue: number
+  readonly turnTimeout: number
+  readonly migrate: ((stored: unknown, id: string) => unknown) | undefined
+  readonly emptyAlarmHook = (Actor.prototype as unknown as HostedActor).onAlarm
   readonly hasStopHook: boolean
   /** Whether turns can outlast their first `await`. It also becomes true when an ordinary function returns a promise. */
   isAsync: boolean
@@ -33,12 +43,13 @@ export class HostedClass {
   actors = 0
   /** The number of turns that have run. */
   turns = 0
+  #nextSampleAt = Number.NEGATIVE_INFINITY
 
   /** @throws OptionError */
   constructor(
     name: string,
     Class: unknown,
-    { idleTimeout, errors, schemas, intercept, context, queue }: ClassSettings,
+    { idleTimeout, errors, schemas, intercept, context, queue, migrate, turnTimeout }: ClassSettings,
   ) {
     this.name = checkClassName(name)
     if (typeof Class !== 'function' || !(Class.prototype instanceof Actor)) {
@@ -59,6 +70,8 @@ export class HostedClass {
     this.readOnly = new Set(listOf(string)((Class as typeof Actor).readOnly, `${name}.readOnly`))
     this.idleTimeout = idleTimeout
     this.errors = errors
+    this.turnTimeout = duration(turnTimeout ?? Number.POSITIVE_INFINITY, 'turnTimeout')
+    this.migrate = migrate === undefined ? undefined : fn(migrate, `migrate.${name}`)
     this.hasStopHook = prototype.onStop !== (Actor.prototype as unknown as HostedActor).onStop
 
     const functions = [...this.methods.names, 'onStart', 'onAlarm', 'onStop'].map((method) => prototype[method])
@@ -69,5 +82,13 @@ export class HostedClass {
     for (const method of this.readOnly) {
       if (!this.methods.has(method)) throw new OptionError(`${name}.readOnly`, method, `only methods of ${name}`)
     }
+  }
+
+  /** Whether a state of this size may be checked for mistakes now. */
+  takeSample(now: number, bytes: number): boolean {
+    if (now < this.#nextSampleAt) return false
+    const interval = Math.max(MIN_SAMPLE_INTERVAL_MS, bytes / SAMPLED_BYTES_PER_MS)
+    this.#nextSampleAt = Math.max(this.#nextSampleAt, now - SAMPLE_BURST_MS) + interval
+    return true
   }
 }

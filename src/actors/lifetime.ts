@@ -1,9 +1,8 @@
 import { bindContext, withoutContext } from '../base/async-context.ts'
 import { Callbacks } from '../base/events.ts'
-import { abortable, addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
+import { addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
 import { runDetached } from '../calls/current-call.ts'
-import { openSource } from '../calls/streams.ts'
-import { encodeValue } from '../calls/wire.ts'
+import { CommittedStream } from './committed-stream.ts'
 import type { ActorRecord } from './record.ts'
 import { runInTurn, stoppedError } from './turn.ts'
 
@@ -62,31 +61,10 @@ export class Lifetime {
     await until(bindContext(isOver), (check) => this.changes.add(check), signal ?? this.signal)
   }
 
-  /**
-   * Wraps the stream that a method has returned. Like a reply, each item waits for the commits that it may depend on.
-   * The stream fails when the actor stops, even while its source is waiting.
-   */
+  /** Wraps the stream that a method has returned. It keeps the actor alive until it ends. */
   guardStream(source: AsyncIterable<unknown>, record: ActorRecord): AsyncIterable<unknown> {
-    const reader = openSource(source)
-    let isOpen = true
+    const stream = new CommittedStream(source, record, this.signal, () => this.#tasks--)
     this.#tasks++
-
-    const close = (): IteratorResult<unknown> => {
-      if (isOpen) this.#tasks--
-      isOpen = false
-      return { done: true, value: undefined }
-    }
-    const next = async (): Promise<IteratorResult<unknown>> => {
-      const { done, value } = await abortable(reader.next, this.signal)
-      const item = done === true ? undefined : encodeValue(value)
-      if (!(await record.flush())) throw stoppedError(this.#address)
-      return done === true ? close() : { value: item }
-    }
-    // The stream's producer also calls this after an error.
-    const stop = async (): Promise<IteratorResult<unknown>> => {
-      reader.close()
-      return close()
-    }
-    return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }
+    return stream
   }
 }

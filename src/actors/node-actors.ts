@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { createStub } from '../calls/intercepted-call.ts'
@@ -9,7 +10,7 @@ import type { ActorNode, ActorOptions } from './actor.ts'
 import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
 import type { ActorClient } from './client.ts'
 import type { ActorClasses, HostActorsOptions } from './host-options.ts'
-import { actorAddress } from './protocol.ts'
+import { actorAddress, DELETE_METHOD, LIST_METHOD, STOP_METHOD, STUCK_TURN_MS } from './protocol.ts'
 import type { ActorsReport } from './report.ts'
 import type { ActorServer } from './server.ts'
 
@@ -37,6 +38,20 @@ export class NodeActors implements CallRouter<ActorCall> {
         callActor(calls, this.#client ?? this, className, address, method, args, own)
       return createStub({ core: calls.core, module: className, actorId: id, method, settings, send })
     })
+  }
+
+  /** See `node.listActors`. The id is random, so that the call is not ordered behind those to a real actor. */
+  async *list(className: string, options: ActorOptions): AsyncGenerator<string, void, undefined> {
+    yield* (await this.#manage(className, randomUUID(), LIST_METHOD, options)) as AsyncIterable<string>
+  }
+
+  /** See `node.stopActor` and `node.deleteActor`. */
+  async stop(className: string, id: string, deletes: boolean, options: ActorOptions): Promise<void> {
+    await this.#manage(className, id, deletes ? DELETE_METHOD : STOP_METHOD, { timeout: 2 * STUCK_TURN_MS, ...options })
+  }
+
+  #manage(className: string, id: string, method: string, options: ActorOptions): Promise<unknown> {
+    return Reflect.get(this.proxy(className, id, options), method)()
   }
 
   /** See `node.hostActors`. */

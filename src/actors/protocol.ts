@@ -28,6 +28,14 @@ export const REJECTED = atom('rejected')
 
 /** Asks an actor to run `onAlarm` if its alarm is due. It is not an identifier, so no method is likely to have it. */
 export const WAKE_METHOD = '(alarm)'
+/** Stop or delete an actor without starting it. A 0.4.0 host declines these calls like any unknown method. */
+export const STOP_METHOD = '(stop)'
+export const DELETE_METHOD = '(delete)'
+/** Streams the ids of the addressed class. The host answers it without an actor. */
+export const LIST_METHOD = '(list)'
+
+/** A turn that has run for this long is reported as stuck. */
+export const STUCK_TURN_MS = 30_000
 
 /** The longest timeout of a call. Callers never send a call again after this time. */
 export const MAX_TIMEOUT_MS = 300_000

@@ -1,6 +1,7 @@
-// An actor has up to two keys in the store:
+// An actor has up to two keys in the store, besides its storage (see `engine/actor-keys.ts`):
 //
-//   actor:Class:Id   [1, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]]]
+//   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
+//                     AlarmFailures, StorageId]. The last two are optional.
 //   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
 //
 // A record is written only by compare-and-set, and an instance claims it with such a write before it runs any code.
@@ -9,6 +10,7 @@
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import { decodeValue, encodeValue } from '../calls/wire.ts'
+import { RECORD_PREFIX, STORAGE_FORMAT, storagePrefix, TRASH_PREFIX } from '../engine/actor-keys.ts'
 import type { Delete, Entry, Put } from '../engine/engine.ts'
 import type { Version } from '../engine/version.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
@@ -16,8 +18,8 @@ import { exact } from '../term/exact.ts'
 import type { Term } from '../term/index.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
 import { REPLY_TTL_MS, ReplyCache, type StoredReplies } from './reply-cache.ts'
+import type { WriteBuffer } from './write-buffer.ts'
 
-export const RECORD_PREFIX = 'actor:'
 export const ALARM_PREFIX = 'alarm:'
 
 const FORMAT = 1
@@ -32,6 +34,8 @@ type StoredRecord = readonly [
   /** Empty while the actor has its initial state. A list, because a state can be `undefined`. */
   state: readonly unknown[],
   replies: readonly StoredReplies[],
+  alarmFailures?: number,
+  storageId?: string | undefined,
 ]
 
 /** Waits until everything that an actor has done so far is committed. */
@@ -45,7 +49,7 @@ export interface CommitWaiter {
 interface RecordWrites {
   readonly record: ActorRecord
   readonly writes: readonly (Put | Delete)[]
-  readonly stateBytes: number
+  readonly bytes: number
 }
 
 /** The durable part of an actor, and the waiters for its commits. */
@@ -55,6 +59,10 @@ export class ActorRecord {
   alarm: number | null
   /** Undefined while the actor has its initial state. */
   state: EncodedTerm | undefined
+  /** How often the current alarm has failed. */
+  alarmFailures: number
+  /** Undefined until the actor first writes to its storage. */
+  storageId: string | undefined
   readonly replies: ReplyCache
   version: Version | undefined
   readonly #address: string
@@ -66,6 +74,11 @@ export class ActorRecord {
   #writing: CommitWaiter[] | undefined
   /** The waiters for the next write. Defined while there are unwritten changes. */
   #queued: CommitWaiter[] | undefined
+  /** The storage writes of those two commits. */
+  #writingKeys: WriteBuffer | undefined
+  #queuedKeys: WriteBuffer | undefined
+  /** The storage that the next commit marks for cleanup. */
+  #deletedStorageId: string | undefined
   #isClosed = false
 
   /** @param activation aborted when a commit fails @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
@@ -75,10 +88,12 @@ export class ActorRecord {
     committer: Committer,
     activation: { abort(reason: Term): void },
   ) {
-    const [, owner = null, alarm = null, state = [], replies = []] =
-      entry === undefined ? [] : parse(address, entry.bytes)
+    const [, owner = null, alarm = null, state = [], replies = [], alarmFailures = 0, storageId] =
+      entry === undefined ? [] : parse(address, entry)
     this.owner = owner
     this.alarm = alarm
+    this.alarmFailures = alarmFailures
+    this.storageId = storageId
     this.state = state.length === 0 ? undefined : encodeValue(state[0])
     this.replies = new ReplyCache(replies)
     this.version = entry?.version
@@ -89,11 +104,35 @@ export class ActorRecord {
 
   /** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
   get expires(): boolean {
-    return this.state === undefined && this.alarm === null
+    return this.state === undefined && this.alarm === null && this.storageId === undefined
   }
 
   get isCommitted(): boolean {
     return this.#queued === undefined && this.#writing === undefined
+  }
+
+  /** The storage writes that a read from the store may not reflect yet, oldest first. */
+  get pendingWrites(): readonly (WriteBuffer | undefined)[] {
+    return [this.#writingKeys, this.#queuedKeys]
+  }
+
+  /** Whether the next commit is full. It cannot be split, so further turns must wait. */
+  get isBacklogged(): boolean {
+    return (this.#queuedKeys?.bytes ?? 0) >= MAX_BATCH_BYTES
+  }
+
+  addWrites(writes: WriteBuffer): void {
+    if (this.#queuedKeys === undefined) this.#queuedKeys = writes
+    else for (const [key, value] of writes.values) this.#queuedKeys.set(key, value)
+  }
+
+  /** Deletes the state and the storage. */
+  clear(): void {
+    this.state = undefined
+    this.#deletedStorageId = this.storageId
+    this.storageId = undefined
+    this.#writingKeys = undefined
+    this.#queuedKeys = undefined
   }
 
   /** Schedules a commit of the current fields. */
@@ -137,10 +176,15 @@ export class ActorRecord {
     if (this.#isClosed) return undefined
     this.#writing = this.#queued
     this.#queued = undefined
+    const keys = this.#queuedKeys
+    this.#writingKeys = keys
+    this.#queuedKeys = undefined
 
-    const { alarm } = this
+    const { alarm, alarmFailures, storageId } = this
+    const format = storageId === undefined ? FORMAT : STORAGE_FORMAT
     const state = this.state === undefined ? [] : [this.state]
-    const value = exact([FORMAT, this.owner, alarm, state, this.replies.toStored()] satisfies StoredRecord)
+    const fields = [format, this.owner, alarm, state, this.replies.toStored()] satisfies StoredRecord
+    const value = exact(format === FORMAT && alarmFailures === 0 ? fields : [...fields, alarmFailures, storageId])
     const expected = this.version ?? 'absent'
     const ttl = this.expires ? REPLY_TTL_MS : undefined
     const writes: (Put | Delete)[] = [{ kind: 'put', key: RECORD_PREFIX + this.#address, value, expected, ttl }]
@@ -150,12 +194,18 @@ export class ActorRecord {
       writes.push(alarm === null ? { kind: 'delete', key } : { kind: 'put', key, value: alarm })
       this.#indexedAlarm = alarm
     }
-    return { record: this, writes, stateBytes: this.state?.bytes.length ?? 0 }
+    if (this.#deletedStorageId !== undefined) {
+      writes.push({ kind: 'put', key: TRASH_PREFIX + this.#deletedStorageId, value: this.#address })
+      this.#deletedStorageId = undefined
+    }
+    if (keys !== undefined) for (const write of keys.toWrites(storagePrefix(storageId as string))) writes.push(write)
+    return { record: this, writes, bytes: (this.state?.bytes.length ?? 0) + (keys?.bytes ?? 0) }
   }
 
   written(version: Version): void {
     const waiters = this.#writing ?? []
     this.version = version
+    this.#writingKeys = undefined
     this.#writing = undefined
     for (const waiter of waiters) waiter.committed()
   }
@@ -167,10 +217,20 @@ export class ActorRecord {
   }
 }
 
-function parse(address: string, bytes: Uint8Array): StoredRecord {
-  // Stored values start with the version byte of the External Term Format.
-  const term = decodeValue(asBuffer(bytes).subarray(1))
-  if (Array.isArray(term) && term[0] === FORMAT) return term as unknown as StoredRecord
+/** A stored value without the version byte of the External Term Format. */
+export function valueBytes({ bytes }: Pick<Entry, 'bytes'>): Buffer {
+  return asBuffer(bytes).subarray(1)
+}
+
+/** See {@link ActorRecord.owner}. */
+export function ownerOf(record: Entry | undefined): string | null {
+  return record === undefined ? null : (decodeValue(valueBytes(record)) as StoredRecord)[1]
+}
+
+function parse(address: string, entry: Pick<Entry, 'bytes'>): StoredRecord {
+  const term = decodeValue(valueBytes(entry))
+  const [format, , , , , , storageId] = Array.isArray(term) ? term : []
+  if (format === (storageId === undefined ? FORMAT : STORAGE_FORMAT)) return term as unknown as StoredRecord
   throw new TsunagiError(
     'ERR_UNSUPPORTED',
     `the key ${RECORD_PREFIX}${address} is not in a format that this version reads`,
@@ -225,7 +285,7 @@ export class Committer {
       const writes = record.takeWrites()
       if (writes === undefined) continue
 
-      bytes += writes.stateBytes
+      bytes += writes.bytes
       if (batch.push(writes) === MAX_BATCH_RECORDS || bytes >= MAX_BATCH_BYTES) break
     }
     return batch

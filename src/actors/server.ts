@@ -4,6 +4,8 @@ import { nextTurn, takeTurn } from '../base/turn.ts'
 import { deferred, withTimeout } from '../base/wait.ts'
 import { collectStream, isAsyncIterable } from '../calls/streams.ts'
 import { snapshotMeta } from '../calls/wire.ts'
+import type { IncomingCall } from '../calls/incoming.ts'
+import { RECORD_PREFIX, TRASH_PREFIX } from '../engine/actor-keys.ts'
 import type { HandoverState } from '../kernel/replicated-data.ts'
 import type { From } from '../process/from.ts'
 import { noReply } from '../process/gen-server.ts'
@@ -18,15 +20,30 @@ import type { ActorNode } from './actor.ts'
 import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorClient } from './client.ts'
+import { listActors, watchUnhostedClasses } from './directory.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
 import { HostLock } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
-import { ACTOR_SERVICE, ACTORS, actorAddress, type Probe, splitAddress, WAKE_METHOD } from './protocol.ts'
-import { ALARM_PREFIX, RECORD_PREFIX } from './record.ts'
+import {
+  ACTOR_SERVICE,
+  ACTORS,
+  actorAddress,
+  decodeHeader,
+  LIST_METHOD,
+  STOP_METHOD,
+  DELETE_METHOD,
+  type Probe,
+  splitAddress,
+  WAKE_METHOD,
+} from './protocol.ts'
+import { ALARM_PREFIX } from './record.ts'
 import type { ActorsReport } from './report.ts'
+import { mergeStorage, StorageCleanup } from './storage-cleanup.ts'
+import { StorageIndex } from './storage-index.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
+const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
 const PROBE = atom('probe')
 
 /** Connects an {@link ActorHost} to a node and its store. */
@@ -60,8 +77,16 @@ export class ActorServer {
       const isReplaced = (cause === 'merge' || cause === 'resync') && key.startsWith(RECORD_PREFIX)
       if (isReplaced) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
     })
+    store.on('conflict', (conflict) => {
+      const hasStorage = conflict.key.startsWith(RECORD_PREFIX) && mergeStorage(conflict, this.#host.environment)
+      if (hasStorage) this.#host.problems.storageMerged(conflict.key.slice(RECORD_PREFIX.length))
+    })
 
-    const stopServing = serviceHost.calls.serve(ACTOR_SERVICE, (call) => this.#host.receive(call))
+    const createCleanup = () => new StorageCleanup(this.#host.environment, (address) => this.#isResponsible(address))
+    void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
+    watchUnhostedClasses(core, this.#host.environment, client)
+
+    const stopServing = serviceHost.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
     const holder = { description: 'actors', needsQuorum: false, hasCaughtUp: true, handOver: () => this.#handOver() }
     const unregister = serviceHost.data.add(holder)
     core.onClose(() => {
@@ -95,10 +120,31 @@ export class ActorServer {
     return this.#host.report()
   }
 
+  #receive(call: IncomingCall): void {
+    const header = MANAGEMENT_METHODS.includes(call.method) ? decodeHeader(call.target) : undefined
+    const type = header && this.#host.classes.get(splitAddress(header.address)[0])
+    if (type === undefined || this.#handover !== undefined) this.#host.receive(call)
+    else this.#manage(call, type).catch((error: unknown) => call.fail(error, type.errors))
+  }
+
+  /** The class's interceptor approves a request before it is queued, because the actor may be unable to run turns. */
+  async #manage(call: IncomingCall, { errors, methods, name }: HostedClass): Promise<void> {
+    let isApproved = false
+    const approve = (): void => {
+      isApproved = true
+    }
+    const result = await call.run(methods, { [call.method]: approve })
+
+    if (!isApproved) call.reply(result, errors)
+    else if (call.method !== LIST_METHOD) this.#host.receive(call)
+    else call.reply(listActors(storeInternals(this.store).core, this.#host.environment, name))
+  }
+
   #createEnvironment(): HostEnvironment {
     const node = this.#node
     const { clock, limits, logger } = node.serviceHost
     const { core } = storeInternals(this.store)
+    const index = new StorageIndex(core)
 
     return {
       node,
@@ -111,6 +157,7 @@ export class ActorServer {
       hostLock: (now) => this.#hostLock.nameAt(now),
       locate: (hostLock) => this.#hostLock.locate(hostLock),
       read: (key) => core.read(key),
+      range: (range) => index.range(range),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
       started: (className, failure) => {
@@ -145,30 +192,43 @@ export class ActorServer {
     return this.#handover
   }
 
-  async #watchAlarms(className: string): Promise<void> {
+  /** Whether this host is the first to try an actor's alarm or cleanup. */
+  #isResponsible(address: string): boolean {
+    return pickOwner(this.#client.hosts(splitAddress(address)[0]), address) === this.#node.name
+  }
+
+  #watchAlarms(className: string): Promise<void> {
+    const { clock, wallClock } = this.#host.environment
+    const call = (address: string): Promise<unknown> => this.#call(address, WAKE_METHOD, [])
+    const createAlarms = (): Alarms =>
+      new Alarms({
+        clock,
+        wallClock,
+        isResponsible: (address) => this.#isResponsible(address),
+        wake: (address) => this.#host.wake(address, call),
+      })
+    return this.#watch(`${ALARM_PREFIX}${className}:`, `the alarms of the actor class ${className}`, createAlarms)
+  }
+
+  /** Reports keys, from their first colon on, to a follower. After an error, it starts over with a new follower. */
+  async #watch(prefix: string, what: string, createFollower: () => Alarms | StorageCleanup): Promise<void> {
     const { clock, logger } = this.#node.serviceHost
-    const { core } = storeInternals(this.store)
-    const alarms = new Alarms({
-      clock,
-      wallClock: () => core.wallClock(),
-      isResponsible: (address) => pickOwner(this.#client.hosts(className), address) === this.#node.name,
-      wake: (address) => this.#call(address, WAKE_METHOD, []),
-    })
+    const follower = createFollower()
+    const nameStart = prefix.indexOf(':') + 1
 
     try {
-      for await (const event of this.store.watch({ prefix: `${ALARM_PREFIX}${className}:`, capacity: 2 ** 31 })) {
+      for await (const event of this.store.watch({ prefix, capacity: 2 ** 31 })) {
         if (event.type === 'synced') continue
-        const time = event.type === 'put' && typeof event.value === 'number' ? event.value : undefined
-        alarms.changed(event.key.slice(ALARM_PREFIX.length), time)
+        follower.changed(event.key.slice(nameStart), event.type === 'put' ? event.value : undefined)
         // The snapshot can be large, and arrives without any pause.
         if (!takeTurn()) await new Promise<void>(nextTurn)
       }
     } catch (error) {
       if (this.store.closed) return
-      logger.warn({ err: error }, `the alarms of the actor class ${className} cannot be read: ${errorMessage(error)}`)
-      clock.after(WATCH_RETRY_DELAY_MS, () => void this.#watchAlarms(className))
+      logger.warn({ err: error }, `${what} cannot be read: ${errorMessage(error)}`)
+      clock.after(WATCH_RETRY_DELAY_MS, () => void this.#watch(prefix, what, createFollower))
     } finally {
-      alarms.close()
+      follower.close()
     }
   }
 

@@ -1,18 +1,19 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { type RunInContext, withoutContext } from '../base/async-context.ts'
+import type { Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { deferred } from '../base/wait.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import type { IncomingCall } from '../calls/incoming.ts'
 import { discardResult } from '../calls/streams.ts'
 import type { Term } from '../term/index.ts'
-import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError } from './protocol.ts'
+import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError, WAKE_METHOD } from './protocol.ts'
 import type { CommitWaiter } from './record.ts'
 
 /** The part of an incoming typed call that actors use. */
 export type Invocation = Pick<
   IncomingCall,
-  'target' | 'method' | 'isCanceled' | 'isAbandoned' | 'run' | 'reply' | 'failAs' | 'refuse'
+  'target' | 'method' | 'isCanceled' | 'isAbandoned' | 'run' | 'reply' | 'failAs' | 'refuse' | 'explainDelay'
 >
 
 /** An unanswered call that a turn has made to an actor. */
@@ -41,6 +42,14 @@ export abstract class Turn implements CommitWaiter {
   isFinished = false
   isError = false
   deletesActor = false
+  firesAlarm = false
+  isStuck = false
+  /** Whether the state is checked for mistakes around this turn. */
+  isSampled = false
+  /** A function that the turn has called, and whose result may need a later turn. */
+  mayAwait: 'runExclusive' | 'waitForState' | undefined
+  /** Enforces `turnTimeout`. */
+  timer: Timer | undefined
   /** The turn has returned a promise unexpectedly, so {@link currentTurn} does not follow it. */
   isUntracked = false
   /** The result or, with `isError`, what was thrown. */
@@ -50,6 +59,17 @@ export abstract class Turn implements CommitWaiter {
 
   constructor(name: string) {
     this.name = name
+  }
+
+  /** The name that the application knows the turn by. */
+  get label(): string {
+    return this.name === WAKE_METHOD ? 'onAlarm' : this.name
+  }
+
+  describeDelay(now: number): string {
+    const delay = `${this.label}() has been running for ${Math.round((now - this.startedAt) / 100) / 10} s`
+    if (this.mayAwait === undefined) return delay
+    return `${delay}, and may be waiting for its own ${this.mayAwait}(), which cannot finish before the method does`
   }
 
   /** Effects are kept and committed in order, and rolled back in reverse order. */
@@ -132,6 +152,21 @@ export class LocalTurn extends Turn {
   protected deliver(): void {
     if (this.isError) this.#result.reject(this.outcome)
     else this.#result.resolve(this.outcome)
+  }
+}
+
+/** A turn in which a host fires an alarm without a call. If the actor cannot run it there, the host calls the actor. */
+export class WakeTurn extends LocalTurn {
+  readonly #call: () => Promise<unknown>
+
+  constructor(address: string, work: () => unknown, call: (address: string) => Promise<unknown>) {
+    super(WAKE_METHOD, address, work)
+    this.#call = () => call(address)
+  }
+
+  override refuse(): void {
+    this.outcome = this.#call()
+    this.deliver()
   }
 }
 

@@ -1,10 +1,12 @@
 import { withTimeout } from '../base/wait.ts'
+import { RECORD_PREFIX, STORAGE_PREFIX } from '../engine/actor-keys.ts'
 import type { Entry } from '../engine/engine.ts'
 import { isIncomplete } from '../engine/service-history.ts'
 import { serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { StoreCore } from '../key-value/store-core.ts'
+import { readActor } from './actor-export.ts'
 import {
   type BackupEntry,
   backupError,
@@ -95,10 +97,13 @@ function takeSnapshot(core: StoreCore): { total: number; entries: AsyncIterable<
 async function* scanServer(core: StoreCore, startFence: number): AsyncGenerator<BackupEntry> {
   const headKeys = new Set<string>()
   for await (const [key, entry] of core.scan('')) {
-    if (!isPortable(key, entry)) continue
+    // An actor's storage is exported with its record.
+    if (!isPortable(key, entry) || key.startsWith(STORAGE_PREFIX)) continue
     const headKey = serviceHeadKey(key)
     if (headKey !== undefined) headKeys.add(headKey)
-    yield toBackupEntry(key, entry)
+    if (key.startsWith(RECORD_PREFIX))
+      for (const each of await readActor(core, key, entry)) yield toBackupEntry(...each)
+    else yield toBackupEntry(key, entry)
   }
 
   // A service writes its head with every change, so an old head proves that the scan saw one consistent state.

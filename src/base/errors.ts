@@ -4,6 +4,7 @@ import { redactUrl } from './redact.ts'
 /** The codes of all errors that Tsunagi throws. Each has an entry in `docs/errors.md`. */
 export type ErrorCode =
   | 'ERR_ACTOR_CYCLE'
+  | 'ERR_ACTOR_STATE'
   | 'ERR_ACTOR_STOPPED'
   | 'ERR_ATOM_LIMIT'
   | 'ERR_BACKUP'

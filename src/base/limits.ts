@@ -91,6 +91,8 @@ const defaults = {
   actorMailbox: 5_000,
   /** The maximum size of an actor's encoded state. Default 1 MiB. */
   actorStateBytes: MiB,
+  /** The maximum size of one turn's writes to an actor's storage. Each key counts 512 bytes extra. Default 8 MiB. */
+  actorWriteBytes: 8 * MiB,
 }
 
 /**

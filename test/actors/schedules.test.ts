@@ -3,6 +3,8 @@ import { ActorHost } from '../../src/actors/host.ts'
 import { REPEATED } from '../../src/actors/protocol.ts'
 import { ActorRecord } from '../../src/actors/record.ts'
 import { ReplyCache } from '../../src/actors/reply-cache.ts'
+import { HostedStorage } from '../../src/actors/storage.ts'
+import { StorageCleanup } from '../../src/actors/storage-cleanup.ts'
 import type { Term } from '../../src/term/index.ts'
 import { seed } from '../support/seed.ts'
 import { checkActors } from './simulation/actor-checker.ts'
@@ -72,6 +74,24 @@ interface Mutation {
 }
 
 const MUTATIONS: readonly Mutation[] = [
+  {
+    without: 'the rollback of storage writes',
+    violation: /the storage has/,
+    apply: () =>
+      wrap(HostedStorage.prototype, 'rollBack', function () {
+        this.keep()
+      }),
+  },
+  {
+    without: 'reads of uncommitted storage writes',
+    violation: /instead of/,
+    apply: () => void vi.spyOn(ActorRecord.prototype, 'pendingWrites', 'get').mockReturnValue([]),
+  },
+  {
+    without: 'the cleanup of deleted storage',
+    violation: /not cleaned up/,
+    apply: () => wrap(StorageCleanup.prototype, 'changed', () => {}),
+  },
   {
     without: 'compare-and-set',
     violation: /was lost|twice/,

@@ -54,6 +54,7 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   storeLeases: ['engine-embedded/hostile', 'limits the leases of one node'],
   actors: ['actors/limits', 'starts actors on other hosts when one is full, and fails when all are'],
   actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
+  actorWriteBytes: ['actors/storage', 'rejects invalid keys, writes outside a turn, and too many writes in one turn'],
   actorStateBytes: ['actors/limits', 'rolls back a change that makes the state too large'],
 }
 

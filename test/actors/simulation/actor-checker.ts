@@ -1,16 +1,35 @@
-import { ALARM_PREFIX, RECORD_PREFIX } from '../../../src/actors/record.ts'
+import { STOP_METHOD } from '../../../src/actors/protocol.ts'
+import { ALARM_PREFIX, valueBytes } from '../../../src/actors/record.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
 import { decodeValue } from '../../../src/calls/wire.ts'
+import {
+  RECORD_PREFIX,
+  STORAGE_PREFIX,
+  storageIdOf,
+  storagePrefix,
+  TRASH_PREFIX,
+} from '../../../src/engine/actor-keys.ts'
 import { SimulatedTime } from '../../engine-embedded/simulation/simulated-time.ts'
 import { Random } from '../../support/random.ts'
 import { SimulatedLinks } from '../../support/simulated-links.ts'
-import { History, ITEM_STEP, type Observation } from './ledger.ts'
+import { expectedStorage, History, ITEM_STEP, type Observation } from './ledger.ts'
 import { ModelStore } from './model-store.ts'
 import { SimulatedNode, type World } from './simulated-node.ts'
 
 const NAMES = ['a', 'b', 'c']
 const ADDRESSES = ['Ledger:1', 'Ledger:2', 'Ledger:3']
-const METHODS = ['add', 'add', 'addSlowly', 'addIfEven', 'addIfEven', 'addWithAlarm', 'addInBackground', 'last', 'last']
+const METHODS = [
+  'add',
+  'add',
+  'addAndRead',
+  'addSlowly',
+  'addIfEven',
+  'addIfEven',
+  'addWithAlarm',
+  'addInBackground',
+  'last',
+  'last',
+]
 const FAULTS = ['kill', 'deploy', 'freeze', 'partition', 'mute', 'flap', 'expiry'] as const
 const FAULTS_END_MS = 10_000
 /** Long enough for the backoff of an alarm whose wakes have failed throughout the faults. */
@@ -33,6 +52,7 @@ export interface ActorScheduleReport {
  *
  * It checks that no committed change is lost or applied twice, that a reply follows its commit, that a call that throws
  * changes nothing, that each caller's calls apply in order, and that every call and alarm completes once the faults stop.
+ * After every commit, the storage must match the state, and in the end, no key of a deleted actor may remain.
  *
  * With an odd seed, leases are worthless: they expire without their holders noticing, as if clocks were wrong. All of the
  * above must still hold. With an even seed, reads must also reflect every earlier commit.
@@ -99,6 +119,10 @@ class ActorSchedule implements World {
     this.#check(() => this.#history(`Ledger:${id}`).started(fence, this.#leasesHold))
   }
 
+  readStorage(found: readonly unknown[], expected: readonly unknown[]): void {
+    if (this.#leasesHold && `${found}` !== `${expected}`) this.violated(`read [${found}] instead of [${expected}]`)
+  }
+
   async run(): Promise<ActorScheduleReport> {
     for (const name of NAMES) this.#start(name)
     this.#scheduleFault()
@@ -149,15 +173,30 @@ class ActorSchedule implements World {
       if (node.isCalling) return `a call of ${node.incarnation} has no reply`
       if (node.isLeaving) return `${node.incarnation} has not finished leaving`
     }
-    return undefined
+    const owned = ADDRESSES.flatMap((address) => this.#storageOf(RECORD_PREFIX + address)).length
+    return this.store.withPrefix(STORAGE_PREFIX).length > owned ? 'deleted storage was not cleaned up' : undefined
+  }
+
+  #storageOf(recordKey: string, section = ''): unknown[] {
+    const prefix = storagePrefix(storageIdOf(this.store.read(recordKey, false)) ?? '') + section
+    return this.store.withPrefix(prefix).map(([, entry]) => decodeValue(valueBytes(entry)))
   }
 
   #written(key: string, bytes: Buffer | undefined): void {
+    if (key.startsWith(STORAGE_PREFIX)) return
     const value = bytes && decodeValue(bytes.subarray(1))
+    if (key.startsWith(TRASH_PREFIX)) {
+      for (const node of this.nodes.values())
+        node.handle(() => node.cleanup.changed(key.slice(TRASH_PREFIX.length), value))
+      return
+    }
     if (key.startsWith(RECORD_PREFIX)) {
       type Committed = Parameters<History['committed']>
       const [, , , [state], sessions] = value as [unknown, unknown, unknown, [Committed[0]], Committed[1]]
-      return this.#check(() => this.#history(key.slice(RECORD_PREFIX.length)).committed(state, sessions))
+      this.#check(() => this.#history(key.slice(RECORD_PREFIX.length)).committed(state, sessions))
+      const [stored, expected] = [this.#storageOf(key, 'k'), expectedStorage(state?.items ?? [])]
+      if (`${stored}` !== `${expected}`) this.violated(`the storage has [${stored}], but the state needs [${expected}]`)
+      return
     }
 
     const address = key.slice(ALARM_PREFIX.length)
@@ -174,6 +213,9 @@ class ActorSchedule implements World {
     this.nodes.set(name, node)
     for (const other of this.nodes.keys()) if (other !== name) this.links.connect(name, other)
     for (const [address, time] of this.#alarms) node.alarms.changed(address, time)
+    for (const [key, entry] of this.store.withPrefix(TRASH_PREFIX)) {
+      node.cleanup.changed(key.slice(TRASH_PREFIX.length), decodeValue(valueBytes(entry)))
+    }
     node.after(this.random.below(200), () => node.acquireLease())
     this.#scheduleCalls(node)
   }
@@ -182,6 +224,7 @@ class ActorSchedule implements World {
     node.after(this.random.below(900), () => {
       if (!this.isFaulty) return
       const address = this.random.pick(ADDRESSES)
+      if (this.random.chance(0.05)) node.call(address, STOP_METHOD, 0, LONG_TIMEOUT_MS, () => {})
       for (let count = 1 + this.random.below(3); count > 0; count--) this.#call(node, address)
       this.#scheduleCalls(node)
     })

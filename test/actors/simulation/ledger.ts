@@ -1,10 +1,17 @@
 import type { StoredReplies } from '../../../src/actors/reply-cache.ts'
-import { Actor } from '../../../src/index.ts'
+import { StorageActor } from '../../../src/index.ts'
 
 /** A call's item is a multiple of 4. The item that its alarm or its background work adds follows it. */
 export const ITEM_STEP = 4
 const ALARM_ITEM = 1
 const BACKGROUND_ITEM = 2
+/** The storage holds this many of the latest items. */
+const STORED_ITEMS = 4
+
+/** The values that the storage must have beside a state, in the order of their keys. */
+export function expectedStorage(items: readonly number[]): number[] {
+  return [...items.slice(-STORED_ITEMS), ...items.slice(-1)]
+}
 
 interface LedgerState {
   items: number[]
@@ -22,15 +29,38 @@ export interface LedgerWorld {
   pause(): Promise<void>
   wallClock(): number
   started(id: string, fence: number): void
+  readStorage(found: readonly unknown[], expected: readonly unknown[]): void
 }
 
 /** An actor whose state is the list of calls that have changed it. */
-export abstract class Ledger extends Actor {
+export abstract class Ledger extends StorageActor {
   override state: LedgerState = { items: [], armedBy: 0 }
   protected abstract readonly world: LedgerWorld
 
   add(item: number): void {
-    this.state.items.push(item)
+    const position = 1000 + this.state.items.push(item)
+    this.storage.put(`item:${position}`, item)
+    this.storage.delete(`item:${position - STORED_ITEMS}`)
+    this.storage.put('last', item)
+  }
+
+  /** Its reads combine committed keys, commits in flight and its own writes. */
+  async addAndRead(item: number): Promise<void> {
+    const { items } = this.state
+    const check = (found: Promise<unknown[]>, expected: unknown[]): Promise<void> =>
+      found.then(
+        (values) => this.world.readStorage(values, expected),
+        () => {},
+      )
+
+    await check(Promise.all([this.storage.get('last')]), [items.at(-1)])
+    this.add(item)
+    const [reverse, limit] = [items.length % 2 === 0, 1 + (item % 7)]
+    const expected = reverse ? expectedStorage(items).reverse() : expectedStorage(items)
+    await check(
+      this.storage.list({ reverse, limit }).then((found) => [...found.values()]),
+      expected.slice(0, limit),
+    )
   }
 
   async addSlowly(item: number): Promise<void> {

@@ -1,5 +1,7 @@
+import { selectRange } from '../../../src/actors/key-order.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
-import type { Delete, Entry, Put } from '../../../src/engine/engine.ts'
+import { LAST_CHARACTER } from '../../../src/engine/actor-keys.ts'
+import type { Delete, Entry, KeyRange, Put } from '../../../src/engine/engine.ts'
 import { encodeValue } from '../../../src/engine/stored-entry.ts'
 import { Version } from '../../../src/engine/version.ts'
 
@@ -25,6 +27,15 @@ export class ModelStore {
     return (isBehind ? this.#previous : this.#entries).get(key)
   }
 
+  /** Pages are short, so that commits can land between them. */
+  range(range: KeyRange): [string, ModelEntry][] {
+    return selectRange(this.#entries, range).slice(0, 2)
+  }
+
+  withPrefix(start: string): [string, ModelEntry][] {
+    return selectRange(this.#entries, { start, end: start + LAST_CHARACTER, reverse: false, limit: this.#entries.size })
+  }
+
   /** @throws TsunagiError `ERR_VERSION` */
   apply(writes: readonly (Put | Delete)[]): Version {
     for (const { key, expected } of writes) {
@@ -39,8 +50,8 @@ export class ModelStore {
       this.#previous.set(write.key, this.#entries.get(write.key))
       if (bytes === undefined) this.#entries.delete(write.key)
       else this.#entries.set(write.key, { bytes, version })
-      this.#onWrite(write.key, bytes)
     }
+    for (const { key } of writes) this.#onWrite(key, this.#entries.get(key)?.bytes as Buffer | undefined)
     return version
   }
 }

@@ -98,6 +98,8 @@ export class SimulatedAttempt implements Invocation {
     this.#finish('returned', decodeValue(encodeValue(value).bytes))
   }
 
+  explainDelay(): void {}
+
   failAs(description: Term): void {
     this.#finish('threw', description)
   }

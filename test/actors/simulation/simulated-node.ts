@@ -5,10 +5,13 @@ import { ActorHost } from '../../../src/actors/host.ts'
 import { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol.ts'
 import { ActorRouter } from '../../../src/actors/router.ts'
+import { StorageCleanup } from '../../../src/actors/storage-cleanup.ts'
 import type { Clock } from '../../../src/base/clock.ts'
+import { Conditions } from '../../../src/base/conditions.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { PeerHealth } from '../../../src/node/peer-health.ts'
+import { RECORD_PREFIX } from '../../../src/engine/actor-keys.ts'
 import { pickOwner } from '../../../src/roles/rendezvous-hash.ts'
 import type { Term } from '../../../src/term/index.ts'
 import type { Random } from '../../support/random.ts'
@@ -30,6 +33,7 @@ export interface World {
   readonly isFaulty: boolean
   at(delay: number, run: () => void): void
   started(id: string, fence: number): void
+  readStorage(found: readonly unknown[], expected: readonly unknown[]): void
   violated(message: string): void
 }
 
@@ -39,6 +43,7 @@ export class SimulatedNode implements CallingNode {
   readonly incarnation: string
   readonly host: ActorHost
   readonly alarms: Alarms
+  readonly cleanup: StorageCleanup
   isAlive = true
   isLeaving = false
   /** The lease that this node believes it holds. */
@@ -83,11 +88,17 @@ export class SimulatedNode implements CallingNode {
         })
       }),
     })
+    const isResponsible = (address: string): boolean => pickOwner(this.#hosts, address) === name
+    const callWake = (address: string): Promise<unknown> =>
+      new Promise((resolve) => this.call(address, WAKE_METHOD, 0, WAKE_TIMEOUT_MS, (_, value) => resolve(value)))
+    // A host that has seen a marker has also seen the record that was written with it.
+    const read = (key: string) => this.#askStore(() => world.store.read(key, false))
+    this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
     this.alarms = new Alarms({
       clock,
       wallClock: environment.wallClock,
-      isResponsible: (address) => pickOwner(this.#hosts, address) === name,
-      wake: (address) => new Promise((resolve) => this.call(address, WAKE_METHOD, 0, WAKE_TIMEOUT_MS, resolve)),
+      isResponsible,
+      wake: (address) => this.host.wake(address, callWake),
     })
   }
 
@@ -243,16 +254,19 @@ export class SimulatedNode implements CallingNode {
     const world = this.#world
     const { random, store } = world
     return {
-      node: { name: this.name } as ActorNode,
+      node: { name: this.name, conditions: new Conditions(clock) } as ActorNode,
       caller: this.#caller,
       clock,
       logger: silentLogger,
-      limits: { actors: 100, actorMailbox: 1000, actorStateBytes: 100_000 },
+      limits: { actors: 100, actorMailbox: 1000, actorStateBytes: 100_000, actorWriteBytes: 100_000 },
       wallClock: () => this.#wallOffset + world.now,
       later: (run) => this.after(0, run),
       hostLock: () => (this.lease === this.expiredLease ? undefined : this.lease),
       locate: (lease) => this.#askStore(() => store.leases.get(lease)),
-      read: (key) => this.#askStore(() => store.read(key, world.isFaulty && random.chance(0.1))),
+      // Storage is read only after a claim, which has brought the host up to date.
+      read: (key) =>
+        this.#askStore(() => store.read(key, key.startsWith(RECORD_PREFIX) && world.isFaulty && random.chance(0.1))),
+      range: (range) => this.#askStore(() => store.range(range)),
       submit: (writes) => this.#askStore(() => store.apply(writes)),
       sendProbe: () => {},
       started: (_, failure) => failure && world.violated(`a start failed: ${failure.error}`),
@@ -287,6 +301,7 @@ export class SimulatedNode implements CallingNode {
       pause: () => new Promise((resolve) => this.after(random.next() ** 3 * 200, resolve)),
       wallClock: () => this.#wallOffset + this.#world.now,
       started: (id, fence) => this.#world.started(id, fence),
+      readStorage: (found, expected) => this.#world.readStorage(found, expected),
     }
     return class extends Ledger {
       protected readonly world = world

@@ -1,0 +1,75 @@
+// Finds the actors that a store has records of.
+import type { Timer } from '../base/clock.ts'
+import { RECORD_PREFIX } from '../engine/actor-keys.ts'
+import type { StoreCore } from '../key-value/store-core.ts'
+import type { ActorClient } from './client.ts'
+import type { HostEnvironment } from './environment.ts'
+import { splitAddress } from './protocol.ts'
+import { ownerOf } from './record.ts'
+
+/** Leaves time for the hosts of other classes to start or restart. */
+const UNHOSTED_DELAY_MS = 30_000
+/** The first key after all records. */
+const RECORDS_END = 'actor;'
+
+/** Yields the ids of a class's actors that have stored data or are live. */
+export async function* listActors(core: StoreCore, { locate }: HostEnvironment, className: string) {
+  const prefix = `${RECORD_PREFIX}${className}:`
+  await core.catchUp()
+  for await (const [key, { expiresAt }] of core.scan(prefix, false)) {
+    // Only a record without data expires.
+    const owner = expiresAt === undefined ? null : ownerOf(await core.read(key))
+    const isLive = owner !== null && (await locate(owner).catch(() => owner)) !== undefined
+    if (expiresAt === undefined || isLive) yield key.slice(prefix.length)
+  }
+}
+
+/** Warns once about each class that has stored actors but no host. It checks after the start and after hosts have left. */
+export function watchUnhostedClasses(core: StoreCore, { clock, logger }: HostEnvironment, client: ActorClient): void {
+  const reported = new Set<string>()
+  const isKnown = (name: string): boolean => reported.has(name) || client.hosts(name).length > 0
+  let timer: Timer | undefined
+
+  async function check(): Promise<void> {
+    for await (const name of findOtherClasses(core, isKnown)) {
+      reported.add(name)
+      logger.warn(
+        { actor: name },
+        `the actor class ${name} has stored actors, but no connected node hosts it, so their alarms do not fire. ` +
+          `If the class was renamed, keep its old name with hostActors({ ${name}: NewClass })`,
+      )
+    }
+  }
+
+  function schedule(): void {
+    timer?.cancel()
+    if (!core.closed) timer = clock.after(UNHOSTED_DELAY_MS, () => void check().catch(schedule))
+  }
+
+  schedule()
+  client.scope.on('leave', schedule)
+  core.onClose(() => timer?.cancel())
+}
+
+/** Yields the unknown classes that have stored data. On a server, it skips the records of known classes. */
+async function* findOtherClasses(core: StoreCore, isKnown: (className: string) => boolean): AsyncGenerator<string> {
+  const classOf = (key: string): string => splitAddress(key.slice(RECORD_PREFIX.length))[0]
+
+  async function* skipScan() {
+    for (let start = RECORD_PREFIX; ; ) {
+      const [first] = (await core.remote?.range?.({ start, end: RECORDS_END, reverse: false, limit: 1 })) ?? []
+      if (first === undefined) return
+
+      const name = classOf(first[0])
+      for await (const entry of isKnown(name) ? [] : core.scan(`${RECORD_PREFIX}${name}:`, false)) {
+        yield entry
+        if (isKnown(name)) break
+      }
+      start = `${RECORD_PREFIX}${name};`
+    }
+  }
+
+  for await (const [key, { expiresAt }] of core.remote === undefined ? core.scan(RECORD_PREFIX, false) : skipScan()) {
+    if (expiresAt === undefined && !isKnown(classOf(key))) yield classOf(key)
+  }
+}

@@ -1,0 +1,123 @@
+import { OptionError, TsunagiError } from '../base/errors.ts'
+import { decodeValue } from '../calls/wire.ts'
+import type { EncodedTerm } from '../term/encoder.ts'
+import { isPlainObject } from '../term/type-guards.ts'
+import type { Activation, ActivationHost } from './activation.ts'
+import type { HostedActor } from './hosted-class.ts'
+import { snapshotState } from './snapshot.ts'
+import { findSharedObject, ReplacedObjects } from './state-graph.ts'
+
+const NO_STATE = snapshotState(undefined)
+
+/** Loads, snapshots and rolls back the `state` of one instance, and reports changes that would not be stored. */
+export class ActorState {
+  /** The state after the last successful turn. */
+  #snapshot: EncodedTerm
+  readonly #host: ActivationHost
+  readonly #activation: Activation
+  readonly #actor: HostedActor
+  #replaced: ReplacedObjects | undefined
+
+  /** @throws EncodeError; any error from the class's migration */
+  constructor(host: ActivationHost, activation: Activation, actor: HostedActor, stored: EncodedTerm | undefined) {
+    this.#host = host
+    this.#activation = activation
+    this.#actor = actor
+    this.#snapshot = stored === undefined ? snapshotState(actor.state, NO_STATE) : this.#load(stored)
+  }
+
+  #load(stored: EncodedTerm): EncodedTerm {
+    const { id, type } = this.#activation
+    const initial = this.#actor.state
+    const decoded = decodeValue(stored.bytes)
+    const migrated = type.migrate?.(decoded, id) ?? decoded
+    if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
+      throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
+    }
+    const state = isPlainObject(migrated) && isPlainObject(initial) ? { ...initial, ...migrated } : migrated
+
+    this.#actor.state = state
+    this.#replaced = new ReplacedObjects()
+    this.#replaced.addInitial(initial, state)
+
+    // A migration counts as a change of the first turn, so that its result is committed. Added defaults do not.
+    const isMigrated = type.migrate !== undefined && snapshotState(migrated, stored) !== stored
+    return isMigrated ? stored : snapshotState(state, stored)
+  }
+
+  /** Called between turns. Returns whether this was a thorough check, which also encodes the state. */
+  checkBetweenTurns(now: number, isLast: boolean): boolean {
+    const { problems } = this.#host
+    const path = this.#replaced?.findWrite(this.#actor.state)
+    if (path !== undefined) problems.warnOnce(this.#activation, 'replaced', describeLostWrite(path))
+    if (!isLast && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return false
+    if (this.#isUnchanged()) return true
+
+    const message = 'its state changed outside a turn or in a readOnly method, so the change can be lost'
+    problems.warnOnce(this.#activation, 'outside', `${message}. Use runExclusive() in timers, listeners and streams`)
+    return true
+  }
+
+  /**
+   * Encodes the state after a successful turn. Returns the current snapshot if the state is unchanged.
+   *
+   * @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE`
+   */
+  encode(turnName: string, isThorough: boolean): EncodedTerm {
+    const { state } = this.#actor
+    const { address } = this.#activation
+    const encoded = snapshotState(state, this.#snapshot)
+    const path = this.#replaced?.findWrite(state)
+    if (path !== undefined) this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', describeLostWrite(path)))
+
+    const shared = isThorough ? findSharedObject(state) : undefined
+    if (shared !== undefined) {
+      const message = `${shared.join(' and ')} are the same object, but will be separate copies after a restart`
+      this.#host.problems.warnOnce(this.#activation, 'shared', `${message}. Store an id or a copy in one of them`)
+    }
+
+    // A state that is over a lowered limit may still shrink.
+    const { length } = encoded.bytes
+    const { actorStateBytes } = this.#host.environment.limits
+    if (encoded === this.#snapshot || length <= actorStateBytes || length < this.#snapshot.bytes.length) return encoded
+    const message = `the state of ${address} would have ${length} bytes, and the limit is ${actorStateBytes}`
+    const advice = 'Keep large data in the storage of a StorageActor'
+    return this.#fail(turnName, new TsunagiError('ERR_LIMIT', `${message} (limits.actorStateBytes). ${advice}`))
+  }
+
+  /** Adopts the result of {@link ActorState.encode}. Returns whether it is a change. */
+  keep(snapshot: EncodedTerm): boolean {
+    const isChange = snapshot !== this.#snapshot
+    this.#snapshot = snapshot
+    return isChange
+  }
+
+  /** Replaces the objects that a failed turn has changed. The others are kept, because the actor may refer to them. */
+  rollBack(): void {
+    // Nothing is lost if a failed turn has written to a replaced object.
+    this.#replaced?.findWrite(this.#actor.state)
+    if (this.#isUnchanged()) return
+
+    this.#replaced ??= new ReplacedObjects()
+    this.#actor.state = this.#replaced.restore(this.#actor.state, decodeValue(this.#snapshot.bytes))
+  }
+
+  #isUnchanged(): boolean {
+    try {
+      return snapshotState(this.#actor.state, this.#snapshot) === this.#snapshot
+    } catch {
+      return false
+    }
+  }
+
+  /** The method has returned normally and may have told others of its change, so the operator must know too. */
+  #fail(turnName: string, error: TsunagiError): never {
+    this.#host.logFailure(this.#activation.address, turnName, error)
+    throw error
+  }
+}
+
+function describeLostWrite(path: string): string {
+  const message = `a write went to an old copy of ${path}, which a restart or a rollback has replaced`
+  return `${message}. Read this.state on each use, and do not keep its parts in fields or share them between actors`
+}
