@@ -5,6 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { remoteSteps } from '../../src/backup/backup-server.ts'
 import { createTsunagiBackend } from '../../src/bullmq/index.ts'
 import { inProcess } from '../../src/cli/cli-node.ts'
+import { redis as redisEngine } from '../../src/engine-database/redis/index.ts'
 import type { Store } from '../../src/store/store.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 import { describeServer, POSTGRES, REDIS } from '../engine-database/servers.ts'
@@ -151,3 +152,18 @@ for (const kind of [POSTGRES, REDIS]) {
     })
   })
 }
+
+describeServer(REDIS, '--prefix', (server) => {
+  it('selects the keys that are exported and imported', async () => {
+    using home = new Home()
+    await using cluster = await Cluster.create()
+    const file = join(home.path, 'backup')
+    const open = async (prefix: string) =>
+      (await cluster.start(prefix, { stores: { engine: redisEngine(server().url, { prefix }) } })).store()
+    await (await open('old')).put('k', 1, wait)
+
+    await succeed(cluster, 'export', server().url, file, '--prefix', 'old')
+    await succeed(cluster, 'import', server().url, file, '--prefix', 'new')
+    expect(await (await open('new')).get('k', wait)).toBe(1)
+  })
+})

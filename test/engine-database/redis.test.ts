@@ -1,8 +1,12 @@
 /** @module-tag long */
 import { Redis } from 'ioredis'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { redis } from '../../src/engine-database/redis/index.ts'
 import { aborted } from '../../src/roles/roles.ts'
+import type { Session } from '../../src/engine-database/session.ts'
+import { type Store, storeInternals } from '../../src/store/store.ts'
+import { Authority } from '../support/certificates.ts'
+import { freePort } from '../support/otp.ts'
 import { RedisServer } from '../support/redis-server.ts'
 import { describeServer, holdLock, openStores, REDIS, readyStores } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
@@ -14,7 +18,9 @@ function connect(url: string) {
 
 const refusal = (pattern: RegExp) => ({ code: 'ERR_STORE_REFUSED', message: expect.stringMatching(pattern) })
 
-describeServer(REDIS, 'the driver', (server) => {
+describeServer(REDIS, 'the driver', (shared) => {
+  const server = () => shared() as RedisServer
+
   it('warns once about each setting that can lose writes', async () => {
     await using durable = await readyStores([redis(server().url)])
     expect(durable.warnings).toEqual([])
@@ -48,6 +54,76 @@ describeServer(REDIS, 'the driver', (server) => {
 
     expect(await store.lock('cleanup', () => store.clear())).toBe(written)
     await store.put('k', 1)
+  })
+
+  it('refuses only the writes that need memory when they share a commit with others on a full server', async () => {
+    await using full = await RedisServer.start()
+    await using nodes = await readyStores([redis(full.url)], { lease: 60_000 })
+    const [store] = nodes.stores
+    await store.put('old', 1)
+    await full.command('config', 'set', 'maxmemory', '1')
+
+    const calls = [store.put('new', 1), store.delete('old'), store.increment('n'), store.lock('job', () => 'held')]
+    const refused = { reason: refusal(/OOM/) }
+    expect(await Promise.allSettled(calls)).toMatchObject([refused, { value: true }, refused, { value: 'held' }])
+    expect(await store.count()).toBe(0)
+    await new Promise<void>((started) => store.singleton('cleanup', () => started()))
+  })
+
+  it('sends only one heartbeat for all stores of an idle node', async () => {
+    await using nodes = await readyStores([redis(server().url)], { lease: 60_000 })
+    const options = { engine: redis(server().url), heartbeat: 200, lease: 60_000 }
+    for (const name of 'abcd') await nodes.cluster.nodes[0].store({ name, ...options }).ready()
+
+    using client = connect(server().url)
+    const monitor = await client.monitor()
+    onTestFinished(() => monitor.disconnect())
+    let storesPerCommand = ''
+    monitor.on('monitor', (_, args: string[], source) => {
+      if (source !== 'lua') storesPerCommand += args[2]
+    })
+    await expect.poll(() => storesPerCommand, EVENTUALLY).toContain('555')
+  })
+
+  it("keeps a store's lease while the heartbeats of other stores are refused", async () => {
+    await server().command('acl', 'setuser', 'picky', 'on', '>secret', '~tsunagi:{ok*', '&*', '+@all')
+    await server().command('set', 'tsunagi:{ok-but-damaged}', 'not a hash')
+    const engine = redis(server().url.replace('//', '//picky:secret@'))
+    await using nodes = await readyStores([engine], { name: 'ok', lease: 60_000 })
+    const sessionOf = (store: Store) => storeInternals(store).core.engine.session as Session
+
+    for (const [name, reason] of Object.entries({ 'ok-but-damaged': /WRONGTYPE/, denied: /NOPERM/ })) {
+      const other = nodes.cluster.nodes[0].store({ name, engine, lease: 60_000 })
+      await expect(other.ready()).rejects.toMatchObject(refusal(reason))
+      const outcomes = await Promise.allSettled([nodes.stores[0], other].map((store) => sessionOf(store).renew()))
+      expect(outcomes).toMatchObject([{ status: 'fulfilled' }, { reason: refusal(reason) }])
+    }
+  })
+
+  it("ignores other clients' settings in a URL, and warns about a prefix or an unused security setting", async () => {
+    const query = 'prefix=shop:&connectTimeout=5000&pool_size=3&family=0&keyPrefix=app:&ssl_cert_reqs=required'
+    await using nodes = await readyStores([redis(`${server().url}/3?${query}`)], { name: 'url' })
+    expect(await server().command('-n', '3', 'exists', 'app:tsunagi:{url}')).toBe('1')
+    expect(nodes.warnings).toEqual([expect.stringContaining('?prefix='), expect.stringContaining('rediss://')])
+  })
+
+  it('verifies the certificate as the URL or the options say, and survives failed handshakes', async () => {
+    using authority = new Authority()
+    authority.write('server')
+    const port = await freePort()
+    const files = { 'tls-cert-file': authority.at('server.crt'), 'tls-key-file': authority.at('server.key') }
+    await using _ = await RedisServer.start({ settings: { 'tls-port': `${port}`, 'tls-auth-clients': 'no', ...files } })
+    const url = `rediss://127.0.0.1:${port}`
+
+    await using _trusting = await readyStores([
+      redis(url, { client: { tls: { ca: authority.ca } } }),
+      redis(`${url}?ssl_cert_reqs=none`),
+      redis(`redis://127.0.0.1:${port}?ssl=true&ssl_ca_certs=${authority.at('ca.crt')}`),
+    ])
+    await using nodes = await openStores([redis(url)])
+    const session = storeInternals(nodes.stores[0]).core.engine.session as Session
+    // Each attempt closes its second connection at some point of the handshake. An uncaught error fails the run.
+    for (let i = 0; i < 30; i++) await expect(session.renew()).rejects.toThrow(/certificate/)
   })
 
   it('stops repeating a write that closes the connection once it has timed out', async () => {

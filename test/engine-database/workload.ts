@@ -1,5 +1,4 @@
 import { expect, vi } from 'vitest'
-import { hasCode } from '../../src/base/errors.ts'
 import type { LockHandle, Store } from '../../src/store/index.ts'
 
 const FOREVER = { timeout: Number.POSITIVE_INFINITY }
@@ -10,36 +9,45 @@ export const EVENTUALLY = { timeout: 60_000, interval: 10 }
  * reading it and writing it back with the fencing token. No call has a timeout, so every outcome is known.
  */
 export class Workload {
-  readonly #stores: readonly Store[]
+  readonly #stores = new Set<Store>()
   readonly #counts: number[] = []
   readonly #sums: { readonly sum: number; readonly fence: number }[] = []
   readonly #holders = new Set<LockHandle>()
-  readonly #loops: Promise<void>[]
+  readonly #loops = new Map<Store, Promise<unknown>>()
   /** The number of fenced writes of each store. */
-  readonly #progress: number[]
+  readonly #progress: number[] = []
   #overlaps = 0
   #isStopping = false
 
   constructor(stores: readonly Store[]) {
-    this.#stores = stores
-    this.#progress = stores.map(() => 0)
-    this.#loops = stores.flatMap((store, i) => [
-      this.#repeat(() => this.#count(store)),
-      this.#repeat(() => this.#add(store, i)),
-    ])
+    for (const store of stores) this.add(store)
+  }
+
+  add(store: Store): void {
+    const index = this.#progress.push(0) - 1
+    const steps = [() => this.#count(store), () => this.#add(store, index)]
+    this.#stores.add(store)
+    this.#loops.set(store, Promise.all(steps.map((step) => this.#repeat(store, step))))
+  }
+
+  /** Stops the work of one store, so that its node can leave. */
+  async remove(store: Store): Promise<void> {
+    this.#stores.delete(store)
+    await this.#loops.get(store)
+    this.#loops.delete(store)
   }
 
   /** Resolves when each of these stores has completed two more fenced writes. */
-  async progress(indexes: readonly number[] = [...this.#stores.keys()]): Promise<void> {
+  async progress(indexes: readonly number[] = [...this.#progress.keys()]): Promise<void> {
     const before = [...this.#progress]
     const isBehind = (i: number): boolean => (this.#progress[i] as number) < (before[i] as number) + 2
-    await Promise.race([vi.waitUntil(() => !indexes.some(isBehind), EVENTUALLY), ...this.#loops])
+    await Promise.race([vi.waitUntil(() => !indexes.some(isBehind), EVENTUALLY), ...this.#loops.values()])
   }
 
   /** Stops the work, and checks that each write applied exactly once and that the lock never had two holders. */
   async verify(): Promise<void> {
     this.#isStopping = true
-    await Promise.all(this.#loops)
+    await Promise.all(this.#loops.values())
 
     const upTo = ({ length }: readonly unknown[]): number[] => Array.from({ length }, (_, i) => i + 1)
     expect(this.#overlaps).toBe(0)
@@ -52,8 +60,8 @@ export class Workload {
     }
   }
 
-  async #repeat(step: () => Promise<void>): Promise<void> {
-    while (!this.#isStopping) await step()
+  async #repeat(store: Store, step: () => Promise<void>): Promise<void> {
+    while (!this.#isStopping && this.#stores.has(store)) await step()
   }
 
   async #count(store: Store): Promise<void> {
@@ -76,9 +84,9 @@ export class Workload {
       }
     }
 
-    await store.lock('sum', use, FOREVER).catch((error: unknown) => {
+    await store.lock('sum', use, FOREVER).catch((error: { code?: string }) => {
       // Only the read can time out.
-      if (!hasCode(error, 'ERR_LOCK_LOST') && !hasCode(error, 'ERR_TIMEOUT')) throw error
+      if (error.code !== 'ERR_LOCK_LOST' && error.code !== 'ERR_TIMEOUT') throw error
     })
   }
 }

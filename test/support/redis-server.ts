@@ -1,6 +1,9 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { execFile } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import { OsProcess } from './os-process.ts'
 import { freePort } from './otp.ts'
 
@@ -9,6 +12,8 @@ export interface RedisServerOptions {
   readonly program?: 'redis-server' | 'valkey-server'
   /** Settings of the configuration file. By default, the server has no persistence. */
   readonly settings?: Readonly<Record<string, string>>
+  /** The configuration file of a Sentinel, which the server then is. */
+  readonly sentinel?: string
   /** A command prefix, such as `ip netns exec NAME`. */
   readonly within?: readonly string[]
 }
@@ -16,7 +21,7 @@ export interface RedisServerOptions {
 /** A Redis or Valkey server on loopback. It can be stopped, killed, frozen and restarted. */
 export class RedisServer implements AsyncDisposable {
   readonly host = '127.0.0.1'
-  readonly port: number
+  port: number
   readonly #options: RedisServerOptions
   readonly #directory = mkdtempSync(join(tmpdir(), 'tsunagi-redis-'))
   #process: OsProcess | undefined
@@ -28,6 +33,7 @@ export class RedisServer implements AsyncDisposable {
 
   static async start(options: RedisServerOptions = {}): Promise<RedisServer> {
     const server = new RedisServer(await freePort(), options)
+    if (options.sentinel !== undefined) writeFileSync(join(server.#directory, 'sentinel.conf'), options.sentinel)
     await server.resume()
     return server
   }
@@ -37,14 +43,59 @@ export class RedisServer implements AsyncDisposable {
   }
 
   /** Starts the server if it is not running, or thaws it. */
-  async resume(): Promise<void> {
+  async resume(overrides: RedisServerOptions['settings'] = {}): Promise<void> {
     if (this.#process !== undefined) return this.#process.kill('SIGCONT')
-    const { program = 'redis-server', settings, within = [] } = this.#options
+    const { program = 'redis-server', sentinel, settings, within = [] } = this.#options
     const all = { bind: this.host, port: `${this.port}`, dir: this.#directory, save: '', appendonly: 'no', ...settings }
-    const args = Object.entries(all).flatMap(([name, value]) => [`--${name}`, value])
-    const [file, ...rest] = [...within, program, ...args]
+    const args = Object.entries({ ...all, ...overrides }).flatMap(([name, value]) => [`--${name}`, value])
+    const mode = sentinel === undefined ? [] : [join(this.#directory, 'sentinel.conf'), '--sentinel']
+    const [file, ...rest] = [...within, program, ...mode, ...args]
     this.#process = new OsProcess(file as string, rest, { env: { PATH: process.env.PATH ?? '' } })
-    await this.#process.waitForOutput(/Ready to accept connections/, { timeout: 60_000 })
+    await this.#process.waitForOutput(/Ready to accept connections|\+monitor/, { timeout: 60_000 })
+  }
+
+  /** Runs a command with `redis-cli`, and returns its output. */
+  async command(...words: readonly string[]): Promise<string> {
+    const { settings, within = [] } = this.#options
+    const [file, ...args] = [...within, 'redis-cli', '-h', settings?.bind ?? this.host, '-p', `${this.port}`, ...words]
+    return (await promisify(execFile)(file as string, args)).stdout.trim()
+  }
+
+  /** Repeats a command until its output matches. */
+  async waitFor(pattern: RegExp, ...words: readonly string[]): Promise<void> {
+    while (!pattern.test(await this.command(...words))) await sleep(100)
+  }
+
+  /** Starts a replica, and waits until it has the data. */
+  async replica(): Promise<RedisServer> {
+    const replica = await RedisServer.start(this.#options)
+    await this.command('config', 'set', 'repl-diskless-sync-delay', '0')
+    await replica.command('replicaof', this.#options.settings?.bind ?? this.host, `${this.port}`)
+    await replica.waitFor(/aof_rewrite_in_progress:0.*master_link_status:up/s, 'info')
+    return replica
+  }
+
+  /** Takes over the address of another server, which is removed. */
+  async replace(other: RedisServer): Promise<void> {
+    await other[Symbol.asyncDispose]()
+    await this.command('config', 'set', 'port', `${other.port}`)
+    this.port = other.port
+  }
+
+  /** Takes a backup, and returns a function that restores it. Both follow `docs/backups.md`. */
+  async backUp(): Promise<() => Promise<void>> {
+    const file = join(this.#directory, 'dump.rdb')
+    await this.command('config', 'set', 'repl-diskless-sync-delay', '0')
+    await this.command('--rdb', file)
+    const backup = readFileSync(file)
+
+    return async () => {
+      await this.stop()
+      writeFileSync(file, backup)
+      await this.resume({ appendonly: 'no' })
+      await this.command('config', 'set', 'appendonly', 'yes')
+      await this.waitFor(/aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/, 'info', 'persistence')
+    }
   }
 
   stop(): Promise<void> {

@@ -1,0 +1,42 @@
+/** @module-tag long */
+import { expect, it } from 'vitest'
+import { describeServer, POSTGRES, REDIS } from '../engine-database/servers.ts'
+import { Workload } from '../engine-database/workload.ts'
+import { Cluster } from '../node/cluster.ts'
+import { type Libraries, loadReleased, today, WAIT } from './application.ts'
+import { describeRelease, LAST_RELEASE } from './build.ts'
+
+describeRelease(LAST_RELEASE, 'a rolling upgrade and a rollback', () => {
+  for (const kind of [POSTGRES, REDIS]) {
+    describeServer(kind, 'under load', (server) => {
+      it('lose no write, even if the server restarts while both builds run', async () => {
+        const released = loadReleased(LAST_RELEASE)
+        await using cluster = await Cluster.create()
+        const start = async (name: string, build: Libraries) => {
+          const node = await cluster.start(name, { stores: server().url }, build.startNode)
+          await node.store().ready(WAIT)
+          return node
+        }
+
+        let older = await start('first', released)
+        const workload = new Workload([older.store()])
+        for (const [i, build] of [today, today, released, released].entries()) {
+          const newer = await start(`next${i}`, build)
+          workload.add(newer.store())
+          await workload.progress([i, i + 1])
+          if (i % 2 === 0) {
+            await server().stop()
+            await server().resume()
+            await workload.progress([i, i + 1])
+          }
+
+          for (const node of [older, newer]) expect(node.conditions.has('store-rewound')).toBe(false)
+          await workload.remove(older.store())
+          await older.leave()
+          older = newer
+        }
+        await workload.verify()
+      })
+    })
+  }
+})
