@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '../support/random.ts'
 import { type Cluster, SERVER_HOST } from './cluster.ts'
+import { now } from './history.ts'
 
 type Nodes = readonly [victim: number, ...others: number[]]
 
@@ -73,6 +74,12 @@ const FAULTS = {
     await sleep(1000 + random.below(3000))
     await server?.resume()
   },
+  async restartServer({ server }) {
+    await server?.stop()
+    await server?.resume()
+  },
+  restoreServer: rewinding('backUp'),
+  failOverServer: rewinding('replicate'),
 } satisfies Record<string, Fault>
 
 export type FaultName = keyof typeof FAULTS
@@ -101,6 +108,22 @@ function blocking(block: (...args: Parameters<Fault>) => void): Fault {
     block(cluster, nodes, random)
     await sleep(3000 + random.below(9000))
     cluster.network.heal()
+  }
+}
+
+/** Makes the server lose the writes of a few seconds, which include one from every node. */
+function rewinding(capture: 'backUp' | 'replicate'): Fault {
+  return async (cluster, _nodes, random) => {
+    const capturingAt = now()
+    const rewind = await cluster.server?.[capture]?.()
+    const capturedAt = now()
+    await Promise.all([cluster.converge(), sleep(random.below(4000))])
+
+    const rewindingAt = now()
+    await rewind?.()
+    const rewoundAt = now()
+    await cluster.converge()
+    cluster.record({ type: 'rewind', capturingAt, capturedAt, rewindingAt, rewoundAt })
   }
 }
 

@@ -66,3 +66,22 @@ test('a stale local read is detected, but is neither a violation nor a checked o
   const facts = [increment(1), done('counter.1', { f: 'read' }, null, true), final({ 'counter.1': 1 })]
   expect(check('linearizable', facts)).toEqual({ violations: [], checked: { counter: 1 }, staleKeys: 1 })
 })
+
+test('a rewind undoes exactly the writes since its capture, and must be reported', () => {
+  const report: Fact = { type: 'log', message: 'store busy was rewound' }
+  const rewind: Fact = { type: 'rewind', capturingAt: 1.1e6, capturedAt: 1.2e6, rewindingAt: 3.1e6, rewoundAt: 3.2e6 }
+  const violations = (sum: number, ...facts: Fact[]) =>
+    check('linearizable', [
+      increment(1),
+      increment(2),
+      facts,
+      increment(sum),
+      final({ 'counter.1': sum }),
+    ]).violations.map((text) => text.split(':')[0])
+
+  expect(violations(2, report, rewind)).toEqual([])
+  expect(violations(1, report, rewind)).toEqual(['lost', 'not linearizable'])
+  expect(violations(3, report, rewind)).toEqual(['not linearizable'])
+  expect(violations(2, rewind)).toEqual(['silent rewind'])
+  expect(violations(3, report)).toEqual(['false rewind'])
+})

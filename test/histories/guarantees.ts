@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type Event, eventsOf, operationsByKey, type RecordedOperation, type Table, workloadOf } from './history.ts'
 import { checkLinearizability, type Operation } from './linearizability.ts'
+import { checkRewindReports, isUnnoticed, mayBeUndone, type Rewind, withRewinds } from './rewinds.ts'
 
 /**
  * What a setup promises under its faults, according to `docs/replication.md`. Each level includes those before it.
@@ -26,29 +27,33 @@ export function checkHistory(history: readonly Event[], guarantee: Guarantee): R
   const [end] = eventsOf(history, 'final')
   if (end === undefined) return { violations: ['inconclusive: no final state'], checked: {}, staleKeys: 0 }
   const reports = history.filter(({ type }) => type === 'conflict' || type === 'log')
-  const violations: string[] = []
+  const rewinds = eventsOf(history, 'rewind')
+  const violations = [...checkRewindReports(history, end.tables.length)]
   const checked: Record<string, number> = {}
   let staleKeys = 0
 
   for (const [key, all] of operationsByKey(history)) {
     const [final = null, ...copies] = end.tables.map((table) => table[key] ?? null)
     if (copies.some((copy) => !isDeepStrictEqual(copy, final))) violations.push(`diverged: ${key}`)
-    violations.push(...checkOrigins(key, all, final), ...checkLosses(key, all, final, guarantee, reports))
+    const durable = all.filter((operation) => !mayBeUndone(rewinds, operation))
+    violations.push(...checkOrigins(key, all, final), ...checkLosses(key, durable, final, guarantee, reports))
 
     let operations = all.filter(isCumulative)
     if (guarantee === 'linearizable') {
       operations = all.filter(({ isLocal }) => !isLocal)
       const last = finalRead(final, end.at)
-      const verdict = checkLinearizability([...operations, last])
+      const check = (some: RecordedOperation[]) => checkLinearizability([...withRewinds(rewinds, some), last])
+      const verdict = check(operations)
       if (verdict.kind === 'illegal')
         violations.push(`not linearizable: ${key} at ${JSON.stringify(verdict.operation)}`)
       else if (verdict.kind === 'inconclusive') violations.push(`inconclusive: ${key}`)
-      else if (all.length > operations.length && checkLinearizability([...all, last]).kind === 'illegal') staleKeys++
+      else if (all.length > operations.length && check(all).kind === 'illegal') staleKeys++
     }
     checked[workloadOf(key)] = (checked[workloadOf(key)] ?? 0) + operations.filter(({ outcome }) => outcome).length
   }
 
-  if (guarantee === 'linearizable') violations.push(...checkLocks(history), ...checkMonotonicReads(history))
+  if (guarantee === 'linearizable')
+    violations.push(...checkLocks(history, rewinds), ...checkMonotonicReads(history, rewinds))
   return { violations, checked, staleKeys }
 }
 
@@ -103,7 +108,7 @@ function isReportOf({ key, command, invokedAt }: RecordedOperation, event: Event
 }
 
 /** A hold ends with its function, its signal or its process. Only fencing protects against a paused holder. */
-function* checkLocks(history: readonly Event[]) {
+function* checkLocks(history: readonly Event[], rewinds: readonly Rewind[]) {
   const releases = new Map(eventsOf(history, 'release').map(({ fence, at }) => [fence, at]))
   const lastSeen = new Map(history.map(({ process, at }) => [process, at]))
   const pauses = [...eventsOf(history, 'pause'), ...eventsOf(history, 'resume')]
@@ -117,19 +122,23 @@ function* checkLocks(history: readonly Event[]) {
     const until = releases.get(fence) ?? lastSeen.get(process) ?? at
     if (pauses.some((pause) => pause.target === process && pause.at > at - PAUSE_MARGIN_US && pause.at < until))
       continue
-    if (at < previous.until) yield `two lock holders: ${previous.fence} and ${fence}`
+    const isExcused = isUnnoticed(rewinds, at) && isUnnoticed(rewinds, previous.until)
+    if (at < previous.until && !isExcused) yield `two lock holders: ${previous.fence} and ${fence}`
     if (fence < previous.fence) yield `fencing token decreased: from ${previous.fence} to ${fence}`
     previous = { fence, until }
   }
 
-  for (const { key, isGranted } of eventsOf(history, 'try-lock')) if (!isGranted) yield `free lock refused: ${key}`
+  for (const { key, isGranted, at } of eventsOf(history, 'try-lock')) {
+    if (!isGranted && !isUnnoticed(rewinds, at)) yield `free lock refused: ${key}`
+  }
 }
 
-function* checkMonotonicReads(history: readonly Event[]) {
-  const latest = new Map<string, number>()
-  for (const { process, key, sequence } of eventsOf(history, 'version')) {
+function* checkMonotonicReads(history: readonly Event[], rewinds: readonly Rewind[]) {
+  const latest = new Map<string, { sequence: number; at: number }>()
+  for (const { process, key, sequence, at } of eventsOf(history, 'version')) {
     const copy = `${key} on ${process}`
-    if (sequence < (latest.get(copy) ?? 0)) yield `read went back in time: ${copy}`
-    latest.set(copy, sequence)
+    const before = latest.get(copy) ?? { sequence, at }
+    if (sequence < before.sequence && !isUnnoticed(rewinds, before.at, at)) yield `read went back in time: ${copy}`
+    latest.set(copy, { sequence, at })
   }
 }

@@ -20,6 +20,8 @@ export type Fact = Readonly<
   | { type: 'conflict'; key: string; discarded: unknown }
   | { type: 'log'; message: string }
   | { type: 'fault'; name: string; nodes: readonly number[] }
+  /** The server was taken back to a captured state. Recorded once every node has reached the server again. */
+  | { type: 'rewind'; capturingAt: number; capturedAt: number; rewindingAt: number; rewoundAt: number }
   | { type: 'pause' | 'resume'; target: string }
   | { type: 'final'; tables: readonly Table[] }
 >

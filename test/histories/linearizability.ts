@@ -4,6 +4,8 @@ import { apply, type Command, effectOf, type Result, type Value } from './model.
 export interface Operation {
   readonly command: Command
   readonly invokedAt: number
+  /** Restricts an indeterminate operation to the time between a `capture` and its `rewind`. */
+  readonly isUndone?: boolean
   readonly outcome?: { readonly at: number; readonly result: Result } | undefined
 }
 
@@ -17,6 +19,8 @@ export type Verdict =
 /** A prefix of a linearization. The two bit sets hold the operations in it. */
 interface Prefix {
   readonly state: Value
+  /** The state that the next `rewind` returns to, or undefined if no rewind is due. */
+  readonly captured: Value | undefined
   readonly completed: bigint
   readonly indeterminate: bigint
 }
@@ -40,13 +44,13 @@ export function checkLinearizability(history: readonly Operation[], maxSteps = M
   const stack: Prefix[] = []
   const visited = new Map<string, bigint[]>()
   const visit = (prefix: Prefix): void => {
-    const point = `${prefix.completed.toString(32)} ${JSON.stringify(prefix.state)}`
+    const point = `${prefix.completed.toString(32)} ${JSON.stringify(prefix.state)} ${JSON.stringify(prefix.captured)}`
     const others = visited.get(point) ?? []
     if (others.some((used) => (used & prefix.indeterminate) === used)) return
     visited.set(point, [...others, prefix.indeterminate])
     stack.push(prefix)
   }
-  visit({ state: null, completed: 0n, indeterminate: 0n })
+  visit({ state: null, captured: undefined, completed: 0n, indeterminate: 0n })
 
   let furthest: Completed | undefined
   for (let steps = 0; stack.length > 0; steps++) {
@@ -59,18 +63,20 @@ export function checkLinearizability(history: readonly Operation[], maxSteps = M
     if (furthest === undefined || due.outcome.at > furthest.outcome.at) furthest = due
 
     const tried = new Set<string>()
-    for (const [{ command, invokedAt }, bit] of indeterminate) {
+    for (const [{ command, invokedAt, isUndone = false }, bit] of indeterminate) {
       if (invokedAt > due.outcome.at) break
-      if (prefix.indeterminate & bit || tried.has(effectOf(command))) continue
-      tried.add(effectOf(command))
+      const effect = `${effectOf(command)} ${isUndone}`
+      if (prefix.indeterminate & bit || tried.has(effect) || (isUndone && prefix.captured === undefined)) continue
+      tried.add(effect)
       visit({ ...prefix, state: apply(prefix.state, command)[0], indeterminate: prefix.indeterminate | bit })
     }
 
     for (const [{ command, invokedAt, outcome }, bit] of completed) {
       if (invokedAt > due.outcome.at) break
       if (prefix.completed & bit) continue
-      const [state, result] = apply(prefix.state, command)
-      if (result === outcome.result) visit({ ...prefix, state, completed: prefix.completed | bit })
+      const [state, result] = apply(prefix.state, command, prefix.captured)
+      const captured = command.f === 'capture' ? state : command.f === 'rewind' ? undefined : prefix.captured
+      if (result === outcome.result) visit({ ...prefix, state, captured, completed: prefix.completed | bit })
     }
   }
   return { kind: 'illegal', operation: furthest as Completed }

@@ -10,14 +10,20 @@ export type Command =
   | { readonly f: 'cas'; readonly from: Value; readonly value: string }
   /** Empties a counter and returns its value, or returns false if it is already empty. */
   | { readonly f: 'withdraw' }
+  /** The server's state is captured, or returns to the last capture. */
+  | { readonly f: 'capture' | 'rewind' }
   /** Adds to a list and returns its length, which is all that the model keeps of a list. */
   | { readonly f: 'append'; readonly value: string }
 
 /** The sequential specification of a key. */
-export function apply(state: Value, command: Command): readonly [next: Value, result: Result] {
+export function apply(state: Value, command: Command, captured: Value = null): readonly [next: Value, result: Result] {
   switch (command.f) {
     case 'read':
       return [state, state]
+    case 'capture':
+      return [state, null]
+    case 'rewind':
+      return [captured, null]
     case 'take':
       return [null, state]
     case 'write':

@@ -1,12 +1,24 @@
-import { appendFileSync } from 'node:fs'
+import { execFile } from 'node:child_process'
+import { appendFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { NatsServer } from '../support/nats-server.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
 import { RedisServer } from '../support/redis-server.ts'
 
+const run = promisify(execFile)
+
+/** Captures a server's state, and returns a function that takes the server back to it. */
+type Capture = () => Promise<() => Promise<unknown>>
+
 /** A server that holds the stores, and keeps its data when it is killed. */
 export interface Server {
   readonly url: string
+  /** Takes a backup, to be restored under the running nodes. */
+  readonly backUp?: Capture
+  /** Creates a replica that then falls behind, to be promoted at the primary's address. */
+  readonly replicate?: Capture
+  stop(): Promise<void>
   kill(): Promise<void>
   resume(): Promise<void>
   remove(): Promise<void>
@@ -19,12 +31,52 @@ export const startPostgres: StartServer = async (address, within) => {
   await server.stop()
   appendFileSync(join(server.directory, 'pg_hba.conf'), 'host all all samenet trust\n')
   await server.resume()
-  return serverAt(address, server)
+
+  // Unix sockets are reachable from outside the server's network namespace.
+  const { directory, port } = server
+  const login = ['-h', directory, '-p', `${port}`, '-U', 'tsunagi']
+  return {
+    ...serverAt(address, () => server),
+    async backUp() {
+      const dump = join(directory, 'backup.dump')
+      await run('pg_dump', [...login, '-Fc', '-f', dump, 'postgres'])
+      const restore = (): Promise<unknown> =>
+        run('pg_restore', [...login, '--clean', '--single-transaction', '-d', 'postgres', dump]).catch((error) =>
+          /deadlock detected/.test(error) ? restore() : Promise.reject(error),
+        )
+      return restore
+    },
+    async replicate() {
+      const standby = `${directory}-standby`
+      await run('pg_basebackup', [...login, '-D', standby, '-c', 'fast', '--no-sync'])
+      appendFileSync(join(standby, 'standby.signal'), '')
+      await run('chown', ['-R', `--reference=${directory}`, standby])
+      return async () => {
+        await server.kill()
+        rmSync(directory, { recursive: true })
+        renameSync(standby, directory)
+        await server.resume()
+        await run('psql', [...login, '-Xc', 'select pg_promote()', 'postgres'])
+      }
+    },
+  }
 }
 
 export const startRedis: StartServer = async (address, within) => {
   const settings = { bind: address, 'protected-mode': 'no', appendonly: 'yes', appendfsync: 'always' }
-  return serverAt(address, await RedisServer.start({ settings, within }))
+  let server = await RedisServer.start({ settings, within })
+  return {
+    ...serverAt(address, () => server),
+    backUp: () => server.backUp(),
+    async replicate() {
+      const replica = await server.replica()
+      await replica.command('replicaof', 'no', 'one')
+      return async () => {
+        await replica.replace(server)
+        server = replica
+      }
+    },
+  }
 }
 
 export const startNats: StartServer = async (address, within) => {
@@ -32,14 +84,16 @@ export const startNats: StartServer = async (address, within) => {
   const listen = `${address}:${server.port}`
   const resume = () => server.resume(`listen: "${listen}"\njetstream { store_dir: "." }`)
   await resume()
-  return { url: `nats://${listen}`, kill: () => server.stop(), resume, remove: () => server[Symbol.asyncDispose]() }
+  const stop = () => server.stop()
+  return { url: `nats://${listen}`, stop, kill: stop, resume, remove: () => server[Symbol.asyncDispose]() }
 }
 
-function serverAt(address: string, server: PostgresServer | RedisServer): Server {
+function serverAt(address: string, server: () => PostgresServer | RedisServer): Server {
   return {
-    url: server.url.replace('127.0.0.1', address),
-    kill: () => server.kill(),
-    resume: () => server.resume(),
-    remove: () => server[Symbol.asyncDispose](),
+    url: server().url.replace('127.0.0.1', address),
+    stop: () => server().stop(),
+    kill: () => server().kill(),
+    resume: () => server().resume(),
+    remove: () => server()[Symbol.asyncDispose](),
   }
 }

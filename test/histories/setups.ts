@@ -14,12 +14,13 @@ const ROLE_WORKLOADS = ['lock', 'service', 'actor'] as const
 const PROCESS_FAULTS = ['pause', 'pauseMany', 'stutter', 'clockJump', 'kill', 'leave'] as const
 const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', 'longPause'] as const
 const SERVER_FAULTS = ['cutServer', 'oneSidedServerReset', 'loseServerReplies', 'killServer'] as const
+const DATABASE_FAULTS = ['restartServer', 'restoreServer', 'failOverServer'] as const
 const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
 
 const inMemory = { size: 3, workloads: ['register', 'counter', 'insert', 'list', ...ROLE_WORKLOADS] } as const
 const onDisk = { ...inMemory, hasDirectory: true }
 const linearizable = { workloads: [...KEY_WORKLOADS, ...ROLE_WORKLOADS], guarantee: 'linearizable' } as const
-const onServer = { ...linearizable, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS] }
+const onServer = { ...linearizable, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS, ...DATABASE_FAULTS] }
 
 export const SETUPS: Readonly<Record<string, Setup>> = {
   'mesh-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
