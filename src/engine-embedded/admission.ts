@@ -3,6 +3,10 @@ import type { Command, Delete, EngineContext, Put } from '../engine/engine.ts'
 import type { ValueReader } from '../engine/stored-entry.ts'
 import type { Refused, Request } from './replication/messages.ts'
 
+export function isGuarded({ guarded }: EngineContext, key: string): boolean {
+  return guarded !== undefined && key.startsWith(guarded)
+}
+
 /**
  * Asks the store whether a write to a guarded key is allowed before the leader appends it. See `EngineContext.admit`.
  */
@@ -17,21 +21,16 @@ export class Admission {
     this.#reader = reader
   }
 
-  isGuarded(key: string): boolean {
-    const { guarded } = this.#context
-    return guarded !== undefined && key.startsWith(guarded)
-  }
-
   hasGuardedKey({ operation }: Request): boolean {
-    if (operation.kind === 'increment') return this.isGuarded(operation.key)
-    return operation.kind === 'write' && operation.writes.some(({ key }) => this.isGuarded(key))
+    if (operation.kind === 'increment') return isGuarded(this.#context, operation.key)
+    return operation.kind === 'write' && operation.writes.some(({ key }) => isGuarded(this.#context, key))
   }
 
   /** Checks a local command. Rejects if any of its writes is not allowed. */
   async admitOwn(command: Command): Promise<void> {
     const { admit, host } = this.#context
     for (const write of command.kind === 'batch' ? command.writes : [command]) {
-      if (this.isGuarded(write.key)) await admit?.(write, host.name)
+      if (isGuarded(this.#context, write.key)) await admit?.(write, host.name)
     }
   }
 
@@ -58,7 +57,7 @@ export class Admission {
   async #admit(operation: Request['operation'], peer: string): Promise<void> {
     if (operation.kind !== 'write') throw new Error('only numbers can be incremented')
     for (const { key, bytes } of operation.writes) {
-      if (!this.isGuarded(key)) continue
+      if (!isGuarded(this.#context, key)) continue
       const command: Put | Delete =
         bytes === undefined ? { kind: 'delete', key } : { kind: 'put', key, value: this.#reader.read(bytes).value }
       await this.#context.admit?.(command, peer)

@@ -22,8 +22,8 @@ export interface DataHolder {
   readonly needsQuorum: boolean
   /** Whether the holder has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
-  /** Called repeatedly while the node is leaving. */
-  handOver(): HandoverState
+  /** Called repeatedly while the node is leaving, with the time that is left for the handover. */
+  handOver(leftMs: number): HandoverState
 }
 
 /** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
@@ -76,8 +76,8 @@ export class ReplicatedData implements NodeService {
       .map(({ peer }) => peer.name)
   }
 
-  isHandingOver(elapsedMs: number, deadlineMs: number): boolean {
-    const states = Array.from(this.#holders, (holder) => holder.handOver())
+  isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {
+    const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs))
     if (states.includes('copying')) return true
     // A sibling may never open the store, so even an infinite deadline must not wait for it forever.
     return states.includes('expecting') && elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)

@@ -1,5 +1,7 @@
 /** @module-tag long */
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -183,6 +185,34 @@ describe('store.ready()', () => {
   })
 })
 
+describe('a loader that resumes from a pause', () => {
+  it('awaits a peer that has connected but not listed its features', async () => {
+    await using cluster = await Cluster.create()
+    const { clock, skip } = skippingClock()
+    const node = await cluster.start('paused', { clock })
+    const store = node.store({ heartbeat: 100, lease: 1000 })
+    await store.put('cart', 3, WAIT_FOR_STORE)
+
+    // Of the peer's messages, the relay passes only the two of the handshake.
+    const relay = createServer((near) => {
+      const far = connect(node.listening?.port as number, '127.0.0.1')
+      let messages = 0
+      near.on('data', (data) => messages++ < 2 && far.write(data))
+      far.pipe(near)
+      for (const socket of [near, far]) socket.on('error', () => {})
+      near.on('close', () => far.destroy())
+    }).listen(0, '127.0.0.1')
+    onTestFinished(() => void relay.close())
+    await once(relay, 'listening')
+    const connectTo = `${node.name}:${(relay.address() as AddressInfo).port}`
+    await (await cluster.start('peer', { connectTo })).connect(node.name)
+
+    skip(2000)
+    await store.put('cart', 4, WAIT_FOR_STORE)
+    expect(cluster.lines('warn', 'continues without a response from peer@127.0.0.1')).not.toEqual([])
+  })
+})
+
 describe('leave()', () => {
   it('waits until the successor has every write, including those acknowledged during the copy', async () => {
     await using cluster = await Cluster.create()
@@ -264,6 +294,23 @@ describe('leave()', () => {
 
     await Promise.all(nodes.map((node) => node.leave({ deadline: Number.POSITIVE_INFINITY })))
     expect(cluster.lines('error', '')).toEqual([])
+  })
+
+  it('logs the writes that it has accepted during a partition', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', { mesh: false })
+    await fill(old.store(), 'session', 10)
+    const { network, node } = await startSuccessor(cluster, old, { listen: false, mesh: false })
+    const store = node.store()
+    await store.ready({ nodes: 1, ...WAIT_FOR_STORE })
+
+    await network[Symbol.asyncDispose]()
+    await vi.waitFor(() => expect(store.status.role).toBe('loader'), WAIT)
+    await Promise.all([store.put('cart', 3), store.delete('session0')])
+    await node.leave()
+    expect(cluster.lines('error', 'is closing')).toEqual([
+      expect.stringContaining('before old@127.0.0.1 has received its writes to 2 keys. They may be lost'),
+    ])
   })
 
   it('logs what is lost when its deadline passes', async () => {

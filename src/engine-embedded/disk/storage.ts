@@ -4,8 +4,7 @@ import { requestCollection } from '../../base/heap.ts'
 import { ConflictWarnings, type DiscardedWrite } from '../../engine/conflict-warnings.ts'
 import type { EngineContext } from '../../engine/engine.ts'
 import { StoreError } from '../../engine/store-error.ts'
-import type { ValueReader } from '../../engine/stored-entry.ts'
-import { PendingOpen } from '../opening.ts'
+import { deadlines } from '../lifecycle.ts'
 import type { Saved } from '../replication/actions.ts'
 import { replaySaved } from '../replication/merge-saved.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
@@ -23,24 +22,27 @@ const OPEN_RETRY_MS = 250
 const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
 /** How long to wait after a failed attempt to read the directory again. */
 const RELOAD_RETRY_MS = 5000
-/** How long to wait for the directory of a lost loader. The lock of a process in another container expires in 10 s. */
-const LOST_LOADER_TIMEOUT_MS = 12_000
-/** How long to wait for a process that is opening or closing its directory. */
-const BUSY_DIRECTORY_TIMEOUT_MS = 30_000
+
+/** Receives the events of a {@link Storage}. */
+interface StorageHost {
+  /** Runs a function that changes the replica. */
+  handle(event: (now: number) => void): void
+  /** See `StoreLifecycle.directoryPending`. */
+  pending(reason: string, isLoading: boolean): void
+  /** The directory has been loaded into the replica. */
+  opened(): void
+}
 
 /**
  * A store's persistence on this node: acquires the directory, loads it into the replica, and writes the replica's
  * saves.
  */
 export class Storage {
-  /** Set until this node joins the store, while it is waiting for its directory or reading it. */
-  opening: PendingOpen | undefined
   readonly #context: EngineContext
   readonly #path: string
-  readonly #reader: ValueReader
   readonly #replica: Replica
   readonly #directories: Directories
-  readonly #handle: (event: (now: number) => void) => void
+  readonly #host: StorageHost
   #writer: DiskWriter | undefined
   /** The current disk failure, if any. */
   #error: StoreError | undefined
@@ -58,20 +60,13 @@ export class Storage {
   #isCloseAnnounced = false
   #hasCollectedTable = false
 
-  /** @param handle runs a function that changes the replica */
-  constructor(
-    context: EngineContext,
-    path: string,
-    reader: ValueReader,
-    replica: Replica,
-    handle: (event: (now: number) => void) => void,
-  ) {
+  constructor(context: EngineContext, path: string, replica: Replica, storageHost: StorageHost) {
     const { host, name: store, options } = context
     const { members, sync } = options
+    const { reader } = replica.options
     this.#context = context
     this.#replica = replica
     this.#path = path
-    this.#reader = reader
     const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
     const onDiscarded = (values: readonly DiscardedWrite[]): void => {
       const warnings = new ConflictWarnings(store, context.logger, context.clock)
@@ -79,7 +74,7 @@ export class Storage {
       warnings.flush()
     }
     this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage, onDiscarded })
-    this.#handle = handle
+    this.#host = storageHost
   }
 
   /** Whether a directory is being read in the background. */
@@ -88,14 +83,12 @@ export class Storage {
   }
 
   /**
-   * Loads the directory and then calls `opened`, asynchronously if the directory is locked or large.
+   * Loads the directory, asynchronously if it is locked or large.
    *
    * @throws StoreError `ERR_STORE_LOCKED`; a file system error
    */
-  open(opened: () => void): void {
-    this.#attempt(opened, (error) => {
-      throw error
-    })
+  open(): void {
+    this.#attempt(false)
   }
 
   /** Reads the rest of this process's directory now. Returns false if it was not being read. */
@@ -111,7 +104,7 @@ export class Storage {
    */
   awaitsDirectories(orphanedAt: number | undefined): boolean {
     if (this.#adopting !== undefined || this.#replica.outdated.isReleased) return true
-    const { clock } = this.#context
+    const { clock, options } = this.#context
     const now = clock.now()
     const state = this.#unreadState()
 
@@ -121,10 +114,10 @@ export class Storage {
     }
     if (state === 'changing') {
       this.#waitingSince ??= now
-      return now - this.#waitingSince < BUSY_DIRECTORY_TIMEOUT_MS
+      return now - this.#waitingSince < deadlines(options).busyDirectory
     }
     const isOrphaned = orphanedAt !== undefined && orphanedAt > this.#adoptedAt
-    return state === 'used' && isOrphaned && now - orphanedAt < LOST_LOADER_TIMEOUT_MS
+    return state === 'used' && isOrphaned && now - orphanedAt < deadlines(options).lostLoaderDirectory
   }
 
   /** Tells processes that start from now on to wait for this directory. */
@@ -156,8 +149,6 @@ export class Storage {
     this.#adopting?.cancel()
     this.#reloading?.cancel()
     this.#loading = undefined
-    this.opening?.end()
-    this.opening = undefined
     await this.#writer?.close()
   }
 
@@ -171,7 +162,7 @@ export class Storage {
 
     const finish = (saved: Saved | undefined): void => {
       this.#adopting = undefined
-      this.#handle((now) => {
+      this.#host.handle((now) => {
         if (isWanted()) this.#adoptedAt = now
         if (saved !== undefined && saved !== own && replica instanceof OpenReplica) replica.adopt(saved, now)
         replica.wakeAfter(0)
@@ -187,7 +178,7 @@ export class Storage {
     const { clock, logger, name } = this.#context
     const reloaded = (): void => {
       this.#reloading = undefined
-      this.#handle(() => this.#replica.wakeAfter(0))
+      this.#host.handle(() => this.#replica.wakeAfter(0))
     }
     this.#reloading = new SlicedTask(this.#restoreTable(directory), reloaded, (err) => {
       logger.error({ err, store: name }, `store ${name} cannot read ${directory} again: ${errorMessage(err)}`)
@@ -196,9 +187,10 @@ export class Storage {
   }
 
   *#restoreTable(directory: string): Steps<void> {
-    const { saved } = yield* readDirectory(directory, { reader: this.#reader, isLogCommitted: true })
+    const { reader } = this.#replica.options
+    const { saved } = yield* readDirectory(directory, { reader, isLogCommitted: true })
     if (saved === undefined) throw new Error('it is empty')
-    this.#replica.outdated.restore(replaySaved(saved, this.#reader), this.#context.host.name)
+    this.#replica.outdated.restore(replaySaved(saved, reader), this.#context.host.name)
   }
 
   #unreadState(): Directories['unread'] {
@@ -217,52 +209,28 @@ export class Storage {
     this.#directories.forgetUnread()
   }
 
-  /** @param failed called for an error that occurs before this method returns */
-  #attempt(opened: () => void, failed: (error: unknown) => void): void {
+  #attempt(isRetry: boolean): void {
     const steps = this.#directories.open()
     let finished: { readonly result: OpenDirectory | string } | undefined
     try {
       finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
     } catch (error) {
-      return failed(error)
+      if (!isRetry) throw error
+      finished = { result: errorMessage(error) }
     }
+    if (finished !== undefined) return this.#attempted(finished.result, isRetry)
 
-    if (finished === undefined) this.#continueInBackground(steps, opened)
-    else this.#attempted(finished.result, opened)
-  }
-
-  #continueInBackground(steps: Steps<OpenDirectory | string>, opened: () => void): void {
-    this.#beginOpening().loading(this.#path)
-    const finish = (found: OpenDirectory | string): void => {
-      this.#loading = undefined
-      this.#attempted(found, opened)
-    }
+    this.#host.pending(`it is still loading ${this.#path}`, true)
+    const finish = (found: OpenDirectory | string): void => this.#attempted(found, true)
     this.#loading = new SlicedTask(steps, finish, (error) => finish(errorMessage(error)))
   }
 
   /** @param found the directory, or the reason why it cannot be used yet */
-  #attempted(found: OpenDirectory | string, opened: () => void): void {
-    const { clock, host } = this.#context
-    if (typeof found === 'string') {
-      this.#beginOpening().blocked(found)
-      const failed = (error: unknown): void => this.#attempted(errorMessage(error), opened)
-      this.#timer = clock.after(OPEN_RETRY_MS, () => this.#attempt(opened, failed))
-      return
-    }
-
-    const { opening } = this
-    this.opening = undefined
-    this.#load(found)
-    // The application has already seen the store empty, so report the loaded values as changes.
-    if (opening !== undefined) this.#replica.table.announce(host.name)
-    opened()
-    opening?.end()
-  }
-
-  #beginOpening(): PendingOpen {
-    const { clock, logger, name } = this.#context
-    this.opening ??= new PendingOpen(clock, (why) => logger.warn({ store: name }, `store ${name} is not ready: ${why}`))
-    return this.opening
+  #attempted(found: OpenDirectory | string, isLate: boolean): void {
+    this.#loading = undefined
+    if (typeof found !== 'string') return this.#load(found, isLate)
+    this.#host.pending(found, false)
+    this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.#attempt(true))
   }
 
   #logDamage(directory: string, { message, ...details }: Damage): void {
@@ -277,7 +245,7 @@ export class Storage {
     logger.error(data, `store ${name}: ${message}. ${outlook}`)
   }
 
-  #load(found: OpenDirectory): void {
+  #load(found: OpenDirectory, isLate: boolean): void {
     const { lock, mustSave, saved } = found
     this.#writer = this.#createWriter(found)
     if (saved !== undefined) this.#replica.restore(saved)
@@ -285,8 +253,11 @@ export class Storage {
     this.#replica.actions = []
     // A member's table is part of its vote, and must stay available.
     if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
-    if (mustSave) this.#handle((now) => this.#replica.saveSnapshot(now))
+    if (mustSave) this.#replica.saveSnapshot(this.#context.clock.now())
     lock.setBusy(false)
+    // The application has already seen the store empty, so report the loaded values as changes.
+    if (isLate) this.#replica.table.announce(this.#context.host.name)
+    this.#host.opened()
   }
 
   #createWriter(found: OpenDirectory): DiskWriter {
@@ -294,15 +265,15 @@ export class Storage {
       checkpoint: () => this.#replica.checkpoint(),
       lastApplied: () => this.#replica.table.lastApplied,
       saved: (id) => {
-        this.#handle((now) => this.#replica.saved(id, now))
+        this.#host.handle((now) => this.#replica.saved(id, now))
         this.#report(undefined)
       },
       failed: (cause) => {
         const reason = `${writer.directory}: ${errorMessage(cause)}`
-        this.#handle((now) => this.#replica.diskFailed(now, reason))
+        this.#host.handle((now) => this.#replica.diskFailed(now, reason))
         this.#report(new StoreError('ERR_STORE_DISK', this.#replica.diskRefusal?.message ?? reason, { cause }))
       },
-      retry: () => this.#handle((now) => this.#replica.saveSnapshot(now)),
+      retry: () => this.#host.handle((now) => this.#replica.saveSnapshot(now)),
     })
     return writer
   }

@@ -8,11 +8,10 @@ const MIN_STALE_RANK = 2 ** 48
 /**
  * The `openedAt` that a leaving node announces, which steers the choice on nodes of earlier versions too. A follower
  * ranks last, so that a node that is staying takes over. A leader ranks first: it accepts no new connections, so it may
- * never meet a rival leader, and can hand its writes over only to a peer that prefers it.
+ * never meet a rival leader, and can hand its writes over only to a peer that prefers it. One that has a successor
+ * needs that less. Its rank also tells leaving followers that the cluster will outlive them.
  */
-export function rankWhileLeaving(isLeader: boolean): number {
-  return isLeader ? 0 : 2 ** 47
-}
+export const LEAVING_RANKS = { leader: 0, leaderWithSuccessor: 1, follower: 2 ** 47 } as const
 
 /**
  * The `openedAt` that a stale node announces: see `LeadershipGuard`. It ranks below every node that is up to date.

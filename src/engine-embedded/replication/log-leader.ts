@@ -58,6 +58,7 @@ export interface LeaderContext {
   readonly lastLeader: string | undefined
   readonly diskRefusal: Refusal | undefined
   readonly now: number
+  readonly isSealed: boolean
   commitIndex: number
   allIndex: number
   tooLarge(operation: Operation | Increment): string | undefined
@@ -380,9 +381,9 @@ export abstract class LogLeader {
     }
   }
 
-  /** Removes the ephemeral values whose owners are gone. */
+  /** Removes the ephemeral values whose owners are gone. A closing leader leaves that to its successor. */
   #removeOrphans(): void {
-    for (;;) {
+    while (!this.replica.isSealed) {
       const expired = this.replica.owners.takeOrphans(this.replica.now, REMOVED_PER_ENTRY)
       if (expired.length === 0) return
       this.appendOwn({ kind: 'expire', expired })

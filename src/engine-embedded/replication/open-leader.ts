@@ -40,7 +40,6 @@ export class OpenLeader extends LogLeader {
   #merge: Merge | undefined
   /** The log index that each follower must reach before this leader may leave. */
   readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
-  #isSealed = false
 
   constructor(replica: OpenLeaderContext, awaited: Iterable<string>, predecessor: string | undefined) {
     super(replica, { acceptsWrites: true, termStart: 0, unanimous: false })
@@ -237,25 +236,35 @@ export class OpenLeader extends LogLeader {
 
   /** Whether a successor is about to take over, or the predecessor may still have writes that this leader lacks. */
   get #isHandingOver(): boolean {
-    if (this.#isSealed || this.#transfer.successor !== undefined) return true
+    if (this.replica.isSealed || this.#transfer.successor !== undefined) return true
     return this.#predecessor !== undefined && this.#awaited.has(this.#predecessor)
   }
 
-  /** Stops appending requests, because this leader is closing. Their clients resend them to the next leader. */
-  seal(): void {
-    this.#isSealed = true
+  /** Asks for confirmations, and returns whether this leader may close. */
+  handOver(staying: readonly string[]): boolean {
+    // A leaving peer may be connected to a successor that this node has never met.
+    if (staying.length === 0) {
+      return this.ready && !this.isMerging && [...this.followers.keys()].every((peer) => this.#isConfirmedBy(peer))
+    }
+
+    const isConfirmed = staying.some((peer) => this.#isConfirmedBy(peer))
+    this.#prioritizeOneCopy(isConfirmed ? [] : staying)
+    // A leaving peer refuses new connections, so it may never reach the next leader. But a sealed log blocks all writes,
+    // so it does not wait for peers that have not asked to join.
+    const unmerged = [...this.mergingPeers, ...(this.replica.isSealed ? [] : this.#awaited)]
+    return isConfirmed && unmerged.every((peer) => staying.includes(peer))
   }
 
   /**
    * Whether a follower has confirmed the log, and asks it to. Until the log is sealed, the target is fixed at the first
    * call after the follower's snapshot, because under load the follower would never reach the moving end.
    */
-  isConfirmedBy(peer: string): boolean {
+  #isConfirmedBy(peer: string): boolean {
     const follower = this.followers.get(peer)
     if (follower === undefined || follower.isTransferring || !follower.countsTowardQuorum) return false
 
     const { sequence } = this.replica.log.last
-    const target = this.#isSealed ? sequence : (this.#handoverTargets.get(follower) ?? sequence)
+    const target = this.replica.isSealed ? sequence : (this.#handoverTargets.get(follower) ?? sequence)
     this.#handoverTargets.set(follower, target)
     follower.awaitReply(target)
     return follower.matchIndex >= target
@@ -265,7 +274,7 @@ export class OpenLeader extends LogLeader {
    * Throttles all snapshot transfers except the most advanced one among these peers. A leaving leader needs only one
    * complete copy, and with equal shares none of several copies might finish in time.
    */
-  prioritizeOneCopy(peers: readonly string[]): void {
+  #prioritizeOneCopy(peers: readonly string[]): void {
     const { now, options } = this.replica
     const [first] = peers
       .flatMap((peer) => this.followers.get(peer) ?? [])
@@ -280,9 +289,9 @@ export class OpenLeader extends LogLeader {
     return this.#joins.size > 0 || this.#merge !== undefined
   }
 
-  /** The nodes that may have writes this leader lacks. */
-  get unmergedPeers(): string[] {
-    return [...this.#awaited, ...this.#joins.keys(), ...(this.#merge === undefined ? [] : [this.#merge.peer])]
+  /** The nodes that have writes this leader lacks. */
+  get mergingPeers(): string[] {
+    return [...this.#joins.keys(), ...(this.#merge === undefined ? [] : [this.#merge.peer])]
   }
 
   /** Whether this leader hands over to the node. */

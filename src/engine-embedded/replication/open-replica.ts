@@ -1,29 +1,11 @@
 import { PauseDetector } from '../../base/pause-detector.ts'
-import type { Version } from '../../engine/version.ts'
-import type { Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
-import {
-  type Candidate,
-  hasStaleRank,
-  holdsData,
-  pickLeader,
-  rankWhileLeaving,
-  rankWhileStale,
-} from './leader-choice.ts'
-import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
+import type { Refusal } from './actions.ts'
+import { type Candidate, hasStaleRank, holdsData, LEAVING_RANKS, pickLeader, rankWhileStale } from './leader-choice.ts'
 import { TransferAcceptance, transferMessages } from './leadership-transfer.ts'
-import { type LogEntry, noTerm } from './log.ts'
-import { replaySaved } from './merge-saved.ts'
-import { MergingReplica } from './merging-replica.ts'
-import type { Append, Hello, Message } from './messages.ts'
+import type { Hello, Message } from './messages.ts'
+import { OpenFollower } from './open-follower.ts'
 import { OpenLeader } from './open-leader.ts'
-
-/** Options of a replica without members. */
-export interface OpenOptions extends ReplicaOptions {
-  /** When the store was opened, in milliseconds since 1970. Among equal candidates, the oldest store leads. */
-  readonly openedAt: number
-  /** Other places that may hold data this replica lacks. None by default. */
-  readonly sources?: DataSources | undefined
-}
+import { PeerCopies } from './peer-copies.ts'
 
 /**
  * Replication for a store without members. Membership is whichever nodes are connected, so there is no fixed quorum,
@@ -56,24 +38,22 @@ export interface OpenOptions extends ReplicaOptions {
  *
  * **Pauses.** A node that was itself paused or blocked for half a `lease` restarts every peer's timeout. If it was the
  * leader, it may have been replaced, so it steps down and resumes only if no peer claims leadership within a heartbeat.
- * After a longer pause, and at startup, {@link LeadershipGuard} also applies.
+ * After a longer pause, and at startup, `LeadershipGuard` also applies.
  *
  * A term contains the incarnation of the leader's store instead of the node name, because a node that has lost its
  * state may reuse a term number.
  */
-export class OpenReplica extends MergingReplica {
-  declare protected leading: OpenLeader | undefined
-  readonly #guard: LeadershipGuard
-  readonly #openedAt: number
-  #isLeaving = false
-  #isSealed = false
-  /** This replica has joined the store before, so it ranks above empty replicas. */
-  #hasData = false
+export class OpenReplica extends OpenFollower {
+  /** The rank that this replica announces whenever it leads. Undefined unless it is leaving. */
+  #leavingRank: number | undefined
+  /** This closing replica cannot reach the leader: see `#detectStranding`. */
+  #isStranded = false
+  /** A leader that had a successor has closed with all of this sealed replica's writes. */
+  #isRelieved = false
   /** The announced rank of a stale replica. It changes only with a hello, so that all nodes compare the same ranks. */
   #staleRank: number | undefined
   /** This stale replica announces that it has no data, which is the only way to rank lower in a `loader` list. */
   #isStandingAside = false
-  #highestTerm = 0
   /** The end of the initial discovery period. A node without data cannot lead before then. */
   #discoveryEndsAt: number | undefined
   readonly #pauses = new PauseDetector(this.options.lease)
@@ -84,55 +64,9 @@ export class OpenReplica extends MergingReplica {
   /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
   readonly #unresponsive = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
-  readonly #acceptance: TransferAcceptance
-  /** The selected leader. Undefined if it is this node, or if there is no candidate. */
-  #selectedLeader: string | undefined
-  /** The selected leader is replicating its log to this node. */
-  #isFollowing = false
-  /** This follower is ready once it has applied this index. */
-  #readyIndex = 0
-  #joinedAt = Number.NEGATIVE_INFINITY
-  #leaderContact = Number.NEGATIVE_INFINITY
-  /** {@link Append.sentAt} of the last append. */
-  #lastSentAt = 0
-  /** {@link Append.commitIfStored} of the last append. */
-  #commitIfStored = 0
-
-  constructor(options: OpenOptions, saved: Saved | undefined) {
-    super(options)
-    this.#openedAt = options.openedAt
-    this.#guard = new LeadershipGuard(options.sources, options)
-    this.#acceptance = new TransferAcceptance(this.ticks, options.heartbeat)
-    if (saved !== undefined) this.restore(saved)
-  }
-
-  restore(saved: Saved): void {
-    if (!this.options.durable) return
-    this.restoreLog(saved)
-    this.applyTo(this.log.last.sequence, this.options.self)
-    this.#hasData = this.table.lastApplied.epoch > 0
-    this.#highestTerm = Math.max(this.table.vector.highest, saved.meta.currentTerm.epoch)
-    this.leaderTerm = this.table.lastApplied.epoch === 0 ? noTerm : this.table.lastApplied
-  }
-
-  /** Replaces the state with a newer state found on disk. The replica must be neither leading nor following. */
-  adopt(saved: Saved, now: number): void {
-    const state = replaySaved(saved, this.options.reader)
-    this.table.source = this.options.self
-    this.table.install(state)
-    this.log.reset(state.lastIncluded)
-    this.leaderTerm = state.lastIncluded
-    this.#hasData = true
-    this.#highestTerm = Math.max(this.#highestTerm, this.table.vector.highest, saved.meta.currentTerm.epoch)
-
-    this.saveSnapshot(now)
-    this.#sendHello()
-  }
-
-  get ready(): boolean {
-    if (this.leading !== undefined) return this.leading.ready
-    return this.#isFollowing && this.leader !== undefined && this.table.lastApplied.sequence >= this.#readyIndex
-  }
+  readonly #acceptance = new TransferAcceptance(this.ticks, this.options.heartbeat)
+  readonly #copies = new PeerCopies()
+  #selectedAt = 0
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
@@ -144,38 +78,32 @@ export class OpenReplica extends MergingReplica {
   }
 
   protected hasHeardFromLeader(since: number): boolean {
-    return this.#selectedLeader !== undefined && (this.#contacts.get(this.#selectedLeader) ?? since) > since
+    return this.selectedLeader !== undefined && (this.#contacts.get(this.selectedLeader) ?? since) > since
   }
 
   get missing(): string | undefined {
     return this.ready ? undefined : this.refusal()?.message
   }
 
-  get role(): 'loader' | 'follower' | 'joining' | 'alone' {
-    if (this.leading !== undefined) return 'loader'
-    if (this.#selectedLeader === undefined) return 'alone'
-    return this.#isFollowing ? 'follower' : 'joining'
-  }
-
-  protected get highestTerm(): number {
-    return this.#highestTerm
-  }
-
   override receive(peer: string, message: Message, now: number): void {
     this.#contacts.set(peer, now)
     const wasSilent = this.#unresponsive.delete(peer)
     this.leading?.followers.get(peer)?.contacted(now)
+    if (this.isSealed && message.kind === 'bye' && peer === this.selectedLeader && this.isMerged) {
+      this.#isRelieved ||= this.peers.get(peer)?.openedAt === LEAVING_RANKS.leaderWithSuccessor
+    }
     super.receive(peer, message, now)
     if (wasSilent) this.#chooseLeader()
   }
 
   override peerDown(peer: string, now: number): void {
+    this.#recordCopies()
     super.peerDown(peer, now)
     // This can be the first event after a pause.
     this.checkDeadlines()
-    if (peer === this.#selectedLeader) {
-      this.#guard.leaderLost(now)
-      this.#guard.peerFellSilent(now)
+    if (peer === this.selectedLeader) {
+      this.guard.leaderLost(now)
+      this.guard.peerFellSilent(now)
     }
     this.#unresponsive.delete(peer)
     this.#contacts.delete(peer)
@@ -183,22 +111,29 @@ export class OpenReplica extends MergingReplica {
     this.#chooseLeader()
   }
 
+  override peerExited(peer: string, client: string): void {
+    super.peerExited(peer, client)
+    this.#copies.exited(peer)
+  }
+
   tick(now: number, alone = false): void {
     this.now = now
     this.checkDeadlines()
     const { heartbeat } = this.options
-    if (this.#discoveryEndsAt === undefined) this.#guard.started(now)
+    if (this.#discoveryEndsAt === undefined) this.guard.started(now)
     this.#discoveryEndsAt = alone ? now : (this.#discoveryEndsAt ?? now + heartbeat)
+    this.#recordCopies()
     this.leading?.tick()
     this.#watchLeader()
+    this.#detectStranding()
     this.#chooseLeader()
-    if (this.#selectedLeader !== undefined && this.leading === undefined && this.#hasJoinTimedOut())
-      this.#join(this.#selectedLeader)
+    if (this.selectedLeader !== undefined && this.leading === undefined && this.hasJoinTimedOut())
+      this.join(this.selectedLeader)
   }
 
   /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
   protected checkDeadlines(): void {
-    if (this.#guard.detectStall(this.now)) this.doubtPendingWrites()
+    if (this.guard.detectStall(this.now)) this.doubtPendingWrites()
     if (!this.#pauses.tick(this.now)) return
 
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
@@ -214,13 +149,13 @@ export class OpenReplica extends MergingReplica {
   #watchLeader(): void {
     const { heartbeat, lease } = this.options
     const silence = (peer: string): number => this.now - (this.#contacts.get(peer) ?? this.now)
-    const leaderSilenceMs = this.#selectedLeader === undefined ? 0 : silence(this.#selectedLeader)
-    if (leaderSilenceMs >= lease && !this.#guard.mustReadFirst(this.now, leaderSilenceMs)) {
-      this.#guard.leaderLost(this.now)
+    const leaderSilenceMs = this.selectedLeader === undefined ? 0 : silence(this.selectedLeader)
+    if (leaderSilenceMs >= lease && !this.guard.mustReadFirst(this.now, leaderSilenceMs)) {
+      this.guard.leaderLost(this.now)
       this.doubtPendingWrites()
       for (const peer of this.peers.keys()) {
         if (silence(peer) < lease / 2) continue
-        this.#guard.peerFellSilent(this.now - silence(peer) + heartbeat)
+        this.guard.peerFellSilent(this.now - silence(peer) + heartbeat)
         this.#unresponsive.add(peer)
         this.#clearLeaderFlag(peer)
       }
@@ -242,39 +177,28 @@ export class OpenReplica extends MergingReplica {
         return this.leading?.joinReceived(peer, message)
       case 'leave':
         this.leading?.removeFollower(peer)
-        if (peer !== this.#selectedLeader) return
-        if (this.peers.get(peer)?.isLeader) this.#guard.fellBehind(this.now)
-        return this.#join(peer)
+        if (peer !== this.selectedLeader) return
+        if (this.peers.get(peer)?.isLeader) this.guard.fellBehind(this.now)
+        return this.join(peer)
       case 'merge-history':
         return this.historyReceived(message)
       case 'merge-part':
         return this.leading?.mergePartReceived(peer, message)
       default:
-        if (peer === this.#selectedLeader) this.#handleFromLeader(peer, message)
+        if (peer === this.selectedLeader) this.handleFromLeader(peer, message)
     }
   }
 
-  /** Commits the entries for which this node's copy completes a majority. */
-  protected override logStored(): void {
-    if (this.persistence.failed) return
-    this.commitIndex = Math.max(this.commitIndex, Math.min(this.persistence.savedIndex, this.#commitIfStored))
-  }
-
   protected afterDiskFailure(): void {
-    this.#hasData = false
+    this.hasData = false
     this.#chooseLeader()
-    this.#sendHello()
+    this.sendHello()
   }
 
   protected afterDiskRecovery(): void {
-    this.#hasData = this.table.lastApplied.epoch > 0
+    this.hasData = this.table.lastApplied.epoch > 0
     this.#chooseLeader()
-    this.#sendHello()
-  }
-
-  protected meta(): Meta {
-    const currentTerm = { epoch: this.#highestTerm, loader: this.options.self }
-    return { currentTerm, incarnation: 0, incarnations: [], recovered: true }
+    this.sendHello()
   }
 
   protected refusal(): Refusal | undefined {
@@ -285,25 +209,22 @@ export class OpenReplica extends MergingReplica {
   // Leader selection
 
   hello(wantsReply: boolean): Hello {
-    const { client, loader } = this.options
+    const { client, loader, openedAt } = this.options
+    const isLeavingFollower = this.#leavingRank !== undefined && this.leading === undefined
     return {
       kind: 'hello',
       setup: JSON.stringify([null, loader]),
       client,
-      openedAt: this.#staleRank ?? (this.#isLeaving ? rankWhileLeaving(this.leading !== undefined) : this.#openedAt),
-      hasData: this.#hasData && !this.#isStandingAside,
+      openedAt: this.#staleRank ?? (isLeavingFollower ? LEAVING_RANKS.follower : (this.#leavingRank ?? openedAt)),
+      hasData: this.hasData && !this.#isStandingAside,
       isLeader: this.leading !== undefined,
-      highestTerm: this.#highestTerm,
+      highestTerm: this.highestTerm,
       wantsReply,
     }
   }
 
-  #sendHello(): void {
-    for (const peer of this.peers.keys()) this.send(peer, this.hello(false))
-  }
-
   get #isStale(): boolean {
-    return this.#hasData && this.#guard.isStale
+    return this.hasData && this.guard.isStale
   }
 
   /** Updates what this node announces about its staleness. Returns whether that has changed. */
@@ -331,67 +252,69 @@ export class OpenReplica extends MergingReplica {
   }
 
   protected helloReceived(peer: string, hello: Hello, known: Hello | undefined): void {
-    this.#highestTerm = Math.max(this.#highestTerm, hello.highestTerm)
+    this.highestTerm = Math.max(this.highestTerm, hello.highestTerm)
     if (known === undefined && holdsData(hello)) this.leading?.awaitData(peer)
-    const chosen = this.#selectedLeader
+    const chosen = this.selectedLeader
     const isNewClaim = hello.isLeader && known?.isLeader !== true
     // Two leaders must learn about each other, so that one of them steps down.
     if (this.leading !== undefined && isNewClaim) {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
-      this.#sendHello()
+      this.sendHello()
     }
-    if (this.leading === undefined && isNewClaim) this.#guard.fellBehind(this.now)
-    if (hasStaleRank(hello)) this.#guard.metStalePeer()
+    if (this.leading === undefined && isNewClaim) this.guard.fellBehind(this.now)
+    if (hasStaleRank(hello)) this.guard.metStalePeer()
 
     this.#chooseLeader()
     const hasBecomeLeader = hello.isLeader && known?.isLeader === false
-    if (peer === chosen && peer === this.#selectedLeader && hasBecomeLeader) this.#join(peer)
+    if (peer === chosen && peer === this.selectedLeader && hasBecomeLeader) this.join(peer)
   }
 
   /** Selects the leader, and then starts leading or joins the selected node. */
   #chooseLeader(): void {
     if (this.#discoveryEndsAt === undefined) return
-    if (this.#updateRank()) this.#sendHello()
+    if (this.#updateRank()) this.sendHello()
     const preferred = this.#preferredLeader()
-    const chosen = this.outdated.isReleased && preferred !== this.#selectedLeader ? undefined : preferred
+    const chosen = this.outdated.isReleased && preferred !== this.selectedLeader ? undefined : preferred
     if (chosen === this.options.self) {
       if (this.leading === undefined) this.#becomeLeader()
       return
     }
-    if (chosen === this.#selectedLeader && this.leading === undefined) return
+    if (chosen === this.selectedLeader && this.leading === undefined) return
 
     this.#switchLeader(chosen)
     if (this.leading !== undefined) {
       this.stopLeading()
-      if (chosen !== undefined && this.peers.get(chosen)?.isLeader) this.#guard.fellBehind(this.now)
-      this.#sendHello()
+      if (chosen !== undefined && this.peers.get(chosen)?.isLeader) this.guard.fellBehind(this.now)
+      this.sendHello()
     }
 
     this.setLeader(undefined)
-    if (chosen !== undefined) this.#join(chosen)
+    if (chosen !== undefined) this.join(chosen)
   }
 
   /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */
   #switchLeader(next: string | undefined): void {
-    if (this.#selectedLeader !== undefined && this.peers.has(this.#selectedLeader)) {
-      this.send(this.#selectedLeader, { kind: 'leave' })
+    if (this.selectedLeader !== undefined && this.peers.has(this.selectedLeader)) {
+      this.send(this.selectedLeader, { kind: 'leave' })
     }
-    this.#selectedLeader = next
+    this.selectedLeader = next
+    this.#selectedAt = this.now
     if (next !== undefined) this.#contacts.set(next, this.now)
-    this.#stopFollowing()
+    this.stopFollowing()
   }
 
   #preferredLeader(): string | undefined {
     const { self, loader } = this.options
-    const candidates = this.#responsivePeers
+    const mustLead = this.#isStranded && !this.#isRelieved
+    const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !mustLead)
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
     const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
     const first = pickLeader(possible, loader)?.name
     if (first !== self) return first
     if (this.#isStandingAside) return undefined
 
-    const isTooEarly = !this.#hasData && this.now < (this.#discoveryEndsAt as number)
-    return isTooEarly || this.#guard.mustWait(this.now, (since) => this.#hasHeardData(since)) ? undefined : self
+    const isTooEarly = !this.hasData && this.now < (this.#discoveryEndsAt as number)
+    return isTooEarly || this.guard.mustWait(this.now, (since) => this.#hasHeardData(since)) ? undefined : self
   }
 
   #hasHeardData(since: number): boolean {
@@ -407,9 +330,9 @@ export class OpenReplica extends MergingReplica {
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
     this.#switchLeader(undefined)
-    this.#guard.becameCurrent()
+    this.guard.becameCurrent()
     this.#updateRank()
-    this.#hasData = true
+    this.hasData = true
     this.allIndex = 0
 
     const withData = this.#responsivePeers.filter(({ hello }) => holdsData(hello))
@@ -418,24 +341,23 @@ export class OpenReplica extends MergingReplica {
       withData.map(({ name }) => name),
       predecessor,
     )
-    if (this.#isSealed) this.leading.seal()
 
     this.startTerm(0)
     this.setLeader(this.options.self)
-    this.#sendHello()
+    this.sendHello()
   }
 
   /** Starts a new term whose number is higher than `above` and every known term. */
   startTerm(above: number): void {
-    this.#highestTerm = Math.max(this.#highestTerm, above, this.table.vector.highest) + 1
-    this.leaderTerm = { epoch: this.#highestTerm, loader: this.options.client }
+    this.highestTerm = Math.max(this.highestTerm, above, this.table.vector.highest) + 1
+    this.leaderTerm = { epoch: this.highestTerm, loader: this.options.client }
     this.leading?.appendOwn({ kind: 'none' })
   }
 
   /** Works out which of the {@link transferMessages} has arrived, and handles it. */
   #handoverReceived(peer: string): void {
     if (this.leading !== undefined) return this.leading.successorFound(peer)
-    if (peer !== this.#selectedLeader || !this.#isFollowing || this.persistence.failed) return
+    if (peer !== this.selectedLeader || !this.isFollowing || this.persistence.failed) return
 
     if (this.#acceptance.consumeTakeOver(peer, this.now)) {
       this.#clearLeaderFlag(peer)
@@ -447,173 +369,61 @@ export class OpenReplica extends MergingReplica {
 
   // Leaving
 
-  /**
-   * Prepares to leave, and reports whether a remaining node has this replica's data. Call it until the result is `done`
-   * or `no-successor`. If a follower and its leader are both leaving, the follower `awaits-leader` until that has
-   * closed, because it may have the only other copy.
-   */
-  handOver(isStaying: (peer: string) => boolean): 'done' | 'pending' | 'awaits-leader' | 'no-successor' {
-    if (!this.#isLeaving) {
-      this.#isLeaving = true
-      this.#sendHello()
+  /** Works toward another node having this replica's data. Call it until it returns true, when waiting cannot help. */
+  handOver(staying: readonly string[]): boolean {
+    const rank = staying.length === 0 ? LEAVING_RANKS.leader : LEAVING_RANKS.leaderWithSuccessor
+    if (rank !== this.#leavingRank) {
+      this.#leavingRank = rank
+      this.sendHello()
     }
 
-    const { leader, leading } = this
-    if (leading === undefined && !this.#hasData) return 'done'
-    const staying = this.nodes.filter(isStaying)
-    if (staying.length === 0) return 'no-successor'
-
-    if (leading !== undefined) {
-      const isConfirmed = staying.some((peer) => leading.isConfirmedBy(peer))
-      leading.prioritizeOneCopy(isConfirmed ? [] : staying)
-      // A leaving peer refuses new connections, so it may never reach the next leader. A sealed log blocks all writes.
-      const awaitsMerge = !this.#isSealed && !leading.unmergedPeers.every(isStaying)
-      return isConfirmed && !awaitsMerge ? 'done' : 'pending'
-    }
-    if (leader !== undefined && !isStaying(leader)) return 'awaits-leader'
-    if (this.ready) return 'done'
+    if (this.leading !== undefined) return this.leading.handOver(staying)
+    // If the leader is leaving too, this node may have the only other copy.
+    if (this.isMerged) return staying.length === 0 || staying.includes(this.selectedLeader as string)
+    if (this.#isStranded && this.#isRelieved) return true
     // Without a node that may lead, nothing can be copied.
-    return this.refusal() === undefined ? 'pending' : 'done'
+    return this.peers.size === 0 || this.refusal() !== undefined
   }
 
   /**
-   * See {@link OpenLeader.seal}. It also applies if this replica leads later, because it would then acknowledge writes
-   * that it has no time to hand over.
+   * A leaving node refuses new connections, so its peers may follow a leader that it cannot join. It then leads itself,
+   * with a sealed log. Its peers prefer a leaving leader, so they take its writes, and carry them back once it has closed.
+   * That does not work with the `loader` option, which fixes their preference.
    */
-  seal(): void {
-    this.#isSealed = true
-    this.leading?.seal()
+  #detectStranding(): void {
+    const { lease, loader } = this.options
+    if (!this.isSealed || loader !== undefined || this.now - this.#selectedAt < lease / 2) return
+    this.#isStranded ||= this.peers.get(this.selectedLeader ?? '')?.isLeader === false
+  }
+
+  #recordCopies(): void {
+    const { leading, log, table } = this
+    const isLeaving = this.#leavingRank !== undefined
+    const needsMerge = !this.isMerged && (isLeaving || this.isUploading)
+    for (const [peer, { isLeader, openedAt }] of this.peers) {
+      const matchIndex = leading?.followers.get(peer)?.matchIndex
+      const confirmed = matchIndex ? log.at(matchIndex) : undefined
+      // A follower relies on its leader to reach the other nodes.
+      const version = this.isMerged && !this.#unresponsive.has(peer) ? table.lastApplied : confirmed
+      const isOtherSide = needsMerge && (isLeader || leading?.mergingPeers.includes(peer) === true)
+      this.#copies.record(peer, version, isOtherSide || (isLeaving && openedAt === LEAVING_RANKS.leaderWithSuccessor))
+    }
+  }
+
+  /** See {@link PeerCopies.behind}. */
+  unsharedWrites(): ReturnType<PeerCopies['behind']> {
+    this.#recordCopies()
+    return this.#copies.behind(this.table, this.tombstones)
+  }
+
+  /** Whether this leader is sending the peer a snapshot. */
+  isCopyingTo(peer: string): boolean {
+    return this.leading?.followers.get(peer)?.isTransferring === true
   }
 
   /** How many log entries none of these followers has confirmed. Undefined if none of them has a copy. */
   unconfirmedWrites(peers: readonly string[]): number | undefined {
     const confirmed = Math.max(0, ...peers.map((peer) => this.leading?.followers.get(peer)?.matchIndex ?? 0))
     return confirmed === 0 ? undefined : this.log.last.sequence - confirmed
-  }
-
-  // Follower
-
-  #join(leader: string): void {
-    this.#joinedAt = this.now
-    this.#stopFollowing()
-    const joinId = ++this.joinId
-    if (this.outdated.isReleased) return
-    const { lastApplied, vector } = this.table
-    this.send(leader, { kind: 'join', joinId, lastApplied, vector: vector.copy() })
-  }
-
-  #stopFollowing(): void {
-    this.#isFollowing = false
-    this.commitIndex = 0
-    this.#commitIfStored = 0
-    this.resetUpload()
-    this.dropIncomingSnapshot()
-  }
-
-  /** Whether the join has timed out, because the selected node was not leading yet or has dropped this follower. */
-  #hasJoinTimedOut(): boolean {
-    const { heartbeat, lease } = this.options
-    // Joining again restarts an upload or a snapshot, so one with a slow part would never finish.
-    const timeout = this.#isFollowing || this.isUploading || this.isReceivingSnapshot ? lease : heartbeat
-    return this.now - Math.max(this.#joinedAt, this.#leaderContact) >= timeout
-  }
-
-  /** Handles the messages that only the leader may send. */
-  #handleFromLeader(peer: string, message: Message): void {
-    switch (message.kind) {
-      case 'append':
-        return this.#appendReceived(peer, message)
-      case 'snapshot':
-        if (message.joinId !== this.joinId) return
-        this.#leaderContact = this.now
-        return this.receivePart(peer, message)
-      case 'merge-request':
-        if (message.joinId !== this.joinId) return
-        this.#leaderContact = this.now
-        return this.startUpload(peer, message)
-      case 'merge-part-received':
-        if (this.continueUpload(peer, message)) this.#leaderContact = this.now
-        return
-      case 'merge-discarded':
-        if (message.joinId === this.joinId) this.valuesDiscarded(message)
-    }
-  }
-
-  #appendReceived(peer: string, append: Append): void {
-    this.#leaderContact = this.now
-    const { previous, entries, term } = append
-    if (!previous.equals(this.log.last)) {
-      // A mismatch is expected until the leader has processed the join, and while it sends a snapshot.
-      if (this.#isFollowing) this.#join(peer)
-      return
-    }
-
-    this.#lastSentAt = append.sentAt
-    this.commitIndex = Math.max(this.commitIndex, append.commitIndex)
-    if (previous.sequence + entries.length >= append.commitIndex) {
-      this.#guard.reachedCommit(this.now, append.sentAt, term.epoch >= this.#highestTerm)
-    }
-    // The leader of a stale replica may have been replaced, in which case their two copies commit nothing.
-    this.#commitIfStored = this.#guard.isStale ? 0 : (append.commitIfStored ?? 0)
-    this.logStored()
-    this.allIndex = append.allIndex
-
-    const { bytes } = this.log
-    for (const entry of entries) this.log.append(entry)
-    this.#accepted(peer, term.epoch, append.commitIndex)
-    this.leaderTerm = term
-    this.applyTo(this.log.last.sequence, peer)
-    this.replies.received(append.canWait, this.log.bytes - bytes)
-    if (this.ready) this.#guard.caughtUp()
-  }
-
-  /** Called when the leader replicates to this node. `readyIndex` is how far a new follower must catch up. */
-  #accepted(leader: string, term: number, readyIndex: number): void {
-    this.#highestTerm = Math.max(this.#highestTerm, term)
-    if (!this.#isFollowing || this.leader !== leader) {
-      this.#isFollowing = true
-      this.#readyIndex = readyIndex
-      this.setLeader(leader)
-    }
-    if (this.#hasData || this.persistence.failed) return
-    this.#hasData = true
-    this.#sendHello()
-  }
-
-  /** Sends the leader an acknowledgment if one is due. */
-  protected replyToLeader(): void {
-    if (!this.replies.isDue || this.#selectedLeader === undefined || !this.#isFollowing) return
-    const { leaderTerm: term, log, persistence } = this
-    const received = log.last.sequence
-    this.replies.sent(persistence.failed || persistence.savedIndex === received)
-
-    this.send(this.#selectedLeader, {
-      kind: 'appended',
-      term,
-      // A replica with a failed disk keeps following, but does not count toward a majority.
-      matchIndex: persistence.failed ? received : persistence.savedIndex,
-      hint: received,
-      currentTerm: term,
-      sentAt: this.#lastSentAt,
-      recovered: !persistence.failed,
-      incarnation: 0,
-    })
-  }
-
-  protected isStale(): boolean {
-    return false
-  }
-
-  /** Keeps nothing: the whole log is already applied, and its order may differ from the leader's. */
-  protected entriesToKeep(): readonly LogEntry[] {
-    return []
-  }
-
-  protected snapshotInstalled(lastIncluded: Version, from: string): void {
-    this.reportConflicts()
-    this.leaderTerm = lastIncluded
-    this.#accepted(from, lastIncluded.epoch, lastIncluded.sequence)
-    this.#guard.caughtUp()
-    this.replies.isDue = true
   }
 }

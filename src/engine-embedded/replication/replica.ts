@@ -61,6 +61,8 @@ export abstract class Replica {
   allIndex = 0
   /** Why writes that add data are rejected: this node or a peer is short of memory. Set by the engine. */
   full: string | undefined
+  /** The store is closing, so it appends no requests as a leader. Their clients resend them to the next leader. */
+  isSealed = false
   /** The time of the current event. */
   now = Number.NEGATIVE_INFINITY
   /** Undefined unless this node is the leader. */
@@ -181,6 +183,11 @@ export abstract class Replica {
     this.owners.disconnected(peer)
   }
 
+  /** A disconnected node is known to have closed its store, or its process to have exited. */
+  peerExited(_peer: string, client: string): void {
+    this.owners.exited(client)
+  }
+
   /**
    * Called about four times per heartbeat, or once per heartbeat while {@link isQuiet}. `alone` means that this node is
    * not discovering other nodes.
@@ -206,7 +213,7 @@ export abstract class Replica {
   }
 
   /** Whether a node has joined the store. Always true for this node. */
-  protected isConnected(name: string): boolean {
+  isConnected(name: string): boolean {
     return name === this.options.self || this.peers.has(name)
   }
 
@@ -243,7 +250,7 @@ export abstract class Replica {
       case 'bye': {
         const { client } = this.peers.get(peer) as Hello
         this.peerDown(peer, now)
-        return this.owners.exited(client)
+        return this.peerExited(peer, client)
       }
       case 'refused':
       case 'lease-answer':

@@ -51,7 +51,7 @@ export abstract class Voter extends Replica {
   /** The incarnation that this recovered voter is announcing, and the members that know it. */
   #renumbering: { readonly incarnation: number; readonly knownBy: Set<string> } | undefined
 
-  constructor(options: VoterOptions, saved: Saved | undefined) {
+  constructor(options: VoterOptions) {
     super(options)
     const { loader, members, self } = options
     this.owners.protectRoles(options)
@@ -61,7 +61,6 @@ export abstract class Voter extends Replica {
     this.#precedingCandidates = candidates.slice(0, Math.max(0, candidates.indexOf(self)))
     this.#incarnation = options.incarnation
     this.#recovery = new Recovery(this.members.quorum)
-    if (saved !== undefined) this.restore(saved)
   }
 
   restore(saved: Saved): void {

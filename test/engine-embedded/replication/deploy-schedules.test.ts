@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
+import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -35,6 +36,27 @@ describe('random deploys', () => {
   ])('fail if %s', (_name, rules) => {
     const check = (): void => {
       for (let run = 0; run < DETECTION_RUNS; run++) checkDeploys({ seed: seed + run, durable: false, ...rules })
+    }
+    expect(check).toThrow(ScheduleError)
+  })
+})
+
+describe('random lifecycles', () => {
+  it.each([
+    ['without disks', false],
+    ['with disks', true],
+  ])('hand over or log every unmerged write %s', { timeout: 60_000 + RUNS * 1000 }, (_name, durable) => {
+    const reports = Array.from({ length: RUNS }, (_, run) => checkLifecycles({ seed: seed + run, durable }))
+    expect(reports.filter(({ leftUnmerged }) => leftUnmerged > 0).length).toBeGreaterThan(RUNS / 2)
+    expect(reports.filter(({ lost }) => lost > 0).length).toBeGreaterThan(RUNS / 10)
+  })
+
+  it.each([
+    ['nodes close without waiting for their merge', { seals: false }],
+    ['nodes do not log what they lose', { logs: false }],
+  ])('fail if %s', (_name, rules) => {
+    const check = (): void => {
+      for (let run = 0; run < DETECTION_RUNS; run++) checkLifecycles({ seed: seed + run, durable: false, ...rules })
     }
     expect(check).toThrow(ScheduleError)
   })

@@ -71,9 +71,9 @@ describe('a leader that is leaving', () => {
 
     const leader = scene.process('a')
     for (const name of joiners) scene.simulation.start(name)
-    for (let state = ''; state !== 'done'; scene.run(1)) {
+    for (let isDone = false; !isDone; scene.run(1)) {
       scene.simulation.handle(leader, () => {
-        state = (leader.replica as OpenReplica).handOver(() => true)
+        isDone = (leader.replica as OpenReplica).handOver(joiners)
       })
     }
 
@@ -98,14 +98,14 @@ describe('a leader that is leaving', () => {
     while (!replica.isMerging) scene.run(1)
 
     const handOver = () => {
-      for (let state = ''; state !== 'done'; scene.run(1)) {
+      for (let isDone = false; !isDone; scene.run(1)) {
         scene.simulation.handle(leader, () => {
-          state = replica.handOver((peer) => peer !== isolated.name || isStaying)
+          isDone = replica.handOver(isStaying ? replica.nodes : [successor.name])
         })
       }
     }
     handOver()
-    replica.seal()
+    replica.isSealed = true
     handOver()
 
     expect(successor.replica.table.size).toBe(hasWrites ? 200 : 0)

@@ -39,18 +39,18 @@ it("a merge's last values and its client sessions reach a follower in one messag
 it('a leaving leader first merges a peer that is also leaving', () => {
   const scene = isolate(open())
   const leader = scene.process('a').replica as OpenReplica
-  const handOver = () => leader.handOver((peer) => peer === 'b')
+  const handOver = () => leader.handOver(['b'])
   scene.simulation.links.unblockAll()
   while (!leader.isMerging) scene.run(0.05)
   scene.simulation.pause(scene.process('c'))
 
   handOver()
   scene.run(2000)
-  expect(handOver()).toBe('pending')
+  expect(handOver()).toBe(false)
 
   scene.simulation.resume(scene.process('c'))
   scene.run(2000)
-  expect(handOver()).toBe('done')
+  expect(handOver()).toBe(true)
   expect(scene.process('b').replica.table.read('theirs')).toBeDefined()
 })
 

@@ -29,7 +29,9 @@ function voter(limits = { requests: 1000, requestBytes: 1 << 20, leases: 1000 })
     limits,
     reader: { read: () => ({ value: 1, shared: true }) },
   }
-  return new VoterReplica(options, saved)
+  const replica = new VoterReplica(options)
+  replica.restore(saved)
+  return replica
 }
 
 /** Returns and removes the actions, and confirms the saves among them. */

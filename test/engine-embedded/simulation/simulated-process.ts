@@ -1,11 +1,12 @@
 import { ChangeQueue } from '../../../src/engine-embedded/change-queue.ts'
 import type { Save } from '../../../src/engine-embedded/disk/disk.ts'
+import type { StoreLifecycle } from '../../../src/engine-embedded/lifecycle.ts'
 import type { Saved } from '../../../src/engine-embedded/replication/actions.ts'
 import type { CacheLimits } from '../../../src/engine-embedded/replication/eviction.ts'
 import type { DataSources } from '../../../src/engine-embedded/replication/leadership-guard.ts'
 import type { LogEntry, Outcome } from '../../../src/engine-embedded/replication/log.ts'
 import type { LeaseVerdict, Message } from '../../../src/engine-embedded/replication/messages.ts'
-import type { OpenOptions } from '../../../src/engine-embedded/replication/open-replica.ts'
+import type { OpenOptions } from '../../../src/engine-embedded/replication/open-follower.ts'
 import type { Replica } from '../../../src/engine-embedded/replication/replica.ts'
 import type { TableChange, TableConflict } from '../../../src/engine-embedded/replication/table.ts'
 
@@ -76,6 +77,8 @@ export class SimulatedProcess {
   readonly changes: ChangeQueue
   readonly rate: number
   readonly offset: number
+  /** Set in schedules that depend on readiness or on leaving. */
+  lifecycle: StoreLifecycle | undefined
   alive = true
   paused = false
   /** When it was last resumed, in simulated time. */

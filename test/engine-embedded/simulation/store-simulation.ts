@@ -6,7 +6,8 @@ import type { StoredEntry } from '../../../src/engine/stored-entry.ts'
 import type { Action, Meta, ReplicaOptions, Saved } from '../../../src/engine-embedded/replication/actions.ts'
 import { type Increment, type LogEntry, noTerm, type Operation } from '../../../src/engine-embedded/replication/log.ts'
 import type { Message } from '../../../src/engine-embedded/replication/messages.ts'
-import { type OpenOptions, OpenReplica } from '../../../src/engine-embedded/replication/open-replica.ts'
+import type { OpenOptions } from '../../../src/engine-embedded/replication/open-follower.ts'
+import { OpenReplica } from '../../../src/engine-embedded/replication/open-replica.ts'
 import type { Replica } from '../../../src/engine-embedded/replication/replica.ts'
 import type { Snapshot, TableState } from '../../../src/engine-embedded/replication/snapshot.ts'
 import { VoterReplica } from '../../../src/engine-embedded/replication/voter-replica.ts'
@@ -117,12 +118,19 @@ export class StoreSimulation {
       // Unrelated to the previous incarnation, because a node's clock can be anything after a restart.
       incarnation: 1_000_000 + offset * 1000 + this.#lives,
     }
+    const restored = (replica: Replica): Replica => {
+      if (saved !== undefined) replica.restore(saved)
+      return replica
+    }
     const openReplica = (open: OpenOptions, found: Saved | undefined): Replica =>
-      this.options.released?.(open, found) ?? new OpenReplica(open, found)
+      this.options.released?.(open, found) ?? restored(new OpenReplica(open))
     const replica =
       members === undefined
-        ? openReplica({ ...options, openedAt: this.random.below(1000), sources: this.options.sources?.(name) }, saved)
-        : new VoterReplica({ ...options, members }, saved)
+        ? openReplica(
+            { ...options, openedAt: 1000 + this.random.below(1000), sources: this.options.sources?.(name) },
+            saved,
+          )
+        : restored(new VoterReplica({ ...options, members }))
     replica.actions = []
 
     const process = new SimulatedProcess(name, client, replica, rate, offset, this.#observer)
@@ -264,6 +272,8 @@ export class StoreSimulation {
     process.flushing = false
     if (!process.alive) return
     process.changes.deliver(1 + this.random.below(20))
+    process.lifecycle?.advance(this.clock(process))
+    if (process.lifecycle?.phase === 'closed') return this.close(process)
     process.replica.flush(this.clock(process))
     this.#act(process)
     if (process.replica.busy || !process.changes.isEmpty) this.handle(process, () => {})
@@ -273,7 +283,8 @@ export class StoreSimulation {
     if (!process.alive) return
     this.handle(process, (now) => {
       const { replica } = process
-      replica.tick(now)
+      if (process.lifecycle === undefined) replica.tick(now)
+      else process.lifecycle.tick(now, false)
       replica.reportReads()
       this.#tickAfter(process, replica.ticks.tick(now, this.#isQuiet(process, now), replica.acceptsWrites))
     })
