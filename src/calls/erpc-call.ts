@@ -1,6 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import { abortable, deferred } from '../base/wait.ts'
 import type { CallContext } from '../kernel/rpc/exposed.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import type { ConcurrencyLimiter } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
@@ -43,7 +44,12 @@ export class ErpcCall implements ServedCall {
   }
 
   /** The caller expects a single result, so a stream becomes a list of at most `maxBytes`. */
-  async run(receiver: object, limiter: ConcurrencyLimiter | undefined, maxBytes: number): Promise<unknown> {
+  async run(
+    receiver: object,
+    limiter: ConcurrencyLimiter | undefined,
+    maxBytes: number,
+    types: TypeRegistry,
+  ): Promise<unknown> {
     if (limiter?.rejects()) {
       throw new TsunagiError('ERR_OVERLOADED', `${this.module}.${this.method} did not run: the provider is overloaded`)
     }
@@ -57,7 +63,7 @@ export class ErpcCall implements ServedCall {
         this.signal.throwIfAborted()
       }
       const result = await this.#methods.apply(receiver, this.method, this.args, this)
-      return isAsyncIterable(result) ? await collectStream(result, maxBytes, this.signal) : result
+      return isAsyncIterable(result) ? await collectStream(result, maxBytes, this.signal, types) : result
     } finally {
       this.isFinished = true
       limiter?.remove(ticket)

@@ -1,15 +1,26 @@
 // Carries thrown values from a callee to its caller. An error travels as a map:
 //
-//   #{classes, name, message, code, cause, fields, stack}
+//   #{classes, name, message, code, cause, errors, fields, stack, types, encoded, isBare}
 //
-// `classes` names the error's class and its superclasses, and `fields` is a list of maps. A thrown value that is not an
-// object travels as `#{value}`.
-import { types } from 'node:util'
-import { OptionError, TsunagiError } from '../base/errors.ts'
+// `classes` names the error's class and its superclasses, and `types` their registrations. `encoded` is the error as its
+// registered codec sends it. `fields` is a list of maps, and `isBare` says that the error has fields but none was sent.
+// Version 0.4.0 knows neither `errors` nor the last three. A thrown value that is not an object travels as `#{value}`.
+import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
 import { boolean, listOf, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
+import { RpcError } from '../kernel/rpc/outcome.ts'
 import { SchemaError } from '../kernel/rpc/schema.ts'
+import {
+  aggregatedErrors,
+  createError,
+  type ErrorClass,
+  fieldNames,
+  hasPrivateMembers,
+  STANDARD_ERRORS,
+} from '../term/error-values.ts'
 import type { Term } from '../term/index.ts'
+import { OpaqueValue } from '../term/opaque-value.ts'
 import { isPlainObject, isTermObject } from '../term/type-guards.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { encodeValue } from './wire.ts'
 
 /** What callers learn about a thrown error besides its name, message, code and cause. */
@@ -20,8 +31,7 @@ export interface ErrorDetails {
   readonly stack?: boolean
 }
 
-/** A class of errors. */
-export type ErrorClass = abstract new (...args: never[]) => Error
+export type { ErrorClass }
 
 /** The total size of the fields and stack traces of an error and its causes. Details that do not fit are left out. */
 const MAX_DETAIL_BYTES = 64 * 1024
@@ -29,20 +39,15 @@ const MAX_DETAIL_BYTES = 64 * 1024
 const MAX_TEXT_LENGTH = 16 * 1024
 const MAX_CAUSES = 8
 const MAX_SCHEMA_ISSUES = 100
+/** The total number of `errors` in an `AggregateError` and those within it. */
+const MAX_AGGREGATED = 100
 
-const BUILT_IN_CLASSES: readonly ErrorClass[] = [
-  EvalError,
-  RangeError,
-  ReferenceError,
-  SyntaxError,
-  TypeError,
-  URIError,
-  SchemaError,
-  TsunagiError,
-]
-
-/** Properties that have their own place in the description, or that would change how the restored error behaves. */
-const RESERVED_FIELDS = new Set(['name', 'message', 'code', 'cause', 'stack', '__proto__', 'constructor'])
+const BUILT_IN_CLASSES: ReadonlyMap<unknown, ErrorClass> = new Map([
+  ...STANDARD_ERRORS.map((Class) => [Class.name, Class] as const),
+  ['DOMException', DOMException],
+  ['SchemaError', SchemaError],
+  ['TsunagiError', TsunagiError],
+])
 
 type Fields = Readonly<Record<string, unknown>>
 
@@ -62,58 +67,110 @@ export const checkErrorClasses = listOf((given, option): ErrorClass => {
   throw new OptionError(option, given, 'a class of errors')
 }, 'a list of error classes')
 
+/** Tsunagi's reports that a call from this process has failed, as opposed to errors that the called method threw. */
+const callFailures = new WeakSet<object>()
+/** The restored errors, and whether their `stack` came from the callee. */
+const restoredErrors = new WeakMap<object, boolean>()
+
+/** Notes the error that a call is about to reject with, and returns it. */
+export function noteCallFailure<Thrown>(error: Thrown): Thrown {
+  // A cycle is a failure of every call in it.
+  const isReport = error instanceof TsunagiError && !restoredErrors.has(error) && error.code !== 'ERR_ACTOR_CYCLE'
+  if (isReport || error instanceof SchemaError) callFailures.add(error as object)
+  return error
+}
+
+/** A nested call's code may say that it did not run, which is not true of the method that made it. */
+function nestedFailure(cause: unknown): TsunagiError {
+  return new TsunagiError('ERR_RPC_EXCEPTION', `a nested call failed: ${errorMessage(cause)}`, { cause })
+}
+
 /** Converts a thrown value to a term. Never throws. */
-export function describeError(thrown: unknown, details: ErrorDetails = {}): Term {
-  let bytesLeft = MAX_DETAIL_BYTES
-
-  /** Returns undefined if the value cannot be sent or does not fit. */
-  const admit = (read: () => unknown): unknown => {
-    try {
-      const encoded = encodeValue(read())
-      if (encoded.bytes.length > bytesLeft) return undefined
-      bytesLeft -= encoded.bytes.length
-      return encoded
-    } catch {
-      return undefined
-    }
-  }
-
-  const describe = (value: unknown, depth: number): Fields => {
-    if (typeof value === 'string') return { value: truncate(value) }
-    if (typeof value !== 'object' || value === null || isTermObject(value)) return { value: admit(() => value) }
-
-    // Any other object is treated like an error, because its fields are just as likely to hold secrets.
-    const error = value as Fields
-    const fields = fieldNames(error, details).flatMap((name) => admit(() => ({ [name]: error[name] })) ?? [])
-    if (value instanceof SchemaError) fields.push(admit(() => schemaFields(value)) ?? { of: value.of, issues: [] })
-
-    return {
-      classes: classNames(value),
-      name: typeof error.name === 'string' ? truncate(error.name) : 'Error',
-      message: typeof error.message === 'string' ? truncate(error.message) : '',
-      code:
-        typeof error.code === 'string' ? truncate(error.code) : Number.isFinite(error.code) ? error.code : undefined,
-      fields,
-      stack: details.stack === true ? admit(() => error.stack) : undefined,
-      cause: error.cause === undefined || depth === MAX_CAUSES ? undefined : describe(error.cause, depth + 1),
-    }
-  }
-
+export function describeError(thrown: unknown, details: ErrorDetails = {}, types?: TypeRegistry): Term {
   try {
-    return describe(thrown, 0) as Term
+    const isNested =
+      thrown instanceof RpcError ? thrown.code !== 'ERR_RPC_EXCEPTION' : callFailures.has(thrown as object)
+    return new ErrorDescriber(details, types).describe(isNested ? nestedFailure(thrown) : thrown, 0) as Term
   } catch {
     // One of the error's getters threw.
     return { name: 'Error', message: 'the method threw a value that cannot be read' }
   }
 }
 
-function truncate(text: string): string {
-  return text.slice(0, MAX_TEXT_LENGTH)
+/** Describes one thrown value, within limits that all its nested errors share. */
+class ErrorDescriber {
+  readonly #details: ErrorDetails
+  readonly #types: TypeRegistry | undefined
+  #bytesLeft = MAX_DETAIL_BYTES
+  #aggregatedLeft = MAX_AGGREGATED
+
+  constructor(details: ErrorDetails, types: TypeRegistry | undefined) {
+    this.#details = details
+    this.#types = types
+  }
+
+  describe(value: unknown, depth: number): Fields {
+    if (typeof value === 'string') return { value: truncate(value) }
+    if (typeof value !== 'object' || value === null || isTermObject(value)) return { value: this.#admit(() => value) }
+
+    // Any other object is treated like an error, because its fields are just as likely to hold secrets.
+    const error = value as Fields
+    const name = typeof error.name === 'string' ? truncate(error.name) : 'Error'
+    const types = this.#types?.errorTypes(error).map((type) => type.name) ?? []
+    const encoded = this.#admit(() => this.#types?.encodeWithCodec(error), `the class of a thrown ${name}`)
+    const fields = this.#fields(error, types[0])
+    const errors = depth === MAX_CAUSES ? undefined : aggregatedErrors(error)?.slice(0, this.#aggregatedLeft)
+    this.#aggregatedLeft -= errors?.length ?? 0
+
+    return {
+      classes: classNames(error),
+      name,
+      message: typeof error.message === 'string' ? truncate(error.message) : '',
+      code:
+        typeof error.code === 'string' ? truncate(error.code) : Number.isFinite(error.code) ? error.code : undefined,
+      fields,
+      stack: this.#details.stack === true ? this.#admit(() => error.stack) : undefined,
+      cause: error.cause === undefined || depth === MAX_CAUSES ? undefined : this.describe(error.cause, depth + 1),
+      errors: errors && Array.from(errors, (each) => this.describe(each, depth + 1)),
+      types,
+      encoded,
+      isBare: fields.length === 0 && fieldNames(error, true).length > 0,
+    }
+  }
+
+  #fields(error: Fields, type: string | undefined): unknown[] {
+    const optedIn = fieldNames(error, this.#details.fields)
+    const fields: unknown[] = (this.#types?.errorFields(error, optedIn) ?? optedIn).flatMap(
+      (name) => this.#admit(() => ({ [name]: error[name] }), type && `the field ${name} of types.${type}`) ?? [],
+    )
+    if (error instanceof SchemaError)
+      fields.push(this.#admit(() => schemaFields(error)) ?? { of: error.of, issues: [] })
+    return fields
+  }
+
+  /**
+   * Returns undefined if the value cannot be sent or does not fit.
+   *
+   * @param promised names the value if a registration has promised to keep it
+   */
+  #admit(read: () => unknown, promised?: string): unknown {
+    try {
+      const value = read()
+      if (value === undefined) return undefined
+      const encoded = encodeValue(value, this.#types)
+      if (encoded.bytes.length > this.#bytesLeft)
+        throw new Error(`an error's details are limited to ${MAX_DETAIL_BYTES} bytes`)
+      this.#bytesLeft -= encoded.bytes.length
+      return encoded
+    } catch (error) {
+      if (promised !== undefined) this.#types?.warnOnce(`${promised} was not sent: ${errorMessage(error)}`, promised)
+      return undefined
+    }
+  }
 }
 
-function fieldNames(error: Fields, { fields }: ErrorDetails): readonly string[] {
-  const names = fields === true ? Object.keys(error) : fields || []
-  return names.filter((name) => name in error && !RESERVED_FIELDS.has(name))
+function truncate(text: string): string {
+  return text.slice(0, MAX_TEXT_LENGTH)
 }
 
 /** A caller needs the issues to correct its input, so they are sent without an opt-in. */
@@ -128,72 +185,92 @@ function schemaFields({ of, issues }: SchemaError): Fields {
 function classNames(error: object): string[] {
   const names: string[] = []
   for (let level = Object.getPrototypeOf(error); level !== null; level = Object.getPrototypeOf(level)) {
-    const name: unknown = level.constructor?.name
+    // Tsunagi's classes have their name on the prototype, where a minifier leaves it alone.
+    const isOurs = level instanceof TsunagiError && Object.hasOwn(level, 'name')
+    const name: unknown = isOurs ? level.name : level.constructor?.name
     if (name === 'Error' || name === 'Object') break
     if (typeof name === 'string') names.push(truncate(name))
   }
   return names
 }
 
-/** The restored errors whose `stack` came from the callee. */
-const remoteStacks = new WeakSet<Error>()
-
 /**
  * Restores a thrown value from a peer's description. An error becomes an instance of the closest of its classes that is
- * listed or built in. Constructors do not run, because their parameters are unknown.
+ * registered, listed or built in.
  */
-export function restoreError(description: Term, listed: readonly ErrorClass[], depth = 0): unknown {
-  const { classes, name, message, code, cause, fields, stack, value } = (description ?? {}) as Fields
-  if (typeof name !== 'string') return value
+export function restoreError(description: Term, listed: readonly ErrorClass[], types?: TypeRegistry): unknown {
+  const restore = (described: unknown, depth: number): unknown => {
+    const parts = (described ?? {}) as Fields
+    if (typeof parts.name !== 'string') return parts.value
+    if (parts.encoded !== undefined && !(parts.encoded instanceof OpaqueValue)) return parts.encoded
 
-  const Class = findClass(name, Array.isArray(classes) ? classes : [], listed)
-  const error: Error = Reflect.construct(Error, [typeof message === 'string' ? message : ''], Class)
-  const define = (key: string, value: unknown, enumerable: boolean): void => {
-    Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true })
+    const nested = (it: unknown): unknown =>
+      it === undefined || depth === MAX_CAUSES ? undefined : restore(it, depth + 1)
+    const error = createError(findClass(parts, listed, types, depth === 0), {
+      ...parts,
+      cause: nested(parts.cause),
+      errors: toList(parts.errors).map(nested),
+      fields: Object.fromEntries(toList(parts.fields).filter(isPlainObject).flatMap(Object.entries)),
+    })
+    if (typeof parts.stack === 'string') error.stack = parts.stack
+    restoredErrors.set(error, typeof parts.stack === 'string')
+    return error
   }
 
-  define('name', name, false)
-  if (typeof code === 'string' || typeof code === 'number') define('code', code, true)
-  if (cause !== undefined && depth < MAX_CAUSES) define('cause', restoreError(cause as Term, listed, depth + 1), false)
-
-  for (const group of Array.isArray(fields) ? fields : []) {
-    for (const [key, field] of Object.entries(isPlainObject(group) ? group : {})) {
-      if (!RESERVED_FIELDS.has(key) && !hasMethod(Class, key)) define(key, removeProtoKeys(field), true)
-    }
-  }
-
-  if (typeof stack === 'string') remoteStacks.add(error)
-  define('stack', typeof stack === 'string' ? stack : `${name}: ${error.message}`, false)
-  return error
+  // Version 0.4.0 passes on the failure of a nested call as it is.
+  const error = restore(description, 0)
+  const isNested = error instanceof TsunagiError && error.name === 'RpcError' && error.code !== 'ERR_RPC_EXCEPTION'
+  return isNested ? nestedFailure(error) : error
 }
 
-/** The error's `name` is a candidate too, because it survives a bundler that renames the callee's classes. */
-function findClass(name: string, classes: readonly unknown[], listed: readonly ErrorClass[]): ErrorClass {
-  for (const candidates of [listed, BUILT_IN_CLASSES]) {
-    for (const wanted of [classes[0], name, ...classes]) {
-      const found = candidates.find((Class) => Class.name === wanted)
-      if (found !== undefined) return found
-    }
-  }
-  return Error
+function toList(value: unknown): readonly unknown[] {
+  return Array.isArray(value) ? value : []
 }
 
-function hasMethod(Class: ErrorClass, key: string): boolean {
-  for (let level = Class.prototype; level !== null; level = Object.getPrototypeOf(level)) {
-    if (typeof Object.getOwnPropertyDescriptor(level, key)?.value === 'function') return true
+/** @param isOutermost callers rarely list the classes of causes, so only the thrown error's class is expected to match */
+function findClass(
+  parts: Fields,
+  listed: readonly ErrorClass[],
+  types: TypeRegistry | undefined,
+  isOutermost: boolean,
+): ErrorClass {
+  // The error's `name` is a candidate too, because it survives a bundler that renames the callee's classes.
+  const [own, ...inherited] = toList(parts.classes)
+  const typeNames = toList(parts.types)
+  const names = [own, parts.name, ...inherited]
+  // An `RpcError` always describes the caller's own call.
+  const listedClass = findFirst(names, (name) =>
+    listed.find((it) => it.name === name && it.prototype !== RpcError.prototype),
+  )
+  const registered = findFirst(typeNames, (name) => types?.errorClass(name))
+
+  const [type] = typeNames
+  if (typeof type === 'string' && (listedClass ?? types?.errorClass(type)) === undefined) types?.reportMissing(type)
+  if (registered !== undefined && !(listedClass?.prototype instanceof registered)) return registered
+
+  const fix = 'register the class and its fields with startNode({ types }) on both nodes'
+  if (listedClass !== undefined) {
+    // Version 0.4.0 does not say whether the error had fields.
+    const isBare = parts.isBare ?? toList(parts.fields).length === 0
+    if (isBare || hasPrivateMembers(listedClass))
+      types?.warnOnce(`errors: ${listedClass.name} was restored without its fields: ${fix}`)
+    return listedClass
   }
-  return false
+
+  const builtIn = findFirst(names, (name) => BUILT_IN_CLASSES.get(name))
+  const isCustom =
+    typeof own === 'string' && !BUILT_IN_CLASSES.has(own) && builtIn !== TsunagiError && type === undefined
+  const isExpected = (isOutermost && listed.length > 0) || names.some((name) => types?.errorClass(name) !== undefined)
+  if (isCustom && isExpected) {
+    types?.warnOnce(
+      `a thrown ${own.slice(0, 100)} lost its class: its sender has not registered it, and no class in \`errors\` has that name, which a minifier may have changed: ${fix}`,
+    )
+  }
+  return builtIn ?? Error
 }
 
-/** Deletes own `__proto__` keys, which would pollute prototypes if a logger or a deep merge copied them. */
-function removeProtoKeys(value: unknown): unknown {
-  if (isPlainObject(value)) {
-    Reflect.deleteProperty(value, '__proto__')
-    for (const item of Object.values(value)) removeProtoKeys(item)
-  } else if (Array.isArray(value) || types.isMap(value) || types.isSet(value)) {
-    for (const item of value as Iterable<unknown>) removeProtoKeys(item)
-  }
-  return value
+function findFirst(names: readonly unknown[], find: (name: unknown) => ErrorClass | undefined): ErrorClass | undefined {
+  return names.map(find).find((Class) => Class !== undefined)
 }
 
 /**
@@ -201,11 +278,12 @@ function removeProtoKeys(value: unknown): unknown {
  * knows those functions only while a promise reaction that leads to them is running.
  */
 export function throwWithCallerStack(error: Error): never {
-  const remote = remoteStacks.has(error) ? error.stack : undefined
+  const remote = restoredErrors.get(error) ? error.stack : undefined
   const local = { stack: '' }
   Error.captureStackTrace(local, throwWithCallerStack)
 
   const frames = String(local.stack).match(/\n +at (?![^\n]*node:internal)[^\n]*/g) ?? []
-  error.stack = (remote ?? `${error.name}: ${error.message}`) + frames.join('')
-  throw error
+  // A registered codec may have frozen the error.
+  Reflect.set(error, 'stack', (remote ?? `${error.name}: ${error.message}`) + frames.join(''))
+  throw noteCallFailure(error)
 }

@@ -6,6 +6,7 @@ import type { NodeCore } from '../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../process/call-trace.ts'
 import { exact } from '../term/exact.ts'
 import { type Atom, EncodeError, type Term, tuple } from '../term/index.ts'
+import { findTypeFailure } from '../term/opaque-value.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 import { CallerSession } from './caller-session.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
@@ -16,6 +17,7 @@ import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
 import type { CallTransport } from './transport.ts'
 import {
   CLOSED,
+  DECLINED,
   DELAYED,
   ERROR,
   EXPIRED,
@@ -86,6 +88,9 @@ export class CallServer {
     const call = new IncomingCall(session, id, message, now)
     if (session.calls.size - session.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
 
+    const failure = findTypeFailure(message)
+    if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
+
     session.calls.add(id, call)
     if (session.hasBacklog) session.defer(() => this.#handle(call, message[2], bytes, clock.now()))
     else this.#handle(call, message[2], bytes, now)
@@ -98,7 +103,7 @@ export class CallServer {
 
     try {
       const { callMetaBytes } = this.#core.options.limits
-      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes)
+      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes, this.#core.options.types)
       // Calls arrive in batches, and a method may set a context with `enterWith`.
       withoutContext(() => handler(call))
     } catch (error) {
@@ -259,7 +264,7 @@ export class IncomingCall implements ServedCall {
   }
 
   fail(error: unknown, errors?: ErrorDetails): void {
-    const description = describeError(error, errors)
+    const description = this.#describe(error, errors)
     const { node, transport } = this.#session
     if (this.hasValidArgs === false && transport.supportsContext(node)) this.refuse(tuple(INVALID, description))
     else this.failAs(description)
@@ -296,15 +301,22 @@ export class IncomingCall implements ServedCall {
     if (this.#producer !== undefined || this.#ticket?.isStarted === false) this.#finish()
   }
 
+  #describe(error: unknown, errors: ErrorDetails | undefined): Term {
+    const { exceptions, types } = this.#session.core.options
+    if (this.#methods !== undefined) exceptions.report(`${this.module}.${this.method}`, error)
+    return describeError(error, errors, types)
+  }
+
   #stream(source: AsyncIterable<unknown>, errors: ErrorDetails | undefined): void {
     if (this.isFinished) return discardResult(source)
     const { core, node, transport } = this.#session
     this.#expiresAt = Number.POSITIVE_INFINITY
     this.#producer = new StreamProducer(source, {
+      types: core.options.types,
       item: (value) => this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node),
       end: (failure) => {
         if (failure === undefined) this.#conclude(RESULT, undefined)
-        else this.#conclude(ERROR, describeError(failure.error, errors))
+        else this.#conclude(ERROR, this.#describe(failure.error, errors))
       },
     })
 
@@ -321,11 +333,15 @@ export class IncomingCall implements ServedCall {
   #send(kind: Atom, value: Term): Promise<void> | undefined {
     if (this.isCanceled || this.isFinished) return undefined
     const session = this.#session
+    const obstacle =
+      kind === RESULT || kind === ITEM ? session.transport.explainUnsupported(session.node, value) : undefined
+    if (obstacle !== undefined) throw new TsunagiError('ERR_UNSUPPORTED', `the result was not sent: ${obstacle}`)
+
     // A stream's messages must stay in order. Calls over the peer's limit cannot wait: nothing bounds their number.
     const mustWait = session.isCongested || (this.#producer !== undefined && session.hasBacklog)
     if (!mustWait || value === SYSTEM_LIMIT) return void session.transport.send(session.node, [kind, this.#id, value])
 
-    const snapshot = encodeValue(value) as unknown as Term
+    const snapshot = encodeValue(value, session.core.options.types) as unknown as Term
     return new Promise((resolve, reject) => {
       session.defer(() => {
         try {

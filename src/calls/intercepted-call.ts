@@ -3,6 +3,7 @@ import { duration, instance } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import { type CallInfo, type CallMeta, currentScope } from './current-call.ts'
+import { noteCallFailure } from './errors.ts'
 import { asIterable, type CallSettings } from './outgoing.ts'
 import { snapshotMeta, splitSignals } from './wire.ts'
 
@@ -35,7 +36,7 @@ export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise
       const call = new InterceptedCall(target, args)
       return asIterable(intercept === undefined ? call.send() : Promise.resolve(intercept(call, () => call.send())))
     } catch (error) {
-      return asIterable(Promise.reject(error))
+      return asIterable(Promise.reject(noteCallFailure(error)))
     }
   }
 }
@@ -109,10 +110,10 @@ class InterceptedCall implements ProxyCall {
         throw new TsunagiError('ERR_TIMEOUT', `${this.module}.${this.method} was not called: its deadline has passed`)
       }
 
-      const meta = snapshotMeta(this.#meta, core.options.limits.callMetaBytes)
+      const meta = snapshotMeta(this.#meta, core.options.limits.callMetaBytes, core.options.types)
       return send(this.args, { ...settings, timeout, signals: this.#signals, meta })
     } catch (error) {
-      return Promise.reject(error)
+      return Promise.reject(noteCallFailure(error))
     }
   }
 }

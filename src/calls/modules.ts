@@ -8,8 +8,8 @@ import { type Atom, atom, type Pid, type Term } from '../term/index.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
 import type { CallChannel } from './channel.ts'
-import { checkErrorDetails, type ErrorDetails } from './errors.ts'
 import { ErpcCall } from './erpc-call.ts'
+import { checkErrorDetails, type ErrorDetails } from './errors.ts'
 import type { IncomingCall } from './incoming.ts'
 import { createStub } from './intercepted-call.ts'
 import { ConcurrencyLimiter, type ConcurrencyOptions } from './limiter.ts'
@@ -169,9 +169,9 @@ export class ModuleDirectory {
   }
 
   #toRpcFunction({ limiter, methods, receiver }: ExposedModule, method: string): ExposedFunction {
-    const { mailboxBytes } = this.#core.options.limits
+    const { limits, types } = this.#core.options
     return function (...args) {
-      return new ErpcCall(this, methods, method, args).run(receiver, limiter, mailboxBytes)
+      return new ErpcCall(this, methods, method, args).run(receiver, limiter, limits.mailboxBytes, types)
     }
   }
 

@@ -2,8 +2,9 @@ import { TsunagiError } from '../base/errors.ts'
 import { noConnection, type RpcTarget } from '../kernel/rpc/outcome.ts'
 import type { OutgoingCall } from '../process/call-trace.ts'
 import type { Atom, Term } from '../term/index.ts'
+import { findTypeFailure } from '../term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
-import { type ErrorClass, restoreError } from './errors.ts'
+import { type ErrorClass, noteCallFailure, restoreError } from './errors.ts'
 import { StreamConsumer, type StreamControl } from './streams.ts'
 import { ACK, CANCEL, ERROR, ITEM, onAnyAbort, RESULT } from './wire.ts'
 
@@ -39,8 +40,11 @@ export class OpenStream implements TrackedCall, StreamControl {
   }
 
   receive(kind: Term, value: Term, bytes: number): void {
+    const failure = findTypeFailure(value)
     if (kind === RESULT) this.#end(undefined)
-    else if (kind === ERROR) this.#end({ error: restoreError(value, this.#origin.errors) })
+    else if (kind === ERROR)
+      this.#end({ error: restoreError(value, this.#origin.errors, this.#channel.core.options.types) })
+    else if (failure !== undefined) this.fail(failure)
     else if (kind === ITEM && !this.consumer.push(value, bytes)) {
       this.fail(new TsunagiError('ERR_PROTOCOL', `${this.node.name} sent more stream items than were requested`))
     }
@@ -65,6 +69,7 @@ export class OpenStream implements TrackedCall, StreamControl {
   }
 
   #end(failure: { readonly error: unknown } | undefined): void {
+    noteCallFailure(failure?.error)
     this.#channel.untrack(this.#origin.id)
     this.#stopWatchingSignals()
     this.#origin.trace?.end(failure)

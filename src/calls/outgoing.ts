@@ -9,6 +9,7 @@ import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-t
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
 import { exact } from '../term/exact.ts'
 import { type Atom, atom, EncodeError, type Term, tuple } from '../term/index.ts'
+import { findTypeFailure } from '../term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import type { Interceptor } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
@@ -33,7 +34,7 @@ import {
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
-  /** Error classes that thrown errors keep, so that `instanceof` works. They are matched by name. */
+  /** Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive minification. */
   readonly errors?: readonly ErrorClass[]
   /** Runs around each call, including its retries. Use it to set `call.meta`. */
   readonly intercept?: Interceptor<ProxyCall>
@@ -137,7 +138,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const copy = copyPlainData(given)
     const split = copy === undefined ? splitSignals(given) : undefined
     const args = split?.args ?? given
-    this.#args = copy === undefined ? (encodeValue(args) as unknown as Term) : exact(copy)
+    this.#args = copy === undefined ? (encodeValue(args, channel.core.options.types) as unknown as Term) : exact(copy)
     this.#arity = args.length
     this.#signalPositions = split?.positions
     this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
@@ -182,13 +183,17 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.delayReason = undefined
 
     const { meta, timeout } = this.#settings
-    if (meta !== undefined && !transport.supportsContext(node)) {
-      const why = `${this.#label} was not sent to ${node.name}: the call has meta, which needs Tsunagi 0.5.0 on that node`
-      this.#channel.refuseLocally(node, this.#id, tuple(DECLINED, 'ERR_UNSUPPORTED', why))
-      return true
-    }
-
     try {
+      const obstacle =
+        meta !== undefined && !transport.supportsContext(node)
+          ? 'the call has meta, which needs Tsunagi 0.5.0 on that node'
+          : transport.explainUnsupported(node, this.#args)
+      if (obstacle !== undefined) {
+        const why = `${this.#label} was not sent to ${node.name}: ${obstacle}`
+        this.#channel.refuseLocally(node, this.#id, tuple(DECLINED, 'ERR_UNSUPPORTED', why))
+        return true
+      }
+
       const hasDeadline = timeout !== Number.POSITIVE_INFINITY
       transport.send(node, [
         CALL,
@@ -224,13 +229,16 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
     if (kind === ERROR) return this.fail(this.restoreError(value))
     if (kind === STREAM) return this.#openStream(node)
+
+    const failure = findTypeFailure(value)
+    if (failure !== undefined) return this.fail(failure)
     this.#trace?.end()
     this.resolve(value)
   }
 
   /** Restores an error that a provider has described. */
   restoreError(description: Term): unknown {
-    return restoreError(description, this.#settings.errors)
+    return restoreError(description, this.#settings.errors, this.#channel.core.options.types)
   }
 
   /** Called when the connection to the node of the current attempt is lost. */

@@ -6,6 +6,7 @@ import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { abortable, type Deferred, deferred } from '../base/wait.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { encodeValue } from './wire.ts'
 
 const WINDOW_ITEMS = 64
@@ -69,6 +70,7 @@ export function toIterable({ next, close }: SourceReader): AsyncIterable<unknown
 
 /** Where a {@link StreamProducer} sends its items. */
 export interface StreamSink {
+  readonly types?: TypeRegistry
   /** Sends an item. Returns a promise if the connection is congested. */
   item(value: EncodedTerm): Promise<void> | undefined
   /** Called once when the source ends or fails, unless the producer was stopped. */
@@ -118,7 +120,7 @@ export class StreamProducer {
           return this.#sink.end()
         }
 
-        const item = encodeValue(value)
+        const item = encodeValue(value, this.#sink.types)
         this.#sizes.push(item.bytes.length)
         this.#unackedBytes += item.bytes.length
         await this.#sink.item(item)
@@ -263,6 +265,7 @@ export async function collectStream(
   source: AsyncIterable<unknown>,
   maxBytes: number,
   signal: AbortSignal,
+  types?: TypeRegistry,
 ): Promise<unknown[]> {
   const items: unknown[] = []
   let bytes = 0
@@ -272,7 +275,7 @@ export async function collectStream(
     while (items.length <= MAX_COLLECTED_ITEMS && bytes <= maxBytes) {
       const { done, value } = await abortable(reader.next, signal)
       if (done === true) return items
-      bytes += encodeValue(value).bytes.length
+      bytes += encodeValue(value, types).bytes.length
       items.push(value)
     }
     const limit = bytes > maxBytes ? `${maxBytes} bytes` : `${MAX_COLLECTED_ITEMS} items`

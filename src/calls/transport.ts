@@ -3,6 +3,7 @@ import { hasCode } from '../base/errors.ts'
 import { nextTurn, soon, takeTurn } from '../base/turn.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import { type Atom, atom, type Pid } from '../term/index.ts'
+import { findOpaque } from '../term/opaque-value.ts'
 import { decodeValue, encodeValue, VALUE_TERMS, type WireMessage } from './wire.ts'
 
 const PROCESS_NAME = atom('tsunagi_calls')
@@ -42,6 +43,18 @@ export class CallTransport {
   }
 
   /**
+   * Says why a node must not get a value: version 0.4.0 would pass a registered one to the application as a plain object.
+   *
+   * @throws EncodeError
+   */
+  explainUnsupported(node: Atom, value: unknown): string | undefined {
+    const { options, peers } = this.#core
+    if (options.types.isEmpty || peers.linkTo(node)?.supports('types') !== false) return undefined
+    const found = findOpaque(decodeValue(encodeValue(value, options.types).bytes))
+    return found && `the registered type ${found.type} needs Tsunagi 0.5.0 on ${node.name}`
+  }
+
+  /**
    * Sends a message, or drops it if the node is not connected.
    *
    * @throws TsunagiError `ERR_ENCODE`, `ERR_LIMIT`, `ERR_LINK_FULL`
@@ -49,7 +62,7 @@ export class CallTransport {
   send(node: Atom, message: WireMessage): void {
     if (node !== this.#core.self) {
       this.#core.peers.linkTo(node)?.send.sendToName(this.pid, PROCESS_NAME, message, false)
-    } else if (this.#localQueue.push(encodeValue(message).bytes) === 1) {
+    } else if (this.#localQueue.push(encodeValue(message, this.#core.options.types).bytes) === 1) {
       // A loop of local calls must not keep the event loop from reading sockets.
       if (takeTurn()) soon(this.#deliverLocal)
       else nextTurn(this.#deliverLocal)
@@ -87,7 +100,11 @@ export class CallTransport {
     withoutContext(() => {
       for (const bytes of queue) {
         try {
-          this.#receive(this.#core.self, decodeValue(bytes) as WireMessage, bytes.length)
+          this.#receive(
+            this.#core.self,
+            decodeValue(bytes, VALUE_TERMS, this.#core.options.types) as WireMessage,
+            bytes.length,
+          )
         } catch (error) {
           this.#core.options.logger.error({ err: error }, 'failed to handle a local call')
         }

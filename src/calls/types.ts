@@ -12,9 +12,29 @@ export type Callable = Method | (abstract new (...args: never[]) => unknown)
 // biome-ignore lint/suspicious/noExplicitAny: without a type, any function can be called.
 export type UntypedApi = Record<string, (...args: any[]) => any>
 
+/**
+ * Tells the compiler about the `types` option, so that methods and actor state can use those types.
+ *
+ * @example
+ * declare module 'tsunagi' {
+ *   interface Register { types: typeof types }
+ * }
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: applications add to it.
+export interface Register {}
+
+/** A `decode` that returns `any` must not turn the checks off. */
+type Decoded<Codec> = Codec extends { decode(encoded: never): infer Value }
+  ? unknown extends Value
+    ? never
+    : Value
+  : never
+
+type Registered = Register extends { readonly types: infer Types } ? Decoded<Types[keyof Types]> : never
+
 /** The types that are sent as a whole. */
 // biome-ignore lint/suspicious/noConfusingVoidType: a method that returns nothing has a result that can be sent.
-type Leaf = Term | void | Date | RegExp | URL | Error | ArrayBuffer | ArrayBufferView
+type Leaf = Term | void | Date | RegExp | URL | Error | ArrayBuffer | ArrayBufferView | Registered
 
 /** A supertype of `T` if values of that type arrive as they were sent. Any part that does not becomes `never`. */
 type Transferable<T> = T extends Leaf
@@ -38,6 +58,36 @@ type HasPrivateMembers<T> = { [Key in keyof T]: T[Key] } extends T ? false : tru
 /** Whether values of a type can be sent. Functions, promises, symbols and objects with methods cannot. */
 export type IsSendable<T> = unknown extends T ? true : [T] extends [Transferable<T>] ? true : false
 
+/** The paths to the parts of `T` that cannot be sent, such as `result.lines[].price`. `Depth` ends recursive types. */
+export type UnsendablePaths<T, Path extends string, Depth extends unknown[] = []> = T extends unknown
+  ? IsSendable<T> extends true
+    ? never
+    : Depth['length'] extends 5
+      ? Path
+      : T extends ReadonlyMap<infer Key, infer Value>
+        ? UnsendablePaths<Key | Value, `${Path}[]`, [...Depth, T]>
+        : T extends ReadonlySet<infer Item> | readonly (infer Item)[]
+          ? UnsendablePaths<Item, `${Path}[]`, [...Depth, T]>
+          : IsInstance<T> extends true
+            ? Path
+            : {
+                [Key in keyof T & (string | number)]: UnsendablePaths<T[Key], `${Path}.${Key}`, [...Depth, T]>
+              }[keyof T & (string | number)]
+  : never
+
+type MethodsOf<T> = {
+  [Key in keyof T]-?: unknown extends T[Key] ? never : T[Key] extends Callable ? Key : never
+}[keyof T]
+
+type IsUnion<T, All = T> = T extends unknown ? ([All] extends [T] ? false : true) : never
+
+/** An object with several methods is named as a whole, whereas a single one is probably a callback. */
+type IsInstance<T> = T extends Callable | symbol
+  ? true
+  : true extends HasPrivateMembers<T> | IsUnion<MethodsOf<T>>
+    ? true
+    : false
+
 /** The part of an argument that is sent: an abort signal stays with the caller. */
 type SentArgument<T> = T extends AbortSignal
   ? never
@@ -59,6 +109,12 @@ type IsCallable<F> = F extends (...args: infer Args) => infer Result
     : true
   : false
 
+type UnsendableParts<F> = F extends (...args: infer Args) => infer Result
+  ?
+      | { [I in keyof Args]-?: UnsendablePaths<SentArgument<Args[I]>, `args[${I}]`> }[number]
+      | UnsendablePaths<SentResult<Result>, 'result'>
+  : never
+
 type NeverRemote<Api> =
   | keyof typeof Object.prototype
   | NotRemote
@@ -72,8 +128,9 @@ type MethodName<Api, Name extends keyof Api, Hidden> = Name extends Hidden | Nev
     : never
 
 /** Takes the place of a method whose arguments or result cannot be sent, so that using it is a compile error. */
-export interface CannotBeSent<Name> {
+export interface CannotBeSent<Name, Field = string> {
   readonly argumentOrResultCannotBeSent: Name
+  readonly field: Field
 }
 
 /** The result of a method that streams. Iterate over it with `for await`, or await it to get the iterator. */
@@ -90,7 +147,7 @@ type RemoteResult<Result> = unknown extends Result
 
 type RemoteMethod<F, Name> =
   IsCallable<F> extends false
-    ? CannotBeSent<Name>
+    ? CannotBeSent<Name, `${UnsendableParts<F> & string}`>
     : F extends (...args: infer Args) => infer Result
       ? (...args: Args) => RemoteResult<Awaited<Result>>
       : never
@@ -103,7 +160,7 @@ export type Remote<Api, Hidden = never> = {
 /** Accepts an `Api` only if the arguments and results of all its methods can be sent. */
 export type CheckedMethods<Api, Hidden = never> = {
   readonly [Name in keyof Api as MethodName<Api, Name, Hidden>]: IsCallable<NonNullable<Api[Name]>> extends false
-    ? CannotBeSent<Name>
+    ? CannotBeSent<Name, `${UnsendableParts<NonNullable<Api[Name]>> & string}`>
     : unknown
 }
 

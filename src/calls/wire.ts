@@ -28,8 +28,10 @@ import { encodeTerm } from '../term/encode.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { exact } from '../term/exact.ts'
 import { atom, type DecodeOptions, EncodeError, type Term } from '../term/index.ts'
+import { checkRestored } from '../term/opaque-value.ts'
 import { isList } from '../term/term.ts'
 import { isPlainObject } from '../term/type-guards.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 
 /** A message's kind, its id, and the elements that follow. */
 export type WireMessage = readonly Term[]
@@ -67,22 +69,31 @@ export const VALUE_TERMS: DecodeOptions = {}
 
 const FOR_TSUNAGI = { forTsunagi: true }
 const EMPTY_BUFFER = Buffer.alloc(0)
-const decoder = new Decoder(VALUE_TERMS)
+const sharedDecoder = new Decoder(VALUE_TERMS)
 
 /** Takes a snapshot of a value, which can be sent in place of the value. @throws EncodeError */
-export function encodeValue(value: unknown): EncodedTerm {
-  return encodeTerm(exact(value), FOR_TSUNAGI)
+export function encodeValue(value: unknown, types?: TypeRegistry): EncodedTerm {
+  return encodeTerm(exact(value), FOR_TSUNAGI, types)
 }
 
-/** Decodes the `bytes` of an {@link encodeValue} result. */
-export function decodeValue(bytes: Buffer, terms = VALUE_TERMS): unknown {
+/** Decodes the `bytes` of an {@link encodeValue} result. Without `types`, registered values stay opaque. */
+export function decodeValue(bytes: Buffer, terms = VALUE_TERMS, types?: TypeRegistry): unknown {
+  // The shared decoder is in use if a registered type's `decode` has led here.
+  const decoder = sharedDecoder.end === 0 ? sharedDecoder : new Decoder()
+  decoder.types = types
   decoder.configure(terms)
   decoder.reset(bytes, 0, bytes.length)
   try {
     return decoder.read()
   } finally {
     decoder.reset(EMPTY_BUFFER, 0, 0)
+    decoder.types = undefined
   }
+}
+
+/** Like {@link decodeValue}, for a value that the application gets. @throws DecodeError if a type cannot be restored */
+export function restoreValue(bytes: Buffer, types: TypeRegistry | undefined): unknown {
+  return checkRestored(decodeValue(bytes, VALUE_TERMS, types))
 }
 
 /** The most values that {@link copyPlainData} copies in one container, and the deepest nesting. */
@@ -127,7 +138,7 @@ function isPrimitive(value: unknown): boolean {
 const FIELD_OVERHEAD_BYTES = 32
 
 /** Copies a call's `meta`. Returns undefined if it has no values. @throws TsunagiError `ERR_LIMIT`, `ERR_ENCODE` */
-export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number): Term {
+export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number, types?: TypeRegistry): Term {
   // An upper bound on the size saves encoding the usual few strings twice.
   let bound = 0
   let isEmpty = true
@@ -141,15 +152,15 @@ export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number): T
   if (isEmpty) return undefined
   if (bound <= maxBytes) return exact({ ...meta })
 
-  const encoded = encodeMeta(meta)
+  const encoded = encodeMeta(meta, types)
   if (encoded.bytes.length <= maxBytes) return encoded as unknown as Term
   const message = `the call's meta has ${encoded.bytes.length} bytes, and the limit is ${maxBytes}`
   throw new TsunagiError('ERR_LIMIT', `${message} (limits.callMetaBytes)`)
 }
 
-function encodeMeta(meta: object): EncodedTerm {
+function encodeMeta(meta: object, types: TypeRegistry | undefined): EncodedTerm {
   try {
-    return encodeValue(meta)
+    return encodeValue(meta, types)
   } catch (error) {
     // The encoder's message may quote the value.
     throw error instanceof EncodeError ? new EncodeError('a value cannot be sent', `meta${error.path}`) : error

@@ -11,6 +11,7 @@ import { toOutgoingTerm } from '../term/json-values.ts'
 import { VERSION } from '../term/tags.ts'
 import { Float, ImproperList } from '../term/term.ts'
 import { isPlainObject } from '../term/type-guards.ts'
+import { typesOf } from '../term/type-registry.ts'
 import { Writer } from '../term/writer.ts'
 import type { Entry } from './engine.ts'
 import type { Version } from './version.ts'
@@ -35,6 +36,7 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
   spareWriter = undefined
   const encoder = new Encoder(writer)
   encoder.markBytes = true
+  encoder.types = typesOf(terms)
   encoder.stringKeys = terms.keys === 'strings'
   writer.u8(VERSION)
 

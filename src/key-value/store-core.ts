@@ -35,7 +35,24 @@ export interface StoreEntry<T extends Sendable = Term> {
 /** Converts an engine's entry to its public form. */
 export function toStoreEntry<T extends Sendable>(entry: Entry): StoreEntry<T> {
   const { version, staleAt, expiresAt } = entry
-  return { value: entry.value as T, version, staleAt, expiresAt }
+  try {
+    return { value: entry.value as T, version, staleAt, expiresAt }
+  } catch (error) {
+    return withUnreadableValue({ version, staleAt, expiresAt }, error)
+  }
+}
+
+/** Adds a `value` that throws when it is read, so that a key that cannot be decoded does not end a scan or a watch. */
+export function withUnreadableValue<const Rest extends object>(
+  rest: Rest,
+  error: unknown,
+): Rest & { readonly value: never } {
+  return {
+    ...rest,
+    get value(): never {
+      throw error
+    },
+  }
 }
 
 /** The events that a store emits, with their arguments. */

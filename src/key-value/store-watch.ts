@@ -4,7 +4,7 @@ import type { Change, Entry, EntryPage } from '../engine/engine.ts'
 import type { Version } from '../engine/version.ts'
 import type { Sendable, Term } from '../term/index.ts'
 import { keyWithin } from './keys.ts'
-import type { StoreCore } from './store-core.ts'
+import { type StoreCore, withUnreadableValue } from './store-core.ts'
 
 /** An event of a watch. */
 export type WatchEvent<T extends Sendable = Term> =
@@ -204,7 +204,7 @@ export class StoreWatch<T extends Sendable = Term>
   /** Returns undefined if the value must be fetched first. */
   #put(key: string, name: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> | undefined {
     if (entry.missingBytes !== undefined) return void this.#fetch(key, name, entry.version, cause)
-    return { type: 'put', key: name, value: entry.value as T, version: entry.version, cause }
+    return putEvent(name, entry, cause)
   }
 
   /**
@@ -216,9 +216,7 @@ export class StoreWatch<T extends Sendable = Term>
     try {
       await this.#core.features.fetch(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
       const entry = this.#core.engine.read(key)
-      if (entry?.version.equals(version)) {
-        this.#fetched = { type: 'put', key: name, value: entry.value as T, version, cause }
-      }
+      if (entry?.version.equals(version)) this.#fetched = putEvent(name, entry, cause)
     } catch {
       // The watch or the store was closed.
     }
@@ -243,5 +241,14 @@ export class StoreWatch<T extends Sendable = Term>
   #matchKey(key: string): string | undefined {
     const name = keyWithin(this.#scope.prefix, key)
     return name !== undefined && this.#scope.matches(name) ? name : undefined
+  }
+}
+
+function putEvent<T extends Sendable>(key: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> {
+  const { version } = entry
+  try {
+    return { type: 'put', key, value: entry.value as T, version, cause }
+  } catch (error) {
+    return withUnreadableValue({ type: 'put', key, version, cause }, error)
   }
 }

@@ -1,5 +1,6 @@
 import { encodeValue, FrozenValues } from '../engine/stored-entry.ts'
 import { setProperty } from '../term/decoder.ts'
+import { recordMeta } from '../term/ecto-records.ts'
 import type { Term, TermOptions } from '../term/index.ts'
 
 /** A value as readers of the store see it. */
@@ -116,8 +117,8 @@ export class ValueNormalizer {
   }
 }
 
-/** Excludes subclasses such as tuples, and objects that `toJSON` would replace. */
+/** Excludes subclasses such as tuples, Ecto records, and objects that `toJSON` would replace. */
 function isExactly(value: unknown, type: ArrayConstructor | ObjectConstructor): boolean {
   if (typeof value !== 'object' || value === null) return false
-  return Object.getPrototypeOf(value) === type.prototype && !('toJSON' in value)
+  return Object.getPrototypeOf(value) === type.prototype && !('toJSON' in value) && recordMeta(value) === undefined
 }

@@ -5,6 +5,7 @@ import { type AtomRefs, Encoder } from '../term/encoder.ts'
 import { EncodeError } from '../term/errors.ts'
 import { type Atom, isTuple, Pid, type Reference, type Term, tuple } from '../term/index.ts'
 import * as tag from '../term/tags.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { Writer } from '../term/writer.ts'
 import { type AtomBudget, NoAtomCache, OutgoingAtomCache } from './atom-cache.ts'
 import type { Carrier } from './carrier.ts'
@@ -21,6 +22,7 @@ export interface LinkSenderOptions {
   readonly limits: Limits
   /** Whether keys of plain objects are sent as binaries. */
   readonly stringKeys: boolean
+  readonly types?: TypeRegistry | undefined
   /** Limits the atoms introduced to a BEAM peer. Undefined for a Tsunagi peer. */
   readonly budget: AtomBudget | undefined
   /** Called when the queue has fallen to half of the high-water mark after a send returned false. */
@@ -387,6 +389,7 @@ export class LinkSender {
       markBytes: this.#isForTsunagi,
       nativeRecords,
     })
+    writer.types = this.#options.types
     writer.maxMessageBytes = this.#maxMessageBytes
     if ((this.#flags & BEAM_NODE_FLAGS) !== BEAM_NODE_FLAGS) writer.marks = 'none'
     return writer

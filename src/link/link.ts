@@ -130,6 +130,7 @@ export class Link {
       flags: this.flags,
       limits,
       stringKeys: options.stringKeys,
+      types: this.#decoder.types,
       budget: options.ours ? undefined : new AtomBudget(limits),
       onDrained: () => {
         if (!this.#down) options.onDrained()

@@ -4,6 +4,7 @@ import { EncodeError } from '../term/errors.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { toOutgoingTerm } from '../term/json-values.ts'
 import { type Sendable, type Term, type Tuple, tuple } from '../term/term.ts'
+import { typesOf } from '../term/type-registry.ts'
 import { findReplyAlias, plainAlias } from './gen.ts'
 import type { LocalProcess } from './local-process.ts'
 import { failRemoteCall, removeRequestMonitor } from './monitors.ts'
@@ -62,7 +63,7 @@ export class From {
    */
   refuse(value: Term, error: unknown): boolean {
     try {
-      encodeTerm(value, { ...this.#server.valueOptions, forTsunagi: true })
+      encodeTerm(value, { ...this.#server.valueOptions, forTsunagi: true }, typesOf(this.#server.table.terms))
     } catch {
       return false
     }

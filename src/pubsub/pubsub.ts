@@ -7,6 +7,8 @@ import type { LocalNode } from '../kernel/local-node.ts'
 import { checkSchema, type StandardSchemaV1 } from '../kernel/rpc/schema.ts'
 import { type Atom, atom, isAtom, Pid, type Sendable, type Term } from '../term/index.ts'
 import { fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
+import { findTypeFailure } from '../term/opaque-value.ts'
+import { typesOf } from '../term/type-registry.ts'
 import { checkBroadcast, makeBroadcast } from './channel-broadcast.ts'
 import { PHOENIX_CHANNEL } from './delivery.ts'
 import type {
@@ -457,7 +459,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     if (counts !== undefined && (counts.size < MAX_COUNTED_TOPICS || counts.has(topic))) {
       counts.set(topic, (counts.get(topic) ?? 0) + 1)
     }
-    if (retained !== undefined) this.#retained?.put(topic, retained, message, stringKeys)
+    if (retained !== undefined) this.#retained?.put(topic, retained, message, stringKeys, typesOf(this.#options.terms))
     this.#deliverLocally(outgoing, except)
     return belowHighWater
   }
@@ -472,6 +474,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     this.#received++
     const { topic, node, dispatcher, retained, bytes, as } = incoming
     const except = retained === undefined ? undefined : this.#replay?.learn(topic, retained, as)
+    if (this.#dropIfUnrestored(incoming)) return
     const message = fromIncomingTerm(incoming.message, this.#options.terms)
     this.#local.deliver({ topic, message, node, replayed: false }, dispatcher, except, bytes, as)
   }
@@ -479,8 +482,15 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   #restored(topic: string, stamp: RetainedStamp, message: Term): boolean {
     const dispatch = this.#closed ? undefined : this.#replay?.restore(topic, stamp, message)
     if (dispatch === undefined) return false
-    if (dispatch.delivery.message !== undefined) this.#local.dispatch(dispatch)
+    if (dispatch.delivery.message !== undefined && !this.#dropIfUnrestored(dispatch.delivery))
+      this.#local.dispatch(dispatch)
     return true
+  }
+
+  #dropIfUnrestored({ topic, message }: Pick<Incoming, 'topic' | 'message'>): boolean {
+    const error = findTypeFailure(message)
+    if (error !== undefined && this.#subscribers.has(topic)) this.#reports.lost('undecodable', 1, { topic, error })
+    return error !== undefined
   }
 
   #assertOpen(): void {

@@ -1,5 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import { DecodeError, type DecodeOptions, type Term } from '../term/index.ts'
+import { findTypeFailure } from '../term/opaque-value.ts'
+import { typesOf } from '../term/type-registry.ts'
 import { type DecodeAs, type Delivery, LOSSLESS, tryDecode } from './delivery.ts'
 import { Dispatch, type ExcludeFilter } from './local-delivery.ts'
 import { matcher } from './pattern.ts'
@@ -40,7 +42,7 @@ export class Replay {
   learn(topic: string, stamp: RetainedStamp, as: DecodeAs): ExcludeFilter | undefined {
     const known = this.#values.get(topic)?.stamp
     if (known?.time === stamp.time && known.node === stamp.node) return ({ replay }) => replay
-    if (this.#values.isNews(topic, stamp)) this.#values.put(topic, stamp, as(LOSSLESS))
+    if (this.#values.isNews(topic, stamp)) this.#values.put(topic, stamp, as(LOSSLESS), false, typesOf(this.#terms))
     return undefined
   }
 
@@ -51,11 +53,13 @@ export class Replay {
    * @returns its dispatch to subscriptions with `replay`; undefined if the known value is newer
    */
   restore(topic: string, stamp: RetainedStamp, message: Term): Dispatch | undefined {
-    if (!this.#values.put(topic, stamp, message)) return undefined
+    if (!this.#values.put(topic, stamp, message, false, typesOf(this.#terms))) return undefined
     const kept = this.#values.get(topic)
     if (kept === undefined) return undefined
     const as: DecodeAs = (terms) => decodeRetained(kept, terms)
-    const delivery: Delivery = { topic, message: as(this.#terms), node: stamp.node, replayed: true }
+    // The caller drops a message whose types this node cannot restore.
+    const decoded = findTypeFailure(message) === undefined ? as(this.#terms) : message
+    const delivery: Delivery = { topic, message: decoded, node: stamp.node, replayed: true }
     return new Dispatch(delivery, kept.encoded.bytes.length, as, ({ replay }) => !replay)
   }
 

@@ -2,6 +2,7 @@ import { wallClock } from '../base/timers.ts'
 import { encodeTerm } from '../term/encode.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { type DecodeOptions, decode, type Term } from '../term/index.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 
 /** Orders the retained values of a topic: by `time`, then by `node`. The greatest one is kept. */
 export interface RetainedStamp {
@@ -75,9 +76,9 @@ export class RetainedValues {
    * @returns false if the known value is newer
    * @throws EncodeError
    */
-  put(topic: string, stamp: RetainedStamp, message: Term, stringKeys = false): boolean {
+  put(topic: string, stamp: RetainedStamp, message: Term, stringKeys = false, types?: TypeRegistry): boolean {
     if (!this.isNews(topic, stamp)) return false
-    const encoded = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true })
+    const encoded = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true }, types)
     const weight = storedBytes(topic, encoded)
     this.#latest = Math.max(this.#latest, stamp.time)
     this.#delete(topic)

@@ -4,8 +4,10 @@ import { warnAboutUnknownOptions } from '../base/options.ts'
 import { Decoder } from './decoder.ts'
 import { DecodeError } from './errors.ts'
 import { fromIncomingTerm } from './json-values.ts'
+import { checkRestored } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
 import { type DecodeOptions, TERM_OPTIONS, type Term } from './term.ts'
+import { typesOf } from './type-registry.ts'
 
 /** Options of {@link decode}. */
 export interface ExternalDecodeOptions extends DecodeOptions {
@@ -15,7 +17,6 @@ export interface ExternalDecodeOptions extends DecodeOptions {
 
 const KNOWN_OPTIONS = [...TERM_OPTIONS, 'limits']
 
-/** One decoder is enough, because decoding runs no user code that could call `decode` again. */
 const sharedDecoder = new Decoder()
 const EMPTY_BUFFER = Buffer.alloc(0)
 
@@ -34,8 +35,9 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   if (input[0] !== VERSION)
     throw new DecodeError(`expected the version byte ${VERSION}, got ${input[0] ?? 'nothing'}`, 0)
 
+  // The shared decoder is in use if a registered type's `decode` has called this function.
   let decoder = sharedDecoder
-  if (options.limits === undefined) decoder.configure(options)
+  if (options.limits === undefined && decoder.end === 0) decoder.configure(options)
   else decoder = new Decoder(options, { ...defaultLimits, ...options.limits })
   if (input[1] === COMPRESSED) {
     const inflated = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes)
@@ -45,12 +47,14 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   }
 
   try {
+    decoder.types = typesOf(options)
     const term = decoder.read()
     if (decoder.position !== decoder.end) throw decoder.fail('bytes are left over after the term')
-    return fromIncomingTerm(term, options)
+    return fromIncomingTerm(checkRestored(term), options)
   } finally {
     // Releases the input.
     decoder.reset(EMPTY_BUFFER, 0, 0)
+    decoder.types = undefined
   }
 }
 

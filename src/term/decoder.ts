@@ -1,9 +1,11 @@
 import { asBuffer } from '../base/layout.ts'
 import { defaultLimits, type Limits } from '../base/limits.ts'
 import { type Atom, AtomClass, atom, atomFromUtf8, atomName } from './atom.ts'
+import { restoreRecord } from './ecto-records.ts'
 import { DecodeError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { fromStruct, MARK_KEY, MARK_VALUE, nonFiniteNumber, UnmarkedMaps } from './js-values.ts'
+import { text as fieldText, fromStruct, MARK_KEY, MARK_VALUE, nonFiniteNumber, UnmarkedMaps } from './js-values.ts'
+import { OpaqueValue } from './opaque-value.ts'
 import * as tag from './tags.ts'
 import {
   Bitstring,
@@ -16,6 +18,7 @@ import {
   type Term,
   Tuple,
 } from './term.ts'
+import { type TypeRegistry, typesOf } from './type-registry.ts'
 import { readUtf8 } from './utf8.ts'
 
 const float = new DataView(new ArrayBuffer(8))
@@ -34,6 +37,8 @@ const PROTO_KEY = atom('__proto__')
 /** Fields of marked maps that are decoded the same way whatever the options. */
 const SET_MEMBERS_FIELD = atom('map')
 const BYTES_FIELD = atom('bytes')
+const TYPE_FIELD = atom('__type__')
+const VALUE_FIELD = atom('value')
 
 /** Reads terms from a buffer. Each link has one. Every method leaves `position` after the bytes it read. */
 export class Decoder {
@@ -50,6 +55,8 @@ export class Decoder {
    * nothing else uses the input.
    */
   zeroCopy = false
+  /** The registered types of the node that is decoding. Without them, registered values stay opaque. */
+  types: TypeRegistry | undefined
 
   #binaries: DecodeOptions['binaries'] = 'auto'
   #maps: 'auto' | 'object' | 'map' = 'auto'
@@ -61,6 +68,7 @@ export class Decoder {
   constructor(options: DecodeOptions = {}, limits: Pick<Limits, 'termDepth' | 'termCount'> = defaultLimits) {
     this.#maxDepth = limits.termDepth
     this.#maxCount = limits.termCount
+    this.types = typesOf(options)
     this.configure(options)
   }
 
@@ -289,7 +297,13 @@ export class Decoder {
       const pairs = this.u32()
       if (isTwice && this.#maps === 'object') return this.#map(pairs, depth)
       this.#checkCount(pairs, 2, depth)
+      // Version 0.4.0 with `maps: 'map'` has read a value of an unknown type, and written it back.
+      if (isTwice && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth)
       return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth)
+    }
+    if (isTwice && kind === tag.LIST && bytes[position + 10] === tag.MAP && bytes.readUInt32BE(position + 6) === 0) {
+      this.skip(5)
+      return restoreRecord(Object(this.#map(this.u32(), depth))) as Term
     }
     if (kind === tag.BINARY && this.#binaries !== 'string') {
       const length = this.u32()
@@ -312,6 +326,10 @@ export class Decoder {
     for (let i = 0; i < pairs; i++) {
       const key = this.#term(depth + 1)
       if (fields.has(key)) throw this.fail('a map has the same key twice')
+
+      const isPayload = i === pairs - 1 && (key === BYTES_FIELD || key === VALUE_FIELD)
+      const type = isPayload ? fieldText(fields.get(TYPE_FIELD)) : undefined
+      if (type !== undefined) return this.#registered(type, key === BYTES_FIELD, depth + 1)
       fields.set(key, this.#structField(key, depth + 1))
     }
 
@@ -323,6 +341,34 @@ export class Decoder {
     }
     const value = fromStruct(struct, (parts) => this.#countParts(parts)) as Term
     return value ?? (this.#maps === 'map' ? fields : struct)
+  }
+
+  /** Reads the last field of a registered value, with the default options; see `type-registry.ts`. */
+  #registered(type: string, isInBinary: boolean, depth: number): Term {
+    const end = isInBinary ? this.#enterBinary() : undefined
+    const binaries = this.#binaries
+    const maps = this.#maps
+    const exactFloats = this.#exactFloats
+    this.configure({})
+    try {
+      const encoded = this.#term(depth)
+      if (end !== undefined && this.position !== end) throw this.fail('a registered value does not match its size')
+      return (this.types === undefined ? new OpaqueValue(type, encoded) : this.types.decode(type, encoded)) as Term
+    } finally {
+      this.#binaries = binaries
+      this.#maps = maps
+      this.#exactFloats = exactFloats
+    }
+  }
+
+  /** Skips the header of a binary, in any form that an encoder gives to bytes. Returns where its contents end. */
+  #enterBinary(): number {
+    let kind = this.u8()
+    while (kind === tag.LIST && this.u32() === 0) kind = this.u8()
+    if (kind !== tag.BINARY && kind !== tag.BIT_BINARY) throw this.fail('a registered value has no bytes')
+    const length = this.u32()
+    if (kind === tag.BIT_BINARY) this.skip(1)
+    return this.position + length
   }
 
   #structField(key: Term, depth: number): Term {

@@ -5,8 +5,10 @@ import type { Atom } from './atom.ts'
 import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
 import { EncodeError } from './errors.ts'
 import { toOutgoingTerm } from './json-values.ts'
+import { OpaqueValue } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
 import { type EncodeOptions, ImproperList, type Sendable, TERM_OPTIONS, type Term } from './term.ts'
+import type { TypeRegistry } from './type-registry.ts'
 import { Writer } from './writer.ts'
 
 /** Options of {@link encode}. */
@@ -52,6 +54,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   writer.bytes.copy(bytes, 0, 0, writer.position)
   writer.reset()
   encoder.refs = undefined
+  encoder.types = undefined
   encoder.marks = 'all'
   encoder.markBytes = false
   encoder.forBeam = false
@@ -109,7 +112,7 @@ export interface EncodedTermOptions extends EncodeOptions {
  * @throws EncodeError (`ERR_ENCODE`) with the path to the value that cannot be encoded, or that a BEAM node cannot
  *   hold.
  */
-export function encodeTerm(value: Term, options: EncodedTermOptions = {}): EncodedTerm {
+export function encodeTerm(value: Term, options: EncodedTermOptions = {}, registry?: TypeRegistry): EncodedTerm {
   const term = toOutgoingTerm(value, options)
   const context = acquireContext()
   const { encoder } = context
@@ -117,6 +120,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}): Encod
   const refs = forTsunagi ? undefined : new AtomList()
 
   encoder.refs = refs
+  encoder.types = registry
   encoder.stringKeys = options.keys === 'strings'
   encoder.markBytes = forTsunagi
   encoder.forBeam = !forTsunagi
@@ -163,6 +167,7 @@ export function withErrorPath(term: unknown, error: unknown, by: Encoder): unkno
 
   const probe = createContext()
   probe.encoder.stringKeys = by.stringKeys
+  probe.encoder.types = by.types
   probe.encoder.forBeam = by.forBeam
   probe.encoder.nativeRecords = by.nativeRecords
   return new EncodeError(error.message, locate(term, '', 0, probe))
@@ -180,7 +185,7 @@ function locate(value: unknown, path: string, depth: number, probe: EncodeContex
     if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path
   }
 
-  for (const [step, child] of children(value)) {
+  for (const [step, child] of children(probe.encoder.types?.encode(value) ?? value)) {
     const found = locate(child, path + step, depth + 1, probe)
     if (found !== undefined) return found
   }
@@ -200,7 +205,7 @@ function* children(value: object): Iterable<[string, unknown]> {
       yield [typeof key === 'string' ? `.get(${JSON.stringify(key)})` : ` (value ${i})`, element]
       i++
     }
-  } else if (value instanceof ExactValue) {
+  } else if (value instanceof ExactValue || value instanceof OpaqueValue) {
     yield ['', value.value]
   } else if (types.isSet(value)) {
     let i = 0

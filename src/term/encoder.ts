@@ -1,13 +1,31 @@
 import { types } from 'node:util'
 import { type Atom, AtomClass, atom, isAtom } from './atom.ts'
-import { beamKey } from './equal.ts'
+import { ORIGIN, recordLabel, recordMeta, seenRecords } from './ecto-records.ts'
 import { EncodeError, MAX_ENCODE_DEPTH, tooDeep } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { MARK_KEY, MARK_VALUE, nonFiniteAtom, type Struct, toStruct, UnmarkedMaps } from './js-values.ts'
-import { distinct, distinctSetStruct, duplicateKey, hasOnlyAtomKeys, hasOtherEncoding, keyAtom } from './map-keys.ts'
+import {
+  MARK_KEY,
+  MARK_VALUE,
+  nonFiniteAtom,
+  registeredStruct,
+  type Struct,
+  toStruct,
+  UnmarkedMaps,
+} from './js-values.ts'
+import {
+  distinct,
+  distinctSetStruct,
+  duplicateKey,
+  hasOnlyAtomKeys,
+  hasOtherEncoding,
+  keyAtom,
+  mapKey,
+} from './map-keys.ts'
+import { OpaqueValue } from './opaque-value.ts'
 import * as tag from './tags.ts'
 import { Bitstring, ExternalFun, Float, Fun, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
 import { brandClass, isBytes, isMap, isPlainObject } from './type-guards.ts'
+import type { TypeRegistry } from './type-registry.ts'
 import type { Writer } from './writer.ts'
 
 /** The atom references of a message, which let a term contain an index instead of the atom's text. */
@@ -29,6 +47,9 @@ const TRUE = atom('true')
 const FALSE = atom('false')
 const NIL_ATOM = atom('nil')
 const UNDEFINED = atom('undefined')
+
+/** Makes version 0.4.0 treat a registered value as a struct, whose keys stay atoms. */
+const REGISTERED = atom('registered')
 
 const hasOwn = Object.prototype.hasOwnProperty
 
@@ -54,6 +75,8 @@ export class Encoder {
   forBeam = false
   /** The receiver supports native records, as OTP 29 does. Only relevant with `forBeam`. */
   nativeRecords = false
+  /** The registered types of the node that is encoding. */
+  types: TypeRegistry | undefined
   /** Set while the contents of an {@link ExactValue} are written. */
   #isExact = false
   #marksWritten = 0
@@ -286,6 +309,10 @@ export class Encoder {
     if (value instanceof ExactValue) return this.#exact(value, depth)
     if (value instanceof EncodedTerm) return this.#encoded(value)
     if (value instanceof Reference) return this.reference(value)
+
+    const registered = value instanceof OpaqueValue ? value : this.types?.encode(value)
+    if (registered !== undefined) return this.#registered(registered, value, depth)
+
     if (isMap(value)) return this.#map(value, depth)
     if (value instanceof Tuple) return this.#tuple(value, depth)
     if (Array.isArray(value)) return this.#list(value, depth)
@@ -317,9 +344,39 @@ export class Encoder {
     if (value instanceof NativeRecord) return this.#record(value, depth)
     if (isAtom(value)) return this.atom(atom(value.name))
 
-    const struct = types.isSet(value) ? distinctSetStruct(value) : toStruct(value)
+    const struct = types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value)
     if (struct !== undefined) return this.#struct(struct, depth)
     throw new EncodeError(`an instance of ${value.constructor?.name ?? 'an unknown class'} has no Erlang form`)
+  }
+
+  /** See `type-registry.ts`. The node's options do not apply, so that `decode` gets what `encode` returned. */
+  #registered(registered: OpaqueValue, original: object, depth: number): void {
+    const value = new ExactValue(registered.value)
+    if (!this.markBytes) return this.#struct({ ...registeredStruct(registered, original), value }, depth)
+
+    // The last field is an empty binary, which grows to hold the value.
+    const { out, refs } = this
+    this.#struct({ __struct__: REGISTERED, __type__: registered.type, bytes: '' }, depth)
+    const at = out.position - out.start
+    this.refs = undefined
+    try {
+      this.#exact(value, depth + 1)
+    } finally {
+      this.refs = refs
+    }
+    out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at - 4)
+  }
+
+  /** See `ecto-records.ts`. Returns false if the value is not such a record, or the receiver has no use for its label. */
+  #ectoRecord(value: object, depth: number): boolean {
+    const meta = this.markBytes ? recordMeta(value) : undefined
+    if (meta === undefined) return false
+
+    const label = recordLabel(meta)
+    this.#mark(3)
+    if (isMap(value)) this.#pairs(new Map([[label, undefined], ...value]), depth)
+    else this.#plain({ [label.name]: undefined, ...value, [ORIGIN]: undefined }, depth)
+    return true
   }
 
   #bytes(value: Uint8Array, keepsBuffer = Buffer.isBuffer(value)): void {
@@ -379,6 +436,7 @@ export class Encoder {
 
   /** MAP_EXT with atom keys (or binaries with `keys: 'strings'`, unless the object is an Elixir struct). */
   #plain(value: object, depth: number): void {
+    if (seenRecords.any && this.#ectoRecord(value, depth)) return
     if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const out = this.out
     const at = out.position - out.start
@@ -410,6 +468,7 @@ export class Encoder {
 
   /** A map whose keys are all atoms is decoded as an object, unless it is marked. */
   #map(value: ReadonlyMap<unknown, unknown>, depth: number): void {
+    if (this.#ectoRecord(value, depth)) return
     const needsMark = hasOnlyAtomKeys(value) && (this.#isExact || (this.marks === 'all' && !UnmarkedMaps.has(value)))
     if (needsMark) this.#mark(2)
     this.#pairs(value, depth)
@@ -428,7 +487,7 @@ export class Encoder {
       hasMarkedKey ||= this.#marksWritten !== marksWritten
       if (seen !== undefined) {
         const asWritten = !this.forBeam || (Array.isArray(key) && !hasOtherEncoding(key))
-        const same = asWritten ? out.bytes.toString('latin1', out.start + from, out.position) : beamKey(key as Term)
+        const same = asWritten ? out.bytes.toString('latin1', out.start + from, out.position) : mapKey(key, this.types)
         if (seen.has(same)) throw duplicateKey(this.forBeam)
         seen.add(same)
       }
@@ -436,7 +495,7 @@ export class Encoder {
     }
 
     // Keys that differ only in a wire mark are equal for nodes that ignore the mark.
-    if (hasMarkedKey && distinct(value.keys()).length < value.size) throw duplicateKey(this.forBeam)
+    if (hasMarkedKey && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam)
   }
 
   /** NEW_PID_EXT: node, id u32, serial u32, creation u32. */

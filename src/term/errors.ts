@@ -1,13 +1,13 @@
 import { TsunagiError } from '../base/errors.ts'
 
-/** Bytes that are not a valid term, or exceed a limit. `code` is `ERR_DECODE`. */
+/** Bytes that are not a valid term, exceed a limit, or hold a type that cannot be restored. `code` is `ERR_DECODE`. */
 export class DecodeError extends TsunagiError {
-  /** The position in the input, in bytes. */
+  /** The position in the input, in bytes. 0 if a registered type is at fault. */
   readonly offset: number
 
-  constructor(message: string, offset: number) {
-    super('ERR_DECODE', `${message} (at byte ${offset})`)
-    this.offset = offset
+  constructor(message: string, offset?: number) {
+    super('ERR_DECODE', offset === undefined ? message : `${message} (at byte ${offset})`)
+    this.offset = offset ?? 0
   }
 
   static {

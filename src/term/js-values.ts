@@ -3,7 +3,7 @@
 //   Date               %DateTime{}
 //   Set                %MapSet{}
 //   URL                %URI{}
-//   Error              %RuntimeError{}, with `name`, `code` and `cause` if the error has them
+//   Error              %RuntimeError{}, with `name`, `code`, `cause` and `errors` if the error has them
 //   NaN, ±Infinity     :nan, :infinity, :neg_infinity
 //   RegExp             %{type: "RegExp", source: _, flags: _}
 //   typed array        %{type: "Float32Array", bytes: _}
@@ -18,6 +18,8 @@
 import { types } from 'node:util'
 import { asBuffer } from '../base/layout.ts'
 import { type Atom, atom } from './atom.ts'
+import { aggregatedErrors, createError, STANDARD_ERRORS } from './error-values.ts'
+import type { OpaqueValue } from './opaque-value.ts'
 import { isTuple, type Term, tuple } from './term.ts'
 import { isBytes, isTermObject } from './type-guards.ts'
 
@@ -44,10 +46,6 @@ const DEFAULT_PORTS = new Map([
   ['ws:', 80],
   ['wss:', 443],
 ])
-
-const ERROR_CLASSES = new Map<string, ErrorConstructor>(
-  [Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError].map((Class) => [Class.name, Class]),
-)
 
 type ViewConstructor = { new (buffer: ArrayBuffer): ArrayBufferView; readonly BYTES_PER_ELEMENT?: number }
 
@@ -131,7 +129,7 @@ export function toStruct(value: object): Struct | undefined {
 
   if (types.isDate(value)) return dateStruct(value)
   if (types.isSet(value)) return setStruct(value)
-  if (value instanceof Error || types.isNativeError(value)) return errorStruct(value)
+  if (isError(value)) return errorStruct(value)
   if (types.isRegExp(value)) return { type: 'RegExp', source: value.source, flags: value.flags }
   if (types.isArrayBuffer(value)) return { type: 'ArrayBuffer', bytes: new Uint8Array(value) }
   if (!ArrayBuffer.isView(value)) return undefined
@@ -167,7 +165,9 @@ export function setStruct(members: Iterable<unknown>): Struct {
 }
 
 /** The stack and all other fields are omitted, because they can hold secrets. */
-function errorStruct({ name, message, code, cause }: Error & { readonly code?: unknown }): Struct {
+function errorStruct(error: Error & { readonly code?: unknown }): Struct {
+  const { name, message, code, cause } = error
+  const errors = aggregatedErrors(error)?.map((it) => (Object(it) !== it || isError(it) ? it : undefined))
   return {
     __struct__: RUNTIME_ERROR,
     __exception__: true,
@@ -175,7 +175,20 @@ function errorStruct({ name, message, code, cause }: Error & { readonly code?: u
     ...(typeof name === 'string' && name !== 'Error' && { name }),
     ...((typeof code === 'string' || typeof code === 'number') && { code }),
     ...(cause !== undefined && { cause }),
+    ...(errors !== undefined && { errors }),
+    ...(error instanceof DOMException && { class: 'DOMException' }),
   }
+}
+
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value)
+}
+
+/** The map that other nodes than Tsunagi see for a registered value; see `type-registry.ts`. */
+export function registeredStruct({ type, value }: OpaqueValue, original: object): Struct {
+  // Nested errors are in `value`. Writing them twice would take exponential time.
+  const { cause: _cause, errors: _errors, ...exception }: Struct = isError(original) ? errorStruct(original) : {}
+  return { ...exception, __type__: type, value }
 }
 
 /** Builds what `URI.parse/1` returns. Splits `href`, because `URL` cannot tell an empty part from a missing one. */
@@ -271,18 +284,13 @@ function toError(fields: Struct): Error | undefined {
   const message = text(fields.message)
   if (message === undefined) return undefined
 
-  // The decoder's stack frames would be misleading, and capturing them is slow.
-  const name = text(fields.name) ?? 'Error'
-  const Class = ERROR_CLASSES.get(name) ?? Error
-  const { stackTraceLimit } = Error
-  Reflect.set(Error, 'stackTraceLimit', undefined)
-  const error = new Class(message, fields.cause === undefined ? undefined : { cause: fields.cause })
-  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
-
-  if (name !== Class.name) Object.defineProperty(error, 'name', { value: name, writable: true, configurable: true })
-  error.stack = String(error)
+  const { cause, errors } = fields
+  const name = text(fields.name)
+  const className = errors === undefined ? name : 'AggregateError'
+  const Class =
+    text(fields.class) === 'DOMException' ? DOMException : STANDARD_ERRORS.find((it) => it.name === className)
   const code = typeof fields.code === 'number' ? fields.code : text(fields.code)
-  return code === undefined ? error : Object.assign(error, { code })
+  return createError(Class ?? Error, { name, message, code, cause, errors })
 }
 
 /** What parsing costs, in the parts of a term that could be decoded in the same time. */
@@ -320,7 +328,7 @@ function toView(type: string, bytes: Uint8Array): ArrayBuffer | ArrayBufferView 
 }
 
 /** Reads a string field, which arrives as bytes with `binaries: 'bytes'`. */
-function text(field: unknown): string | undefined {
+export function text(field: unknown): string | undefined {
   if (typeof field === 'string') return field
   return isBytes(field) ? asBuffer(field).toString('utf8') : undefined
 }

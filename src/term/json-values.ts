@@ -3,6 +3,7 @@ import { types } from 'node:util'
 import { asBuffer } from '../base/layout.ts'
 import { isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
+import { recordMeta, setRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
@@ -74,7 +75,8 @@ function convertObject(value: object, step: string, parent: PathNode | undefined
     const item = convert((value as Record<string, unknown>)[key], key, `.${key}`, current)
     if (item !== undefined) setProperty(result, key, item)
   }
-  return result
+  const meta = recordMeta(value)
+  return meta === undefined ? result : setRecordMeta(result, meta)
 }
 
 function hasToJSON(value: unknown): value is { toJSON(key: string): unknown } {
@@ -113,7 +115,7 @@ export function fromCallResult(call: () => Promise<Term>, options: Pick<DecodeOp
 }
 
 /** Applies `replace` to the objects inside lists, tuples, maps and sets. Only containers that change are copied. */
-function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
+export function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
 
   if (Array.isArray(value)) {

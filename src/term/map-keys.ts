@@ -5,7 +5,10 @@ import { beamKey } from './equal.ts'
 import { EncodeError, tooDeep } from './errors.ts'
 import { Pid } from './identifiers.ts'
 import { type Struct, setStruct } from './js-values.ts'
+import { replaceDeep } from './json-values.ts'
+import { OpaqueValue } from './opaque-value.ts'
 import type { Term } from './term.ts'
+import type { TypeRegistry } from './type-registry.ts'
 
 /**
  * The object keys of recent terms and their atoms, by their position in the term. Consecutive messages often have the
@@ -25,11 +28,23 @@ export function keyAtom(key: string, position: number): Atom {
   return recentKeyAtoms[slot] as Atom
 }
 
+/** Like `beamKey`, but compares registered values by their encoded form. */
+export function mapKey(value: unknown, types: TypeRegistry | undefined): unknown {
+  return beamKey((types?.isEmpty === false ? encodeRegistered(value, types) : value) as Term)
+}
+
+function encodeRegistered(value: unknown, types: TypeRegistry): unknown {
+  return replaceDeep(value, (part) => {
+    const encoded = part instanceof OpaqueValue ? part : types.encode(part)
+    return encoded === undefined ? part : { __type__: encoded.type, value: encodeRegistered(encoded.value, types) }
+  })
+}
+
 /** Removes the values that are the same Erlang term as another one. */
-export function distinct(values: Iterable<unknown>): unknown[] {
+export function distinct(values: Iterable<unknown>, types: TypeRegistry | undefined): unknown[] {
   const byKey = new Map<unknown, unknown>()
   try {
-    for (const value of values) byKey.set(beamKey(value as Term), value)
+    for (const value of values) byKey.set(mapKey(value, types), value)
   } catch (error) {
     throw hasCode(error, 'ERR_LIMIT') ? tooDeep() : error
   }
@@ -37,8 +52,8 @@ export function distinct(values: Iterable<unknown>): unknown[] {
 }
 
 /** A `Set` can hold several equal objects, but a `MapSet` cannot. Such a set also lists all of its members. */
-export function distinctSetStruct(set: ReadonlySet<unknown>): Struct {
-  const members = distinct(set)
+export function distinctSetStruct(set: ReadonlySet<unknown>, types: TypeRegistry | undefined): Struct {
+  const members = distinct(set, types)
   return members.length === set.size ? setStruct(set) : { ...setStruct(members), members: [...set] }
 }
 

@@ -16,6 +16,7 @@ import {
   Verbatim,
 } from './printer.ts'
 import { brandClass, isMap, isPlainObject } from './type-guards.ts'
+import { typesOf, withTypes } from './type-registry.ts'
 
 /** Any Erlang term, as JavaScript represents it. See `docs/data-types.md` for the mapping. */
 export type Term =
@@ -100,7 +101,7 @@ const checkValues = oneOf('terms', 'json')
 export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {}): Required<TermOptions> {
   const pick = <T>(value: T | undefined, fallback: T | undefined, builtIn: T): T =>
     value === undefined ? (fallback ?? builtIn) : value
-  return {
+  const resolved = {
     binaries: checkBinaries(pick(given.binaries, defaults.binaries, 'auto'), 'binaries'),
     maps: checkMaps(pick(given.maps, defaults.maps, 'auto'), 'maps'),
     floats: checkFloats(pick(given.floats, defaults.floats, 'number'), 'floats'),
@@ -108,6 +109,8 @@ export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {
     keys: checkKeys(pick(given.keys, defaults.keys, 'atoms'), 'keys'),
     values: checkValues(pick(given.values, defaults.values, 'terms'), 'values'),
   }
+  const types = typesOf(defaults)
+  return types === undefined ? resolved : withTypes(resolved, types)
 }
 
 /**
@@ -134,7 +137,7 @@ export function print(term: Term, options: PrintOptions = {}): string {
 /**
  * A value that can be sent or stored: a {@link Term}, a built-in such as a `Date`, `Set` or `Error`, or an object
  * typed by an `interface`, which TypeScript does not consider assignable to a map of terms. A value that contains a
- * function or an instance of another class is rejected with `ERR_ENCODE`.
+ * function or an instance of an unregistered class is rejected with `ERR_ENCODE`.
  */
 export type Sendable = Term | object
 

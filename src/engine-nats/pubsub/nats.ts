@@ -11,6 +11,7 @@ import type {
   Outgoing,
   ReadyOptions,
 } from '../../pubsub/engine.ts'
+import { typesOf } from '../../term/type-registry.ts'
 import {
   NatsClient,
   type NatsConnectionOptions,
@@ -115,7 +116,7 @@ class NatsEngine implements Engine {
     })
 
     const sender = this.#sender
-    this.#publisher = new NatsPublisher({ sender, node, subjects, outbox: this.#outbox })
+    this.#publisher = new NatsPublisher({ sender, node, subjects, outbox: this.#outbox, types: typesOf(context.terms) })
     this.#members = new NatsMembers({
       ...setup,
       context,

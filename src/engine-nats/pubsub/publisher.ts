@@ -7,6 +7,7 @@ import type { DropCause } from '../../pubsub/engine.ts'
 import { encodeTerm, withErrorPath } from '../../term/encode.ts'
 import { Encoder } from '../../term/encoder.ts'
 import type { Term } from '../../term/index.ts'
+import type { TypeRegistry } from '../../term/type-registry.ts'
 import { Writer } from '../../term/writer.ts'
 import { header, MESSAGES_KIND, type Subjects, stamp } from './packet.ts'
 
@@ -29,6 +30,7 @@ interface Route {
 
 /** Settings of a {@link NatsPublisher}. */
 export interface PublisherOptions {
+  readonly types?: TypeRegistry | undefined
   /** Identifies this engine instance. */
   readonly sender: number
   /** The node's name. */
@@ -66,6 +68,7 @@ export class NatsPublisher {
   constructor(options: PublisherOptions) {
     this.#options = options
     this.#encoder.markBytes = true
+    this.#encoder.types = options.types
     this.#plainHeader = header(MESSAGES_KIND, options.sender, options.node, undefined)
   }
 
@@ -117,7 +120,9 @@ export class NatsPublisher {
 
   #add(route: Route, topic: string, message: Term, stringKeys: boolean): void {
     // Encode first: a getter in the message may publish something itself and change the current packet.
-    const term = this.#encoding ? encodeReentrant(message, stringKeys) : this.#encode(message, stringKeys)
+    const term = this.#encoding
+      ? encodeReentrant(message, stringKeys, this.#options.types)
+      : this.#encode(message, stringKeys)
     const size = 4 + term.length
     const max = this.#options.outbox.maxBytes
     const same = this.#route === route && (!route.named || this.#topic === topic)
@@ -161,8 +166,8 @@ export class NatsPublisher {
 }
 
 /** Encodes into a separate buffer, for when a getter publishes a message while the scratch buffer is in use. */
-function encodeReentrant(message: Term, stringKeys: boolean): Buffer {
-  const { bytes } = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true })
+function encodeReentrant(message: Term, stringKeys: boolean, types: TypeRegistry | undefined): Buffer {
+  const { bytes } = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true }, types)
   return Buffer.concat([Uint8Array.of(TERM_VERSION), bytes])
 }
 

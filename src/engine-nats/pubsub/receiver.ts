@@ -31,7 +31,7 @@ export class NatsReceiver {
   constructor(options: NatsReceiverOptions) {
     const { host } = options.context
     this.#options = options
-    this.#decoder = new Decoder({}, host.serviceHost.limits)
+    this.#decoder = new Decoder(host.serviceHost.terms, host.serviceHost.limits)
     this.#directSubject = options.subjects.ofNode(host.name)
   }
 

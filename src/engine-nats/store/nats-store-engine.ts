@@ -27,7 +27,9 @@ import { StoreError } from '../../engine/store-error.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../engine/stored-entry.ts'
 import { defaultTimeout } from '../../engine/timeout.ts'
 import { Version } from '../../engine/version.ts'
+import { decode } from '../../term/decode.ts'
 import type { Term } from '../../term/index.ts'
+import { withTypes } from '../../term/type-registry.ts'
 import { Bucket, type BucketSetup, carryOverValue, type Slot } from './bucket.ts'
 import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bucket-record.ts'
 import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
@@ -369,7 +371,8 @@ export class NatsStoreEngine implements StoreEngine {
     if (previous?.version.equals(version) && Buffer.compare(previous.bytes, value.bytes) === 0) return previous
     const entry = this.entry(slot.key, value, version.sequence)
     try {
-      void entry.value
+      // A value is valid even if this node lacks one of its types.
+      decode(entry.bytes, withTypes(this.context.terms, undefined))
       return entry
     } catch {
       this.#dropped(slot.key)

@@ -4,6 +4,7 @@ import type { ConnectError } from '../../link/errors.ts'
 import { NOCONNECTION } from '../../process/exit-reason.ts'
 import type { RemoteSpawn, SpawnListener } from '../../process/remote-spawn.ts'
 import { type DecodeOptions, EncodeError, type Pid, type Term } from '../../term/index.ts'
+import { checkRestored } from '../../term/opaque-value.ts'
 import { noConnection, type Outcome, type RpcTarget, readErpcReply, refused, unwrapOutcome } from './outcome.ts'
 
 /** A pending request to another node. It settles once; later events are ignored. */
@@ -68,7 +69,7 @@ export class PendingResult extends PendingRequest<Term> {
 
   settle(outcome: Outcome): void {
     try {
-      this.resolve(unwrapOutcome(this.target, outcome))
+      this.resolve(checkRestored(unwrapOutcome(this.target, outcome)))
     } catch (error) {
       this.reject(error)
     }

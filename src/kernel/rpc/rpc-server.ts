@@ -7,6 +7,7 @@ import type { SpawnRelations } from '../../process/remote-spawn.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, ExternalFun, Fun, type Pid, type Term, type Tuple, tuple } from '../../term/index.ts'
 import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
+import { checkRestored } from '../../term/opaque-value.ts'
 import { isList } from '../../term/term.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
 import { EXPOSED_ARITIES, type ExceptionClass, type Outcome, thrownOutcome } from './outcome.ts'
@@ -129,6 +130,8 @@ export class RpcRunner implements NodeService {
       const result = await withoutContext(() => this.#invoke(application, found, running))
       return { kind: 'return', value: toOutgoingTerm(result, found.entry.terms ?? this.#core.options.terms) }
     } catch (thrown) {
+      const [module, name] = found.frame as Tuple
+      this.#core.options.exceptions.report(`${atomName(module)}.${atomName(name)}`, thrown)
       return thrownOutcome(thrown, [found.frame])
     } finally {
       this.#calls--
@@ -167,6 +170,7 @@ export class RpcRunner implements NodeService {
   #invoke({ caller, carrier }: Invocation, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
     const { processes, self } = this.#core
     const terms = entry.terms ?? this.#core.options.terms
+    checkRestored(args)
     const invoke = (): unknown => entry.call.apply(running, [...(fromIncomingTerm(args, terms) as readonly Term[])])
 
     if (!tracesIncoming(processes.tracer)) return invoke()

@@ -6,6 +6,7 @@ import type { PgScope } from '../../kernel/pg/pg-scope.ts'
 import type { ServiceHandler, ServiceProcess } from '../../process/service-process.ts'
 import { type Atom, atom, type DecodeOptions, type Pid, type Term } from '../../term/index.ts'
 import { phash2Binary } from '../../term/phash2.ts'
+import { typesOf } from '../../term/type-registry.ts'
 import type { Engine, EngineContext, EngineFactory, Outgoing, ReadyOptions } from '../engine.ts'
 import { shareScope, TsunagiExtension } from './extension.ts'
 import { FirstBroadcasts } from './first-broadcasts.ts'
@@ -130,7 +131,7 @@ export class EmbeddedPubSubEngine implements Engine {
       },
     )
 
-    const first = new FirstBroadcasts()
+    const first = new FirstBroadcasts(typesOf(this.#context.terms))
     this.#firstBroadcasts = first
     const stop = scope.whenKnown((node) => first.known(node))
     this.#peers.start()

@@ -1,6 +1,7 @@
 import { encodeTerm } from '../../term/encode.ts'
 import type { EncodedTerm } from '../../term/encoder.ts'
 import type { Atom } from '../../term/index.ts'
+import type { TypeRegistry } from '../../term/type-registry.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { Outgoing } from '../engine.ts'
 import { decodeRetained } from '../retained.ts'
@@ -26,6 +27,11 @@ export class FirstBroadcasts {
   #bytes = 0
   /** The nodes whose membership status is known. */
   readonly #known = new Set<Atom>()
+  readonly #types: TypeRegistry | undefined
+
+  constructor(types?: TypeRegistry) {
+    this.#types = types
+  }
 
   get isEmpty(): boolean {
     return this.#buffered.length === 0
@@ -34,7 +40,7 @@ export class FirstBroadcasts {
   add(outgoing: Outgoing, to?: Atom): void {
     if (this.#buffered.length >= MAX_MESSAGES || this.#bytes >= MAX_BYTES) return
     const keys = outgoing.stringKeys ? 'strings' : 'atoms'
-    const encoded = encodeTerm(outgoing.message, { keys, forTsunagi: true })
+    const encoded = encodeTerm(outgoing.message, { keys, forTsunagi: true }, this.#types)
     this.#buffered.push({ outgoing, encoded, to })
     this.#bytes += encoded.bytes.length
   }

@@ -6,6 +6,7 @@ import { queueMicrotask } from '../../base/timers.ts'
 import type { PgScope, PgScopeEvents } from '../../kernel/pg/pg-scope.ts'
 import { encodeTerm } from '../../term/encode.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, type Tuple } from '../../term/index.ts'
+import { type TypeRegistry, typesOf } from '../../term/type-registry.ts'
 import { PHOENIX_PUBSUB } from '../delivery.ts'
 import type { DropCause, DropDetail, EngineContext, Outgoing, PubSubHost } from '../engine.ts'
 import { forward, type GroupNames } from './messages.ts'
@@ -256,6 +257,7 @@ export class Sender {
     const forms = new EncodedForms(
       outgoing,
       peers.every(({ node }) => serviceHost.linkTo(node)?.nativeRecords !== false),
+      typesOf(this.#context.terms),
     )
 
     // Encode every form before sending any, so that an encoding error cannot cause a partial broadcast.
@@ -317,7 +319,11 @@ export class Sender {
       // The path in this error starts at the whole tuple. Encode the message alone to get the right path.
       if (hasCode(error, 'ERR_ENCODE')) {
         const isTsunagi = this.#context.host.serviceHost.isOurs(peer.node)
-        encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: isTsunagi })
+        encodeTerm(
+          message,
+          { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: isTsunagi },
+          typesOf(this.#context.terms),
+        )
       }
       throw error
     }
@@ -390,13 +396,15 @@ export class Sender {
 class EncodedForms {
   readonly #outgoing: Outgoing
   readonly #nativeRecords: boolean
+  readonly #types: TypeRegistry | undefined
   #beam: Tuple | undefined
   #tsunagi: Tuple | undefined
   /** The size of the encoded message. */
   bytes = 0
 
   /** @param nativeRecords whether all receiving nodes support native records */
-  constructor(outgoing: Outgoing, nativeRecords: boolean) {
+  constructor(outgoing: Outgoing, nativeRecords: boolean, types: TypeRegistry | undefined) {
+    this.#types = types
     this.#outgoing = outgoing
     this.#nativeRecords = nativeRecords
   }
@@ -417,7 +425,11 @@ class EncodedForms {
   #make(isTsunagi: boolean): Tuple {
     const { topic, message, dispatcher = PHOENIX_PUBSUB, stringKeys, retained } = this.#outgoing
     const keys = stringKeys ? 'strings' : 'atoms'
-    const encoded = encodeTerm(message, { keys, forTsunagi: isTsunagi, nativeRecords: this.#nativeRecords })
+    const encoded = encodeTerm(
+      message,
+      { keys, forTsunagi: isTsunagi, nativeRecords: this.#nativeRecords },
+      this.#types,
+    )
     this.bytes = encoded.bytes.length
     return forward(topic, encoded as unknown as Term, dispatcher, isTsunagi ? retained : undefined)
   }
