@@ -138,7 +138,8 @@ export class Roles {
     const { heartbeat, lease, members } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
     const isCurrent = (): boolean => core.features.isCurrent()
-    const isSessionExpiring = (): boolean => !core.features.session.isValid
+    // The loader can still change while a closed store hands over its data.
+    const isSessionExpiring = (): boolean => !core.closed && !core.features.session.isValid
     const now = (): number => core.clock.now()
     const client = `${self}#${randomUUID()}`
     const hasMembers = members !== undefined
