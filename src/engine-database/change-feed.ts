@@ -28,7 +28,10 @@ export class ChangeFeed {
   /** The version up to which the log has been applied. */
   cursor = 0
   /** Reads the log to its end. */
-  readonly poll = coalesce(() => this.#session.retry(() => this.#readLog()))
+  readonly poll = coalesce(() => {
+    this.#lastPoll = this.#session.retry(() => this.#readLog())
+    return this.#lastPoll
+  })
   readonly #session: Session
   readonly #reads: Reads
   readonly #reader: FrozenValues
@@ -37,6 +40,7 @@ export class ChangeFeed {
   readonly #permanent: readonly Mirror[]
   readonly #mirrors: Set<Mirror>
   readonly #watches = new Map<Subscription, RemoteWatchOptions['onGap']>()
+  #lastPoll: Promise<void> | undefined
   #isReporting = false
   #loadedPages = 0
 
@@ -77,6 +81,8 @@ export class ChangeFeed {
     const isLoading = (): boolean => mirrors.some(({ staging }) => staging !== undefined)
     do {
       if (isLoading()) await Promise.all(mirrors.map((mirror) => this.#loaded(mirror)))
+      // A poll that is already running often brings the commit, which saves a round trip.
+      if (this.cursor < version && Number.isFinite(version)) await this.#lastPoll?.catch(() => {})
       if (this.cursor < version) await this.poll()
     } while (isLoading())
   }
