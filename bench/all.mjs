@@ -14,6 +14,7 @@ const COMMANDS = {
   actors: 'node actors.mjs',
   'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
   'write-cost': 'node cost.mjs --only writes',
+  commits: 'node postgres-commits.mjs',
   servers: 'node server-engines.mjs',
   'consistent-reads': 'node consistent-reads.mjs --seconds 1',
   'large-store': 'node large-store.mjs',
