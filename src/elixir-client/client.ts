@@ -79,7 +79,7 @@ export function createClient<Client extends object = UntypedClient>(
     const declared = Object.hasOwn(specs, method) ? specs[method] : undefined
     const clauses = declared ?? spec(elixirName(method), new Array(values.length).fill(term))
     const { clause, args } = prepareCall([clauses].flat(), values)
-    await addDefaults(args, (struct) => rpc(struct, '__struct__', [], true))
+    await addDefaults(args, (struct, name, given) => rpc(struct, name, given, true))
 
     try {
       return decode(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), clause.result)

@@ -1,5 +1,6 @@
 // The two conversions, and how they choose a type where none was declared.
 import { types } from 'node:util'
+import { prefixedModule } from './record-meta.ts'
 import { describe } from '../base/errors.ts'
 import { isAtom } from '../term/atom.ts'
 import { EncodeError } from '../term/errors.ts'
@@ -10,7 +11,7 @@ import { changeset } from './changeset.ts'
 import { isArray, list, map, record, set, tuple } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
-import { object, range, struct } from './objects.ts'
+import { knownStruct, object, range, struct } from './objects.ts'
 import { findOrigin } from './origin.ts'
 import { json } from './params.ts'
 import { atom, number, string } from './scalars.ts'
@@ -142,6 +143,9 @@ export class ValueEncoder implements Encoding {
 
   /** A new value takes the type of the term that it replaces, if it fits: `'member'` in place of `:admin` is an atom. */
   #infer(value: unknown, replaced: Term): Type | undefined {
+    const module = isPlainObject(value) ? prefixedModule(value) : undefined
+    if (module !== undefined) return knownStruct(module)
+
     const previous = replaced === undefined ? undefined : inferFromTerm(replaced)
     return previous?.accepts(value) ? previous : inferFromValue(value)
   }

@@ -1,6 +1,7 @@
 // Elixir applies a struct's defaults at compile time, so a struct that arrives without a field is broken. Defaults can
 // be any term, such as Ecto's `__meta__`, and can change with a deploy, so they are read from the node when needed.
 import { getOrAdd } from '../base/maps.ts'
+import { type CallElixir, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
 import { EncodeError } from '../term/errors.ts'
 import { entries, type MapLike, type Term } from '../term/term.ts'
 import { isMap } from '../term/type-guards.ts'
@@ -9,11 +10,11 @@ import { structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>
 
-const builtInJavaScript = new WeakSet<object>()
+const builtInJavaScript = new WeakMap<object, MetaFields | undefined>()
 
-/** Marks a struct that may lack fields. */
-export function needsDefaults(struct: Struct): Term {
-  builtInJavaScript.add(struct)
+/** Marks a struct that may lack fields. `meta` says which Ecto record it is, if that is known. */
+export function needsDefaults(struct: Struct, meta?: MetaFields): Term {
+  builtInJavaScript.set(struct, meta)
   return struct
 }
 
@@ -27,19 +28,24 @@ function collect(term: Term, found: Map<string, Struct[]>): void {
 /**
  * Adds the missing fields to the marked structs in a term.
  *
- * @param fetchDefaults calls `__struct__/0` of a module
- * @throws EncodeError if a struct has a field that its module does not define
+ * @throws EncodeError if a struct has a field that its module does not define, or has lost its prefix
  */
-export async function addDefaults(term: Term, fetchDefaults: (module: string) => Promise<Term>): Promise<void> {
+export async function addDefaults(term: Term, call: CallElixir): Promise<void> {
   const found = new Map<string, Struct[]>()
   collect(term, found)
 
   const complete = async ([module, structs]: [string, Struct[]]): Promise<void> => {
-    const defaults = new Map(entries((await fetchDefaults(module)) as MapLike))
+    const defaults = new Map(entries((await call(module, '__struct__', [])) as MapLike))
+    const withoutOrigin = structs.filter((struct) => builtInJavaScript.get(struct) === undefined)
+    await rejectLostPrefixes(withoutOrigin, defaults, call)
+
     for (const struct of structs) {
       const unknown = [...struct.keys()].find((key) => !defaults.has(key))
       if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
       for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
+
+      const meta = builtInJavaScript.get(struct)
+      if (meta !== undefined) putMeta(struct, meta)
     }
   }
   await Promise.all(Array.from(found, complete))

@@ -1,5 +1,6 @@
 // Structs, keyword lists and maps with atom keys. All three are objects with camelCase properties.
 import { getOrAdd } from '../base/maps.ts'
+import { copiedMeta, prefixedModule } from './record-meta.ts'
 import { atom, atomName } from '../term/atom.ts'
 import { isList, isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 import { isPlainObject } from '../term/type-guards.ts'
@@ -141,6 +142,7 @@ export interface StructOptions {
  * such as in the result of a function without a spec, or inside an exception.
  */
 const redactedFields = new Map<string, Set<string>>()
+const declaredStructs = new Map<string, Type>()
 
 /**
  * The fields that JavaScript can see and change. The others select a struct's module and its table, so
@@ -167,7 +169,8 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
 
   const type: Type = defineType<Readonly<Record<string, unknown>>, Term>({
     expected: `a %${moduleAlias(module)}{}`,
-    accepts: (value) => isPlainObject(value) && (structModule(findOrigin(value)?.term) ?? module) === module,
+    accepts: (value) =>
+      isPlainObject(value) && (structModule(findOrigin(value)?.term) ?? prefixedModule(value) ?? module) === module,
     matches: (term) => structModule(term) === module && atomFields(term) !== undefined,
     encode(value, encoding, original) {
       const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
@@ -176,7 +179,9 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
       const given = converter.encode(properties, encoding, before)
 
       // A new object must not inherit the fields of the struct that it replaces.
-      if (structName(value) === undefined) return needsDefaults(atomMap([...given, ['__struct__', atom(module)]]))
+      if (structName(value) === undefined) {
+        return needsDefaults(atomMap([...given, ['__struct__', atom(module)]]), copiedMeta(value, module))
+      }
 
       const unknown = [...given.keys()].find((key) => !before.has(key))
       if (unknown !== undefined) throw encoding.error(`%${moduleAlias(module)}{} has no field ${unknown}`)
@@ -190,7 +195,13 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
     },
     fields: () => fields,
   })
+  if (fields !== undefined) declaredStructs.set(module, type)
   return type
+}
+
+/** The type for a struct in a place without a declared type: the module's latest declaration, if there is one. */
+export function knownStruct(name: string): Type {
+  return declaredStructs.get(moduleAtomText(name)) ?? struct(name)
 }
 
 /** `first..last//step`. */

@@ -1,6 +1,8 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
+import { readMeta } from './record-meta.ts'
+import { noteRecord, ORIGIN, type RecordMeta } from '../term/ecto-records.ts'
 import type { Term } from '../term/term.ts'
 import { moduleAlias } from './names.ts'
 import { structModule } from './terms.ts'
@@ -10,8 +12,10 @@ import type { Type } from './type.ts'
 export class Origin {
   readonly #term: Term
   readonly #type: Type
+  readonly #meta: RecordMeta | undefined
 
-  constructor(term: Term, type: Type) {
+  constructor(term: Term, type: Type, meta?: RecordMeta) {
+    this.#meta = meta
     this.#term = term
     this.#type = type
   }
@@ -24,12 +28,16 @@ export class Origin {
     return this.#type
   }
 
+  /** The part of an Ecto struct's origin that its copies keep. */
+  get meta(): RecordMeta | undefined {
+    return this.#meta
+  }
+
   [inspect.custom](): string {
     return `%${moduleAlias(structModule(this.#term) ?? '')}{}`
   }
 }
 
-const ORIGIN = Symbol('elixir')
 const origins = new WeakMap<object, Origin>()
 
 /** Records the origin of a value without changing the value. A copy of the value has no origin. */
@@ -40,12 +48,15 @@ export function remember<Value extends object>(value: Value, term: Term, type: T
 
 /** Records the origin of a struct in a symbol property, which survives `{ ...struct }` but not `JSON.stringify`. */
 export function rememberStruct<Value extends object>(value: Value, term: Term, type: Type): Value {
-  return Object.assign(value, { [ORIGIN]: new Origin(term, type) })
+  const meta = readMeta(term)
+  if (meta !== undefined) noteRecord(meta)
+  return Object.assign(value, { [ORIGIN]: new Origin(term, type, meta) })
 }
 
 export function findOrigin(value: unknown): Origin | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  return (value as { [ORIGIN]?: Origin })[ORIGIN] ?? origins.get(value)
+  const origin = (value as { [ORIGIN]?: unknown })[ORIGIN]
+  return origin instanceof Origin ? origin : origins.get(value)
 }
 
 /**

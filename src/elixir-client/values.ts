@@ -1,6 +1,10 @@
 // Shorthands for the terms that a JavaScript value alone does not determine. They work in a client's calls, in
 // `node.rpc` and in messages.
-import { oneOf } from '../base/options.ts'
+import { oneOf, rejectUnknownOptions, string } from '../base/options.ts'
+import { copiedMeta } from './record-meta.ts'
+import { moduleAtomText } from './names.ts'
+import { knownStruct } from './objects.ts'
+import { needsDefaults } from './defaults.ts'
 import type { Term } from '../term/term.ts'
 import type { Precision } from './calendar.ts'
 import { toElixir } from './convert.ts'
@@ -62,7 +66,14 @@ export function uri(value: string | URL): Term {
 /**
  * A struct: `struct('MyApp.Order', { id: 7 })`. A client adds the defaults of missing fields. Anywhere else, you must
  * include every field.
+ *
+ * @param meta `prefix` makes a client set the prefix of an Ecto struct, like `Ecto.put_meta/2`
  */
-export function struct(module: string, fields: object = {}): Term {
-  return toElixir(fields, t.struct(module))
+export function struct(module: string, fields: object = {}, meta: { readonly prefix?: string | null } = {}): Term {
+  rejectUnknownOptions(meta, ['prefix'])
+  if (meta.prefix === undefined) return toElixir(fields, t.struct(module))
+
+  const prefix = meta.prefix === null ? null : string(meta.prefix, 'prefix')
+  const term = toElixir(fields, knownStruct(module)) as Map<Term, Term>
+  return needsDefaults(term, { ...copiedMeta(fields, moduleAtomText(module)), prefix })
 }
