@@ -449,7 +449,7 @@ export class Activation implements ActorContext {
 
     let state: EncodedTerm | undefined
     try {
-      if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn.outcome)
+      if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn.outcome, this.#host.environment)
       if (!this.#isReadOnly(turn) && !turn.deletesActor) state = this.#state?.encode(turn.label, turn.isSampled)
     } catch (error) {
       if (turn instanceof CallTurn) discardResult(turn.outcome)
@@ -504,14 +504,18 @@ export class Activation implements ActorContext {
 
     const record = this.#record
     const now = this.#host.environment.wallClock()
-    if (turn.isError) turn.outcome = describeError(turn.outcome, this.type.errors)
+    const { exceptions, types } = this.#host.environment
+    if (turn.isError) {
+      if (turn.label !== 'onAlarm') exceptions?.report(`${this.type.name}.${turn.label}`, turn.outcome)
+      turn.outcome = describeError(turn.outcome, this.type.errors, types)
+    }
 
     // A delayed earlier attempt must not run later, even if this attempt has changed nothing.
     const isStored = isChange || (turn.header.flags & REPEATED) !== 0
     if (isStored) record.save()
 
     if (isAsyncIterable(turn.outcome)) {
-      turn.outcome = this.#ensureLifetime().guardStream(turn.outcome, record)
+      turn.outcome = this.#ensureLifetime().guardStream(turn.outcome, record, types)
       // A stream cannot be repeated.
       record.replies.add(turn.header, true, describeError(stoppedError(this.address)), isStored, now)
     } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
@@ -525,7 +529,7 @@ export class Activation implements ActorContext {
     this.#host.environment.started(this.type.name, isError ? { error: outcome } : undefined)
     if (!isError) return
 
-    const description = describeError(outcome, this.type.errors)
+    const description = describeError(outcome, this.type.errors, this.#host.environment.types)
     this.#stopWithoutHook((turn) => {
       if (!(turn instanceof CallTurn) || isStopRequest(turn)) turn.refuse(AGAIN)
       else if (typeof this.#record.replies.check(turn.header) === 'string') turn.call.failAs(description)
@@ -539,7 +543,7 @@ function isStopRequest(turn: Turn | undefined): boolean {
 }
 
 /** A result may be a part of the state, which later turns can change before the reply is sent. @throws EncodeError */
-function snapshotResult(result: unknown): unknown {
+function snapshotResult(result: unknown, { types }: HostEnvironment): unknown {
   const isImmutable = result === undefined || typeof result === 'number' || typeof result === 'string'
-  return isImmutable || isAsyncIterable(result) ? result : encodeValue(result)
+  return isImmutable || isAsyncIterable(result) ? result : encodeValue(result, types)
 }

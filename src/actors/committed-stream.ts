@@ -1,4 +1,5 @@
 import { Callbacks } from '../base/events.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { until } from '../base/wait.ts'
 import { openSource } from '../calls/streams.ts'
 import { encodeValue } from '../calls/wire.ts'
@@ -27,6 +28,7 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
   readonly #reader: ReturnType<typeof openSource>
   readonly #record: ActorRecord
   readonly #signal: AbortSignal
+  readonly #types: TypeRegistry | undefined
   readonly #commits = new Callbacks<[]>()
   readonly #steps: Step[] = []
   #bytes = 0
@@ -36,7 +38,14 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
   #onClose: (() => void) | undefined
 
   /** @param signal aborts when the actor stops */
-  constructor(source: AsyncIterable<unknown>, record: ActorRecord, signal: AbortSignal, onClose: () => void) {
+  constructor(
+    source: AsyncIterable<unknown>,
+    record: ActorRecord,
+    signal: AbortSignal,
+    onClose: () => void,
+    types?: TypeRegistry,
+  ) {
+    this.#types = types
     this.#reader = openSource(source)
     this.#record = record
     this.#signal = signal
@@ -96,7 +105,7 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
       this.#source = 'reading'
       try {
         const { done, value } = await this.#reader.next()
-        this.#add(done === true ? {} : { item: encodeValue(value) })
+        this.#add(done === true ? {} : { item: encodeValue(value, this.#types) })
       } catch (error) {
         this.#add({ failure: { error } })
       }

@@ -1,4 +1,5 @@
 import type { Clock } from '../base/clock.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import type { Limits } from '../base/limits.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Entry, KeyRange } from '../engine/engine.ts'
@@ -13,6 +14,9 @@ export interface HostEnvironment extends CommitterHost {
   readonly caller: number
   readonly clock: Clock
   readonly logger: Logger
+  readonly types?: TypeRegistry
+  /** Logs a method's error if it is unexpected. */
+  readonly exceptions?: { report(method: string, error: unknown): void }
   readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes' | 'actorWriteBytes'>
   wallClock(): number
   /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */

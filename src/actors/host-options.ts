@@ -3,7 +3,7 @@ import { boolean, duration, plainObject, rejectUnknownOptions } from '../base/op
 import { checkErrorDetails, type ErrorDetails } from '../calls/errors.ts'
 import { checkQueue } from '../calls/limiter.ts'
 import { PROVIDER_OPTIONS, type ProviderOptions } from '../calls/methods.ts'
-import type { CannotBeSent, CheckedMethods, IsSendable, MethodSchemas } from '../calls/types.ts'
+import type { CannotBeSent, CheckedMethods, IsSendable, MethodSchemas, UnsendablePaths } from '../calls/types.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
 import type { Actor, ActorMember, ActorNode } from './actor.ts'
@@ -18,7 +18,9 @@ export type ActorClasses = Readonly<Record<string, new () => Actor>>
 /** Accepts classes only if their states, arguments and results can be sent. */
 export type CheckedActors<Classes extends ActorClasses> = {
   readonly [Name in keyof Classes]: new () => CheckedMethods<InstanceType<Classes[Name]>, ActorMember> &
-    (IsSendable<InstanceType<Classes[Name]>['state']> extends true ? unknown : CannotBeSent<'state'>)
+    (IsSendable<InstanceType<Classes[Name]>['state']> extends true
+      ? unknown
+      : CannotBeSent<'state', UnsendablePaths<InstanceType<Classes[Name]>['state'], 'state'>>)
 }
 
 /** Options of `node.hostActors`. */

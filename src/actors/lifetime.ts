@@ -1,4 +1,5 @@
 import { bindContext, withoutContext } from '../base/async-context.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { Callbacks } from '../base/events.ts'
 import { addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
 import { runDetached } from '../calls/current-call.ts'
@@ -62,8 +63,8 @@ export class Lifetime {
   }
 
   /** Wraps the stream that a method has returned. It keeps the actor alive until it ends. */
-  guardStream(source: AsyncIterable<unknown>, record: ActorRecord): AsyncIterable<unknown> {
-    const stream = new CommittedStream(source, record, this.signal, () => this.#tasks--)
+  guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types?: TypeRegistry): AsyncIterable<unknown> {
+    const stream = new CommittedStream(source, record, this.signal, () => this.#tasks--, types)
     this.#tasks++
     return stream
   }

@@ -1,4 +1,5 @@
 import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
 import { deferred, withTimeout } from '../base/wait.ts'
@@ -140,6 +141,10 @@ export class ActorServer {
     else call.reply(listActors(storeInternals(this.store).core, this.#host.environment, name))
   }
 
+  get #types(): TypeRegistry {
+    return this.#node.serviceHost.calls.core.options.types
+  }
+
   #createEnvironment(): HostEnvironment {
     const node = this.#node
     const { clock, limits, logger } = node.serviceHost
@@ -151,6 +156,8 @@ export class ActorServer {
       clock,
       logger,
       limits,
+      types: this.#types,
+      exceptions: node.serviceHost.calls.core.exceptions,
       caller: this.#client.caller,
       wallClock: () => core.wallClock(),
       later: nextTurn,
@@ -235,7 +242,7 @@ export class ActorServer {
   #call(address: string, method: string, args: readonly unknown[], meta = {}): Promise<unknown> {
     const [className] = splitAddress(address)
     const { calls, limits } = this.#node.serviceHost
-    const settings = { ...DEFAULT_CALL_SETTINGS, meta: snapshotMeta(meta, limits.callMetaBytes) }
+    const settings = { ...DEFAULT_CALL_SETTINGS, meta: snapshotMeta(meta, limits.callMetaBytes, this.#types) }
     return callActor(calls, this.#client, className, address, method, args, settings)
   }
 
@@ -288,7 +295,8 @@ export class ActorServer {
   /** A `GenServer.call` has a single reply, so a stream becomes a list. */
   async #collect(stream: AsyncIterableIterator<unknown>): Promise<unknown[]> {
     const { clock, limits } = this.#node.serviceHost
-    const collect = (signal: AbortSignal): Promise<unknown[]> => collectStream(stream, limits.mailboxBytes, signal)
+    const collect = (signal: AbortSignal): Promise<unknown[]> =>
+      collectStream(stream, limits.mailboxBytes, signal, this.#types)
     try {
       return await withTimeout({ clock, timeout: DEFAULT_CALL_SETTINGS.timeout }, 'the stream did not end', collect)
     } finally {

@@ -1,4 +1,5 @@
 import { withErrorPath } from '../term/encode.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { EncodedTerm, Encoder } from '../term/encoder.ts'
 import { exact } from '../term/exact.ts'
 import { Writer } from '../term/writer.ts'
@@ -17,11 +18,12 @@ let spare: { readonly writer: Writer; readonly encoder: Encoder } | undefined
  *
  * @throws EncodeError
  */
-export function snapshotState(state: unknown, previous?: EncodedTerm): EncodedTerm {
+export function snapshotState(state: unknown, previous?: EncodedTerm, types?: TypeRegistry): EncodedTerm {
   const context = spare ?? createContext()
   const { writer, encoder } = context
   const term = exact(state)
   spare = undefined
+  encoder.types = types
   try {
     encoder.write(term)
   } catch (error) {
@@ -34,6 +36,7 @@ export function snapshotState(state: unknown, previous?: EncodedTerm): EncodedTe
     ? previous
     : new EncodedTerm(Buffer.from(bytes.subarray(0, position)), NO_ATOMS, NO_ATOMS)
   writer.reset()
+  encoder.types = undefined
   spare = context
   return snapshot
 }

@@ -1,5 +1,6 @@
 // Walks the objects of a state, to find what its encoding cannot preserve: their identity.
 import { types } from 'node:util'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 import { snapshotState } from './snapshot.ts'
 
@@ -20,7 +21,12 @@ interface ReplacedObject {
  * refers to one, and writes to it would be lost. They are compared instead of frozen, because other code may share them.
  */
 export class ReplacedObjects {
+  readonly #registry: TypeRegistry | undefined
   #objects: ReplacedObject[] = []
+
+  constructor(registry?: TypeRegistry) {
+    this.#registry = registry
+  }
 
   /** Adds the parts of an initial state that are not part of `state`. Only top-level fields can be in both. */
   addInitial(initial: unknown, state: unknown): void {
@@ -35,7 +41,7 @@ export class ReplacedObjects {
   /** Returns `restored`, with the unchanged objects of `current` in place of their copies. `current` is not modified. */
   restore(current: unknown, restored: unknown, path = 'state'): unknown {
     if (!isObject(current) || !isObject(restored)) return restored
-    if (isEqual(current, restored)) return current
+    if (isEqual(current, restored, this.#registry)) return current
     if (this.#objects.length >= MAX_REPLACED_OBJECTS) return restored
 
     // For each path, a field most likely refers to the initial object, the first stored one, or the latest.
@@ -120,10 +126,10 @@ function pathTo(path: string, key: unknown): string {
   return typeof key === 'string' ? `${path}.${key}` : `${path}[${typeof key === 'number' ? key : '…'}]`
 }
 
-function isEqual(current: object, restored: object): boolean {
+function isEqual(current: object, restored: object, registry: TypeRegistry | undefined): boolean {
   try {
-    const snapshot = snapshotState(restored)
-    return snapshotState(current, snapshot) === snapshot
+    const snapshot = snapshotState(restored, undefined, registry)
+    return snapshotState(current, snapshot, registry) === snapshot
   } catch {
     return false
   }

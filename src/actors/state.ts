@@ -1,5 +1,7 @@
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { decodeValue } from '../calls/wire.ts'
+import { findTypeFailure } from '../term/opaque-value.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
+import { decodeValue, restoreValue, VALUE_TERMS } from '../calls/wire.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 import type { Activation, ActivationHost } from './activation.ts'
@@ -18,18 +20,22 @@ export class ActorState {
   readonly #actor: HostedActor
   #replaced: ReplacedObjects | undefined
 
-  /** @throws EncodeError; any error from the class's migration */
+  /** @throws EncodeError, DecodeError; any error from the class's migration */
   constructor(host: ActivationHost, activation: Activation, actor: HostedActor, stored: EncodedTerm | undefined) {
     this.#host = host
     this.#activation = activation
     this.#actor = actor
-    this.#snapshot = stored === undefined ? snapshotState(actor.state, NO_STATE) : this.#load(stored)
+    this.#snapshot = stored === undefined ? snapshotState(actor.state, NO_STATE, this.#types) : this.#load(stored)
+  }
+
+  get #types(): TypeRegistry | undefined {
+    return this.#host.environment.types
   }
 
   #load(stored: EncodedTerm): EncodedTerm {
     const { id, type } = this.#activation
     const initial = this.#actor.state
-    const decoded = decodeValue(stored.bytes)
+    const decoded = restoreValue(stored.bytes, this.#types)
     const migrated = type.migrate?.(decoded, id) ?? decoded
     if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
       throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
@@ -37,12 +43,12 @@ export class ActorState {
     const state = isPlainObject(migrated) && isPlainObject(initial) ? { ...initial, ...migrated } : migrated
 
     this.#actor.state = state
-    this.#replaced = new ReplacedObjects()
+    this.#replaced = new ReplacedObjects(this.#types)
     this.#replaced.addInitial(initial, state)
 
     // A migration counts as a change of the first turn, so that its result is committed. Added defaults do not.
-    const isMigrated = type.migrate !== undefined && snapshotState(migrated, stored) !== stored
-    return isMigrated ? stored : snapshotState(state, stored)
+    const isMigrated = type.migrate !== undefined && snapshotState(migrated, stored, this.#types) !== stored
+    return isMigrated ? stored : snapshotState(state, stored, this.#types)
   }
 
   /** Called between turns. Returns whether this was a thorough check, which also encodes the state. */
@@ -66,7 +72,7 @@ export class ActorState {
   encode(turnName: string, isThorough: boolean): EncodedTerm {
     const { state } = this.#actor
     const { address } = this.#activation
-    const encoded = snapshotState(state, this.#snapshot)
+    const encoded = snapshotState(state, this.#snapshot, this.#types)
     const path = this.#replaced?.findWrite(state)
     if (path !== undefined) this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', describeLostWrite(path)))
 
@@ -98,13 +104,16 @@ export class ActorState {
     this.#replaced?.findWrite(this.#actor.state)
     if (this.#isUnchanged()) return
 
-    this.#replaced ??= new ReplacedObjects()
-    this.#actor.state = this.#replaced.restore(this.#actor.state, decodeValue(this.#snapshot.bytes))
+    this.#replaced ??= new ReplacedObjects(this.#types)
+    const restored = decodeValue(this.#snapshot.bytes, VALUE_TERMS, this.#types)
+    this.#actor.state = this.#replaced.restore(this.#actor.state, restored)
+    // No method may see a value that its type could not restore. The next start reports the error.
+    if (findTypeFailure(this.#actor.state) !== undefined) this.#activation.stop()
   }
 
   #isUnchanged(): boolean {
     try {
-      return snapshotState(this.#actor.state, this.#snapshot) === this.#snapshot
+      return snapshotState(this.#actor.state, this.#snapshot, this.#types) === this.#snapshot
     } catch {
       return false
     }

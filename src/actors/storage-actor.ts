@@ -1,6 +1,7 @@
 import { OptionError } from '../base/errors.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { boolean, integer, resolveOptions } from '../base/options.ts'
-import { decodeValue, encodeValue } from '../calls/wire.ts'
+import { encodeValue, restoreValue } from '../calls/wire.ts'
 import { LAST_CHARACTER } from '../engine/actor-keys.ts'
 import type { KeyRange } from '../engine/engine.ts'
 import { Actor, contextOf } from './actor.ts'
@@ -76,6 +77,7 @@ export abstract class StorageActor extends Actor {
 
 /** Holds the encoded values of one actor. */
 export interface StorageBackend {
+  readonly types?: TypeRegistry | undefined
   read(key: string): Promise<Buffer | undefined>
   /** Without `bytes`, deletes the key. */
   write(key: string, bytes: Buffer | undefined): void
@@ -94,11 +96,11 @@ export class StorageSection implements ActorStorage {
 
   async get<T>(key: string): Promise<T | undefined> {
     const bytes = await this.#backend.read(this.#letter + checkKey(key))
-    return bytes && (decodeValue(bytes) as T)
+    return bytes && (restoreValue(bytes, this.#backend.types) as T)
   }
 
   put(key: string, value: unknown): void {
-    this.#backend.write(this.#letter + checkKey(key), encodeValue(value).bytes)
+    this.#backend.write(this.#letter + checkKey(key), encodeValue(value, this.#backend.types).bytes)
   }
 
   delete(key: string): void {
@@ -111,7 +113,7 @@ export class StorageSection implements ActorStorage {
     const end = this.#letter + [prefix + LAST_CHARACTER, bounds.end].sort(compareKeys)[0]
 
     const entries = compareKeys(start, end) < 0 ? await this.#backend.list({ start, end, reverse, limit }) : []
-    return new Map(entries.map(([key, bytes]) => [key.slice(1), decodeValue(bytes) as T]))
+    return new Map(entries.map(([key, bytes]) => [key.slice(1), restoreValue(bytes, this.#backend.types) as T]))
   }
 }
 

@@ -29,6 +29,10 @@ export class HostedStorage implements StorageBackend, TurnEffect {
     this.#environment = environment
   }
 
+  get types(): StorageBackend['types'] {
+    return this.#environment.types
+  }
+
   /** See {@link StorageSection}. */
   section(letter: string): ActorStorage {
     return new StorageSection(this, letter)

@@ -302,9 +302,9 @@ export class IncomingCall implements ServedCall {
   }
 
   #describe(error: unknown, errors: ErrorDetails | undefined): Term {
-    const { exceptions, types } = this.#session.core.options
+    const { exceptions, options } = this.#session.core
     if (this.#methods !== undefined) exceptions.report(`${this.module}.${this.method}`, error)
-    return describeError(error, errors, types)
+    return describeError(error, errors, options.types)
   }
 
   #stream(source: AsyncIterable<unknown>, errors: ErrorDetails | undefined): void {

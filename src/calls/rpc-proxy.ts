@@ -1,4 +1,5 @@
 import { checkNodeName } from '../base/node-name.ts'
+import { noteCallFailure } from './errors.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
 import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { rethrowToCaller } from '../kernel/rpc/outcome.ts'
@@ -34,6 +35,10 @@ export interface ProxyOptions<Api = Record<string, AnyFunction>> extends RpcOpti
 
 /** The names of {@link ProxyOptions}. */
 export const PROXY_OPTIONS = ['timeout', 'signal', 'terms', 'schemas']
+
+function rethrowFailure(error: unknown): never {
+  return rethrowToCaller(noteCallFailure(error))
+}
 
 /** Creates a proxy for a module on one node. @throws OptionError */
 export function createNodeProxy<Api>(
@@ -71,6 +76,6 @@ export function createRpcProxy<Api>(
       const result = await send(name, args)
       return pair.result === undefined ? result : await validateResult(pair, result, where)
     }
-    return (...given) => call(given).catch(rethrowToCaller)
+    return (...given) => call(given).catch(rethrowFailure)
   }) as RemoteModule<Api>
 }

@@ -1,4 +1,5 @@
 import { randomInt } from 'node:crypto'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { captureContext } from '../base/async-context.ts'
 import { errorMessage, hasCode, OptionError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
@@ -191,7 +192,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
 
     const [moduleAtom, nameAtom] = [atom(checkAtom(module, 'module')), atom(checkAtom(name, 'function'))]
     this.target = { node: pool.description, module: moduleAtom, name: nameAtom, arity: args.length }
-    this.#args = snapshot(args, calls.core.options.terms.keys)
+    this.#args = snapshot(args, calls.core.options.types, calls.core.options.terms.keys)
   }
 
   start(argumentSignals: readonly AbortSignal[]): Promise<Term> {
@@ -296,7 +297,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
  * @param keys the node's `keys` option. With `'strings'`, decoding a map as an object would turn its atom keys into
  *   strings.
  */
-function snapshot(args: readonly Term[], keys: EncodeOptions['keys'] = 'atoms'): readonly Term[] {
-  const { bytes } = encodeTerm(args, { forTsunagi: true, keys })
+function snapshot(args: readonly Term[], types: TypeRegistry, keys: EncodeOptions['keys'] = 'atoms'): readonly Term[] {
+  const { bytes } = encodeTerm(args, { forTsunagi: true, keys }, types)
   return decodeValue(bytes, { floats: 'exact', maps: keys === 'strings' ? 'map' : 'auto' }) as readonly Term[]
 }

@@ -1,8 +1,10 @@
 import { describe, expect, it } from 'vitest'
+import { createLogger } from '../../src/base/logger.ts'
+import { Actor, RpcError } from '../../src/index.ts'
 import { TsunagiError } from '../../src/base/errors.ts'
 import { type ErrorClass, type ErrorDetails, restoreError } from '../../src/calls/errors.ts'
-import { atom } from '../../src/term/index.ts'
-import { clusterOf } from './support.ts'
+import { atom, decode, encode } from '../../src/term/index.ts'
+import { clusterOf, schema, toArray } from './support.ts'
 
 class PricingError extends Error {
   retryAfterMs(): number {
@@ -110,6 +112,100 @@ describe('a thrown error', () => {
 
     expect((await caught(cyclic)).cause).toMatchObject({ message: 'again' })
     expect((await caught(unreadable)).message).toBe('the method threw a value that cannot be read')
+  })
+})
+
+describe('a built-in error', () => {
+  it('keeps its class and parts, thrown or as a value', async () => {
+    const original = new AggregateError([new DOMException('slow', 'TimeoutError'), 'down'], 'all failed')
+    for (const copy of [await caught(original), decode(encode(original))] as AggregateError[]) {
+      expect(copy).toBeInstanceOf(AggregateError)
+      expect(copy.errors[0]).toBeInstanceOf(DOMException)
+      expect([String(copy.errors[0]), copy.errors[0].code, copy.errors[1]]).toEqual(['TimeoutError: slow', 23, 'down'])
+    }
+  })
+
+  it('arrives even if it aggregates itself', async () => {
+    const error = new AggregateError([])
+    error.errors = new Array(1000).fill(error)
+    expect(((await caught(error)) as AggregateError).errors).toHaveLength(100)
+  })
+})
+
+describe("a nested call's failure", () => {
+  it("is the cause of the outer call's error, which is not retried", async () => {
+    const [a, b] = (await clusterOf(2)).nodes
+    const mail = { send: () => {}, bounce: () => Promise.reject(new UnknownSku('tea')) }
+    b.expose({ mail }, { schemas: { mail: { send: { args: schema<[]>(() => undefined) } } } })
+    const nested: Record<string, () => unknown> = {
+      ERR_TIMEOUT: () => b.proxy('nobody', { timeout: 1 }).send?.(),
+      ERR_RPC_UNDEF: () => b.rpc(a.name, 'mail', 'send'),
+      ERR_SCHEMA: () => b.proxy('mail').send?.(),
+      ERR_ENCODE: () => b.proxy('mail').send?.(Symbol()),
+    }
+    let runs = 0
+    const checkout = { pay: (code: string) => ++runs && nested[code]?.(), bounce: () => b.proxy('mail').bounce?.() }
+    for (const node of [a, b]) node.expose({ checkout })
+    const remote = a.proxy<typeof checkout>('checkout', { errors: [RpcError, UnknownSku] })
+
+    for (const code of Object.keys(nested)) {
+      const error = await remote.pay(code).catch((it) => it)
+      expect(error).toMatchObject({ constructor: TsunagiError, code: 'ERR_RPC_EXCEPTION', cause: { code } })
+    }
+    expect(runs).toBe(4)
+    await expect(remote.bounce()).rejects.toMatchObject({ code: 'UNKNOWN_SKU' })
+  })
+})
+
+describe('the log', () => {
+  async function loggingNode() {
+    const lines: string[] = []
+    const logger = createLogger((level, _, line) => (level === 'warn' || level === 'error') && lines.push(line))
+    return { lines, node: (await clusterOf(1, { logger })).nodes[0] }
+  }
+
+  it('has one warning for a listed class without its fields, and one for a class that matches no name', async () => {
+    const { lines, node } = await loggingNode()
+    const thrown = [new UnknownSku('tea'), new (class x extends Error {})(), new PricingError(), new RangeError()]
+    node.expose({ pricing: { quote: (i: number) => Promise.reject(thrown[i % 4]) } })
+    const pricing = node.proxy('pricing', { errors: [UnknownSku, PricingError] })
+    for (let i = 0; i < 8; i++) await pricing.quote?.(i).catch(() => {})
+
+    expect(lines).toEqual([
+      expect.stringContaining('UnknownSku was restored without its fields'),
+      expect.stringContaining('x lost its class'),
+    ])
+  })
+
+  it('has the stack of the first unexpected exception of each method', async () => {
+    const { lines, node } = await loggingNode()
+    const shop = {
+      bug: () => Promise.reject(new TypeError('oops')),
+      io: () => Promise.reject(Object.assign(new Error('reset'), { syscall: 'read' })),
+      expected: () => Promise.reject(new PricingError()),
+      async *items() {
+        yield await Promise.reject(new ReferenceError('x'))
+      },
+    }
+    class Cart extends Actor {
+      add() {
+        return shop.bug()
+      }
+    }
+    node.expose({ shop })
+    await node.hostActors({ Cart })
+    const remote = node.proxy<typeof shop>('shop')
+    const calls = () => [
+      remote.bug(),
+      remote.expected(),
+      toArray(remote.items()),
+      node.rpc(node.name, 'shop', 'io'),
+      node.actor<Cart>('Cart', '1').add(),
+    ]
+    await Promise.allSettled([...calls(), ...calls()])
+
+    expect(lines.map((line) => line.split(' ')[0]).sort()).toEqual(['Cart.add', 'shop.bug', 'shop.io', 'shop.items'])
+    for (const line of lines) expect(line).toContain('errors.test.ts')
   })
 })
 

@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { expectTypeOf, it } from 'vitest'
 import type { Pid, RemoteStream, StandardSchemaV1, Term, TsunagiNode } from '../../src/index.ts'
+import type { Money as RegisteredMoney } from './backend/domain.ts'
 
 declare const node: TsunagiNode
 declare function schemaOf<Output>(): StandardSchemaV1<unknown, Output>
@@ -122,6 +123,18 @@ it('a value that cannot be sent does not compile', () => {
   node.expose(pricing)
   // @ts-expect-error the caller is checked too
   void node.proxy<{ total(): Money }>('bad').total()
+})
+
+it('a registered type compiles, and the error for any other names its field', () => {
+  const shop = node.proxy<{
+    total(): { sum: RegisteredMoney }
+    lines(): Promise<{ id: number; lines?: { token: Token | null }[] }>
+    each(id: number, options?: { onItem: () => void; all: Map<string, Promise<1>> }): void
+  }>('shop')
+
+  expectTypeOf(shop.total()).toEqualTypeOf<Promise<{ sum: RegisteredMoney }>>()
+  expectTypeOf(shop.lines.field).toEqualTypeOf<'result.lines[].token'>()
+  expectTypeOf(shop.each.field).toEqualTypeOf<'args[1].onItem' | 'args[1].all[]'>()
 })
 
 it('schemas must fit their methods, without the signals', () => {

@@ -1,10 +1,22 @@
 import { expect, it } from 'vitest'
 import { currentCall } from '../../src/calls/current-call.ts'
+import { Money, NotFound, types } from '../calls/backend/domain.ts'
 import { schema } from '../calls/support.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 
 describeOtp('typed calls', (release) => {
+  it('give Elixir a map for a registered value, and an exception for a registered error', async () => {
+    await using scene = await Scene.open(release)
+    const [elixir, node] = await scene.connected('elixir', { types })
+    node.expose({ shop: { quote: () => [new Set([new Money(5n), new Money(5n)]), new NotFound('gin')] } })
+
+    const quote = `[prices, error] = :erpc.call(:"${node.name}", :shop, :quote, [])
+      [%{__type__: "Money", value: %{cents: cents}}] = MapSet.to_list(prices)
+      {cents, Exception.message(error), error.value.fields.status}`
+    expect(await elixir.eval(quote)).toBe('{5, "no such gin", 404}')
+  })
+
   it('let Elixir call the methods of an exposed instance through erpc', async () => {
     await using scene = await Scene.open(release)
     const [elixir, node] = await scene.connected('elixir')

@@ -131,7 +131,7 @@ export class RpcRunner implements NodeService {
       return { kind: 'return', value: toOutgoingTerm(result, found.entry.terms ?? this.#core.options.terms) }
     } catch (thrown) {
       const [module, name] = found.frame as Tuple
-      this.#core.options.exceptions.report(`${atomName(module)}.${atomName(name)}`, thrown)
+      this.#core.exceptions.report(`${atomName(module)}.${atomName(name)}`, thrown)
       return thrownOutcome(thrown, [found.frame])
     } finally {
       this.#calls--
