@@ -42,12 +42,12 @@ describeOtp(
       expect(await types('Shop.Catalog', '--out', file, '--check')).toMatchObject({ code: 1 })
       expect(existsSync(file)).toBe(false)
 
-      expect(await types('Shop.Catalog', '--out', file)).toMatchObject({
+      expect(await types('Shop.Catalog', '--out', file, '--no-infer')).toMatchObject({
         code: 0,
         error: 'These functions have no @spec, so their types are unknown:\n  Shop.Catalog.untyped/2\n',
       })
       const source = readFileSync(file, 'utf8')
-      expect((await types('Elixir.Shop.Catalog')).text).toContain(source)
+      expect((await types('Elixir.Shop.Catalog', '--no-infer')).text).toContain(source)
 
       writeFileSync(file, source.replaceAll('\n', '\r\n'))
       expect(await types('Shop.Catalog', '--out', file, '--check')).toMatchObject({ code: 0 })
@@ -55,6 +55,18 @@ describeOtp(
         code: 1,
         text: expect.stringContaining('is out of date'),
       })
+    })
+
+    it('infers types for a new client, and keeps the setting of an existing one', { tags: ['long'] }, async () => {
+      using home = new Home()
+      const file = join(home.path, 'catalog.ts')
+      const infers = async (...flags: string[]): Promise<boolean> => {
+        await types('Shop.Catalog', '--out', file, ...flags)
+        return readFileSync(file, 'utf8').includes('Inferred')
+      }
+
+      expect([await infers(), await infers()]).toEqual([true, true])
+      expect([await infers('--no-infer'), await infers(), await infers('--infer')]).toEqual([false, false, true])
     })
 
     it('reports a module that does not exist', { tags: ['long'] }, async () => {

@@ -2,6 +2,7 @@
 // libraries of `test/interop/phoenix` and run `accounts.test.ts` with TSUNAGI_RECORD=1.
 import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { basename } from 'node:path'
 import { deflateSync, inflateSync } from 'node:zlib'
 import type { RemoteCall } from '../../src/cli/types/introspection.ts'
 import { RpcError, raised, undefinedFunction } from '../../src/kernel/rpc/outcome.ts'
@@ -10,6 +11,7 @@ import { entries, isMapLike, isTuple, type Tuple } from '../../src/term/term.ts'
 import type { TsunagiNode } from '../../src/tsunagi.ts'
 
 const folder = new URL('recorded/', import.meta.url)
+const SLASH = '/'.charCodeAt(0)
 const TERMS = { floats: 'exact', maps: 'map' } as const
 
 /** The text of a term, whatever the order of the keys in its maps. */
@@ -18,8 +20,25 @@ function canonical(term: Term): string {
   return isMapLike(term) ? `map(${Array.from(entries(term), canonical).sort()})` : print(term)
 }
 
+/** Removes the directories of the machine that makes the recording, and optionally the text of the docs. */
+function scrub(term: Term, keepsDocs = true): Term {
+  if (typeof term === 'string') return /^\/.*\.exs?$/.test(term) ? basename(term) : term
+  if (term instanceof Map) {
+    if (!keepsDocs && term.has('en')) return atom('none')
+    return new Map(Array.from(term, ([key, value]) => [key, scrub(value, keepsDocs)]))
+  }
+  if (!Array.isArray(term)) return term
+  const isPath = term[0] === SLASH && term.length > 3 && term.every(Number.isInteger)
+  if (isPath) return term.slice(term.lastIndexOf(SLASH) + 1)
+  const items = Array.from(term, (item) => scrub(item, keepsDocs))
+  return isTuple(term) ? tuple(...items) : items
+}
+
 function requestKey(module: string, name: string, args: readonly Term[]): string {
-  return `${module}:${name} ${createHash('sha256').update(canonical(args)).digest('hex').slice(0, 12)}`
+  return `${module}:${name} ${createHash('sha256')
+    .update(canonical(scrub(args)))
+    .digest('hex')
+    .slice(0, 12)}`
 }
 
 /** The list of all modules is long, and has the paths of the machine that recorded it. */
@@ -38,13 +57,13 @@ export class Recording {
     this.#replies = new Map(Object.entries(replies))
   }
 
-  static all(): Recording[] {
-    return readdirSync(folder).map(
-      (file) => new Recording(file.replace('.json', ''), JSON.parse(readFileSync(new URL(file, folder), 'utf8'))),
-    )
+  static all(prefix = 'ecto'): Recording[] {
+    return readdirSync(folder)
+      .filter((file) => file.startsWith(prefix))
+      .map((file) => new Recording(file.replace('.json', ''), JSON.parse(readFileSync(new URL(file, folder), 'utf8'))))
   }
 
-  record(node: TsunagiNode, peer: string): RemoteCall {
+  record(node: TsunagiNode, peer: string, { keepsDocs = true } = {}): RemoteCall {
     return async (module, name, args) => {
       const note = (tag: string, term: Term): void => {
         this.#replies.set(
@@ -55,8 +74,9 @@ export class Recording {
 
       try {
         const result = await node.rpc(peer, module, name, args, { timeout: 60_000, terms: TERMS })
-        note('ok', name === 'all_available' ? applicationModules(result) : result)
-        return result
+        const kept = scrub(name === 'all_available' ? applicationModules(result) : result, keepsDocs)
+        note('ok', kept)
+        return name === 'fetch_docs' ? kept : result
       } catch (error) {
         if (error instanceof RpcError) note(error.code === 'ERR_RPC_UNDEF' ? 'undef' : 'error', error.reason)
         throw error

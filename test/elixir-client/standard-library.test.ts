@@ -53,9 +53,9 @@ describeOtp(
 
       await using scene = await Scene.open(release)
       const [elixir, node] = await scene.connected('elixir')
-      const apis = await readModules(remoteCall(node, elixir), MODULES)
-      for (const api of apis) writeFileSync(join(folder, `${api.module}.mts`), printClientFile([api]))
-      writeFileSync(join(folder, 'all.mts'), printClientFile(apis))
+      const apis = await readModules(remoteCall(node, elixir), MODULES, true)
+      for (const api of apis) writeFileSync(join(folder, `${api.module}.mts`), printClientFile([api], true))
+      writeFileSync(join(folder, 'all.mts'), printClientFile(apis, true))
       writeFileSync(join(folder, 'program.mts'), PROGRAM)
 
       expect(await compile(folder)).toBe('')

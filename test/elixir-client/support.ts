@@ -32,12 +32,31 @@ export async function compileFixture(otp: OtpNode, name: string, { strip = false
 }
 
 export function remoteCall(node: TestNode, otp: OtpNode): RemoteCall {
-  return (module, name, args) => node.rpc(otp.name, module, name, args, { timeout: 60_000 })
+  return (module, name, args) => node.rpc(otp.name, module, name, args, { timeout: 60_000, terms: { floats: 'exact' } })
 }
 
 /** Generates a client that imports Tsunagi's source, like those in `fixtures/`. */
-export async function generate(call: RemoteCall, modules: readonly string[]): Promise<string> {
-  return printClientFile(await readModules(call, modules))
+export async function generate(call: RemoteCall, modules: readonly string[], infer = false): Promise<string> {
+  return printClientFile(await readModules(call, modules, infer), infer)
     .replace("from 'tsunagi/elixir'", "from '../../../src/elixir-client/index.ts'")
     .replace("from 'tsunagi/term'", "from '../../../src/term/index.ts'")
+}
+
+/** The methods of a generated client, each on one line, sorted. */
+export function signaturesIn(source: string): string[] {
+  const body = /Client \{\n(.*?)\n\}/s.exec(source.replace(/^ *\/\*\*.*?\*\/\n/gms, ''))?.[1] ?? ''
+  const methods = body.split(/\n(?= {2}[\w'])/)
+  return methods
+    .map((it) =>
+      it
+        .replace(/(?<=[(<])\n\s*|,?\n\s*(?=[)>])/g, '')
+        .replace(/\s+/g, ' ')
+        .trim(),
+    )
+    .sort()
+}
+
+/** The signatures in a fixture's `#=>` comments. */
+export function expectedSignatures(name: string): string[] {
+  return [...(readFileSync(fixture(name), 'utf8').match(/(?<=#=> ).*/g) ?? [])].sort()
 }

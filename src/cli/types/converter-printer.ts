@@ -45,6 +45,8 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
       const code = shape.items.length === 0 ? name : group(`${name}(`, printAll(shape.items), ')')
       return context.defined.has(shape.target) ? code : ['t.lazy(() => ', code, ')']
     }
+    case 'params':
+      return call('params', printAll(shape.items.slice(0, 1)))
     case 'union':
       return printUnion(shape.items, context)
     case 'object':

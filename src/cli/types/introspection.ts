@@ -1,7 +1,7 @@
 // Reads specs, types, docs and Ecto schemas from a node, using only functions that Elixir, OTP and Ecto provide.
 import { hasCode } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { field } from '../../elixir-client/terms.ts'
+import { atomFields, field } from '../../elixir-client/terms.ts'
 import { mapGet } from '../../term/equal.ts'
 import { atom, charlist, isTuple, type Term } from '../../term/index.ts'
 import { isList, isMapLike } from '../../term/term.ts'
@@ -53,6 +53,9 @@ export class Introspection {
   readonly #call: RemoteCall
   readonly #replies = new Map<string, Promise<Term>>()
   readonly #types = new Map<string, Promise<Map<string, TypeDefinition>>>()
+  readonly #specs = new Map<string, Promise<Map<string, ClauseForm[]> | undefined>>()
+  readonly #exports = new Map<string, Promise<Set<string>>>()
+  readonly #definitions = new Map<string, Promise<Map<string, readonly Term[]>>>()
   readonly #docs = new Map<string, Promise<ModuleDocs>>()
 
   constructor(call: RemoteCall) {
@@ -67,7 +70,11 @@ export class Introspection {
   }
 
   /** The clauses of each spec by `name/arity`, or undefined if the module has no debug information. */
-  async specs(module: string): Promise<Map<string, ClauseForm[]> | undefined> {
+  specs(module: string): Promise<Map<string, ClauseForm[]> | undefined> {
+    return getOrAdd(this.#specs, module, () => this.#readSpecs(module))
+  }
+
+  async #readSpecs(module: string): Promise<Map<string, ClauseForm[]> | undefined> {
     const found = await this.#attributes(module, 'fetch_specs', ['spec'])
     if (found === undefined) return undefined
     // Erlang also allows `-spec module:name(...)`.
@@ -89,9 +96,40 @@ export class Introspection {
   }
 
   /** `__schema__/1` alone is no proof: `Ecto.Schema` itself has a function of that name. */
-  async isSchema(module: string): Promise<boolean> {
-    const exported = (await this.exports(module))?.map(({ name, arity }) => `${name}/${arity}`) ?? []
-    return ['__struct__/0', '__schema__/1', '__schema__/2'].every((id) => exported.includes(id))
+  isSchema(module: string): Promise<boolean> {
+    return this.#exportsAll(module, ['__struct__/0', '__schema__/1', '__schema__/2'])
+  }
+
+  async isRepo(module: string): Promise<boolean> {
+    return module.startsWith('Elixir.') && (await this.#exportsAll(module, ['__adapter__/0', 'get_dynamic_repo/0']))
+  }
+
+  async #exportsAll(module: string, ids: readonly string[]): Promise<boolean> {
+    const read = async () => new Set((await this.exports(module))?.map(({ name, arity }) => `${name}/${arity}`))
+    const exported = await getOrAdd(this.#exports, module, read)
+    return ids.every((id) => exported.has(id))
+  }
+
+  /** The sorted names of a struct's fields, or undefined if the module defines no struct. */
+  async structFields(module: string): Promise<string[] | undefined> {
+    const fields = atomFields(await this.#ask(module, '__struct__', []))
+    return fields && [...fields.keys()].filter((name) => name !== '__struct__').sort()
+  }
+
+  async application(module: string): Promise<string | undefined> {
+    const name = okValue(await this.#ask('application', 'get_application', [module]))
+    return name === undefined ? undefined : text(name)
+  }
+
+  /** The clauses of an Elixir module's public and private functions by `name/arity`. Empty without debug info. */
+  definitions(module: string): Promise<Map<string, readonly Term[]>> {
+    return getOrAdd(this.#definitions, module, async () => {
+      const file = module.startsWith('Elixir.') ? await this.#ask('code', 'which', [module]) : undefined
+      // {debug_info_v1, elixir_erl, {elixir_v1, #{definitions := [{{Name, Arity}, Kind, Meta, Clauses}]}, Specs}}
+      const [, info] = isList(file) ? items(items(await this.#chunk(file, 'debug_info'))[2]) : []
+      const definitions = items(field(info, 'definitions')).map(items)
+      return new Map(definitions.map(([id, , , clauses]) => [`${text(items(id)[0])}/${items(id)[1]}`, items(clauses)]))
+    })
   }
 
   /** Calls Ecto's `__schema__` reflection. */
@@ -136,9 +174,14 @@ export class Introspection {
   async #abstractCode(module: string): Promise<Term> {
     const [, beam] = items(await this.#ask('code', 'get_object_code', [module]))
     if (beam === undefined) return undefined
-    // {ok, {Module, [{abstract_code, {raw_abstract_v1, Forms}}]}}
-    const [, chunks] = items(okValue(await this.#call('beam_lib', 'chunks', [beam, [atom('abstract_code')]])))
-    return items(items(items(chunks)[0])[1])[1]
+    // {raw_abstract_v1, Forms}
+    return items(await this.#chunk(beam, 'abstract_code'))[1]
+  }
+
+  async #chunk(beam: Term, name: string): Promise<Term> {
+    // {ok, {Module, [{Name, Chunk}]}}
+    const [, chunks] = items(okValue(await this.#call('beam_lib', 'chunks', [beam, [atom(name)]])))
+    return items(items(chunks)[0])[1]
   }
 
   /** EEP 48: `{docs_v1, Anno, Language, Format, Doc, Metadata, [{{Kind, Name, Arity}, Anno, Heads, Doc, Metadata}]}` */

@@ -2,9 +2,14 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { moduleAlias } from '../../elixir-client/names.ts'
+import { callsOf, defaultOf } from './default-arguments.ts'
 import type { ClauseForm, Form } from './forms.ts'
+import { inferClauses } from './inference/infer.ts'
+import { ValueTypes } from './inference/value-types.ts'
+import { mapInOrder } from './inference/values.ts'
 import { type DocEntry, Introspection, type RemoteCall } from './introspection.ts'
 import {
+  type ClauseShapes,
   compareText,
   descendants,
   isScalar,
@@ -19,20 +24,24 @@ import { guardScope, isAny, keepVariables, TypeReader } from './type-reader.ts'
 /** Macros, and functions that the compiler or a `use` generates, such as `__struct__` and `module_info`. */
 const GENERATED_FUNCTION = /^(MACRO-|_|module_info$|behaviour_info$)/
 
+const UNTYPED: ClauseShapes = { shapes: [], result: TERM }
+
 /**
  * Reads modules, given as atom text, from a node.
  *
+ * @param infer whether to infer types from the code
  * @throws TsunagiError `ERR_NOT_FOUND` if a module does not exist, or if its specs were stripped
  */
-export async function readModules(call: RemoteCall, modules: readonly string[]): Promise<ModuleApi[]> {
+export async function readModules(call: RemoteCall, modules: readonly string[], infer: boolean): Promise<ModuleApi[]> {
   const introspection = new Introspection(call)
-  const types = new TypeReader(introspection)
+  const types = new ValueTypes(introspection, new TypeReader(introspection, infer))
   const apis: ModuleApi[] = []
-  for (const module of [...new Set(modules)].sort()) apis.push(await readModule(module, introspection, types))
+  for (const module of [...new Set(modules)].sort()) apis.push(await readModule(module, types, infer))
   return apis
 }
 
-async function readModule(module: string, introspection: Introspection, types: TypeReader): Promise<ModuleApi> {
+async function readModule(module: string, types: ValueTypes, infer: boolean): Promise<ModuleApi> {
+  const { introspection, reader } = types
   const exported = await introspection.exports(module)
   if (exported === undefined) throw new TsunagiError('ERR_NOT_FOUND', `the node has no module ${moduleAlias(module)}`)
   const specs = await introspection.specs(module)
@@ -52,24 +61,26 @@ async function readModule(module: string, introspection: Introspection, types: T
 
   const functions = new Map<string, Signature[]>()
   const unspecified: string[] = []
+  let lacksSpecs = false
   for (const { name, arity } of exported.sort((a, b) => compareText(a.name, b.name) || a.arity - b.arity)) {
     const id = `${name}/${arity}`
     const doc = docs.functions.get(id)
     const clauses = specs.get(id)
     if (GENERATED_FUNCTION.test(name) || doc?.isHidden) continue
     if (clauses === undefined && isShortened(name, arity)) continue
-    if (clauses === undefined) unspecified.push(id)
 
-    for (const clause of clauses ?? [undefined]) {
-      const signatures = await readSignatures(clause, arity, doc, types)
-      getOrAdd(functions, name, () => []).push(...signatures)
-    }
+    const inferred = async (hasDefault: readonly boolean[]) =>
+      infer ? await inferClauses(types, module, name, hasDefault) : [UNTYPED]
+    const signatures = await readSignatures(clauses, arity, doc, reader, inferred)
+    getOrAdd(functions, name, () => []).push(...signatures)
+    lacksSpecs ||= clauses === undefined
+    if (clauses === undefined && signatures.every(({ result }) => isScalar(result, 'term'))) unspecified.push(id)
   }
 
   const schemas: Shape[] = []
-  if (unspecified.length > 0 && module.startsWith('Elixir.')) {
+  if (lacksSpecs && module.startsWith('Elixir.')) {
     for (const nested of (await introspection.modules()).filter((it) => it.startsWith(`${module}.`)).sort()) {
-      const schema = await types.schema(nested)
+      const schema = await reader.schema(nested)
       if (schema !== undefined) schemas.push(schema)
     }
   }
@@ -77,36 +88,51 @@ async function readModule(module: string, introspection: Introspection, types: T
 }
 
 async function readSignatures(
-  clause: ClauseForm | undefined,
+  specs: readonly ClauseForm[] | undefined,
   arity: number,
   doc: DocEntry | undefined,
-  types: TypeReader,
+  reader: TypeReader,
+  infer: (hasDefault: readonly boolean[]) => Promise<ClauseShapes[]>,
 ): Promise<Signature[]> {
-  const { shapes, result } = clause === undefined ? { shapes: [], result: TERM } : await readClause(clause, types)
   const heads = splitHead(doc?.head ?? '')
-  const all = Array.from({ length: arity }, (_, i): Parameter => {
-    const name = parameterName(heads[i] ?? '', clause?.parameters[i]) ?? `arg${i + 1}`
-    const shape = shapes[i] ?? TERM
-    const schema = shape.kind === 'params' ? castSchema(name, result) : undefined
-    const isOptional = heads[i]?.includes(' \\\\ ') === true
-    return { name, shape: schema === undefined ? shape : { kind: 'params', items: [schema] }, isOptional }
-  })
+  const defaults = Array.from({ length: arity }, (_, i) => defaultOf(heads[i]))
+  const specified = specs && (await mapInOrder(specs, (spec) => readClause(spec, reader)))
+  // A spec always wins, but only the code may know the schema that a `map()` is cast to.
+  const needsCode = specified?.some(({ shapes }) => shapes.some(({ kind }) => kind === 'params')) ?? true
+  const inferred = needsCode ? await infer(defaults.map((it) => it !== undefined)) : []
+  const clauses = specified ?? inferred
 
-  // Elixir fills in defaults from the right. Trailing ones are optional parameters, and the others need overloads.
-  const lastRequired = all.findLastIndex((parameter) => !parameter.isOptional)
-  const required = all.slice(0, lastRequired + 1)
-  const omittable = required.filter((parameter) => parameter.isOptional)
-  const shorter = omittable.map((_, i) => required.filter((parameter) => !omittable.slice(i).includes(parameter)))
-  return [...shorter, all].map((parameters) => ({
-    parameters: parameters.map((it) => ({ ...it, isOptional: all.indexOf(it) > lastRequired })),
-    result,
-    doc: doc?.text,
-    deprecation: doc?.deprecation,
-  }))
+  return clauses.flatMap((clause, index) => {
+    const { shapes, result } = clause
+    const parameter = (i: number, isOptional: boolean): Parameter => {
+      const name = parameterName(heads[i] ?? '', specs?.[index]?.parameters[i]) ?? `arg${i + 1}`
+      const shape = shapes[i] ?? TERM
+      if (specs === undefined || shape.kind !== 'params') return { name, shape, isOptional }
+      const [schema, cast] = [castSchema(name, result), inferred[0]?.shapes[i]]
+      if (schema !== undefined) return { name, shape: { kind: 'params', items: [schema] }, isOptional }
+      return { name, shape: cast?.kind === 'params' ? cast : shape, isOptional }
+    }
+
+    // A call that only lacks the full call's last argument makes that parameter optional. The others need overloads.
+    const calls = callsOf(clause, clauses, defaults)
+    const full = calls.pop() ?? []
+    let required = arity
+    while (calls.at(-1)?.length === required - 1 && !calls.at(-1)?.includes(required - 1)) {
+      calls.pop()
+      required--
+    }
+    return [...calls, full].map((positions) => ({
+      parameters: positions.map((i) => parameter(i, positions === full && i >= required)),
+      result,
+      doc: doc?.text,
+      deprecation: doc?.deprecation,
+      isInferred: specs === undefined && [...shapes, result].some((shape) => !isScalar(shape, 'term')),
+    }))
+  })
 }
 
 /** A variable becomes a type parameter if it relates the result to an argument. Otherwise it means `term()`. */
-async function readClause(clause: ClauseForm, types: TypeReader): Promise<{ shapes: Shape[]; result: Shape }> {
+async function readClause(clause: ClauseForm, types: TypeReader): Promise<ClauseShapes> {
   const scope = guardScope(new Map([...clause.guards].filter(([, form]) => !isAny(form))))
   const shapes: Shape[] = []
   for (const form of clause.parameters) shapes.push(await types.read(form, scope))

@@ -3,7 +3,7 @@ import { field } from '../../elixir-client/terms.ts'
 import { isTuple, type Term } from '../../term/term.ts'
 import { items, text } from './forms.ts'
 import type { Introspection } from './introspection.ts'
-import { type Field, NIL, type Shape, scalar, TERM, union } from './shape.ts'
+import { type Field, isScalar, mapChildren, NIL, type Shape, scalar, TERM, union } from './shape.ts'
 
 const COLUMN_TYPES = new Map<string, Shape>([
   ['any', TERM],
@@ -26,6 +26,13 @@ const COLUMN_TYPES = new Map<string, Shape>([
   ['utc_datetime', { kind: 'dateTime', precision: 'second' }],
   ['utc_datetime_usec', { kind: 'dateTime', precision: 'microsecond' }],
 ])
+
+/** Makes the maps in a column keep the spelling of atom keys too, which a record has until it is loaded again. */
+export function keepMapKeys(column: Shape): Shape {
+  if (isScalar(column, 'json')) return scalar('data')
+  if (column.kind !== 'record' || !isScalar(column.items[0] ?? TERM, 'string')) return mapChildren(column, keepMapKeys)
+  return { kind: 'record', items: [union([scalar('string'), scalar('atom')]), keepMapKeys(column.items[1] ?? TERM)] }
+}
 
 /** Resolves to the shape of `Module.t()`: another schema, or the values of a custom Ecto type. */
 type ReadModuleType = (module: string) => Promise<Shape>

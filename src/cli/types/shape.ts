@@ -10,6 +10,7 @@ export type ScalarName =
   | 'changeset'
   | 'chardata'
   | 'charlist'
+  | 'data'
   | 'date'
   | 'decimal'
   | 'exception'
@@ -42,7 +43,10 @@ export type Shape =
   /** An atom, by its text. */
   | { readonly kind: 'literal'; readonly atom: string }
   | { readonly kind: 'opaque' | 'variable'; readonly name: string }
-  /** `items` of a `record` or `map` are the key and the value. A `tuple` without items has any size. */
+  /**
+   * `items` of a `record` or `map` are the key and the value. A `tuple` without items has any size. `params` may have a
+   * schema, and then an object with further keys.
+   */
   | {
       readonly kind: 'list' | 'set' | 'tuple' | 'record' | 'map' | 'ok' | 'error' | 'union' | 'params'
       readonly items: readonly Shape[]
@@ -58,6 +62,7 @@ export interface Declaration {
   readonly module: string
   readonly name: string
   readonly variables: readonly string[]
+  /** Whether the fields come from the struct itself, rather than from a `@type`. */
   readonly isSchema: boolean
   readonly doc: string | undefined
   /** Undefined while the type is being read, which a recursive type can observe. */
@@ -70,12 +75,19 @@ export interface Parameter {
   readonly isOptional: boolean
 }
 
+/** The types of the parameters and the result in one clause of a spec. */
+export interface ClauseShapes {
+  readonly shapes: readonly Shape[]
+  readonly result: Shape
+}
+
 /** One way to call a function: a clause of its spec, with some of its default arguments left out. */
 export interface Signature {
   readonly parameters: readonly Parameter[]
   readonly result: Shape
   readonly doc: string | undefined
   readonly deprecation: string | undefined
+  readonly isInferred: boolean
 }
 
 export interface ModuleApi {
@@ -84,7 +96,7 @@ export interface ModuleApi {
   readonly doc: string | undefined
   /** Signatures by the function's Elixir name, sorted by name. */
   readonly functions: ReadonlyMap<string, readonly Signature[]>
-  /** The functions without a spec, such as `delete_user/1`. */
+  /** The functions without a spec or an inferred result, such as `delete_user/1`. */
   readonly unspecified: readonly string[]
   /** The Ecto schemas in the module's namespace, which functions without a spec may return. */
   readonly schemas: readonly Shape[]
@@ -110,10 +122,15 @@ export function unionMembers(shape: Shape): readonly Shape[] {
   return shape.kind === 'union' ? shape.items : [shape]
 }
 
+/** A string that is equal for equal shapes, or for equal data that contains shapes. */
+export function identify(data: object): string {
+  return JSON.stringify(data, (key, value) =>
+    key === 'target' && !Array.isArray(value) ? [value.module, value.name] : value,
+  )
+}
+
 /** A flat union without duplicates. */
 export function union(shapes: readonly Shape[]): Shape {
-  const identify = (shape: Shape): string =>
-    JSON.stringify(shape, (key, value) => (key === 'target' ? [value.module, value.name] : value))
   const flat = shapes.flatMap(unionMembers).filter((shape) => !isScalar(shape, 'never'))
   const items = [...new Map(flat.map((shape) => [identify(shape), shape])).values()]
 

@@ -1,5 +1,5 @@
 // Prints a shape as a TypeScript type.
-import { propertyNames } from '../../elixir-client/names.ts'
+import { propertyAlias, propertyNames } from '../../elixir-client/names.ts'
 import { alternatives, block, type Code, flat, group, propertyKey, quote, withoutDuplicates } from './layout.ts'
 import { type Declaration, type Field, isScalar, type ScalarName, type Shape } from './shape.ts'
 
@@ -22,6 +22,7 @@ const SCALAR_TYPES: Readonly<Record<ScalarName, string>> = {
   changeset: 'Changeset',
   chardata: 'string',
   charlist: 'string',
+  data: 'unknown',
   date: 'string',
   decimal: 'string',
   exception: 'ElixirError',
@@ -100,8 +101,9 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
       return [group('{', [[head, printType(value, context)]], '}', ';')]
     }
     case 'params':
-      if (shape.items.length > 0) return [generic('Params', shape.items)]
-      return [isArgument ? 'object' : 'Record<string, unknown>']
+      if (shape.items.length === 0) return [isArgument ? 'object' : 'Record<string, unknown>']
+      context.imports.add('Params')
+      return [group('Params<', [shape.items.map((item, i) => [i > 0 ? ' & ' : '', printType(item, context)])], '>')]
     case 'ok':
     case 'error':
       return [generic(shape.kind === 'ok' ? 'Ok' : 'Err', shape.items.length === 0 ? [] : [content(shape.items)])]
@@ -152,17 +154,16 @@ type ObjectShape = Extract<Shape, { readonly fields: readonly Field[] }>
 
 function printFields(shape: ObjectShape, context: TypeContext): Code[] {
   const names = [...propertyNames(shape.fields.map(({ name }) => name)).keys()]
-  const members = shape.fields.map(({ shape: value, isOptional }, i): Code => {
+  const members = shape.fields.flatMap(({ shape: value, isOptional }, i): Code[] => {
     const codes = printMembers(value, context)
     // An option that is `undefined` is left out, which `exactOptionalPropertyTypes` only allows if the type says so.
     if (isOptional && shape.kind === 'keyword' && context.position !== 'result' && flat(codes) !== 'unknown') {
       codes.push('undefined')
     }
-    return [
-      propertyKey(names[i] as string),
-      isOptional ? '?: ' : ': ',
-      codes.length === 1 ? codes : alternatives(codes),
-    ]
+    const name = names[i] as string
+    const hasAlias = isOptional && context.position === 'argument' && !names.includes(propertyAlias(name))
+    const type = [isOptional ? '?: ' : ': ', codes.length === 1 ? codes : alternatives(codes)]
+    return (hasAlias ? [name, propertyAlias(name)] : [name]).map((it) => [propertyKey(it), type])
   })
 
   if (shape.kind === 'struct' || shape.rest === undefined) return members

@@ -3,7 +3,7 @@ import { moduleAlias } from '../../elixir-client/names.ts'
 import type { Form } from './forms.ts'
 import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
-import { readSchemaFields } from './schemas.ts'
+import { keepMapKeys, readSchemaFields } from './schemas.ts'
 import {
   compareText,
   type Declaration,
@@ -70,8 +70,11 @@ const isResultTag = (tag: string | undefined): tag is 'ok' | 'error' => tag === 
 export class TypeReader {
   readonly #introspection: Introspection
   readonly #declarations = new Map<string, Declaration>()
+  readonly #keepsMapKeys: boolean
 
-  constructor(introspection: Introspection) {
+  /** @param keepsMapKeys false for the conversions of clients that were generated without inference */
+  constructor(introspection: Introspection, keepsMapKeys: boolean) {
+    this.#keepsMapKeys = keepsMapKeys
     this.#introspection = introspection
   }
 
@@ -100,8 +103,30 @@ export class TypeReader {
     const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => {
       const required = await this.#requiredFields(module)
       const fields = await readSchemaFields(this.#introspection, module, required, (it) => this.#named(it, 't', []))
-      return { kind: 'struct', module, fields }
+      const shape: Shape = { kind: 'struct', module, fields }
+      return this.#keepsMapKeys ? keepMapKeys(shape) : shape
     })
+    return { kind: 'reference', target, items: [] }
+  }
+
+  /** The type of `%Module{}`. Its fields are unknown unless the module is a schema or has a `@type t`. */
+  async struct(module: string): Promise<Shape> {
+    const known = KNOWN_TYPES.get(`${moduleAlias(module)}.t`)?.([])
+    if (known !== undefined) return known
+    const declared = await this.#named(module, 't', [])
+    const body = declared.kind === 'reference' ? declared.target.shape : declared
+    if (body?.kind === 'opaque' || (body?.kind === 'struct' && body.module === module)) return declared
+
+    const names = await this.#introspection.structFields(module)
+    if (names?.includes('__exception__')) return scalar('exception')
+    if (names === undefined || (await this.#introspection.type(module, 't', 0))) return TERM
+    const { text: doc } = await this.#introspection.docs(module)
+    const shape: Shape = {
+      kind: 'struct',
+      module,
+      fields: names.map((name) => ({ name, shape: TERM, isOptional: false })),
+    }
+    const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => shape)
     return { kind: 'reference', target, items: [] }
   }
 
@@ -215,6 +240,8 @@ export class TypeReader {
 
   async #named(module: string, name: string, args: readonly Shape[]): Promise<Shape> {
     const qualified = `${moduleAlias(module)}.${name}`
+    // Oban declares a job's args as `map()`, but they are the contents of a `:map` field, not params.
+    if (qualified === 'Oban.Job.args' && this.#keepsMapKeys) return keepMapKeys(dictionary(scalar('string'), TERM))
     const known = KNOWN_TYPES.get(qualified)?.(args)
     if (known !== undefined) return known
     const schema = name === 't' && module.startsWith('Elixir.') ? await this.schema(module) : undefined

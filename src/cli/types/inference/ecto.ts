@@ -1,0 +1,139 @@
+// Rules for `Ecto.Changeset` and repos, whose specs do not say which schema a result has.
+import { items, text } from '../forms.ts'
+import { rowOf, sourceSchema } from './queries.ts'
+import { CHANGESET, type ValueTypes } from './value-types.ts'
+import {
+  atoms,
+  BOOLEAN,
+  join,
+  leaf,
+  listOf,
+  mapInOrder,
+  NIL_VALUE,
+  only,
+  type Path,
+  structOf,
+  tupleOf,
+  UNKNOWN,
+  type Value,
+} from './values.ts'
+
+const KEEPS_DATA =
+  /^(cast|change|add_error|optimistic_lock|(cast|put|validate|unsafe_validate)_\w+|(delete|force|update)_change|\w+_constraint)$/
+
+/** The struct that is given directly or inside a changeset. */
+function recordIn(value: Value | undefined, path: Path): Value {
+  const records = path.resolve(value).map((it) => {
+    if (it.kind !== 'map' || it.module === undefined) return UNKNOWN
+    return it.module === CHANGESET ? recordIn(it.fields.data, path) : structOf(it.module)
+  })
+  return join(...records)
+}
+
+function writeResult(record: Value): Value {
+  return join(tupleOf(atoms('ok'), record), tupleOf(atoms('error'), structOf(CHANGESET, { data: record })))
+}
+
+/** The result of a function of `Ecto.Changeset`, or undefined if its spec is good enough. */
+export function callChangeset(name: string, [first]: readonly Value[], path: Path): Value | undefined {
+  const data = recordIn(first, path)
+  if (KEEPS_DATA.test(name)) return structOf(CHANGESET, { data })
+  if (name === 'apply_action') return writeResult(data)
+  return name === 'apply_action!' || name === 'apply_changes' ? data : undefined
+}
+
+/** Records what `cast/4`, called in `module`, requires of its arguments. Returns the schema that it casts to. */
+export async function demandCast(
+  module: string,
+  [data, params, permitted]: readonly Value[],
+  path: Path,
+  types: ValueTypes,
+): Promise<string | undefined> {
+  const names = only('list', permitted)?.item ?? UNKNOWN
+  const columns = await mapInOrder(names, (name) => types.column(module, only('atom', [name])?.name))
+  if (columns.length > 0 && !columns.includes(undefined))
+    path.demand(data, [{ kind: 'unknown', role: 'data', schema: module }])
+
+  const schema = only('map', recordIn(data, path))?.module
+  path.demand(params, [{ kind: 'unknown', role: 'params', schema }])
+  return schema
+}
+
+/** The result of a repo's function, or undefined if there is no rule for it. */
+export async function callRepo(
+  name: string,
+  args: readonly Value[],
+  path: Path,
+  types: ValueTypes,
+): Promise<Value | undefined> {
+  const [first = UNKNOWN, second] = args
+  const isBang = name.endsWith('!')
+  const base = isBang ? name.slice(0, -1) : name
+  switch (base) {
+    case 'all':
+    case 'all_by':
+    case 'get':
+    case 'get_by':
+    case 'one': {
+      await demandKeys(base, sourceSchema(first), second, path, types)
+      const row = await rowOf(first, types)
+      return base.startsWith('all') ? listOf(row) : join(row, isBang ? [] : NIL_VALUE)
+    }
+    case 'delete':
+    case 'insert':
+    case 'insert_or_update':
+    case 'update':
+      return isBang ? recordIn(first, path) : writeResult(recordIn(first, path))
+    case 'delete_all':
+    case 'insert_all':
+    case 'update_all':
+      return tupleOf(leaf('integer'), join(listOf(UNKNOWN), NIL_VALUE))
+    case 'aggregate':
+      return only('atom', second)?.name === 'count' ? leaf('integer') : UNKNOWN
+    case 'exists?':
+      return BOOLEAN
+    case 'preload':
+      return join(...path.resolve(first).map((it) => (it.kind === 'map' ? recordIn([it], path) : [it])))
+    default:
+      return undefined
+  }
+}
+
+/** Ecto casts the values that it looks up, so `"7"` is a valid integer id. A custom type may accept anything. */
+async function demandKeys(
+  name: string,
+  schema: string | undefined,
+  keys: Value | undefined,
+  path: Path,
+  types: ValueTypes,
+): Promise<void> {
+  if (schema === undefined || name === 'all' || name === 'one') return
+  const { introspection } = types
+  const pairs =
+    name === 'get'
+      ? items(await introspection.schema(schema, 'primary_key')).map((key) => [atoms(text(key)), keys])
+      : (only('list', keys)?.items ?? []).map((pair) => only('tuple', pair)?.items ?? [])
+
+  for (const [key, value] of pairs) {
+    const column = only('atom', key)?.name
+    const type = column && text(await introspection.schema(schema, 'type', column))
+    if (type === 'id' || type === 'integer') path.demand(value, join(leaf('integer'), leaf('string')))
+    if (type === 'string' || type === 'binary_id') path.demand(value, leaf('string'))
+  }
+}
+
+export function hasTag(value: Value, ...tags: string[]): boolean {
+  return value.some((it) => it.kind === 'tuple' && tags.includes(only('atom', it.items[0])?.name ?? ''))
+}
+
+/**
+ * The result of `transaction/2` or `transact/2`. A transaction that ignores a failed write ends in
+ * `{:error, :rollback}`.
+ *
+ * @param rollbacks the reasons with which the function may roll back
+ */
+export function transactionResult(name: string, returned: Value, rollbacks: Value): Value {
+  const result = name === 'transact' ? returned : tupleOf(atoms('ok'), returned)
+  if (!result.every((it) => hasTag([it], 'ok', 'error'))) return UNKNOWN
+  return join(result, tupleOf(atoms('error'), join(rollbacks, hasTag(result, 'error') ? [] : atoms('rollback'))))
+}
