@@ -2,6 +2,7 @@
 import { execFile, execFileSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, it, vi } from 'vitest'
+import { setupSql } from '../../src/engine-database/postgres/schema.ts'
 import { aborted } from '../../src/roles/roles.ts'
 import type { Store } from '../../src/store/index.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
@@ -56,6 +57,21 @@ describeServer(POSTGRES, 'a rewind', (server) => {
     await expectBlocked(node.store, /restore has not finished/)
     await restore(db.url, backup, '--section=post-data')
     expect(await node.store.get('price', STRICT)).toBe('saved')
+  })
+
+  it('does not refuse a commit that was waiting while its function was replaced', async () => {
+    await using db = await createOwnedDatabase(server())
+    await using node = await startStore(db.url)
+    const { put } = await db.sql.begin(async (transaction) => {
+      await transaction`lock tsunagi.tsunagi_entries`
+      const put = node.store.put('price', 1, { timeout: 60_000 })
+      const waiting = () => db.sql`select from pg_locks where not granted and mode = 'RowExclusiveLock'`
+      await expect.poll(waiting, EVENTUALLY).toHaveLength(1)
+      await transaction.unsafe(`drop routine tsunagi.tsunagi_apply_v2, tsunagi.tsunagi_commit_v2; ${setupSql('tsunagi')}`)
+      return { put }
+    })
+    await put
+    expect(node.store.peek('price')).toBe(1)
   })
 
   it('into another database does not reissue fencing tokens', async () => {

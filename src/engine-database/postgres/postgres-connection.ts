@@ -29,6 +29,8 @@ const MAX_ID_BYTES = 1024
 
 /** The SQLSTATEs for a missing schema, table, function, type or constraint, and for tables that have been replaced. */
 const DROPPED_STATES = ['3F000', '42P01', '42883', '42704', '42P10', REPLACED_STATE]
+/** The internal errors, which are never translated, for an object that is dropped while a statement waits for a lock. */
+const DROPPED_WHILE_RUNNING = /^(cache lookup failed|could not open relation)/
 /** A cancellation or a full notification queue can also strike after a procedure has committed. */
 const AMBIGUOUS_STATES = ['57014', '54000']
 /** The client's default, which is only safe on a direct connection. */
@@ -167,7 +169,8 @@ export class PostgresConnection implements Connection {
       return await this.#sql.unsafe(text, parameters, { prepare: this.hasNotifications }).values()
     } catch (error) {
       // This is not a refusal, so the pool reconnects, and calls wait until the installation is complete again.
-      const isDropped = DROPPED_STATES.includes((error as NodeJS.ErrnoException).code ?? '')
+      const { code = '', message } = error as NodeJS.ErrnoException
+      const isDropped = DROPPED_STATES.includes(code) || DROPPED_WHILE_RUNNING.test(message)
       throw isDropped ? new Error('its tables have been dropped or restored') : error
     }
   }
