@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './stage.mjs'
 
-/** @typedef {{ url: string, pid: number, stop(): Promise<void> }} Server */
+/** @typedef {{ url: string, pid: number, restart(): Promise<void>, stop(): Promise<void> }} Server */
 
 const POSTGRES_PROGRAMS = '/usr/lib/postgresql'
 
@@ -80,5 +80,11 @@ async function start([file = '', ...args], directory, url) {
     await exited
     rmSync(directory, { recursive: true, force: true })
   }
-  return { url, pid: Number(server.pid), stop }
+  const restart = async () => {
+    interrupt()
+    await exited
+    Object.assign(handle, await start([file, ...args], directory, url))
+  }
+  const handle = { url, pid: Number(server.pid), restart, stop }
+  return handle
 }
