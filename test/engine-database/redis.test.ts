@@ -36,6 +36,19 @@ describeServer(REDIS, 'the driver', (shared) => {
     }
   })
 
+  it('does not mistake a server that is loading its append-only file for one without', async () => {
+    const settings = { appendonly: 'yes', appendfsync: 'always', 'loading-process-events-interval-bytes': '1024' }
+    await using slow = await RedisServer.start({ settings })
+    await using nodes = await readyStores([redis(slow.url)], { lease: 60_000 })
+    await slow.command('eval', "for i = 1, 2000 do redis.call('SET', i, string.rep(i, 10)) end", '0')
+    await slow.command('bgrewriteaof')
+    await slow.waitFor(/aof_rewrite_in_progress:0/, 'info')
+
+    await slow.stop()
+    await slow.resume({ 'key-load-delay': '500' })
+    expect(nodes.warnings).toEqual([])
+  })
+
   it('refuses a policy that can evict the store, and loses nothing when memory is full', async () => {
     await using small = await RedisServer.start({ settings: { maxmemory: '4mb', 'maxmemory-policy': 'allkeys-lru' } })
     await using nodes = await openStores([redis(small.url)])

@@ -192,6 +192,8 @@ async function checkServer(client: Client, context: ConnectContext): Promise<str
   if (info('cluster_enabled') === '1') throw refusal('Redis Cluster is not supported')
   // During a failover, the address may briefly lead to a replica.
   if (info('role') === 'slave') throw new Error('it is a replica')
+  // While it loads its append-only file, the server reports that it has none.
+  if (info('loading') === '1') throw new Error('it is loading its data')
   // No key has a TTL, so the volatile-* policies evict nothing of a store.
   if (info('maxmemory_policy').startsWith('allkeys') && info('maxmemory') !== '0') {
     throw refusal(`maxmemory-policy ${info('maxmemory_policy')} can evict a whole store: use noeviction or volatile-*`)
