@@ -303,12 +303,19 @@ export class Activation implements ActorContext {
 
     const { actorMailbox } = this.#host.environment.limits
     if (this.mailbox.length >= actorMailbox) {
+      this.#host.problems.overloaded(this.address)
       const message = `the actor ${this.address} has ${actorMailbox} calls waiting (limits.actorMailbox)`
       if (turn instanceof CallTurn) return turn.refuse(refusalWithError(REJECTED, 'ERR_LIMIT', message))
       return turn.abandoned(new TsunagiError('ERR_LIMIT', message))
     }
 
-    if (turn instanceof CallTurn && this.mailbox.length >= this.type.queue && this.#isOverloaded()) {
+    if (
+      turn instanceof CallTurn &&
+      this.mailbox.length >= this.type.queue &&
+      !isStopRequest(turn) &&
+      this.#isOverloaded()
+    ) {
+      this.#host.problems.overloaded(this.address)
       const message = `the actor ${this.address} is overloaded: its queue of ${this.type.queue} calls is full`
       return turn.refuse(refusalWithError(REJECTED, 'ERR_OVERLOADED', message))
     }
@@ -430,12 +437,13 @@ export class Activation implements ActorContext {
     if (turn instanceof LocalTurn && turn.name === STOP) void this.#release()
     if (isChange) this.#lifetime?.changes.call()
     if (this.#isDeleted || hasStaleFields || turn === this.#stopRequest) this.stop()
-    if (this.#record.isBacklogged) void this.#pauseUntilCommitted()
+    if (this.#record.isBacklogged) void this.#pauseUntil(this.#record.flush())
+    else if (this.type.slice?.take() === false) void this.#pauseUntil(new Promise<void>(this.#host.environment.later))
   }
 
-  async #pauseUntilCommitted(): Promise<void> {
+  async #pauseUntil(event: Promise<unknown>): Promise<void> {
     this.#isPaused = true
-    await this.#record.flush()
+    await event
     this.#isPaused = false
     this.#drain()
   }

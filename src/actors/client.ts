@@ -82,6 +82,10 @@ export class ActorClient implements CallRouter<ActorCall> {
     this.#router.settled(call)
   }
 
+  lacksProvider({ target }: ActorCall): boolean {
+    return this.hosts(target.module.name).length === 0
+  }
+
   timeoutError(call: ActorCall, timeout: number): Error {
     const what = `the actor ${call.address} did not answer ${call.target.name.name}() within ${timeout} ms`
     const reason = call.delayReason === undefined ? '' : `, where ${call.delayReason}`

@@ -1,6 +1,7 @@
 import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
 import { duration, fn, listOf, string } from '../base/options.ts'
+import { TimeSlice } from '../base/time-slice.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
@@ -33,6 +34,8 @@ export class HostedClass {
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly queue: number
+  /** With a `queue`, synchronous methods must yield, or their calls would wait in the sockets instead. */
+  readonly slice: TimeSlice | undefined
   readonly turnTimeout: number
   readonly migrate: ((stored: unknown, id: string) => unknown) | undefined
   readonly emptyAlarmHook = (Actor.prototype as unknown as HostedActor).onAlarm
@@ -66,6 +69,7 @@ export class HostedClass {
       context,
       actorIdOf: (target) => splitAddress(decodeHeader(target)?.address ?? '')[1],
     })
+    this.slice = queue === undefined ? undefined : new TimeSlice()
     this.queue = queue ?? Number.POSITIVE_INFINITY
     this.readOnly = new Set(listOf(string)((Class as typeof Actor).readOnly, `${name}.readOnly`))
     this.idleTimeout = idleTimeout

@@ -1,4 +1,5 @@
 import { errorMessage, errorMessageWithName } from '../base/errors.ts'
+import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
 import type { Activation } from './activation.ts'
 import type { HostEnvironment } from './environment.ts'
 import { splitAddress } from './protocol.ts'
@@ -47,6 +48,19 @@ export class ActorProblems {
 
   unstuck(address: string): void {
     this.#environment.node.conditions.clear(STUCK_ACTOR, address)
+  }
+
+  /** Called for each call that finds the mailbox full. */
+  overloaded(address: string): void {
+    this.#log('warn', address, 'overload', OVERLOAD_LOG_INTERVAL_MS, 'its mailbox is full, so it rejects calls')
+    this.#environment.node.conditions.raise({
+      kind: 'overloaded-actor',
+      subject: address,
+      message: `actor ${address} is overloaded and rejects calls`,
+      advice: 'Spread the work over more ids, or move slow work to runInBackground().',
+      level: 'warning',
+      ttl: OVERLOAD_TTL_MS,
+    })
   }
 
   alarmFailed(address: string, attempt: number, error: unknown): void {

@@ -102,6 +102,10 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     if (this.#waiting.size > 0) this.#waiting.delete(call)
   }
 
+  lacksProvider({ pool }: BalancedCall): boolean {
+    return pool.providers().length === 0
+  }
+
   timeoutError(call: BalancedCall, timeout: number): Error | undefined {
     if (!this.#waiting.has(call)) return undefined
     const { pool, reruns, target } = call

@@ -2,11 +2,24 @@ import { TsunagiError } from '../base/errors.ts'
 import { soon } from '../base/turn.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import { CallDeadlines } from '../process/call-deadlines.ts'
-import type { Atom, Term } from '../term/index.ts'
+import { type Atom, type Term, tuple } from '../term/index.ts'
+import { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
 import { type CallHandler, CallServer } from './incoming.ts'
 import { CallTransport } from './transport.ts'
-import { ACK, ASK_TIME, CALL, CANCEL, CLOSED, REFUSED, TIME, UNAVAILABLE, type WireMessage } from './wire.ts'
+import {
+  ACK,
+  ASK_TIME,
+  CALL,
+  CANCEL,
+  CLOSED,
+  DECLINED,
+  REFUSED,
+  RESULT,
+  TIME,
+  UNAVAILABLE,
+  type WireMessage,
+} from './wire.ts'
 
 /** An outgoing call that is waiting for replies. */
 export interface TrackedCall {
@@ -25,6 +38,7 @@ export class CallChannel implements NodeService {
   readonly core: NodeCore
   readonly transport: CallTransport
   readonly deadlines: CallDeadlines
+  readonly failures: FailingMethods
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
@@ -38,7 +52,8 @@ export class CallChannel implements NodeService {
     this.core = core
     this.deadlines = new CallDeadlines(core.options.clock)
     this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
-    this.#server = new CallServer(core, this.transport)
+    this.failures = new FailingMethods(core)
+    this.#server = new CallServer(core, this.transport, this.failures)
   }
 
   get isClosed(): boolean {
@@ -77,9 +92,26 @@ export class CallChannel implements NodeService {
     return id
   }
 
-  /** Refuses an attempt that was not sent, as if `node` had. Routers expect refusals to arrive asynchronously. */
-  refuseLocally(node: Atom, id: number, reason: Term): void {
+  /** Refuses an attempt that needs a feature that `node` has not listed. Routers expect refusals to arrive later. */
+  refuseUnsupported(node: Atom, id: number, why: string): void {
+    const hasListed = this.core.peers.linkTo(node)?.hasPeerFeatures === true
+    const reason = hasListed ? tuple(DECLINED, 'ERR_UNSUPPORTED', why) : UNAVAILABLE
     soon(() => this.#receive(node, [REFUSED, id, reason], 0))
+  }
+
+  /** Asks a service on Tsunagi's own behalf, without a trace, a timeout or retries. A failure is ignored. */
+  query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void {
+    const end = (): void => this.untrack(id)
+    const receive = (kind: Term, value: Term): void => {
+      end()
+      if (kind === RESULT) answered(value)
+    }
+    const id = this.track({ node, receive, disconnected: end, fail: end })
+    try {
+      this.transport.send(node, [CALL, id, service, target, '', []])
+    } catch {
+      end()
+    }
   }
 
   untrack(id: number): void {

@@ -23,12 +23,16 @@ export interface CallInfo {
   readonly meta: CallMeta
 }
 
-/** The call that a provider is handling; see {@link currentCall}. */
-export interface CurrentCall extends CallInfo {
+/** Who is waiting for the call that a method is handling; see {@link currentCall}. */
+export interface CurrentCall {
   /** The calling node, as established by the connection that the call arrived on. */
   readonly caller: string
   /** Aborts when the result is no longer needed, because the caller gave up or disconnected. */
   readonly signal: AbortSignal
+}
+
+/** A call that has arrived, as its provider's interceptor and method see it. */
+export interface ProviderCall extends CurrentCall, CallInfo {
   /** When the call times out, in milliseconds since 1970. `Infinity` if that is unknown, and in an open stream. */
   readonly deadline: number
 }
@@ -42,13 +46,13 @@ export interface CurrentCall extends CallInfo {
  *   return next()
  * }
  */
-export type Interceptor<Call = CurrentCall> = <Result>(
+export type Interceptor<Call = ProviderCall> = <Result>(
   call: Call,
   next: () => Promise<Result>,
 ) => Result | Promise<Result>
 
-/** A {@link CurrentCall}, with the members that applications do not see. */
-export interface ServedCall extends CurrentCall {
+/** A {@link ProviderCall}, with the members that applications do not see. */
+export interface ServedCall extends ProviderCall {
   /** The time until the deadline, which does not depend on the wall clock. */
   readonly remainingMs: number
   readonly isCanceled: boolean
@@ -82,7 +86,7 @@ const shared = sharedAcrossCopies('current-call.v1', () => ({
  *   await audit(`${caller} removes ${id}`)
  * }
  */
-export function currentCall(): CurrentCall {
+export function currentCall(): ProviderCall {
   const call = shared.call ?? currentScope()?.call
   if (call !== undefined) return call
   const message = 'currentCall() works only in a method that a proxy has called, before the first await'

@@ -1,8 +1,10 @@
 import { TsunagiError } from '../base/errors.ts'
 import { abortable, deferred } from '../base/wait.ts'
 import type { CallContext } from '../kernel/rpc/exposed.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+import { ErlangError } from '../process/exit-reason.ts'
+import type { CallChannel } from './channel.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
+import { describeError } from './errors.ts'
 import type { ConcurrencyLimiter } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
 import { collectStream, isAsyncIterable } from './streams.ts'
@@ -43,13 +45,9 @@ export class ErpcCall implements ServedCall {
     return this.signal.aborted
   }
 
-  /** The caller expects a single result, so a stream becomes a list of at most `maxBytes`. */
-  async run(
-    receiver: object,
-    limiter: ConcurrencyLimiter | undefined,
-    maxBytes: number,
-    types: TypeRegistry,
-  ): Promise<unknown> {
+  /** The caller expects a single result, so a stream becomes a list. */
+  async run(receiver: object, limiter: ConcurrencyLimiter | undefined, channel: CallChannel): Promise<unknown> {
+    const { limits, types } = channel.core.options
     if (limiter?.rejects()) {
       throw new TsunagiError('ERR_OVERLOADED', `${this.module}.${this.method} did not run: the provider is overloaded`)
     }
@@ -63,7 +61,16 @@ export class ErpcCall implements ServedCall {
         this.signal.throwIfAborted()
       }
       const result = await this.#methods.apply(receiver, this.method, this.args, this)
-      return isAsyncIterable(result) ? await collectStream(result, maxBytes, this.signal, types) : result
+      const value = isAsyncIterable(result)
+        ? await collectStream(result, limits.mailboxBytes, this.signal, types)
+        : result
+      channel.failures.succeeded(this)
+      return value
+    } catch (error) {
+      // A BEAM caller is meant to match on these.
+      const isIntended = error instanceof ErlangError || !(error instanceof Error)
+      if (!isIntended) channel.failures.failed(this, describeError(error, {}, types))
+      throw error
     } finally {
       this.isFinished = true
       limiter?.remove(ticket)

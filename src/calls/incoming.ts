@@ -8,9 +8,10 @@ import { exact } from '../term/exact.ts'
 import { type Atom, EncodeError, type Term, tuple } from '../term/index.ts'
 import { findTypeFailure } from '../term/opaque-value.ts'
 import { isPlainObject } from '../term/type-guards.ts'
-import { CallerSession } from './caller-session.ts'
+import { CallerState } from './caller-state.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
+import type { FailingMethods } from './failing-methods.ts'
 import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
 import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
@@ -36,25 +37,27 @@ import {
 /** Handles the calls to one service, in the order of their arrival. */
 export type CallHandler = (call: IncomingCall) => void
 
-type Session = CallerSession<IncomingCall>
+type Caller = CallerState<IncomingCall>
 
 /** The callee's side of typed calls. */
 export class CallServer {
   readonly #core: NodeCore
   readonly #transport: CallTransport
+  readonly #failures: FailingMethods
   readonly #handlers = new Map<Term, CallHandler>()
-  readonly #sessions = new Map<Atom, Session>()
+  readonly #callers = new Map<Atom, Caller>()
   #hasServed = false
   #isClosed = false
 
-  constructor(core: NodeCore, transport: CallTransport) {
+  constructor(core: NodeCore, transport: CallTransport, failures: FailingMethods) {
     this.#core = core
     this.#transport = transport
+    this.#failures = failures
   }
 
   /** Whether any call is unfinished. */
   get busy(): boolean {
-    for (const { calls } of this.#sessions.values()) if (calls.size > 0) return true
+    for (const { calls } of this.#callers.values()) if (calls.size > 0) return true
     return false
   }
 
@@ -69,30 +72,30 @@ export class CallServer {
 
   /** Reads a peer's clock in advance, because even its first call may arrive late. */
   greeted(node: Atom): void {
-    if (!this.#hasServed || this.#sessions.has(node)) return
-    if (this.#transport.supportsContext(node)) this.#openSession(node).askTime()
+    if (!this.#hasServed || this.#callers.has(node)) return
+    if (this.#transport.supportsContext(node)) this.#addCaller(node).askTime()
   }
 
   receiveTime(node: Atom, time: number): void {
-    this.#sessions.get(node)?.receiveTime(time)
+    this.#callers.get(node)?.receiveTime(time)
   }
 
   /** Handles a `call` message of `bytes` bytes. */
   accept(node: Atom, id: number, message: WireMessage, bytes: number): void {
-    const session = this.#sessions.get(node) ?? this.#openSession(node)
-    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > session.lastId)) return
-    session.lastId = id
+    const caller = this.#callers.get(node) ?? this.#addCaller(node)
+    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
+    caller.lastId = id
 
     const { clock, limits } = this.#core.options
     const now = clock.now()
-    const call = new IncomingCall(session, id, message, now)
-    if (session.calls.size - session.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
+    const call = new IncomingCall(caller, id, message, now)
+    if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
 
     const failure = findTypeFailure(message)
     if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
 
-    session.calls.add(id, call)
-    if (session.hasBacklog) session.defer(() => this.#handle(call, message[2], bytes, clock.now()))
+    caller.calls.add(id, call)
+    if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
     else this.#handle(call, message[2], bytes, now)
   }
 
@@ -112,14 +115,14 @@ export class CallServer {
   }
 
   find(node: Atom, id: number): IncomingCall | undefined {
-    return this.#sessions.get(node)?.calls.get(id)
+    return this.#callers.get(node)?.calls.get(id)
   }
 
   down(node: Atom): void {
-    const session = this.#sessions.get(node)
-    this.#sessions.delete(node)
+    const caller = this.#callers.get(node)
+    this.#callers.delete(node)
     // A canceled stream frees its slot, which must not go to another of these calls.
-    const calls = session?.calls.entries() ?? []
+    const calls = caller?.calls.entries() ?? []
     for (const { value: call } of calls) call.isCanceled = true
     for (const { value: call } of calls) call.cancel()
   }
@@ -130,15 +133,15 @@ export class CallServer {
     if (!this.#hasServed) return
 
     for (const { peer, ours } of this.#core.peers.connectors) {
-      if (ours) this.#transport.notify(peer, [CLOSED, this.#sessions.get(peer)?.lastId ?? 0])
+      if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
     }
-    for (const node of this.#sessions.keys()) this.down(node)
+    for (const node of this.#callers.keys()) this.down(node)
   }
 
-  #openSession(node: Atom): Session {
-    const session: Session = new CallerSession(this.#core, this.#transport, node)
-    this.#sessions.set(node, session)
-    return session
+  #addCaller(node: Atom): Caller {
+    const caller: Caller = new CallerState(this.#core, this.#transport, this.#failures, node)
+    this.#callers.set(node, caller)
+    return caller
   }
 }
 
@@ -149,7 +152,7 @@ export class IncomingCall implements ServedCall {
   /** Whether the caller has stopped waiting. */
   isCanceled = false
   isFinished = false
-  readonly #session: Session
+  readonly #caller: Caller
   readonly #id: number
   readonly #message: WireMessage
   /** On the node's clock. */
@@ -160,18 +163,18 @@ export class IncomingCall implements ServedCall {
   #controller: AbortController | undefined
   #producer: StreamProducer | undefined
 
-  constructor(session: Session, id: number, message: WireMessage, now: number) {
+  constructor(caller: Caller, id: number, message: WireMessage, now: number) {
     this.args = message[5] as readonly unknown[]
-    this.#session = session
+    this.#caller = caller
     this.#id = id
     this.#message = message
     if (typeof message[8] === 'number' && typeof message[9] === 'number') {
-      this.#expiresAt = session.toLocalTime(message[8], now) + message[9]
+      this.#expiresAt = caller.toLocalTime(message[8], now) + message[9]
     }
   }
 
   get caller(): string {
-    return this.#session.node.name
+    return this.#caller.node.name
   }
 
   /** Identifies the callee within the service, such as the name of a module. It comes from a peer. */
@@ -197,7 +200,7 @@ export class IncomingCall implements ServedCall {
   }
 
   get remainingMs(): number {
-    return this.#expiresAt - this.#session.core.options.clock.now()
+    return this.#expiresAt - this.#caller.core.options.clock.now()
   }
 
   get deadline(): number {
@@ -218,7 +221,7 @@ export class IncomingCall implements ServedCall {
 
   /** Calls `run` when the limiter has a free slot, which the call keeps until it finishes. */
   waitFor(limiter: ConcurrencyLimiter, run: () => void): void {
-    const { clock } = this.#session.core.options
+    const { clock } = this.#caller.core.options
     const start = (): void => (this.isAbandoned(clock.now()) ? this.refuse(EXPIRED) : run())
     this.#ticket = { limiter, start, isStarted: false, lateAt: (clock.now() + this.#expiresAt) / 2 }
     limiter.add(this.#ticket)
@@ -228,7 +231,7 @@ export class IncomingCall implements ServedCall {
   run(methods: MethodTable, receiver: object): unknown {
     this.#methods = methods
     const { args, method } = this
-    const { processes, self } = this.#session.core
+    const { processes, self } = this.#caller.core
     const signalPositions = this.#message[6]
     if (!tracesIncoming(processes.tracer)) return methods.apply(receiver, method, args, this, signalPositions)
 
@@ -257,6 +260,7 @@ export class IncomingCall implements ServedCall {
     try {
       if (isAsyncIterable(value)) return this.#stream(value, errors)
       this.#sendLast(RESULT, exact(value))
+      this.#caller.failures.succeeded(this)
     } catch (error) {
       this.#producer?.stop()
       this.fail(EncodeError.of(error, 2))
@@ -265,26 +269,27 @@ export class IncomingCall implements ServedCall {
 
   fail(error: unknown, errors?: ErrorDetails): void {
     const description = this.#describe(error, errors)
-    const { node, transport } = this.#session
+    const { node, transport } = this.#caller
     if (this.hasValidArgs === false && transport.supportsContext(node)) this.refuse(tuple(INVALID, description))
     else this.failAs(description)
   }
 
   /** Sends an error that `describeError` has already converted. */
   failAs(description: Term): void {
+    if (this.#methods !== undefined) this.#caller.failures.failed(this, description)
     this.#conclude(ERROR, description)
   }
 
   /** Tells the caller that the method has not run and will not run, so that it is safe to send the call elsewhere. */
   refuse(reason: Term): void {
     // If the estimate was wrong, the caller's answer corrects it before the call arrives again.
-    if (reason === EXPIRED && !this.isCanceled) this.#session.askTime()
+    if (reason === EXPIRED && !this.isCanceled) this.#caller.askTime()
     this.#conclude(REFUSED, reason)
   }
 
   /** Tells the caller why it has no reply yet. */
   explainDelay(reason: string): void {
-    const { node, transport } = this.#session
+    const { node, transport } = this.#caller
     if (transport.supportsContext(node)) transport.notify(node, [DELAYED, this.#id, reason])
   }
 
@@ -302,26 +307,29 @@ export class IncomingCall implements ServedCall {
   }
 
   #describe(error: unknown, errors: ErrorDetails | undefined): Term {
-    const { exceptions, options } = this.#session.core
+    const { exceptions, options } = this.#caller.core
     if (this.#methods !== undefined) exceptions.report(`${this.module}.${this.method}`, error)
     return describeError(error, errors, options.types)
   }
 
   #stream(source: AsyncIterable<unknown>, errors: ErrorDetails | undefined): void {
     if (this.isFinished) return discardResult(source)
-    const { core, node, transport } = this.#session
+    const { core, failures, node, transport } = this.#caller
     this.#expiresAt = Number.POSITIVE_INFINITY
     this.#producer = new StreamProducer(source, {
       types: core.options.types,
-      item: (value) => this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node),
+      item: (value) => {
+        failures.succeeded(this)
+        return this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node)
+      },
       end: (failure) => {
-        if (failure === undefined) this.#conclude(RESULT, undefined)
-        else this.#conclude(ERROR, this.#describe(failure.error, errors))
+        if (failure === undefined) this.reply(undefined)
+        else this.failAs(this.#describe(failure.error, errors))
       },
     })
 
     const { spawnedPerPeer } = core.options.limits
-    if (++this.#session.streams > spawnedPerPeer) {
+    if (++this.#caller.streams > spawnedPerPeer) {
       throw new TsunagiError('ERR_LIMIT', `${node.name} has ${spawnedPerPeer} open streams (limits.spawnedPerPeer)`)
     }
     if (this.isCanceled) return this.cancel()
@@ -332,20 +340,20 @@ export class IncomingCall implements ServedCall {
   /** Returns a promise if the message has to wait for room on the connection. @throws like `CallTransport.send` */
   #send(kind: Atom, value: Term): Promise<void> | undefined {
     if (this.isCanceled || this.isFinished) return undefined
-    const session = this.#session
+    const caller = this.#caller
     const obstacle =
-      kind === RESULT || kind === ITEM ? session.transport.explainUnsupported(session.node, value) : undefined
+      kind === RESULT || kind === ITEM ? caller.transport.explainUnsupported(caller.node, value) : undefined
     if (obstacle !== undefined) throw new TsunagiError('ERR_UNSUPPORTED', `the result was not sent: ${obstacle}`)
 
     // A stream's messages must stay in order. Calls over the peer's limit cannot wait: nothing bounds their number.
-    const mustWait = session.isCongested || (this.#producer !== undefined && session.hasBacklog)
-    if (!mustWait || value === SYSTEM_LIMIT) return void session.transport.send(session.node, [kind, this.#id, value])
+    const mustWait = caller.isCongested || (this.#producer !== undefined && caller.hasBacklog)
+    if (!mustWait || value === SYSTEM_LIMIT) return void caller.transport.send(caller.node, [kind, this.#id, value])
 
-    const snapshot = encodeValue(value, session.core.options.types) as unknown as Term
+    const snapshot = encodeValue(value, caller.core.options.types) as unknown as Term
     return new Promise((resolve, reject) => {
-      session.defer(() => {
+      caller.defer(() => {
         try {
-          if (!this.isCanceled) session.transport.send(session.node, [kind, this.#id, snapshot])
+          if (!this.isCanceled) caller.transport.send(caller.node, [kind, this.#id, snapshot])
           resolve()
         } catch (error) {
           reject(error)
@@ -376,14 +384,14 @@ export class IncomingCall implements ServedCall {
 
   /** The caller accepts only very small messages, or floods this node without reading. The call times out. */
   #dropReply(err: unknown): void {
-    this.#session.core.options.logger.debug({ node: this.caller, err }, 'could not reply to a call')
+    this.#caller.core.options.logger.debug({ node: this.caller, err }, 'could not reply to a call')
     this.#finish()
   }
 
   #finish(): void {
-    if (this.#producer !== undefined && !this.isFinished) this.#session.streams--
+    if (this.#producer !== undefined && !this.isFinished) this.#caller.streams--
     this.isFinished = true
-    this.#session.calls.delete(this.#id)
+    this.#caller.calls.delete(this.#id)
     this.#freeSlot()
   }
 

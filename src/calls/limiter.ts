@@ -8,8 +8,9 @@ import type { NodeCore } from '../node/node-core.ts'
 /** By default, a call waits for about this many calls before it. */
 const DEFAULT_QUEUE_PER_SLOT = 10
 const REPORT_INTERVAL_MS = 1000
+export const OVERLOAD_LOG_INTERVAL_MS = 60_000
 /** An overload is no longer reported when no call has been rejected for this long. */
-const REPORT_TTL_MS = 10_000
+export const OVERLOAD_TTL_MS = 10_000
 
 /** Checks the `queue` option. @throws OptionError */
 export const checkQueue = integer(0, 10_000_000, 'a number of calls')
@@ -50,6 +51,7 @@ export class ConcurrencyLimiter {
   /** Whether `#drain` is running or scheduled. */
   #isDraining = false
   #reportedAt = Number.NEGATIVE_INFINITY
+  #loggedAt = Number.NEGATIVE_INFINITY
 
   /** @param subject the names of the modules @throws OptionError */
   constructor(core: NodeCore, subject: string, { concurrency, queue }: ConcurrencyOptions) {
@@ -60,23 +62,11 @@ export class ConcurrencyLimiter {
     this.#subject = subject
   }
 
-  /** Returns whether a new call must be rejected, and tells the operator if that keeps happening. */
+  /** Returns whether a new call must be rejected, and if so tells the operator. */
   rejects(): boolean {
-    if (this.#running + this.#waiting.length < this.#capacity) return false
-
-    const now = this.#core.options.clock.now()
-    if (now - this.#reportedAt < REPORT_INTERVAL_MS) return true
-    this.#reportedAt = now
-    this.#core.processes.conditions.raise({
-      kind: 'overloaded-module',
-      subject: this.#subject,
-      message: `${this.#subject} is overloaded and rejects calls`,
-      reason: `${this.#running} calls are running and ${this.#waiting.length} are waiting`,
-      advice: 'Add providers, or raise `concurrency` if the node has capacity to spare.',
-      level: 'warning',
-      ttl: REPORT_TTL_MS,
-    })
-    return true
+    const isFull = this.#running + this.#waiting.length >= this.#capacity
+    if (isFull) this.#report()
+    return isFull
   }
 
   /** Starts a call, now or later. Check {@link ConcurrencyLimiter.rejects} first. */
@@ -90,6 +80,24 @@ export class ConcurrencyLimiter {
     if (ticket.isStarted) this.#running--
     else this.#waiting.splice(this.#waiting.indexOf(ticket), 1)
     if (!this.#isDraining) this.#drain()
+  }
+
+  #report(): void {
+    const { options, processes } = this.#core
+    const now = options.clock.now()
+    if (now - this.#reportedAt < REPORT_INTERVAL_MS) return
+    this.#reportedAt = now
+
+    const subject = this.#subject
+    const message = `${subject} is overloaded and rejects calls`
+    const reason = `${this.#running} calls are running and ${this.#waiting.length} are waiting`
+    const advice = 'Add providers, or raise `concurrency` if the node has capacity to spare.'
+    const ttl = OVERLOAD_TTL_MS
+    processes.conditions.raise({ kind: 'overloaded-module', subject, message, reason, advice, level: 'warning', ttl })
+
+    if (now - this.#loggedAt < OVERLOAD_LOG_INTERVAL_MS) return
+    this.#loggedAt = now
+    options.logger.warn({ module: subject }, `${message}: ${reason}. ${advice}`)
   }
 
   #drain(): void {

@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, findSimilar, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import type { PgScope, PgScopeRegistry } from '../kernel/pg/pg-scope.ts'
 import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../kernel/rpc/exposed.ts'
 import type { NodeCore } from '../node/node-core.ts'
@@ -22,6 +22,8 @@ import { OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
 const SERVICE = atom('module')
+/** Answers with the names of a module's methods. */
+const METHODS_SERVICE = atom('module_methods')
 
 /** Options for `node.expose({ name: object })`. */
 export interface ExposeModulesOptions<Modules> extends ProviderOptions, ConcurrencyOptions {
@@ -69,6 +71,8 @@ export class ModuleDirectory {
   readonly #registry: ExposedRegistry
   readonly #scopes: PgScopeRegistry
   readonly #exposed = new Map<Term, ExposedModule>()
+  /** The names in `idempotent` options that have been checked, as `module.method`. */
+  readonly #checkedNames = new Set<string>()
   #scope: PgScope | undefined
 
   constructor(channel: CallChannel, balancer: LoadBalancer, registry: ExposedRegistry, scopes: PgScopeRegistry) {
@@ -94,6 +98,9 @@ export class ModuleDirectory {
     const scope = this.#openScope()
     const pid = this.#channel.transport.pid
     this.#channel.serve(SERVICE, (call) => this.#handle(call))
+    this.#channel.serve(METHODS_SERVICE, (call) =>
+      call.reply([...(this.#exposed.get(call.target)?.methods.names ?? [])]),
+    )
     const withdrawals = modules.map((module) => this.#add(module, scope, pid))
 
     const close = async (): Promise<void> => {
@@ -109,6 +116,8 @@ export class ModuleDirectory {
     const settings = resolveCallSettings(options)
     const isIdempotent = resolveIdempotent(options.idempotent)
     const pool = this.#createPool(atom(module))
+    const listed = options.idempotent
+    if (Array.isArray(listed)) pool.onFirstCall = (node) => this.#reportTypos(node, module, listed)
 
     return createProxy(`Remote<${module}>`, (method) => {
       checkAtom(method, 'method')
@@ -121,6 +130,22 @@ export class ModuleDirectory {
       }
       return createStub({ core: this.#core, module, actorId: undefined, method, settings, send })
     }) as Remote<Api>
+  }
+
+  /** Only a provider knows the methods. It may lack a new one during a deploy, so only near misses are reported. */
+  #reportTypos(node: Atom, module: string, idempotent: readonly string[]): void {
+    const names = idempotent.filter((name) => !this.#checkedNames.has(`${module}.${name}`))
+    if (names.length === 0 || !this.#channel.transport.supportsContext(node)) return
+    for (const name of names) this.#checkedNames.add(`${module}.${name}`)
+
+    this.#channel.query(node, METHODS_SERVICE, atom(module).value, (reply) => {
+      const methods = Array.isArray(reply) ? reply.filter((method) => typeof method === 'string') : []
+      for (const name of names) {
+        const similar = methods.includes(name) ? undefined : findSimilar(name, methods)
+        const message = `idempotent: ${module} has no method ${name} on ${node.name} (did you mean ${similar}?)`
+        if (similar) this.#core.options.logger.warn({ module }, message)
+      }
+    })
   }
 
   #createPool(module: Atom): ModulePool {
@@ -169,9 +194,9 @@ export class ModuleDirectory {
   }
 
   #toRpcFunction({ limiter, methods, receiver }: ExposedModule, method: string): ExposedFunction {
-    const { limits, types } = this.#core.options
+    const channel = this.#channel
     return function (...args) {
-      return new ErpcCall(this, methods, method, args).run(receiver, limiter, limits.mailboxBytes, types)
+      return new ErpcCall(this, methods, method, args).run(receiver, limiter, channel)
     }
   }
 
@@ -221,6 +246,7 @@ function parseModules(
 
 interface ModulePool extends ProviderPool {
   readonly module: Term
+  onFirstCall?: ((node: Atom) => void) | undefined
 }
 
 class ModuleCall extends TypedCall implements BalancedCall {
@@ -230,6 +256,8 @@ class ModuleCall extends TypedCall implements BalancedCall {
   reruns = 0
 
   attempt(node: Atom): void {
+    this.pool.onFirstCall?.(node)
+    this.pool.onFirstCall = undefined
     this.sendTo(node, SERVICE, this.pool.module)
   }
 }

@@ -6,9 +6,9 @@ import { deferred, type WaitOptions } from '../base/wait.ts'
 import { type RpcTarget, timedOut } from '../kernel/rpc/outcome.ts'
 import type { DeadlineQueue, Expiring } from '../process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-trace.ts'
-import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
+import { recordCallTimeout, recordMissingProvider, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
 import { exact } from '../term/exact.ts'
-import { type Atom, atom, EncodeError, type Term, tuple } from '../term/index.ts'
+import { type Atom, atom, EncodeError, type Term } from '../term/index.ts'
 import { findTypeFailure } from '../term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import type { Interceptor } from './current-call.ts'
@@ -20,7 +20,6 @@ import {
   CALL,
   CANCEL,
   copyPlainData,
-  DECLINED,
   DELAYED,
   ERROR,
   EXPIRED,
@@ -78,6 +77,8 @@ export interface CallRouter<Call> {
   released?(call: Call, node: Atom, isAnswered: boolean): void
   /** The call has its outcome. */
   settled?(call: Call): void
+  /** Whether no connected node provides the call's module or class. */
+  lacksProvider?(call: Call): boolean
   /** Returns a more specific error for a call that has timed out. */
   timeoutError?(call: Call, timeout: number): Error | undefined
 }
@@ -189,8 +190,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
           ? 'the call has meta, which needs Tsunagi 0.5.0 on that node'
           : transport.explainUnsupported(node, this.#args)
       if (obstacle !== undefined) {
-        const why = `${this.#label} was not sent to ${node.name}: ${obstacle}`
-        this.#channel.refuseLocally(node, this.#id, tuple(DECLINED, 'ERR_UNSUPPORTED', why))
+        this.#channel.refuseUnsupported(node, this.#id, `${this.#label} was not sent to ${node.name}: ${obstacle}`)
         return true
       }
 
@@ -262,7 +262,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   }
 
   timeOut(timeoutMs: number): void {
-    recordCallTimeout(this.#channel.core.processes.conditions, this.#label, timeoutMs, this.node?.name)
+    const record =
+      this.lastNode === undefined && this.#router.lacksProvider?.(this) ? recordMissingProvider : recordCallTimeout
+    record(this.#channel.core.processes.conditions, this.#label, timeoutMs, this.node?.name)
     this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
   }
 

@@ -40,7 +40,8 @@ export function createProxy(description: string, createStub: (method: string) =>
     stubs.delete(name)
     return Reflect.defineProperty(target, name, descriptor)
   }
-  return new Proxy(target, { get, getOwnPropertyDescriptor, defineProperty })
+  const has = (_: object, name: string | symbol): boolean => get(target, name) !== undefined
+  return new Proxy(target, { get, has, getOwnPropertyDescriptor, defineProperty })
 }
 
 /** Checks the `idempotent` option, and returns a test for method names. @throws OptionError */

@@ -15,7 +15,7 @@
 //     [item, Id, Value]
 //     [closed, Id]           the node is closing, and will not run any call with a higher id
 //     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
-//     [ask_time, 0]          see caller-session.ts
+//     [ask_time, 0]          see caller-state.ts
 //
 // Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
 //

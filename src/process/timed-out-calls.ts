@@ -21,3 +21,14 @@ export function recordCallTimeout(conditions: Conditions, target: string, timeou
     peer,
   })
 }
+
+/** Like {@link recordCallTimeout}, for a typed call that had no node to go to. */
+export function recordMissingProvider(conditions: Conditions, target: string, timeoutMs: number): void {
+  conditions.raise({
+    kind: TIMED_OUT_CALLS,
+    subject: target,
+    message: `calls to ${target} find no provider`,
+    advice: 'Check the name, and that a connected node passes it to expose() or hostActors().',
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+  })
+}

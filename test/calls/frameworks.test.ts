@@ -34,6 +34,8 @@ describe('a proxy', () => {
     node.expose({ orders })
     const [first, second] = [node.proxy<typeof orders>('orders'), node.proxy<typeof orders>('orders')]
     await first.count()
+    // Sinon checks this before it stubs a method.
+    expect(['count' in second, 'then' in second]).toEqual([true, false])
 
     const spy = vi.spyOn(first, 'count').mockResolvedValue(1)
     const mocked = mock.method(second, 'count', async () => 2)

@@ -1,7 +1,7 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { type Clock, systemClock } from '../../src/base/clock.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor, type ConcurrencyOptions, RpcError } from '../../src/index.ts'
+import { Actor, type ConcurrencyOptions, RpcError, silentLogger } from '../../src/index.ts'
 import { EVENTUALLY, range, startHosts } from '../actors/hosts.ts'
 import { failure } from '../kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
@@ -33,7 +33,8 @@ class Worker {
 async function setup(options: ConcurrencyOptions = {}) {
   const [callerClock, providerClock] = [new SkippingClock(), new SkippingClock()]
   callerClock.skipped = 1000 * HOUR_MS
-  const cluster = await clusterOf(0, { netTickTime: 10 * HOUR_MS })
+  const warn = vi.fn()
+  const cluster = await clusterOf(0, { logger: { ...silentLogger, warn }, netTickTime: 10 * HOUR_MS })
   const [caller, provider] = [await cluster.add({ clock: callerClock }), await cluster.add({ clock: providerClock })]
   const worker = new Worker()
   provider.expose({ worker }, options)
@@ -44,7 +45,7 @@ async function setup(options: ConcurrencyOptions = {}) {
     for (const clock of [callerClock, providerClock]) clock.skipped += ms
   }
   const remote = caller.proxy<Worker>('worker', { timeout: HOUR_MS })
-  return { cluster, caller, provider, providerClock, remote, skip, worker }
+  return { cluster, caller, provider, providerClock, remote, skip, warn, worker }
 }
 
 describe('a provider with a concurrency limit', () => {
@@ -134,11 +135,12 @@ describe('a provider with a concurrency limit', () => {
   })
 
   it('reports a lasting overload', async () => {
-    const { provider, remote, skip } = await setup({ concurrency: 1, queue: 0 })
+    const { provider, remote, skip, warn } = await setup({ concurrency: 1, queue: 0 })
     remote.work(0).catch(() => {})
     for (let i = 0; i < 25; i++) await failure(remote.work(1)).then(() => skip(1000))
 
     expect(provider.conditions.list()).toContainEqual(expect.objectContaining({ kind: 'overloaded-module' }))
+    expect(warn).toHaveBeenCalledExactlyOnceWith({ module: 'worker' }, expect.stringContaining('worker is overloaded'))
   })
 
   it.each([{ queue: 1 }, { concurrency: 0 }, { concurrency: 1, queue: -1 }])('rejects %j', async (options) => {
@@ -185,6 +187,19 @@ describe('an actor', () => {
     worker.gate.resolve()
     await Promise.all([...calls, calls[2]?.then(() => slow.work(4))])
     expect(worker.started).toEqual([0, 1, 2, 4])
+  })
+
+  it('also fills its queue if its methods are synchronous', async () => {
+    class Busy extends Actor {
+      block(ms: number) {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
+      }
+    }
+    const { caller } = await startHosts({ Busy }, { queue: 1 })
+    const busy = caller.actor<Busy>('Busy', 'a')
+    await busy.block(0)
+
+    await expect(Promise.all(range(10).map(() => busy.block(15)))).rejects.toMatchObject({ code: 'ERR_OVERLOADED' })
   })
 })
 

@@ -1,6 +1,7 @@
 import type { Link } from '../link/link.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import type { Atom } from '../term/index.ts'
+import type { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
 import type { CallTransport } from './transport.ts'
 import { ASK_TIME } from './wire.ts'
@@ -9,9 +10,10 @@ import { ASK_TIME } from './wire.ts'
 const MAX_UNCHECKED_DELAY_MS = 100
 
 /** The calls from one node, for as long as its connection lasts. */
-export class CallerSession<Call> {
+export class CallerState<Call> {
   readonly core: NodeCore
   readonly transport: CallTransport
+  readonly failures: FailingMethods
   readonly node: Atom
   /** A canceled call stays here until its method returns, so that it still counts toward the limit. */
   readonly calls = new IdMap<Call>()
@@ -26,16 +28,17 @@ export class CallerSession<Call> {
   #clockOffset: number
   #askedTimeAt: number | undefined
 
-  constructor(core: NodeCore, transport: CallTransport, node: Atom) {
+  constructor(core: NodeCore, transport: CallTransport, failures: FailingMethods, node: Atom) {
     this.core = core
     this.transport = transport
+    this.failures = failures
     this.node = node
     this.#link = core.peers.linkTo(node)
     this.#clockOffset = node === core.self ? 0 : Number.POSITIVE_INFINITY
   }
 
   // Deadlines. A timeout that started on arrival would ignore the time that a call has spent in the sockets of a busy
-  // node, and wall clocks may disagree. So the session estimates the offset between the two monotonic clocks, as in
+  // node, and wall clocks may disagree. So the callee estimates the offset between the two monotonic clocks, as in
   // Cristian's algorithm: every message gives an upper bound, and a round trip gives a lower bound.
 
   /** Converts the time at which the caller made a call to this node's clock. */
