@@ -1,4 +1,5 @@
 import { setMaxListeners } from 'node:events'
+import { withTypes } from '../term/type-registry.ts'
 import { type ErrorCode, errorMessageWithName, TsunagiError } from '../base/errors.ts'
 import type { Durability } from '../engine/engine.ts'
 import { Version } from '../engine/version.ts'
@@ -288,13 +289,22 @@ export class StoreServer {
     const { key, version } = event
     if (event.type === 'delete') return tuple(atom('delete'), key, version.toString())
     if (!this.#isRemote || this.#core.options.terms.atoms !== 'strings') {
-      return tuple(atom('put'), key, this.#originalValue(key, event.value), version.toString())
+      try {
+        return tuple(atom('put'), key, this.#originalValue(key, event.value), version.toString())
+      } catch {
+        // This node cannot restore one of the value's types, but it can pass the value on.
+      }
     }
 
     // The event's value has strings in place of atoms, and only the server has the original.
     const entry = await this.#core.read(keyText('', key))
     if (entry === undefined) return tuple(atom('put'), key, event.value, version.toString())
-    return tuple(atom('put'), key, decode(entry.bytes, this.#replyTerms), entry.version.toString())
+    return tuple(
+      atom('put'),
+      key,
+      decode(entry.bytes, withTypes(this.#replyTerms, undefined)),
+      entry.version.toString(),
+    )
   }
 }
 

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { describe, expect, it } from 'vitest'
 import { createLogger } from '../../src/base/logger.ts'
-import { decode, encode, StorageActor, type TsunagiNode, type Types } from '../../src/index.ts'
+import { atom, decode, encode, StorageActor, type TsunagiNode, type Types } from '../../src/index.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { ApiError, Money, NotFound, OverLimit, types } from './backend/domain.ts'
 import { clusterOf, knowsProviders, toArray } from './support.ts'
@@ -244,6 +244,20 @@ describe.each<[string, Types, string]>([
 
     await provider.leave()
     expectMoney(await (await cluster.add()).store().get('total', { consistent: 'strict' }))
+  })
+
+  it('passes it on to a process that watches the store', async () => {
+    const { provider, caller } = await pair({ types: own })
+    await Promise.all([caller.store().ready(), provider.store().put('total', price)])
+    await caller.store().catchUp({ consistent: 'strict' })
+
+    const message = await new Promise((resolve) => {
+      provider.spawn(async (self) => {
+        await self.call({ name: caller.store().name, node: caller.name }, atom('watch'))
+        resolve(await self.receive())
+      })
+    })
+    expectMoney((message as unknown[][])[2]?.[2])
   })
 
   it('does not start an actor whose state has it, and keeps the state', async () => {
