@@ -1,7 +1,7 @@
 import { withErrorPath } from '../term/encode.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import { EncodedTerm, Encoder } from '../term/encoder.ts'
 import { exact } from '../term/exact.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { Writer } from '../term/writer.ts'
 
 const INITIAL_BUFFER_BYTES = 4096

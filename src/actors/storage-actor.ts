@@ -1,9 +1,9 @@
 import { OptionError } from '../base/errors.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import { boolean, integer, resolveOptions } from '../base/options.ts'
 import { encodeValue, restoreValue } from '../calls/wire.ts'
 import { LAST_CHARACTER } from '../engine/actor-keys.ts'
 import type { KeyRange } from '../engine/engine.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { Actor, contextOf } from './actor.ts'
 import { compareKeys, selectRange } from './key-order.ts'
 

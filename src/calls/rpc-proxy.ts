@@ -1,11 +1,11 @@
 import { checkNodeName } from '../base/node-name.ts'
-import { noteCallFailure } from './errors.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
 import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { rethrowToCaller } from '../kernel/rpc/outcome.ts'
 import type { RpcOptions } from '../kernel/rpc/rpc.ts'
 import { checkSchemas, type StandardSchemaV1, validateArgs, validateResult } from '../kernel/rpc/schema.ts'
 import type { Term } from '../term/index.ts'
+import { noteCallFailure } from './errors.ts'
 import { createProxy } from './proxy.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: any function is meant.

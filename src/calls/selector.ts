@@ -1,5 +1,4 @@
 import { randomInt } from 'node:crypto'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import { captureContext } from '../base/async-context.ts'
 import { errorMessage, hasCode, OptionError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
@@ -15,6 +14,7 @@ import { recordCallTimeout, TIMED_OUT_CALLS } from '../process/timed-out-calls.t
 import { encodeTerm } from '../term/encode.ts'
 import { type Atom, atom, type EncodeOptions, type Term } from '../term/index.ts'
 import { fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
 import { type BeamApplication, BeamApplications } from './beam-applications.ts'
 import { resolveCallSettings } from './outgoing.ts'

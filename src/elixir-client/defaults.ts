@@ -1,11 +1,11 @@
 // Elixir applies a struct's defaults at compile time, so a struct that arrives without a field is broken. Defaults can
 // be any term, such as Ecto's `__meta__`, and can change with a deploy, so they are read from the node when needed.
 import { getOrAdd } from '../base/maps.ts'
-import { type CallElixir, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
 import { EncodeError } from '../term/errors.ts'
 import { entries, type MapLike, type Term } from '../term/term.ts'
 import { isMap } from '../term/type-guards.ts'
 import { moduleAlias } from './names.ts'
+import { type CallElixir, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
 import { structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>

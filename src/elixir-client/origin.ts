@@ -1,10 +1,10 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
-import { readMeta } from './record-meta.ts'
 import { noteRecord, ORIGIN, type RecordMeta } from '../term/ecto-records.ts'
 import type { Term } from '../term/term.ts'
 import { moduleAlias } from './names.ts'
+import { readMeta } from './record-meta.ts'
 import { structModule } from './terms.ts'
 import type { Type } from './type.ts'
 

@@ -1,13 +1,13 @@
 // Shorthands for the terms that a JavaScript value alone does not determine. They work in a client's calls, in
 // `node.rpc` and in messages.
 import { oneOf, rejectUnknownOptions, string } from '../base/options.ts'
-import { copiedMeta } from './record-meta.ts'
-import { moduleAtomText } from './names.ts'
-import { knownStruct } from './objects.ts'
-import { needsDefaults } from './defaults.ts'
 import type { Term } from '../term/term.ts'
 import type { Precision } from './calendar.ts'
 import { toElixir } from './convert.ts'
+import { needsDefaults } from './defaults.ts'
+import { moduleAtomText } from './names.ts'
+import { knownStruct } from './objects.ts'
+import { copiedMeta } from './record-meta.ts'
 import * as t from './t.ts'
 
 const checkPrecision = (precision: Precision | undefined): Precision | undefined =>

@@ -1,5 +1,4 @@
 import { setMaxListeners } from 'node:events'
-import { withTypes } from '../term/type-registry.ts'
 import { type ErrorCode, errorMessageWithName, TsunagiError } from '../base/errors.ts'
 import type { Durability } from '../engine/engine.ts'
 import { Version } from '../engine/version.ts'
@@ -17,6 +16,7 @@ import type { ServiceProcess } from '../process/service-process.ts'
 import { type Atom, atomName } from '../term/atom.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../term/index.ts'
 import { entries, isList, isMapLike } from '../term/term.ts'
+import { withTypes } from '../term/type-registry.ts'
 
 /** The maximum number of concurrent watches by other processes. */
 const MAX_WATCHES = 10_000

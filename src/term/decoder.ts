@@ -14,6 +14,7 @@ import {
   Float,
   Fun,
   ImproperList,
+  isMapLike,
   NativeRecord,
   type Term,
   Tuple,
@@ -301,9 +302,11 @@ export class Decoder {
       if (isTwice && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth)
       return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth)
     }
+    // A third mark precedes an Ecto record; see `ecto-records.ts`.
     if (isTwice && kind === tag.LIST && bytes[position + 10] === tag.MAP && bytes.readUInt32BE(position + 6) === 0) {
       this.skip(5)
-      return restoreRecord(Object(this.#map(this.u32(), depth))) as Term
+      const map = this.#map(this.u32(), depth)
+      return isMapLike(map) ? (restoreRecord(map) as Term) : map
     }
     if (kind === tag.BINARY && this.#binaries !== 'string') {
       const length = this.u32()

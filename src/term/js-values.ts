@@ -167,7 +167,9 @@ export function setStruct(members: Iterable<unknown>): Struct {
 /** The stack and all other fields are omitted, because they can hold secrets. */
 function errorStruct(error: Error & { readonly code?: unknown }): Struct {
   const { name, message, code, cause } = error
-  const errors = aggregatedErrors(error)?.map((it) => (Object(it) !== it || isError(it) ? it : undefined))
+  const errors = aggregatedErrors(error)?.map((it) =>
+    typeof it === 'string' || typeof it === 'number' || isError(it) ? it : undefined,
+  )
   return {
     __struct__: RUNTIME_ERROR,
     __exception__: true,

@@ -193,8 +193,8 @@ export class TypeRegistry {
 
 function checkType(given: unknown, option: string): TypeCodec | ErrorType {
   const expected = 'a subclass of Error, { class, fields } for such a class, or { is, encode, decode }'
-  const type = Object(given) as Record<string, unknown>
-  if (!isErrorClass(given) && ('encode' in type || 'decode' in type)) {
+  const type = (given ?? {}) as Record<string, unknown>
+  if (!isErrorClass(given) && (type.encode ?? type.decode) !== undefined) {
     for (const name of ['is', 'encode', 'decode']) fn(type[name], `${option}.${name}`)
     return given as TypeCodec
   }

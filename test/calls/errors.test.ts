@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
-import { createLogger } from '../../src/base/logger.ts'
-import { Actor, RpcError } from '../../src/index.ts'
 import { TsunagiError } from '../../src/base/errors.ts'
+import { createLogger } from '../../src/base/logger.ts'
 import { type ErrorClass, type ErrorDetails, restoreError } from '../../src/calls/errors.ts'
+import { Actor, RpcError } from '../../src/index.ts'
 import { atom, decode, encode } from '../../src/term/index.ts'
 import { clusterOf, schema, toArray } from './support.ts'
 
@@ -126,7 +126,7 @@ describe('a built-in error', () => {
   })
 
   it('arrives even if it aggregates itself', async () => {
-    const error = new AggregateError([])
+    const error = new AggregateError([], 'all')
     error.errors = new Array(1000).fill(error)
     expect(((await caught(error)) as AggregateError).errors).toHaveLength(100)
   })
@@ -166,7 +166,7 @@ describe('the log', () => {
 
   it('has one warning for a listed class without its fields, and one for a class that matches no name', async () => {
     const { lines, node } = await loggingNode()
-    const thrown = [new UnknownSku('tea'), new (class x extends Error {})(), new PricingError(), new RangeError()]
+    const thrown = [new UnknownSku('tea'), new (class x extends Error {})(), new PricingError(), new RangeError('no')]
     node.expose({ pricing: { quote: (i: number) => Promise.reject(thrown[i % 4]) } })
     const pricing = node.proxy('pricing', { errors: [UnknownSku, PricingError] })
     for (let i = 0; i < 8; i++) await pricing.quote?.(i).catch(() => {})

@@ -127,7 +127,7 @@ describe('a registered error', () => {
       await thrown(error),
       await echo(error),
       (await thrown(new Error('outer', { cause: error }))).cause,
-      (await thrown(new AggregateError([error]))).errors[0],
+      (await thrown(new AggregateError([error], 'all'))).errors[0],
       await caller.store().get('error'),
     ]
     for (const copy of copies)

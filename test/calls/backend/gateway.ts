@@ -14,5 +14,6 @@ const orders = node.proxy<Orders>('orders', {
   },
 })
 
-console.log(JSON.stringify(await sendRequests(node.proxy<typeof auth>('auth', { timeout }), orders)))
+const responses = await sendRequests(node.proxy<typeof auth>('auth', { timeout }), orders)
+process.stdout.write(`${JSON.stringify(responses)}\n`)
 await node.close()

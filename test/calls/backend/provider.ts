@@ -18,4 +18,4 @@ node.expose(
     },
   },
 )
-console.log('ready')
+process.stdout.write('ready\n')
