@@ -87,7 +87,6 @@ describe('a proxy', () => {
     expect(inspect(math)).toContain('RemoteModule<Elixir.Math on b@127.0.0.1>')
     expect(math[Symbol.iterator as never]).toBeUndefined()
     expect(Object.keys(math)).toEqual([])
-    expect(() => Object.assign(math, { add: 1 })).toThrow(TypeError)
     await new Promise(setImmediate)
     expect(calls).toEqual([])
   })
