@@ -39,9 +39,9 @@ else {
 async function serve({ name, epmdPort, root, idleTimeout }) {
   process.on('disconnect', () => process.exit())
   // Advancing the wall clock makes all alarms due at once, however long it took to set them.
-  const realNow = Date.now
   let [clockOffset, fired] = [0, 0]
-  Date.now = () => realNow() + clockOffset
+  // Tsunagi ignores a `Date.now` that is not native, but accepts a proxy.
+  Date.now = new Proxy(Date.now, { apply: (now) => now() + clockOffset })
 
   /** @type {typeof import('../dist/index.js')} */
   const { Actor, StorageActor, silentLogger, startNode } = await import(`${pathToFileURL(resolve(root))}/dist/index.js`)
