@@ -17,7 +17,8 @@ const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const BATCH = 1000
 const SAMPLES = 500
-const HOUR_MS = 3_600_000
+/** Longer than a run, but too short for anything in the store to expire. */
+const DELAY_MS = 300_000
 
 const { values } = parseArgs({
   options: {
@@ -96,12 +97,12 @@ async function serve({ name, epmdPort, root, idleTimeout }) {
     cpu: () => process.cpuUsage().user + process.cpuUsage().system,
     fired: () => fired,
     live: () => node.actors().classes[0]?.actors,
-    advance: () => (clockOffset = HOUR_MS),
+    advance: () => (clockOffset = DELAY_MS),
     /** A new alarm makes the hosts look at their clocks. */
-    trigger: () => reminder('trigger').set(0),
+    trigger: () => reminder('trigger').set(Date.now() + 200),
     /** @param {number} count */
     async setAlarms(count) {
-      const dueAt = Date.now() + HOUR_MS
+      const dueAt = Date.now() + DELAY_MS
       let id = 0
       const loop = async () => {
         while (id < count) await reminder(`${id++}`).set(dueAt)
@@ -153,7 +154,7 @@ function print(label, pairs, unit, target) {
 /** @param {number} records */
 async function measureStorage(records) {
   const server = await startPostgres()
-  const { ask, stop } = await startHosts(ROOT, HOUR_MS, { ...process.env, TSUNAGI_STORE: server.url })
+  const { ask, stop } = await startHosts(ROOT, DELAY_MS, { ...process.env, TSUNAGI_STORE: server.url })
   for (let count = 0; count < records; count += BATCH) await ask(0, 'add', 'full', BATCH)
 
   // The hosts take turns calling, so that both sides have the same share of local calls.
@@ -183,7 +184,7 @@ async function compareAlarms(count, isLive) {
 
 /** @param {string} root @param {number} count @param {boolean} isLive */
 async function measureAlarms(root, count, isLive) {
-  const { ask, sum, stop } = await startHosts(root, isLive ? HOUR_MS : 10_000)
+  const { ask, sum, stop } = await startHosts(root, isLive ? DELAY_MS : 15_000)
   await ask(0, 'setAlarms', count)
   while (!isLive && (await sum('live')) > 0) await sleep(200)
 

@@ -21,7 +21,7 @@ export interface AlarmEnvironment {
   /** Whether this host is the first to try firing an actor's alarm. */
   isResponsible(address: string): boolean
   /** Asks an actor to run its alarm if it is due. If the alarm ran, resolves with the next time or null. */
-  wake(address: string): Promise<unknown>
+  wake(address: string, isTakeover: boolean): Promise<unknown>
 }
 
 interface Alarm {
@@ -135,6 +135,6 @@ export class Alarms {
 
     this.#waking.add(alarm)
     this.#lastWakeAt = wallClock()
-    wake(alarm.address).then(ended, () => ended(undefined))
+    wake(alarm.address, alarm.postponements > 0).then(ended, () => ended(undefined))
   }
 }

@@ -2,11 +2,12 @@ import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
-import { deferred, withTimeout } from '../base/wait.ts'
+import { abortable, deferred, withTimeout } from '../base/wait.ts'
 import { collectStream, isAsyncIterable } from '../calls/streams.ts'
 import { snapshotMeta } from '../calls/wire.ts'
 import type { IncomingCall } from '../calls/incoming.ts'
 import { RECORD_PREFIX, TRASH_PREFIX } from '../engine/actor-keys.ts'
+import type { Change } from '../engine/engine.ts'
 import type { HandoverState } from '../kernel/replicated-data.ts'
 import type { From } from '../process/from.ts'
 import { noReply } from '../process/gen-server.ts'
@@ -212,7 +213,8 @@ export class ActorServer {
         clock,
         wallClock,
         isResponsible: (address) => this.#isResponsible(address),
-        wake: (address) => this.#host.wake(address, call),
+        // Hosts that take an alarm over must agree on where the actor starts, or their claims would collide.
+        wake: (address, isTakeover) => (isTakeover ? call(address) : this.#host.wake(address, call)),
       })
     return this.#watch(`${ALARM_PREFIX}${className}:`, `the alarms of the actor class ${className}`, createAlarms)
   }
@@ -223,7 +225,18 @@ export class ActorServer {
     const follower = createFollower()
     const nameStart = prefix.indexOf(':') + 1
 
+    // With a local copy, a listener does the same without buffering, which matters when many alarms fire at once.
+    const { core } = storeInternals(this.store)
+    const report = ({ key, entry }: Pick<Change, 'key' | 'entry'>): void => {
+      if (key.startsWith(prefix)) follower.changed(key.slice(nameStart), entry?.value)
+    }
+
     try {
+      if (this.store.keep === 'all') {
+        core.onChange(report)
+        for await (const [key] of core.scan(prefix)) report({ key, entry: core.live(key) })
+        return await abortable(deferred().promise, this.#closing.signal)
+      }
       for await (const event of this.store.watch({ prefix, capacity: 2 ** 31 })) {
         if (event.type === 'synced') continue
         follower.changed(event.key.slice(nameStart), event.type === 'put' ? event.value : undefined)

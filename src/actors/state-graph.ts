@@ -63,9 +63,10 @@ export class ReplacedObjects {
   findWrite(state: unknown): string | undefined {
     let changed: ReplacedObject[] | undefined
     for (const each of this.#objects) {
-      const contents = contentsOf(each.object)
-      if (isSameList(contents, each.contents)) continue
+      if (hasContents(each.object, each.contents)) continue
+      const [before, contents] = [each.contents, contentsOf(each.object)]
       each.contents = contents
+      if (isSameList(contents, before)) continue
       changed = [...(changed ?? []), each]
     }
     if (changed === undefined) return undefined
@@ -102,12 +103,11 @@ function* partsOf(state: unknown, excluded?: ReadonlySet<unknown>): Generator<Pa
 }
 
 function entriesOf(object: object): Iterable<readonly [unknown, unknown]> {
-  if (isPlainObject(object)) {
-    // A getter is not run, because it may throw or return something new each time.
-    return Object.keys(object).map((key) => [key, Object.getOwnPropertyDescriptor(object, key)?.value])
-  }
   if (Array.isArray(object) || types.isMap(object)) return object.entries()
-  return types.isSet(object) ? [...object].entries() : []
+  if (types.isSet(object)) return [...object].entries()
+  if (!isPlainObject(object)) return []
+  // A getter is not run, because it may throw or return something new each time.
+  return Object.keys(object).map((key) => [key, Object.getOwnPropertyDescriptor(object, key)?.value])
 }
 
 /** A shallow copy, which differs after any write to the object itself. */
@@ -120,6 +120,20 @@ function contentsOf(object: object): unknown[] {
   const contents: unknown[] = []
   for (const [key, value] of entriesOf(object)) contents.push(key, value)
   return contents.slice()
+}
+
+/** A shortcut for arrays and objects that allocates nothing. False means that the contents must be compared. */
+function hasContents(object: object, contents: readonly unknown[]): boolean {
+  if (Array.isArray(object)) return isSameList(object, contents)
+
+  let i = 0
+  for (const key in isPlainObject(object) ? object : undefined) {
+    // The contents have undefined in place of a getter, which must not run.
+    const isSame = contents[i] === key && contents[i + 1] !== undefined && contents[i + 1] === Reflect.get(object, key)
+    if (!isSame) return false
+    i += 2
+  }
+  return i > 0 && i === contents.length
 }
 
 function pathTo(path: string, key: unknown): string {
