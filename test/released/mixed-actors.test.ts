@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import type { StartOptions } from '../../src/index.ts'
+import { type StartOptions, StorageActor } from '../../src/index.ts'
 import { describeServer, POSTGRES, REDIS } from '../engine-database/servers.ts'
 import { Cluster } from '../node/cluster.ts'
 import { hostRooms, type Libraries, loadReleased, today, WAIT } from './application.ts'
@@ -36,6 +36,29 @@ async function expectHandover([first, second]: readonly [Libraries, Libraries], 
 }
 
 describeRelease(LAST_RELEASE, 'actors on released and current hosts', () => {
+  it('keep their storage through a released host, which refuses to run them', async () => {
+    class Room extends StorageActor {
+      async add(name: string) {
+        this.storage.put(name, true)
+        return [...(await this.storage.list()).keys()]
+      }
+    }
+    await using cluster = await Cluster.create()
+    const released = loadReleased(LAST_RELEASE)
+    const old = await cluster.start('old', {}, released.startNode)
+    const roomOnOld = await hostRooms(old, released)
+
+    for (const names of [['ada'], ['ada', 'bob']]) {
+      const name = names.at(-1) as string
+      const node = await cluster.start(name, { connectTo: old.name })
+      await node.ready({ nodes: 1, ...WAIT })
+      await node.hostActors({ Room })
+      expect(await node.actor<Room>('Room', 'lobby').add(name)).toEqual(names)
+      await node.leave()
+      await expect(roomOnOld('lobby').join('eve')).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
+    }
+  })
+
   describe.each([
     { title: 'an upgrade', builds: () => [loadReleased(LAST_RELEASE), today] as const },
     { title: 'a rollback', builds: () => [today, loadReleased(LAST_RELEASE)] as const },
