@@ -67,7 +67,9 @@ describeServer(POSTGRES, 'a rewind', (server) => {
       const put = node.store.put('price', 1, { timeout: 60_000 })
       const waiting = () => db.sql`select from pg_locks where not granted and mode = 'RowExclusiveLock'`
       await expect.poll(waiting, EVENTUALLY).toHaveLength(1)
-      await transaction.unsafe(`drop routine tsunagi.tsunagi_apply_v2, tsunagi.tsunagi_commit_v2; ${setupSql('tsunagi')}`)
+      await transaction.unsafe(
+        `drop routine tsunagi.tsunagi_apply_v2, tsunagi.tsunagi_commit_v2; ${setupSql('tsunagi')}`,
+      )
       return { put }
     })
     await put
