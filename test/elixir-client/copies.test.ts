@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { createClient, struct, t } from '../../src/elixir-client/index.ts'
 import { Actor, atom, type Term } from '../../src/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import { fromElixir } from '../../src/elixir-client/index.ts'
 import { atom, RpcError, type StartOptions } from '../../src/index.ts'
