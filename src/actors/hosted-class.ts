@@ -52,7 +52,7 @@ export class HostedClass {
   constructor(
     name: string,
     Class: unknown,
-    { idleTimeout, errors, schemas, intercept, context, queue, migrate, turnTimeout }: ClassSettings,
+    { idleTimeout, errors, schemas, intercept, context, adaptArgs, queue, migrate, turnTimeout }: ClassSettings,
   ) {
     this.name = checkClassName(name)
     if (typeof Class !== 'function' || !(Class.prototype instanceof Actor)) {
@@ -67,6 +67,7 @@ export class HostedClass {
       schemasOption: `schemas.${name}`,
       intercept,
       context,
+      adaptArgs,
       actorIdOf: (target) => splitAddress(decodeHeader(target)?.address ?? '')[1],
     })
     this.slice = queue === undefined ? undefined : new TimeSlice()

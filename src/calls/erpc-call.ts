@@ -8,6 +8,7 @@ import { describeError } from './errors.ts'
 import type { ConcurrencyLimiter } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
 import { collectStream, isAsyncIterable } from './streams.ts'
+import { FROM_BEAM } from './wire.ts'
 
 /** A call to a module's method through `erpc` or `node.rpc`, which carry neither a deadline nor `meta`. */
 export class ErpcCall implements ServedCall {
@@ -60,7 +61,7 @@ export class ErpcCall implements ServedCall {
         await abortable(started.promise, this.signal)
         this.signal.throwIfAborted()
       }
-      const result = await this.#methods.apply(receiver, this.method, this.args, this)
+      const result = await this.#methods.apply(receiver, this.method, this.args, this, FROM_BEAM)
       const value = isAsyncIterable(result)
         ? await collectStream(result, limits.mailboxBytes, this.signal, types)
         : result

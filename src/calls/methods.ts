@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { bindContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { getOrAdd } from '../base/maps.ts'
 import { boolean, fn } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { addAbortCallback } from '../base/wait.ts'
@@ -8,7 +9,7 @@ import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../
 import type { Term } from '../term/index.ts'
 import { type Interceptor, runInScope, type ServedCall, swapCurrentCall } from './current-call.ts'
 import { isAsyncIterable, openSource, toIterable } from './streams.ts'
-import { insertSignal } from './wire.ts'
+import { FROM_BEAM, insertSignal, splitSignals } from './wire.ts'
 
 /** The options that `node.expose` and `node.hostActors` share. */
 export interface ProviderOptions {
@@ -21,13 +22,18 @@ export interface ProviderOptions {
   readonly context?: boolean | undefined
   /** Whether to replace whatever this node provides under the same names, for hot reloading. Default false. */
   readonly replace?: boolean | undefined
+  /**
+   * Converts the arguments of calls through `erpc` or `GenServer.call`, before the interceptor and the schemas. Pass
+   * `fromElixirArgs` from `tsunagi/elixir`. Calls through a module's or an actor's proxy are not affected.
+   */
+  readonly adaptArgs?: ((args: readonly Term[], method: object, signal: AbortSignal) => readonly unknown[]) | undefined
 }
 
 /** The names of {@link ProviderOptions}. */
-export const PROVIDER_OPTIONS = ['intercept', 'context', 'replace']
+export const PROVIDER_OPTIONS = ['intercept', 'context', 'replace', 'adaptArgs']
 
 /** Options for a {@link MethodTable}. */
-export interface MethodTableOptions extends Pick<ProviderOptions, 'intercept' | 'context'> {
+export interface MethodTableOptions extends Pick<ProviderOptions, 'intercept' | 'context' | 'adaptArgs'> {
   /** Reads the actor's id from the target of a call. */
   readonly actorIdOf?: (target: Term) => string
   /** The `schemas` option, by method name. */
@@ -46,6 +52,9 @@ export class MethodTable {
   readonly name: string
   readonly names: ReadonlySet<string>
   readonly actorIdOf: MethodTableOptions['actorIdOf']
+  readonly adaptArgs: ProviderOptions['adaptArgs']
+  /** The signal positions of the calls whose arguments have been adapted. An actor may run a call again. */
+  readonly #adapted = new WeakMap<ServedCall, readonly number[]>()
   readonly #schemas: ReadonlyMap<string, SchemaPair>
   readonly #intercept: Interceptor | undefined
   readonly #hasContext: boolean
@@ -58,6 +67,7 @@ export class MethodTable {
     this.#schemas = checkSchemas(schemas, schemasOption)
     this.actorIdOf = options.actorIdOf
     this.#intercept = options.intercept === undefined ? undefined : fn(options.intercept, 'intercept')
+    this.adaptArgs = options.adaptArgs === undefined ? undefined : fn(options.adaptArgs, 'adaptArgs')
     this.#hasContext = boolean(options.context ?? false, 'context')
 
     for (const method of this.#schemas.keys()) {
@@ -72,9 +82,14 @@ export class MethodTable {
   /**
    * Calls a method of `receiver` that this table has, and returns its result or a promise.
    *
-   * @param signalPositions where the caller passed abort signals. They are inserted after the arguments are validated.
+   * @param signalPositions where the caller passed abort signals, or `FROM_BEAM`. Signals are inserted after the
+   *   arguments are validated.
    */
   apply(receiver: object, method: string, args: readonly unknown[], call: ServedCall, signalPositions?: Term): unknown {
+    if (signalPositions === FROM_BEAM) {
+      const positions = this.#adapt((receiver as Methods)[method] as object, call)
+      return this.apply(receiver, method, call.args, call, positions)
+    }
     if (this.#intercept === undefined && !this.#hasContext)
       return this.#run(receiver, method, args, call, signalPositions)
 
@@ -90,6 +105,18 @@ export class MethodTable {
     if (intercept === undefined) return runInScope(call, next)
     if (!this.#hasContext) return invoke(intercept, undefined, [call, next], call)
     return runInScope(call, () => bindLaterStream(Promise.resolve(intercept(call, next)), call))
+  }
+
+  /** Replaces the call's arguments, and returns the positions of their signals. */
+  #adapt(method: object, call: ServedCall): Term {
+    const { adaptArgs } = this
+    if (adaptArgs === undefined) return undefined
+    return getOrAdd(this.#adapted, call, () => {
+      const adapted = adaptArgs(call.args as readonly Term[], method, call.signal)
+      const { args = adapted, positions = [] } = splitSignals(adapted) ?? {}
+      call.args = args
+      return positions
+    })
   }
 
   #run(receiver: object, method: string, args: readonly unknown[], call: ServedCall, signalPositions: Term): unknown {

@@ -181,7 +181,10 @@ export class ModuleDirectory {
     const functions = new Map(Array.from(names, (method) => [method, this.#toRpcFunction(module, method)]))
     const replaced = this.#exposed.get(group)
     replaced?.unregister?.()
-    module.unregister = this.#registry.exposeVariadic(name, functions)
+    // An adapter needs the default decoding, in which atoms differ from strings. Results still follow the node.
+    const { values } = this.#core.options.terms
+    const terms = module.methods.adaptArgs && { ...(values && { values }) }
+    module.unregister = this.#registry.exposeVariadic(name, functions, terms)
     this.#exposed.set(group, module)
     if (replaced === undefined) scope.join(group, pid)
 

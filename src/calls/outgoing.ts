@@ -24,6 +24,7 @@ import {
   ERROR,
   EXPIRED,
   encodeValue,
+  FROM_BEAM,
   onAnyAbort,
   REFUSED,
   RESULT,
@@ -50,6 +51,8 @@ export interface CallSettings {
   readonly intercept: Interceptor<ProxyCall> | undefined
   /** From `snapshotMeta`. */
   readonly meta: Term
+  /** Whether the call is forwarded for a BEAM process. */
+  readonly isFromBeam?: boolean
 }
 
 /** Ignores other options. @throws OptionError */
@@ -141,7 +144,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const args = split?.args ?? given
     this.#args = copy === undefined ? (encodeValue(args, channel.core.options.types) as unknown as Term) : exact(copy)
     this.#arity = args.length
-    this.#signalPositions = split?.positions
+    this.#signalPositions = settings.isFromBeam ? FROM_BEAM : split?.positions
     this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
   }
 

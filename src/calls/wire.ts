@@ -49,6 +49,9 @@ export const DELAYED = atom('delayed')
 export const ASK_TIME = atom('ask_time')
 export const TIME = atom('time')
 
+/** In place of a call's Signals: the arguments come from a BEAM process. Older nodes read it as no signals. */
+export const FROM_BEAM = atom('beam')
+
 /** Refusal: the node does not provide the target, or no longer does. */
 export const UNAVAILABLE = atom('unavailable')
 /** Refusal: the target has no such method. */

@@ -1,3 +1,4 @@
+export { fromElixirArgs } from './arguments.ts'
 export type { Precision } from './calendar.ts'
 export type { Changeset } from './changeset.ts'
 export {

@@ -8,30 +8,45 @@ defmodule Tsunagi.RPC do
       #=> {:ok, 4.5}
 
   Each call goes to a random instance. It moves to another instance if the function provably did not run, and continues
-  the current OpenTelemetry trace, if there is one.
+  the current OpenTelemetry trace, if there is one. `call_actor/5` does the same for actors.
   """
 
   alias Tsunagi.RPC.Error
 
   # Instances join the `:pg` group that is named after the module, in this scope.
   @scope :tsunagi
+  # Actor hosts join the groups that are named after their classes, as strings.
+  @actor_scope :tsunagi_actor_hosts
 
   @poll_interval_ms 25
 
   @type option :: {:timeout, timeout} | {:idempotent, boolean}
 
-  @doc "Returns the child specification of the process that tracks instances. It takes no options."
+  @doc "Returns the child specification of the processes that track instances and actor hosts. It takes no options."
   @spec child_spec(term) :: Supervisor.child_spec()
-  def child_spec(_options), do: %{id: __MODULE__, start: {:pg, :start_link, [@scope]}}
+  def child_spec(_options) do
+    scopes = for scope <- [@scope, @actor_scope], do: %{id: scope, start: {__MODULE__, :start_scope, [scope]}}
+    %{id: __MODULE__, type: :supervisor, start: {Supervisor, :start_link, [scopes, [strategy: :one_for_one]]}}
+  end
+
+  # The application may run a scope itself.
+  @doc false
+  def start_scope(scope), do: with({:error, {:already_started, _}} <- :pg.start_link(scope), do: :ignore)
 
   @doc "Lists the connected nodes that accept calls to `module`."
   @spec instances(atom) :: [node]
-  def instances(module) when is_atom(module) do
-    Process.whereis(@scope) || raise ArgumentError, "Tsunagi.RPC is not running: add it to your supervision tree"
+  def instances(module) when is_atom(module), do: members({@scope, module})
+
+  @doc "Lists the connected nodes that host an actor class, such as `\"Room\"`."
+  @spec actor_hosts(String.t()) :: [node]
+  def actor_hosts(class) when is_binary(class), do: members({@actor_scope, class})
+
+  defp members({scope, group}) do
+    Process.whereis(scope) || raise ArgumentError, "Tsunagi.RPC is not running: add it to your supervision tree"
 
     # `:pg` removes the members of a disconnected node a moment later.
     connected = Node.list(:connected)
-    for pid <- :pg.get_members(@scope, module), node(pid) in connected, uniq: true, do: node(pid)
+    for pid <- :pg.get_members(scope, group), node(pid) in connected, uniq: true, do: node(pid)
   end
 
   @doc """
@@ -45,9 +60,7 @@ defmodule Tsunagi.RPC do
   """
   @spec call(atom, atom, [term], [option]) :: {:ok, term} | {:error, Error.t()}
   def call(module, function, args \\ [], options \\ []) when is_atom(module) and is_atom(function) and is_list(args) do
-    options = Keyword.validate!(options, timeout: 5_000, idempotent: false)
-    request = %{mfa: {module, function, args}, deadline: deadline(options[:timeout]), idempotent: options[:idempotent]}
-    dispatch(request, [], nil)
+    start(%{group: {@scope, module}, mfa: {module, function, args}}, options)
   end
 
   @doc "Like `call/4`, but returns the result or raises a `Tsunagi.RPC.Error`."
@@ -59,8 +72,29 @@ defmodule Tsunagi.RPC do
     end
   end
 
-  defp dispatch(%{mfa: {module, _, _}} = request, tried, last_error) do
-    instances = instances(module)
+  @doc """
+  Calls a method of an actor through one of the hosts of its class.
+
+      Tsunagi.RPC.call_actor("Room", "lobby", :join, ["ada"])
+      #=> {:ok, 1}
+
+  It takes the options of `call/4`, and `:meta`, a map for the host's interceptor. A host waits at most 15 seconds.
+  """
+  @spec call_actor(String.t(), String.t(), atom, [term], [option | {:meta, map}]) :: {:ok, term} | {:error, Error.t()}
+  def call_actor(class, id, method, args \\ [], options \\ [])
+      when is_binary(class) and is_binary(id) and is_atom(method) and is_list(args) do
+    {meta, options} = Keyword.pop(options, :meta)
+    message = if meta, do: {class, id, method, args, meta}, else: {class, id, method, args}
+    start(%{group: {@actor_scope, class}, message: message, label: "#{class}.#{method}"}, options)
+  end
+
+  defp start(request, options) do
+    options = Keyword.validate!(options, timeout: 5_000, idempotent: false)
+    dispatch(Map.merge(request, %{deadline: deadline(options[:timeout]), idempotent: options[:idempotent]}), [], nil)
+  end
+
+  defp dispatch(request, tried, last_error) do
+    instances = members(request.group)
 
     case instances -- tried do
       [] when instances == [] -> await_instance(request, last_error)
@@ -69,10 +103,10 @@ defmodule Tsunagi.RPC do
     end
   end
 
-  defp await_instance(%{mfa: {module, _, _}} = request, last_error) do
+  defp await_instance(%{group: {_, name}} = request, last_error) do
     case remaining_ms(request.deadline) do
       0 ->
-        {:error, if(may_have_run?(last_error), do: last_error, else: Error.unavailable(module))}
+        {:error, if(may_have_run?(last_error), do: last_error, else: Error.unavailable(name))}
 
       remaining ->
         Process.sleep(min(remaining, @poll_interval_ms))
@@ -96,6 +130,13 @@ defmodule Tsunagi.RPC do
     {:ok, Tsunagi.Trace.propagate(fn -> :erpc.call(node, module, function, args, remaining_ms(deadline)) end)}
   catch
     kind, reason -> {:error, Error.from_erpc(kind, reason, node, mfa)}
+  end
+
+  defp invoke(%{message: message, label: label, deadline: deadline}, node) do
+    call = fn -> GenServer.call({:tsunagi_actors, node}, message, remaining_ms(deadline)) end
+    with {:error, fields} <- Tsunagi.Trace.propagate(call), do: {:error, Error.from_actor(fields, node)}
+  catch
+    :exit, {reason, {GenServer, :call, _}} -> {:error, Error.from_exit(reason, node, label)}
   end
 
   defp retry?(request, %Error{reason: reason}) do

@@ -128,8 +128,8 @@ export class ExposedRegistry {
    * Exposes functions that accept any number of arguments, until the returned function is called. The module must not
    * be exposed yet.
    */
-  exposeVariadic(module: string, functions: ReadonlyMap<string, ExposedFunction>): () => void {
-    for (const [name, call] of functions) this.#add(module, name, ANY_ARITY, { call, terms: undefined })
+  exposeVariadic(module: string, functions: ReadonlyMap<string, ExposedFunction>, terms?: OwnTermOptions): () => void {
+    for (const [name, call] of functions) this.#add(module, name, ANY_ARITY, { call, terms })
     return () => {
       for (const name of functions.keys()) this.#remove(module, name, ANY_ARITY)
     }

@@ -22,8 +22,28 @@ defmodule Tsunagi.RPC.Error do
         }
 
   @doc false
-  @spec unavailable(atom) :: t
+  @spec unavailable(atom | String.t()) :: t
+  def unavailable(class) when is_binary(class),
+    do: %__MODULE__{reason: :unavailable, message: "no node hosts the actor class #{class}"}
+
   def unavailable(module), do: %__MODULE__{reason: :unavailable, message: "no node exposes #{inspect(module)}"}
+
+  # Converts a host's error reply. A method can throw any code, so no code proves that the method did not run.
+  @doc false
+  @spec from_actor(map, node) :: t
+  def from_actor(value, node) do
+    [name, message, code] = for key <- [:name, :message, :code], do: value[key] || value[Atom.to_string(key)]
+    reason = Map.get(%{"ERR_TIMEOUT" => :timeout, "ERR_CLOSED" => :exited}, code, :thrown)
+    %__MODULE__{reason: reason, name: name, message: message, code: code, value: value, node: node}
+  end
+
+  # Converts the reason with which a `GenServer.call/3` to a host exited.
+  @doc false
+  @spec from_exit(term, node, String.t()) :: t
+  def from_exit(exit, node, label) do
+    reason = Map.get(%{timeout: :timeout, noproc: :overloaded}, exit, :exited)
+    %__MODULE__{reason: reason, message: "#{label} on #{node} failed: #{inspect(exit)}", node: node}
+  end
 
   # Converts an exception that `:erpc.call/5` raised.
   @doc false
@@ -38,7 +58,10 @@ defmodule Tsunagi.RPC.Error do
 
         {:error, {:exception, {name, message} = value, [{_, _, _, location} | _]}}
         when is_atom(name) and is_binary(message) ->
-          [reason: :thrown, name: Atom.to_string(name), message: message, code: location[:code], value: value]
+          # A nested call can fail with the same code, so only the message proves that this function did not run.
+          rejected? = location[:code] == "ERR_OVERLOADED" and String.starts_with?(message, "#{module}.#{function} did")
+          reason = if rejected?, do: :overloaded, else: :thrown
+          [reason: reason, name: Atom.to_string(name), message: message, code: location[:code], value: value]
 
         {:error, {:erpc, :timeout}} ->
           [reason: :timeout, message: "#{target} timed out"]
