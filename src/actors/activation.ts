@@ -9,6 +9,8 @@ import { toFencingToken } from '../engine/version.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import type { Term } from '../term/index.ts'
 import { type ActorContext, type ActorNode, createActor } from './actor.ts'
+import { CLEANUP, Connections } from './connections/connections.ts'
+import { CONNECTION_METHODS } from './connections/protocol.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
 import { Lifetime } from './lifetime.ts'
@@ -16,12 +18,12 @@ import type { ActorProblems } from './problems.ts'
 import {
   AGAIN,
   DELETE_METHOD,
-  STOP_METHOD,
-  STUCK_TURN_MS,
   INTERRUPTED,
   REJECTED,
   REPEATED,
   refusalWithError,
+  STOP_METHOD,
+  STUCK_TURN_MS,
   splitAddress,
   WAKE_METHOD,
 } from './protocol.ts'
@@ -56,6 +58,7 @@ export class Activation implements ActorContext {
   alarm: number | null = null
   mailbox: Turn[] = []
   running: Turn | undefined
+  connections: Connections | undefined
   readonly #host: ActivationHost
   #phase: 'claiming' | 'running' | 'stopping' | 'stopped' = 'claiming'
   /** Set by {@link Activation.start}, before any turn runs. */
@@ -69,6 +72,7 @@ export class Activation implements ActorContext {
   /** Turns wait, because the store has fallen behind. */
   #isPaused = false
   #isDeleted = false
+  #hasIdledOut = false
   #usedAt = 0
   #refreshedAt = 0
 
@@ -84,7 +88,7 @@ export class Activation implements ActorContext {
 
   /** Whether the actor can be dropped without running or committing anything. */
   get isAtRest(): boolean {
-    const needsCleanup = this.type.hasStopHook || this.#lifetime !== undefined
+    const needsCleanup = this.type.hasStopHook || this.#lifetime !== undefined || this.connections?.isEmpty === false
     return this.#phase === 'running' && this.#isIdle && !needsCleanup && this.#record.isCommitted
   }
 
@@ -141,7 +145,7 @@ export class Activation implements ActorContext {
 
     const { turn } = this
     if (turn === undefined) start()
-    else turn.addEffect({ committed: bindContext(start) })
+    else turn.addEffect(this.#ensureLifetime().startOnCommit(bindContext(start)))
     return controller
   }
 
@@ -163,6 +167,13 @@ export class Activation implements ActorContext {
   }
 
   // Starting and stopping
+
+  /** Reads the connections of a `ConnectedActor`, between its claim and its start. */
+  loadConnections(record: ActorRecord): Promise<void> {
+    this.#record = record
+    this.connections = new Connections(this, this.#host, record)
+    return this.connections.load()
+  }
 
   /** Starts the actor. Its host has just committed the claim in `record`. */
   start(record: ActorRecord): void {
@@ -205,14 +216,27 @@ export class Activation implements ActorContext {
     this.#drain()
   }
 
+  /** Stops after the queued turns, unless that would interrupt work. Resolves with whether the actor is stopping. */
+  stopUnlessBusy(): Promise<boolean> {
+    const turn = new LocalTurn('(move)', this.address, () => {
+      const isBusy = this.#lifetime?.isBusy === true || this.mailbox.some((each) => each instanceof LocalTurn)
+      if (isBusy || this.#phase !== 'running') return false
+      this.stop()
+      return true
+    })
+    this.enqueue(turn)
+    return turn.result.then(Boolean, () => false)
+  }
+
   /** Stops immediately, and discards uncommitted changes. Queued calls are refused with `reason`. */
-  abort(reason: Term = AGAIN): void {
+  abort(reason: Term = AGAIN, staysStopped = false): void {
     if (this.isStopped) return
     const wasClaiming = this.#phase === 'claiming'
     this.#phase = 'stopped'
     this.#host.remove(this, !wasClaiming)
 
     if (!wasClaiming) this.#record.close()
+    this.connections?.stopped(staysStopped)
     if (this.running === undefined) this.#state?.checkBetweenTurns(this.#host.environment.clock.now(), false)
     else this.#stopWatching(this.running)
     this.running?.abandoned(undefined)
@@ -228,8 +252,9 @@ export class Activation implements ActorContext {
     this.#record.replies.expire(wallTime)
 
     if (this.mailbox.length > 0) this.#dropCanceledCalls()
-    if (!this.#isIdle) this.#usedAt = now
-    else if (now - this.#usedAt >= this.type.idleTimeout) return this.stop()
+    if (this.connections?.sweep(now) || !this.#isIdle) this.#usedAt = now
+    else this.#hasIdledOut = now - this.#usedAt >= this.type.idleTimeout
+    if (this.#hasIdledOut) return this.stop()
 
     if (this.#record.expires && now - this.#refreshedAt >= REPLY_TTL_MS / 2) {
       this.#refreshedAt = now
@@ -254,7 +279,7 @@ export class Activation implements ActorContext {
     const queued = this.mailbox.splice(0)
     const request = queued.find(isStopRequest)
     for (const turn of queued) {
-      if (turn === request) this.#take(turn)
+      if (turn === request || turn.name === CLEANUP) this.#take(turn)
       else reject(turn)
     }
     void this.#release()
@@ -286,6 +311,8 @@ export class Activation implements ActorContext {
   }
 
   async #release(): Promise<void> {
+    const staysStopped = this.#hasIdledOut || this.#isDeleted || this.#stopRequest !== undefined
+    if (this.connections?.isEmpty === false) await this.connections.flush()
     if (this.#record.state === undefined && this.#record.storageId !== undefined) await this.storage.dropIfEmpty()
     if (this.isStopped) return
 
@@ -293,7 +320,7 @@ export class Activation implements ActorContext {
     this.#record.save()
     if (this.#stopRequest !== undefined) this.#record.afterCommit(this.#stopRequest)
     this.#stopRequest = undefined
-    this.#record.afterCommit({ committed: () => this.abort(), abandoned: () => {} })
+    this.#record.afterCommit({ committed: () => this.abort(AGAIN, staysStopped), abandoned: () => {} })
   }
 
   // Turns
@@ -302,7 +329,8 @@ export class Activation implements ActorContext {
     if (this.#phase === 'stopping' || this.isStopped) return turn.refuse(AGAIN)
 
     const { actorMailbox } = this.#host.environment.limits
-    if (this.mailbox.length >= actorMailbox) {
+    // Gateways limit their own events, and rejecting one would leave a hole in a connection's messages.
+    if (this.mailbox.length >= actorMailbox && !this.#isConnectionEvent(turn)) {
       this.#host.problems.overloaded(this.address)
       const message = `the actor ${this.address} has ${actorMailbox} calls waiting (limits.actorMailbox)`
       if (turn instanceof CallTurn) return turn.refuse(refusalWithError(REJECTED, 'ERR_LIMIT', message))
@@ -313,7 +341,7 @@ export class Activation implements ActorContext {
       turn instanceof CallTurn &&
       this.mailbox.length >= this.type.queue &&
       !isStopRequest(turn) &&
-      this.#isOverloaded()
+      this.#isOverloaded(turn)
     ) {
       this.#host.problems.overloaded(this.address)
       const message = `the actor ${this.address} is overloaded: its queue of ${this.type.queue} calls is full`
@@ -330,7 +358,19 @@ export class Activation implements ActorContext {
     if (isFree) this.#drain()
   }
 
-  #isOverloaded(): boolean {
+  /** Queues turns ahead of all others, unless the last turn has started. */
+  runNext(turns: readonly Turn[]): void {
+    if (this.#phase !== 'running' && this.mailbox.length === 0) return
+    this.mailbox = [...turns, ...this.mailbox]
+    this.#drain()
+  }
+
+  #isConnectionEvent(turn: Turn): boolean {
+    return this.type.takesConnections && CONNECTION_METHODS.has(turn.name)
+  }
+
+  #isOverloaded(turn: Turn): boolean {
+    if (this.#isConnectionEvent(turn)) return false
     this.#dropCanceledCalls()
     return this.mailbox.length + (this.running === undefined ? 0 : 1) > this.type.queue
   }
@@ -402,6 +442,7 @@ export class Activation implements ActorContext {
 
   #invoke(turn: CallTurn): unknown {
     if (turn.name === WAKE_METHOD) return this.fireAlarm()
+    if (this.#isConnectionEvent(turn)) return this.connections?.handle(turn.call)
     if (turn.name === DELETE_METHOD) turn.deletesActor = true
     return isStopRequest(turn) ? undefined : turn.call.run(this.type.methods, this.#actor as HostedActor)
   }
@@ -425,6 +466,7 @@ export class Activation implements ActorContext {
     turn.outcome = outcome
     const isChange = this.#keepChanges(turn)
     if (turn.isError) this.#rollBack(turn)
+    this.connections?.turnEnded(turn, this.#actor)
     // The lost write stays in the old copy, where a retry would change nothing and go unnoticed.
     const hasStaleFields = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 
@@ -459,6 +501,7 @@ export class Activation implements ActorContext {
     try {
       if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn.outcome, this.#host.environment)
       if (!this.#isReadOnly(turn) && !turn.deletesActor) state = this.#state?.encode(turn.label, turn.isSampled)
+      this.connections?.prepare(turn)
     } catch (error) {
       if (turn instanceof CallTurn) discardResult(turn.outcome)
       turn.isError = true

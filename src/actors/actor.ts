@@ -10,16 +10,22 @@ import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
+import type { ConnectedActorMember, ConnectionList } from './connections/connection.ts'
 import type { StorageBackend } from './storage-actor.ts'
 
 /** How often an actor without a host checks the condition of `waitForState`. */
 const DETACHED_POLL_MS = 5
 
 /** The members of {@link Actor} that a subclass can make public. */
-export type ActorMember = 'state' | 'onStart' | 'onAlarm' | 'onStop'
+export type ActorMember<A = Actor> =
+  | 'state'
+  | 'onStart'
+  | 'onAlarm'
+  | 'onStop'
+  | (0 extends 1 & A ? never : A extends { readonly '~connectionData': unknown } ? ConnectedActorMember : never)
 
 /** A proxy for an actor's methods. Returned by `node.actor`. */
-export type RemoteActor<A extends Actor> = Remote<A, ActorMember>
+export type RemoteActor<A extends Actor> = Remote<A, ActorMember<A>>
 
 /** Options of `node.actor`. They apply to each call. */
 export interface ActorOptions extends TypedCallOptions {
@@ -43,6 +49,7 @@ export interface ActorContext {
   readonly fence: number
   readonly signal: AbortSignal
   readonly alarm: number | null
+  readonly connections?: ConnectionList | undefined
   readonly storage?: StorageBackend
   setAlarm(time: number | null): void
   deleteSelf(): void

@@ -1,4 +1,5 @@
 import { randomInt } from 'node:crypto'
+import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTurn } from '../base/turn.ts'
 import type { CallRouter } from '../calls/outgoing.ts'
@@ -6,6 +7,7 @@ import type { PgScope } from '../kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Term } from '../term/index.ts'
 import type { ActorNode } from './actor.ts'
 import type { ActorCall } from './actor-call.ts'
+import { ConnectionEndpoint } from './connections/endpoint.ts'
 import { HOSTS_SCOPE } from './protocol.ts'
 import { ActorRouter } from './router.ts'
 import { currentTurn } from './turn.ts'
@@ -16,15 +18,18 @@ export class ActorClient implements CallRouter<ActorCall> {
   readonly caller = randomInt(2 ** 48 - 1)
   /** Each host joins the groups that are named after its classes. */
   readonly scope: PgScope
+  readonly #node: ActorNode
   readonly #router: ActorRouter
   /** A cache of the groups' members. */
   readonly #hosts = new Map<string, readonly string[]>()
   readonly #batch: ActorCall[] = []
+  #connections: ConnectionEndpoint | undefined
   #lastBatchSize = 0
   #closedError: Error | undefined
 
   constructor(node: ActorNode) {
     const { calls, clock } = node.serviceHost
+    this.#node = node
     this.scope = node.pg(HOSTS_SCOPE)
     this.scope.on('join', () => this.#hosts.clear()).on('leave', () => this.#hosts.clear())
 
@@ -40,6 +45,11 @@ export class ActorClient implements CallRouter<ActorCall> {
       this.#closedError = new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
       this.#router.close(this.#closedError)
     })
+  }
+
+  get connections(): ConnectionEndpoint {
+    this.#connections ??= withoutContext(() => new ConnectionEndpoint(this.#node, this))
+    return this.#connections
   }
 
   /** The nodes that host a class. */

@@ -1,9 +1,10 @@
 import type { Clock } from '../base/clock.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import type { Limits } from '../base/limits.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Entry, KeyRange } from '../engine/engine.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import type { ActorNode } from './actor.ts'
+import type { GatewayLinks } from './connections/outlet.ts'
 import type { Probe } from './protocol.ts'
 import type { CommitterHost } from './record.ts'
 
@@ -17,7 +18,10 @@ export interface HostEnvironment extends CommitterHost {
   readonly types?: TypeRegistry
   /** Logs a method's error if it is unexpected. */
   readonly exceptions?: { report(method: string, error: unknown): void }
-  readonly limits: Pick<Limits, 'actors' | 'actorMailbox' | 'actorStateBytes' | 'actorWriteBytes'>
+  readonly limits: Pick<
+    Limits,
+    'actors' | 'actorMailbox' | 'actorStateBytes' | 'actorWriteBytes' | 'connectionDataBytes' | 'connectionSendBytes'
+  >
   wallClock(): number
   /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */
   hostLock(now: number): string | undefined
@@ -27,6 +31,7 @@ export interface HostEnvironment extends CommitterHost {
   read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>
   /** Like `read`, for the first page of a range within one actor's storage. */
   range(range: KeyRange): Promise<readonly (readonly [key: string, entry: Pick<Entry, 'bytes'>])[]>
+  gateways(): GatewayLinks
   sendProbe(node: string, probe: Probe): void
   /** Called when an actor has started, or has failed to. */
   started(className: string, failure: { readonly error: unknown } | undefined): void

@@ -17,7 +17,10 @@ export type ActorClasses = Readonly<Record<string, new () => Actor>>
 
 /** Accepts classes only if their states, arguments and results can be sent. */
 export type CheckedActors<Classes extends ActorClasses> = {
-  readonly [Name in keyof Classes]: new () => CheckedMethods<InstanceType<Classes[Name]>, ActorMember> &
+  readonly [Name in keyof Classes]: new () => CheckedMethods<
+    InstanceType<Classes[Name]>,
+    ActorMember<InstanceType<Classes[Name]>>
+  > &
     (IsSendable<InstanceType<Classes[Name]>['state']> extends true
       ? unknown
       : CannotBeSent<'state', UnsendablePaths<InstanceType<Classes[Name]>['state'], 'state'>>)
@@ -29,6 +32,8 @@ export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> 
   readonly queue?: number
   /** Milliseconds without a call after which an actor stops, or `Infinity`. Default 60,000. */
   readonly idleTimeout?: number
+  /** Whether live actors move to newer hosts, until the hosts are even. Default true. */
+  readonly rebalance?: boolean
   /**
    * Milliseconds after which a method or hook fails with `ERR_TIMEOUT`. The actor then restarts from its committed
    * state. Default `Infinity`.
@@ -41,7 +46,12 @@ export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> 
   // biome-ignore lint/suspicious/noExplicitAny: the stored state has the type of an earlier version of the class.
   readonly migrate?: { readonly [Name in keyof Classes]?: (stored: any, id: string) => unknown }
   /** Standard Schemas by class and method. They are checked on the host, whoever calls. */
-  readonly schemas?: { readonly [Name in keyof Classes]?: MethodSchemas<InstanceType<Classes[Name]>, ActorMember> }
+  readonly schemas?: {
+    readonly [Name in keyof Classes]?: MethodSchemas<
+      InstanceType<Classes[Name]>,
+      ActorMember<InstanceType<Classes[Name]>>
+    >
+  }
   /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
   readonly errors?: ErrorDetails
   /**
@@ -67,6 +77,7 @@ export function parseHostOptions(
   rejectUnknownOptions(options, [
     ...PROVIDER_OPTIONS,
     'idleTimeout',
+    'rebalance',
     'queue',
     'turnTimeout',
     'migrate',

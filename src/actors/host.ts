@@ -4,15 +4,15 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { RECORD_PREFIX } from '../engine/actor-keys.ts'
 import { type Term, tuple } from '../term/index.ts'
 import { Activation, type ActivationHost } from './activation.ts'
+import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedClass } from './hosted-class.ts'
 import { ActorProblems } from './problems.ts'
 import {
   AGAIN,
-  DELETE_METHOD,
-  STOP_METHOD,
   DECLINED,
+  DELETE_METHOD,
   decodeHeader,
   FROM_TURN,
   isValidId,
@@ -21,13 +21,14 @@ import {
   REDIRECTED,
   REJECTED,
   refusalWithError,
+  STOP_METHOD,
   splitAddress,
   UNOWNED,
   WAKE_METHOD,
 } from './protocol.ts'
 import { ActorRecord, Committer } from './record.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
-import { CallTurn, type Invocation, WakeTurn, type Turn } from './turn.ts'
+import { CallTurn, type Invocation, type Turn, WakeTurn } from './turn.ts'
 
 /** Bounds on the time between two searches for idle actors. */
 const MIN_SWEEP_INTERVAL_MS = 10
@@ -42,6 +43,7 @@ export class ActorHost implements ActivationHost {
   readonly classes = new Map<string, HostedClass>()
   readonly problems: ActorProblems
   readonly #live = new Map<string, Activation>()
+  readonly #releasing = new WeakMap<Activation, () => void>()
   readonly #committer: Committer
   readonly #slowTurns = new SlowTurns()
   /** The number of actors that are claimed or being claimed. */
@@ -82,9 +84,12 @@ export class ActorHost implements ActivationHost {
 
     const type = known?.type ?? this.#findClass(header.address)
     if (type === undefined) return call.refuse(UNAVAILABLE)
-    if (!type.methods.has(call.method) && !BUILT_IN_METHODS.includes(call.method)) {
+    if (!accepts(type, call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
-      const message = `the actor class ${type.name} has no method ${call.method} on ${this.environment.node.name}`
+      const lack = CONNECTION_METHODS.has(call.method)
+        ? 'does not extend ConnectedActor'
+        : `has no method ${call.method}`
+      const message = `the actor class ${type.name} ${lack} on ${this.environment.node.name}`
       return call.refuse(refusalWithError(DECLINED, 'ERR_RPC_UNDEF', message))
     }
 
@@ -110,6 +115,23 @@ export class ActorHost implements ActivationHost {
   receiveProbe(probe: Probe): void {
     const activation = this.#live.get(probe[0])
     if (activation !== undefined) receiveProbe(activation, probe, this.environment)
+  }
+
+  isRunning(address: string): boolean {
+    return (this.#live.get(address)?.fence ?? 0) > 0
+  }
+
+  /** See `RebalancerEnvironment.actors`. */
+  movableActors(): string[] {
+    return [...this.#live.values()].filter(({ type }) => type.rebalance).map(({ address }) => address)
+  }
+
+  /** See `RebalancerEnvironment.release`. */
+  async release(address: string): Promise<boolean> {
+    const activation = this.#live.get(address)
+    if (activation === undefined || !(await activation.stopUnlessBusy())) return false
+    if (!activation.isStopped) await new Promise<void>((resolve) => this.#releasing.set(activation, resolve))
+    return true
   }
 
   /** Drops one actor without a commit, because its record has been replaced. */
@@ -170,6 +192,7 @@ export class ActorHost implements ActivationHost {
 
   remove(activation: Activation, hasStarted: boolean): void {
     this.#live.delete(activation.address)
+    this.#releasing.get(activation)?.()
     if (hasStarted) {
       this.#claims--
       activation.type.actors--
@@ -226,9 +249,13 @@ export class ActorHost implements ActivationHost {
     record.replies.expire(environment.wallClock())
     record.save()
     this.#claims++
-    const isClaimed = await record.flush()
-    this.#claims--
-    if (!isClaimed || activation.isStopped) return AGAIN
+    try {
+      if (!(await record.flush())) return AGAIN
+      if (type.takesConnections) await activation.loadConnections(record)
+    } finally {
+      this.#claims--
+    }
+    if (activation.isStopped) return AGAIN
 
     this.#claims++
     type.actors++
@@ -263,6 +290,12 @@ export class ActorHost implements ActivationHost {
       sliceEndsAt = clock.now() + SLICE_MS
     }
   }
+}
+
+function accepts({ methods, takesConnections }: HostedClass, method: string): boolean {
+  return (
+    methods.has(method) || (takesConnections && CONNECTION_METHODS.has(method)) || BUILT_IN_METHODS.includes(method)
+  )
 }
 
 /** Most store errors pass with a failover, so the caller tries again until its timeout. */

@@ -1,16 +1,18 @@
 import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
-import { duration, fn, listOf, string } from '../base/options.ts'
+import { boolean, duration, fn, listOf, string } from '../base/options.ts'
 import { TimeSlice } from '../base/time-slice.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
+import { ConnectedActor } from './connections/connected-actor.ts'
 import { checkClassName, decodeHeader, splitAddress } from './protocol.ts'
 
 /** Checking a state for mistakes costs more than a turn, so a class checks its first turns and then a sample. */
 const SAMPLE_BURST_MS = 100_000
 const MIN_SAMPLE_INTERVAL_MS = 1000
 const SAMPLED_BYTES_PER_MS = 100
+const HOOKS = ['onStart', 'onAlarm', 'onStop', 'onConnect', 'onMessage', 'onReattach', 'onClose']
 
 /** An actor as its host sees it, including the hooks, which are `protected`. */
 export type HostedActor = Pick<Actor, 'state'> & Record<'onStart' | 'onAlarm' | 'onStop', (attempt?: number) => unknown>
@@ -23,6 +25,7 @@ export interface ClassSettings extends ProviderOptions {
   readonly schemas?: unknown
   readonly migrate?: unknown
   readonly turnTimeout?: number
+  readonly rebalance?: boolean
 }
 
 /** An actor class on a host. */
@@ -40,6 +43,8 @@ export class HostedClass {
   readonly migrate: ((stored: unknown, id: string) => unknown) | undefined
   readonly emptyAlarmHook = (Actor.prototype as unknown as HostedActor).onAlarm
   readonly hasStopHook: boolean
+  readonly takesConnections: boolean
+  readonly rebalance: boolean
   /** Whether turns can outlast their first `await`. It also becomes true when an ordinary function returns a promise. */
   isAsync: boolean
   /** The number of actors that this host has claimed. */
@@ -52,7 +57,18 @@ export class HostedClass {
   constructor(
     name: string,
     Class: unknown,
-    { idleTimeout, errors, schemas, intercept, context, adaptArgs, queue, migrate, turnTimeout }: ClassSettings,
+    {
+      idleTimeout,
+      errors,
+      schemas,
+      intercept,
+      context,
+      adaptArgs,
+      queue,
+      migrate,
+      rebalance,
+      turnTimeout,
+    }: ClassSettings,
   ) {
     this.name = checkClassName(name)
     if (typeof Class !== 'function' || !(Class.prototype instanceof Actor)) {
@@ -61,8 +77,11 @@ export class HostedClass {
 
     const prototype = Class.prototype as unknown as Record<string, unknown>
     this.Class = Class as new () => Actor
+    this.takesConnections = Class.prototype instanceof ConnectedActor
+    this.rebalance = boolean(rebalance ?? true, 'rebalance')
+    const base = (this.takesConnections ? ConnectedActor : Actor).prototype
     this.methods = new MethodTable(name, prototype, {
-      base: Actor.prototype,
+      base,
       schemas,
       schemasOption: `schemas.${name}`,
       intercept,
@@ -79,7 +98,9 @@ export class HostedClass {
     this.migrate = migrate === undefined ? undefined : fn(migrate, `migrate.${name}`)
     this.hasStopHook = prototype.onStop !== (Actor.prototype as unknown as HostedActor).onStop
 
-    const functions = [...this.methods.names, 'onStart', 'onAlarm', 'onStop'].map((method) => prototype[method])
+    const functions = [...this.methods.names, ...HOOKS]
+      .filter((name) => this.methods.has(name) || name in base)
+      .map((method) => prototype[method])
     const isAsyncMethod = (method: unknown): boolean =>
       types.isAsyncFunction(method) && !types.isGeneratorFunction(method)
     this.isAsync = (schemas ?? intercept) !== undefined || context === true || functions.some(isAsyncMethod)

@@ -1,11 +1,11 @@
 import { bindContext, withoutContext } from '../base/async-context.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import { Callbacks } from '../base/events.ts'
 import { addAbortCallback, removeAbortCallback, until } from '../base/wait.ts'
 import { runDetached } from '../calls/current-call.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import { CommittedStream } from './committed-stream.ts'
 import type { ActorRecord } from './record.ts'
-import { runInTurn, stoppedError } from './turn.ts'
+import { runInTurn, stoppedError, type TurnEffect } from './turn.ts'
 
 /** The work that an actor does between its turns: background functions and streams. Most actors have none. */
 export class Lifetime {
@@ -32,6 +32,20 @@ export class Lifetime {
     if (this.signal.aborted) return
     withoutContext(() => this.#stopping.abort(stoppedError(this.#address)))
     this.changes.call()
+  }
+
+  /** Delays `start` until a turn is committed. The actor counts as busy in the meantime. */
+  startOnCommit(start: () => void): TurnEffect {
+    return {
+      keep: () => {
+        this.#tasks++
+        return false
+      },
+      committed: () => {
+        this.#tasks--
+        start()
+      },
+    }
   }
 
   /** Runs background work. Rejects with its error, unless the work was aborted. */

@@ -4,13 +4,16 @@ import { hasCode, TsunagiError } from '../base/errors.ts'
 import { createStub } from '../calls/intercepted-call.ts'
 import type { CallRouter, CallSettings } from '../calls/outgoing.ts'
 import { createProxy } from '../calls/proxy.ts'
+import { encodeValue } from '../calls/wire.ts'
 import type { Store } from '../store/store.ts'
 import type { Atom, Term } from '../term/index.ts'
 import type { ActorNode, ActorOptions } from './actor.ts'
 import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
 import type { ActorClient } from './client.ts'
+import { CLOSE } from './connections/protocol.ts'
+import { AcceptedSocket, type ActorSocket } from './connections/socket.ts'
 import type { ActorClasses, HostActorsOptions } from './host-options.ts'
-import { actorAddress, DELETE_METHOD, LIST_METHOD, STOP_METHOD, STUCK_TURN_MS } from './protocol.ts'
+import { actorAddress, checkClassName, DELETE_METHOD, LIST_METHOD, STOP_METHOD, STUCK_TURN_MS } from './protocol.ts'
 import type { ActorsReport } from './report.ts'
 import type { ActorServer } from './server.ts'
 
@@ -38,6 +41,17 @@ export class NodeActors implements CallRouter<ActorCall> {
         callActor(calls, this.#client ?? this, className, address, method, args, own)
       return createStub({ core: calls.core, module: className, actorId: id, method, settings, send })
     })
+  }
+
+  /** See `node.connectActor`. The socket queues its messages while the client loads. */
+  connect(className: string, id: string, socket: ActorSocket, data: unknown): void {
+    const { limits, types } = this.#node.serviceHost.calls.core.options
+    checkClassName(className)
+    const snapshot = encodeValue(data, types)
+    const accepted = new AcceptedSocket(socket, limits)
+    this.#loadClient()
+      .then(({ connections }) => connections.connect(className, id, accepted, snapshot))
+      .catch(() => accepted.abort(this.#node.closed ? CLOSE.leaving : CLOSE.failed))
   }
 
   /** See `node.listActors`. The id is random, so that the call is not ordered behind those to a real actor. */

@@ -1,11 +1,10 @@
 import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
 import { abortable, deferred, withTimeout } from '../base/wait.ts'
+import type { IncomingCall } from '../calls/incoming.ts'
 import { collectStream, isAsyncIterable } from '../calls/streams.ts'
 import { snapshotMeta } from '../calls/wire.ts'
-import type { IncomingCall } from '../calls/incoming.ts'
 import { RECORD_PREFIX, TRASH_PREFIX } from '../engine/actor-keys.ts'
 import type { Change } from '../engine/engine.ts'
 import type { HandoverState } from '../kernel/replicated-data.ts'
@@ -18,6 +17,7 @@ import { type Store, storeInternals } from '../store/store.ts'
 import { atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
 import { isList } from '../term/term.ts'
 import { isPlainObject } from '../term/type-guards.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import type { ActorNode } from './actor.ts'
 import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
@@ -31,14 +31,15 @@ import {
   ACTOR_SERVICE,
   ACTORS,
   actorAddress,
+  DELETE_METHOD,
   decodeHeader,
   LIST_METHOD,
-  STOP_METHOD,
-  DELETE_METHOD,
   type Probe,
+  STOP_METHOD,
   splitAddress,
   WAKE_METHOD,
 } from './protocol.ts'
+import { ageGroup, hostsStartedAfter, Rebalancer } from './rebalancer.ts'
 import { ALARM_PREFIX } from './record.ts'
 import type { ActorsReport } from './report.ts'
 import { mergeStorage, StorageCleanup } from './storage-cleanup.ts'
@@ -59,6 +60,7 @@ export class ActorServer {
   readonly #ready = deferred()
   readonly #closing = new AbortController()
   #hasLock = false
+  #rebalancer: Rebalancer | undefined
   #handover: HandoverState | undefined
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
@@ -94,6 +96,7 @@ export class ActorServer {
     core.onClose(() => {
       stopServing()
       unregister()
+      this.#rebalancer?.close()
       this.#host.close()
       this.#closing.abort()
       this.#ready.reject(core.closedError())
@@ -167,6 +170,7 @@ export class ActorServer {
       read: (key) => core.read(key),
       range: (range) => index.range(range),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
+      gateways: () => this.#client.connections,
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
       started: (className, failure) => {
         const outcome = (): unknown => (failure === undefined ? undefined : Promise.reject(failure.error))
@@ -184,6 +188,28 @@ export class ActorServer {
 
     if (scope.closed || this.#process.ended || this.#handover !== undefined) return
     for (const name of this.#host.classes.keys()) scope[hasLock ? 'join' : 'leave'](name, this.#process.pid)
+    this.#rebalancer ??= this.#startRebalancer()
+  }
+
+  #startRebalancer(): Rebalancer {
+    const { clock, logger, wallClock } = this.#host.environment
+    const { scope } = this.#client
+    const startedAt = Math.floor(wallClock())
+    const rebalancer = new Rebalancer({
+      clock,
+      logger,
+      hosts: (className) => this.#client.hosts(className),
+      newerHosts: () => hostsStartedAfter(scope, startedAt),
+      actors: () => this.#host.movableActors(),
+      release: (address) => this.#host.release(address),
+      restart: async (address) => {
+        await this.#call(address, WAKE_METHOD, [])
+        if (this.#host.isRunning(address)) throw new TsunagiError('ERR_LIMIT', 'that host is full or unresponsive')
+      },
+    })
+    scope.on('join', () => rebalancer.hostsChanged()).on('leave', () => rebalancer.hostsChanged())
+    scope.join(ageGroup(startedAt), this.#process.pid)
+    return rebalancer
   }
 
   /** Called repeatedly while the node is leaving. */
@@ -191,6 +217,7 @@ export class ActorServer {
     if (this.#handover !== undefined) return this.#handover
 
     this.#handover = 'copying'
+    this.#rebalancer?.close()
     void this.#host
       .leave()
       .then(() => this.#hostLock.close())

@@ -13,7 +13,17 @@ import type { CommitWaiter } from './record.ts'
 /** The part of an incoming typed call that actors use. */
 export type Invocation = Pick<
   IncomingCall,
-  'target' | 'method' | 'isCanceled' | 'isAbandoned' | 'run' | 'reply' | 'failAs' | 'refuse' | 'explainDelay'
+  | 'caller'
+  | 'target'
+  | 'method'
+  | 'args'
+  | 'isCanceled'
+  | 'isAbandoned'
+  | 'run'
+  | 'reply'
+  | 'failAs'
+  | 'refuse'
+  | 'explainDelay'
 >
 
 /** An unanswered call that a turn has made to an actor. */

@@ -93,6 +93,14 @@ const defaults = {
   actorStateBytes: MiB,
   /** The maximum size of one turn's writes to an actor's storage. Each key counts 512 bytes extra. Default 8 MiB. */
   actorWriteBytes: 8 * MiB,
+  /** The maximum size of a message from a WebSocket to an actor. Default 1 MiB. */
+  connectionMessageBytes: MiB,
+  /** The maximum size of a socket's messages that wait for its actor. Each counts as at least 1 KiB. Default 4 MiB. */
+  connectionReceiveBytes: 4 * MiB,
+  /** The maximum size of a message from an actor to a socket, and of a socket's unsent messages. Default 16 MiB. */
+  connectionSendBytes: 16 * MiB,
+  /** The maximum encoded size of an actor's connection, including its `data`. Default 16 KiB. */
+  connectionDataBytes: 16 * KiB,
 }
 
 /**

@@ -21,14 +21,17 @@ export class CallTransport {
    * meant for an earlier node with this name, and those must be refused instead of being dropped.
    */
   readonly pid: Pid
+  readonly #name: Atom
   readonly #core: NodeCore
   readonly #receive: Receiver
   #localQueue: Buffer[] = []
 
-  constructor(core: NodeCore, receive: Receiver) {
+  /** @param name the receiving process on each node, for a protocol other than typed calls */
+  constructor(core: NodeCore, receive: Receiver, name = PROCESS_NAME) {
+    this.#name = name
     this.#core = core
     this.#receive = receive
-    this.pid = core.processes.standIn(PROCESS_NAME.name, VALUE_TERMS, (message, peer, bytes) => {
+    this.pid = core.processes.standIn(name.name, VALUE_TERMS, (message, peer, bytes) => {
       if (peer !== undefined && Array.isArray(message)) this.#receive(peer, message, bytes)
     }).pid
   }
@@ -61,7 +64,7 @@ export class CallTransport {
    */
   send(node: Atom, message: WireMessage): void {
     if (node !== this.#core.self) {
-      this.#core.peers.linkTo(node)?.send.sendToName(this.pid, PROCESS_NAME, message, false)
+      this.#core.peers.linkTo(node)?.send.sendToName(this.pid, this.#name, message, false)
     } else if (this.#localQueue.push(encodeValue(message, this.#core.options.types).bytes) === 1) {
       // A loop of local calls must not keep the event loop from reading sockets.
       if (takeTurn()) soon(this.#deliverLocal)

@@ -1,13 +1,17 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
+import { Channel } from '../../src/actors/connections/channel.ts'
+import { Connections } from '../../src/actors/connections/connections.ts'
+import { Outbox } from '../../src/actors/connections/outlet.ts'
 import { ActorHost } from '../../src/actors/host.ts'
 import { REPEATED } from '../../src/actors/protocol.ts'
 import { ActorRecord } from '../../src/actors/record.ts'
 import { ReplyCache } from '../../src/actors/reply-cache.ts'
 import { HostedStorage } from '../../src/actors/storage.ts'
 import { StorageCleanup } from '../../src/actors/storage-cleanup.ts'
+import { Turn } from '../../src/actors/turn.ts'
 import type { Term } from '../../src/term/index.ts'
 import { seed } from '../support/seed.ts'
-import { checkActors } from './simulation/actor-checker.ts'
+import { checkActors, checkConnections } from './simulation/actor-checker.ts'
 import { ModelStore } from './simulation/model-store.ts'
 import { SimulatedNode } from './simulation/simulated-node.ts'
 
@@ -31,6 +35,15 @@ describe('actors in random schedules', () => {
     expect(seen.answered / RUNS).toBeGreaterThan(50)
     expect(seen.starts / RUNS).toBeGreaterThan(10)
     expect(seen.faults / RUNS).toBeGreaterThan(8)
+  })
+
+  it('keep their promises to connections', { timeout: 60_000 + RUNS * 1000 }, async () => {
+    const runs = Math.ceil(RUNS / 5)
+    let delivered = 0
+    for (let run = 0; run < runs; run++) delivered += (await checkConnections(seed + run)).delivered
+
+    process.stdout.write(`Connections, ${runs} schedules from seed ${seed}: ${delivered} messages delivered\n`)
+    expect(delivered / runs).toBeGreaterThan(30)
   })
 
   it('send a call elsewhere if the host of the previous call has gone since', async () => {
@@ -70,10 +83,39 @@ interface Mutation {
   readonly violation: RegExp
   /** Where the search starts. It only saves time for the rare violations. */
   readonly firstSeed?: number
+  readonly check?: typeof checkActors
   apply(): void
 }
 
 const MUTATIONS: readonly Mutation[] = [
+  {
+    without: 'the wait for the commit before a send',
+    violation: /got .* before it was committed/,
+    check: checkConnections,
+    apply: () =>
+      wrap(Turn.prototype, 'addEffect', (addEffect, effect) =>
+        addEffect(effect instanceof Outbox ? { keep: () => Boolean(effect.committed()) } : effect),
+      ),
+  },
+  {
+    without: 'the flush before a move',
+    violation: /after a gap/,
+    check: checkConnections,
+    apply: () => wrap(Connections.prototype, 'flush', async () => {}),
+  },
+  {
+    without: 'the detection of lost frames',
+    violation: /has not caught up/,
+    check: checkConnections,
+    apply: () =>
+      wrap(Channel.prototype, 'receiveFrame', (receive, host, fence, _, ...rest) => receive(host, fence, 0, ...rest)),
+  },
+  {
+    without: 'the expiry of lost gateways',
+    violation: /onClose has not run/,
+    check: checkConnections,
+    apply: () => wrap(Connections.prototype, 'sweep', () => false),
+  },
   {
     without: 'the rollback of storage writes',
     violation: /the storage has/,
@@ -137,19 +179,22 @@ const MUTATIONS: readonly Mutation[] = [
 ]
 
 describe('the checker', { tags: ['long'], timeout: 300_000 }, () => {
-  it.for(MUTATIONS)('finds a violation without $without', async ({ violation, firstSeed = 0, apply }) => {
-    apply()
+  it.for(MUTATIONS)(
+    'finds a violation without $without',
+    async ({ violation, firstSeed = 0, check = checkActors, apply }) => {
+      apply()
 
-    let found = ''
-    for (let run = firstSeed; run < firstSeed + 3000 && !violation.test(found); run++) {
-      found = await checkActors(run).then(
-        () => '',
-        (error: Error) => error.message,
-      )
-      // Spies remember their calls.
-      vi.clearAllMocks()
-    }
+      let found = ''
+      for (let run = firstSeed; run < firstSeed + 3000 && !violation.test(found); run++) {
+        found = await check(run).then(
+          () => '',
+          (error: Error) => error.message,
+        )
+        // Spies remember their calls.
+        vi.clearAllMocks()
+      }
 
-    expect(found).toMatch(violation)
-  })
+      expect(found).toMatch(violation)
+    },
+  )
 })

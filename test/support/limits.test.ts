@@ -56,6 +56,13 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
   actorWriteBytes: ['actors/storage', 'rejects invalid keys, writes outside a turn, and too many writes in one turn'],
   actorStateBytes: ['actors/limits', 'rolls back a change that makes the state too large'],
+  connectionMessageBytes: ['actors/connections/connections', 'close a client that sends too large a message'],
+  connectionReceiveBytes: [
+    'actors/connections/connections',
+    'close a client that floods, and let others pass its backlog',
+  ],
+  connectionSendBytes: ['actors/connections/connections', 'close a client that does not read'],
+  connectionDataBytes: ['actors/connections/connections', 'roll back a change that makes its data too large'],
 }
 
 /** Tests of the limits that are not options, by their rows on the page. */

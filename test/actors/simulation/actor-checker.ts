@@ -14,6 +14,7 @@ import { Random } from '../../support/random.ts'
 import { SimulatedLinks } from '../../support/simulated-links.ts'
 import { expectedStorage, History, ITEM_STEP, type Observation } from './ledger.ts'
 import { ModelStore } from './model-store.ts'
+import { ROOM_ADDRESS, RoomClients, type RoomState } from './room.ts'
 import { SimulatedNode, type World } from './simulated-node.ts'
 
 const NAMES = ['a', 'b', 'c']
@@ -36,6 +37,7 @@ const FAULTS_END_MS = 10_000
 const RECOVERY_MS = 40_000
 /** Longer than a schedule, so that a call with this timeout must be answered. */
 const LONG_TIMEOUT_MS = 100_000
+const GATEWAY_EXPIRY_MS = 16_000
 /** Promises settle between steps of this length. */
 const STEP_MS = 4
 
@@ -44,6 +46,8 @@ export interface ActorScheduleReport {
   readonly answered: number
   readonly starts: number
   readonly faults: number
+  /** The number of messages that sockets have received. */
+  readonly delivered: number
 }
 
 /**
@@ -63,6 +67,17 @@ export async function checkActors(seed: number): Promise<ActorScheduleReport> {
   return await new ActorSchedule(seed).run()
 }
 
+/**
+ * Like {@link checkActors}, but sockets on all nodes also talk to a room, and actors are moved as if by rebalancing.
+ *
+ * It checks that each event is handled once and in order, that clients get only committed lines, once and in order, that
+ * `onReattach` follows every gap, and that the room and the nodes agree in the end on which sockets are open. With every
+ * third seed, moves and deploys are the only faults, and then no line may be lost and no other node's socket closed.
+ */
+export async function checkConnections(seed: number): Promise<ActorScheduleReport> {
+  return await new ActorSchedule(seed, true).run()
+}
+
 class ActorSchedule implements World {
   readonly random: Random
   readonly links: SimulatedLinks
@@ -70,6 +85,8 @@ class ActorSchedule implements World {
   readonly nodes = new Map<string, SimulatedNode>()
   readonly #seed: number
   readonly #leasesHold: boolean
+  readonly #isGraceful: boolean
+  readonly #clients: RoomClients | undefined
   readonly #time = new SimulatedTime()
   readonly #histories = new Map(ADDRESSES.map((address) => [address, new History()]))
   readonly #alarms = new Map<string, number | undefined>()
@@ -79,7 +96,9 @@ class ActorSchedule implements World {
   #calls = 0
   #hasRunEvent = false
 
-  constructor(seed: number) {
+  constructor(seed: number, hasClients = false) {
+    this.#isGraceful = hasClients && seed % 3 === 0
+    this.#clients = hasClients ? new RoomClients(this, this.#isGraceful) : undefined
     this.#seed = seed
     this.#leasesHold = seed % 2 === 0
     this.random = new Random(seed)
@@ -100,6 +119,10 @@ class ActorSchedule implements World {
   }
 
   get isFaulty(): boolean {
+    return this.#isActive && !this.#isGraceful
+  }
+
+  get #isActive(): boolean {
     return this.now < FAULTS_END_MS
   }
 
@@ -134,9 +157,17 @@ class ActorSchedule implements World {
     while (this.#unfinished() !== undefined && this.now < FAULTS_END_MS + RECOVERY_MS)
 
     this.#violation ??= this.#unfinished()
+    if (this.#clients !== undefined) await this.#checkRoom(this.#clients)
     for (const history of this.#histories.values()) this.#check(() => history.checkEnd())
     this.#throwIfViolated()
-    return this.#report
+    return { ...this.#report, delivered: this.#clients?.delivered ?? 0 }
+  }
+
+  /** A stopped room learns of lost nodes only after its next start. */
+  async #checkRoom(clients: RoomClients): Promise<void> {
+    this.nodes.get('a')?.call(ROOM_ADDRESS, 'touch', [], LONG_TIMEOUT_MS, () => {})
+    await this.#runFor(GATEWAY_EXPIRY_MS)
+    this.#violation ??= clients.unfinished() ?? clients.checkEnd()
   }
 
   async #runFor(duration: number): Promise<void> {
@@ -173,8 +204,10 @@ class ActorSchedule implements World {
       if (node.isCalling) return `a call of ${node.incarnation} has no reply`
       if (node.isLeaving) return `${node.incarnation} has not finished leaving`
     }
-    const owned = ADDRESSES.flatMap((address) => this.#storageOf(RECORD_PREFIX + address)).length
-    return this.store.withPrefix(STORAGE_PREFIX).length > owned ? 'deleted storage was not cleaned up' : undefined
+    const owned = [...ADDRESSES, ROOM_ADDRESS].flatMap((address) => this.#storageOf(RECORD_PREFIX + address)).length
+    return this.store.withPrefix(STORAGE_PREFIX).length > owned
+      ? 'deleted storage was not cleaned up'
+      : this.#clients?.unfinished()
   }
 
   #storageOf(recordKey: string, section = ''): unknown[] {
@@ -188,6 +221,10 @@ class ActorSchedule implements World {
     if (key.startsWith(TRASH_PREFIX)) {
       for (const node of this.nodes.values())
         node.handle(() => node.cleanup.changed(key.slice(TRASH_PREFIX.length), value))
+      return
+    }
+    if (key === RECORD_PREFIX + ROOM_ADDRESS && this.#clients !== undefined) {
+      this.#clients.committed = (value as RoomState[][])[3]?.[0] ?? this.#clients.committed
       return
     }
     if (key.startsWith(RECORD_PREFIX)) {
@@ -218,13 +255,23 @@ class ActorSchedule implements World {
     }
     node.after(this.random.below(200), () => node.acquireLease())
     this.#scheduleCalls(node)
+    if (this.#clients !== undefined) this.#scheduleClients(node, this.#clients)
+  }
+
+  #scheduleClients(node: SimulatedNode, clients: RoomClients): void {
+    node.after(this.random.next() ** 3 * 2000, () => {
+      if (!this.#isActive) return
+      clients.act(node)
+      if (this.random.chance(0.3)) void node.host.release(this.random.pick([ROOM_ADDRESS, this.random.pick(ADDRESSES)]))
+      this.#scheduleClients(node, clients)
+    })
   }
 
   #scheduleCalls(node: SimulatedNode): void {
     node.after(this.random.below(900), () => {
-      if (!this.isFaulty) return
+      if (!this.#isActive) return
       const address = this.random.pick(ADDRESSES)
-      if (this.random.chance(0.05)) node.call(address, STOP_METHOD, 0, LONG_TIMEOUT_MS, () => {})
+      if (this.random.chance(0.05)) node.call(address, STOP_METHOD, [], LONG_TIMEOUT_MS, () => {})
       for (let count = 1 + this.random.below(3); count > 0; count--) this.#call(node, address)
       this.#scheduleCalls(node)
     })
@@ -244,7 +291,7 @@ class ActorSchedule implements World {
     }
     history.calls.set(item, call)
 
-    node.call(address, method, item, timeout, (end, value) => {
+    node.call(address, method, [item], timeout, (end, value) => {
       this.#report.answered++
       if (end === 'returned') return this.#check(() => history.returned(call, value, this.#leasesHold))
 
@@ -258,9 +305,9 @@ class ActorSchedule implements World {
 
   #scheduleFault(): void {
     this.at(this.random.below(1500), () => {
-      if (!this.isFaulty) return
+      if (!this.#isActive) return
       const node = this.nodes.get(this.random.pick(NAMES))
-      if (node !== undefined) this.#inject(this.random.pick(FAULTS), node)
+      if (node !== undefined) this.#inject(this.#isGraceful ? 'deploy' : this.random.pick(FAULTS), node)
       this.#scheduleFault()
     })
   }

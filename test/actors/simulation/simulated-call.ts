@@ -11,6 +11,7 @@ export type CallEnd = 'returned' | 'threw' | 'failed'
 
 /** The node that makes a {@link SimulatedCall}. */
 export interface CallingNode {
+  readonly name: string
   sendCall(host: string, attempt: SimulatedAttempt): void
   sendCancel(host: string, attempt: SimulatedAttempt): void
   refused(call: SimulatedCall, host: string, reason: Term): void
@@ -20,7 +21,8 @@ export interface CallingNode {
 export class SimulatedCall implements RoutedCall {
   readonly address: string
   readonly method: string
-  readonly item: number
+  readonly args: readonly unknown[]
+  readonly caller: string
   readonly turn = undefined
   isSettled = false
   number = 0
@@ -31,11 +33,12 @@ export class SimulatedCall implements RoutedCall {
   readonly #earlier: SimulatedAttempt[] = []
   readonly #node: CallingNode
 
-  constructor(node: CallingNode, address: string, method: string, item: number) {
+  constructor(node: CallingNode, address: string, method: string, args: readonly unknown[]) {
     this.#node = node
     this.address = address
     this.method = method
-    this.item = item
+    this.args = args
+    this.caller = node.name
   }
 
   attempt(host: string, header: Term): void {
@@ -86,12 +89,20 @@ export class SimulatedAttempt implements Invocation {
     this.method = call.method
   }
 
+  get caller(): string {
+    return this.call.caller
+  }
+
+  get args(): readonly unknown[] {
+    return decodeValue(encodeValue(this.call.args).bytes) as unknown[]
+  }
+
   isAbandoned(): boolean {
     return this.isCanceled
   }
 
   run(methods: MethodTable, receiver: object): unknown {
-    return methods.apply(receiver, this.method, [this.call.item], this as never)
+    return methods.apply(receiver, this.method, this.call.args, this as never)
   }
 
   reply(value: unknown): void {

@@ -1,5 +1,7 @@
 import type { ActorNode } from '../../../src/actors/actor.ts'
 import { Alarms } from '../../../src/actors/alarms.ts'
+import { Gateway } from '../../../src/actors/connections/gateway.ts'
+import type { GatewayLinks } from '../../../src/actors/connections/outlet.ts'
 import type { HostEnvironment } from '../../../src/actors/environment.ts'
 import { ActorHost } from '../../../src/actors/host.ts'
 import { HostedClass } from '../../../src/actors/hosted-class.ts'
@@ -9,18 +11,23 @@ import { StorageCleanup } from '../../../src/actors/storage-cleanup.ts'
 import type { Clock } from '../../../src/base/clock.ts'
 import { Conditions } from '../../../src/base/conditions.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
+import { defaultLimits } from '../../../src/base/limits.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { PeerHealth } from '../../../src/node/peer-health.ts'
+import { decodeValue, encodeValue, type WireMessage } from '../../../src/calls/wire.ts'
 import { RECORD_PREFIX } from '../../../src/engine/actor-keys.ts'
+import { PeerHealth } from '../../../src/node/peer-health.ts'
 import { pickOwner } from '../../../src/roles/rendezvous-hash.ts'
 import type { Term } from '../../../src/term/index.ts'
 import type { Random } from '../../support/random.ts'
 import type { SimulatedLinks } from '../../support/simulated-links.ts'
 import { Ledger, type LedgerWorld } from './ledger.ts'
 import type { ModelStore } from './model-store.ts'
+import { createRoomClass } from './room.ts'
 import { type CallEnd, type CallingNode, type SimulatedAttempt, SimulatedCall } from './simulated-call.ts'
 
 const WAKE_TIMEOUT_MS = 5000
+const EVENT_TIMEOUT_MS = 60_000
+const FLUSH_TIMEOUT_MS = 3000
 
 /** What the nodes of a schedule share. */
 export interface World {
@@ -43,6 +50,7 @@ export class SimulatedNode implements CallingNode {
   readonly incarnation: string
   readonly host: ActorHost
   readonly alarms: Alarms
+  readonly gateway: Gateway
   readonly cleanup: StorageCleanup
   isAlive = true
   isLeaving = false
@@ -63,6 +71,7 @@ export class SimulatedNode implements CallingNode {
   /** Defined while the process is frozen: the events that have come due. */
   #backlog: (() => void)[] | undefined
   #leases = 0
+  #channels = 0
 
   constructor(world: World, name: string, incarnation: number, idleTimeout: number) {
     this.#world = world
@@ -75,6 +84,9 @@ export class SimulatedNode implements CallingNode {
     const environment = this.#createEnvironment(clock)
     this.host = new ActorHost(environment)
     this.host.add(new HostedClass('Ledger', this.#createClass(), { idleTimeout, errors: {} }))
+    const Room = createRoomClass(world, () => this.#pause())
+    this.host.add(new HostedClass('Room', Room, { idleTimeout, errors: {} }))
+    this.gateway = this.#createGateway()
 
     this.#router = new ActorRouter({
       caller: this.#caller,
@@ -90,7 +102,7 @@ export class SimulatedNode implements CallingNode {
     })
     const isResponsible = (address: string): boolean => pickOwner(this.#hosts, address) === name
     const callWake = (address: string): Promise<unknown> =>
-      new Promise((resolve) => this.call(address, WAKE_METHOD, 0, WAKE_TIMEOUT_MS, (_, value) => resolve(value)))
+      new Promise((resolve) => this.call(address, WAKE_METHOD, [], WAKE_TIMEOUT_MS, (_, value) => resolve(value)))
     // A host that has seen a marker has also seen the record that was written with it.
     const read = (key: string) => this.#askStore(() => world.store.read(key, false))
     this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
@@ -149,6 +161,7 @@ export class SimulatedNode implements CallingNode {
   async leave(): Promise<void> {
     this.isLeaving = true
     this.#announce()
+    this.gateway.close()
     await this.host.leave()
   }
 
@@ -156,6 +169,7 @@ export class SimulatedNode implements CallingNode {
 
   up(peer: string): void {
     this.#peers.add(peer)
+    this.gateway.sync()
     this.#announce()
   }
 
@@ -170,6 +184,7 @@ export class SimulatedNode implements CallingNode {
       call.current = undefined
       this.#router.lost(call)
     }
+    this.gateway.sync()
   }
 
   #announce(): void {
@@ -198,11 +213,11 @@ export class SimulatedNode implements CallingNode {
   call(
     address: string,
     method: string,
-    item: number,
+    args: readonly unknown[],
     timeout: number,
     done: (end: CallEnd, value: unknown) => void,
   ): void {
-    const call = new SimulatedCall(this, address, method, item)
+    const call = new SimulatedCall(this, address, method, args)
     this.#outgoing.set(call, done)
     this.after(timeout, () => call.isSettled || call.fail(undefined))
     this.#router.dispatch(call)
@@ -211,7 +226,7 @@ export class SimulatedNode implements CallingNode {
   sendCall(host: string, attempt: SimulatedAttempt): void {
     this.#send(host, (node) => {
       attempt.respond = (kind, value) => {
-        if (attempt.isFinished) this.#world.violated(`${attempt.call.item} was answered twice`)
+        if (attempt.isFinished) this.#world.violated(`${attempt.call.args} was answered twice`)
         node.#incoming.delete(attempt)
         if (!attempt.isCanceled) node.#send(this.name, () => attempt.call.receive(attempt, kind, value))
       }
@@ -237,6 +252,42 @@ export class SimulatedNode implements CallingNode {
     done?.(end, value)
   }
 
+  // Connections
+
+  #createGateway(): Gateway {
+    return new Gateway({
+      creation: this.#caller,
+      createId: () => `${this.incarnation}-${++this.#channels}`,
+      warn: () => {},
+      call: (address, method, args) =>
+        new Promise((resolve, reject) => {
+          this.call(address, method, args, EVENT_TIMEOUT_MS, (end, value) =>
+            (end === 'returned' ? resolve : reject)(value),
+          )
+        }),
+    })
+  }
+
+  #createGatewayLinks(): GatewayLinks {
+    const isConnected: GatewayLinks['isConnected'] = ([name, creation]) =>
+      (name === this.name || this.#peers.has(name)) &&
+      this.#world.nodes.get(name)?.incarnation === `${name}#${creation}`
+    return {
+      isConnected,
+      send: (gateway, message) => {
+        const copy = decodeValue(encodeValue(message).bytes) as WireMessage
+        if (isConnected(gateway)) this.#send(gateway[0], (node) => node.gateway.receive(this.name, copy))
+        return isConnected(gateway)
+      },
+      flush: (gateway) =>
+        new Promise((resolve) => {
+          if (!isConnected(gateway)) return resolve(false)
+          this.#send(gateway[0], (node) => node.#send(this.name, () => resolve(true)))
+          this.after(FLUSH_TIMEOUT_MS, () => resolve(false))
+        }),
+    }
+  }
+
   // The environment of the host
 
   #createClock(): Clock {
@@ -258,7 +309,8 @@ export class SimulatedNode implements CallingNode {
       caller: this.#caller,
       clock,
       logger: silentLogger,
-      limits: { actors: 100, actorMailbox: 1000, actorStateBytes: 100_000, actorWriteBytes: 100_000 },
+      gateways: () => this.#createGatewayLinks(),
+      limits: { ...defaultLimits, actors: 100, actorMailbox: 1000, actorStateBytes: 100_000, actorWriteBytes: 100_000 },
       wallClock: () => this.#wallOffset + world.now,
       later: (run) => this.after(0, run),
       hostLock: () => (this.lease === this.expiredLease ? undefined : this.lease),
@@ -295,10 +347,13 @@ export class SimulatedNode implements CallingNode {
     })
   }
 
+  #pause(): Promise<void> {
+    return new Promise((resolve) => this.after(this.#world.random.next() ** 3 * 200, resolve))
+  }
+
   #createClass(): new () => Ledger {
-    const { random } = this.#world
     const world: LedgerWorld = {
-      pause: () => new Promise((resolve) => this.after(random.next() ** 3 * 200, resolve)),
+      pause: () => this.#pause(),
       wallClock: () => this.#wallOffset + this.#world.now,
       started: (id, fence) => this.#world.started(id, fence),
       readStorage: (found, expected) => this.#world.readStorage(found, expected),

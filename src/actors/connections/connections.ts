@@ -1,0 +1,332 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
+import type { EncodedTerm } from '../../term/encoder.ts'
+import type { TypeRegistry } from '../../term/type-registry.ts'
+import type { HostEnvironment } from '../environment.ts'
+import type { ActorRecord } from '../record.ts'
+import type { ActorStorage } from '../storage-actor.ts'
+import { type Invocation, LocalTurn, type Turn } from '../turn.ts'
+import type { Connection, ConnectionList, ConnectionMessage } from './connection.ts'
+import {
+  type ConnectionOwner,
+  connectionId,
+  HostedConnection,
+  type StoredConnection,
+  snapshotMessage,
+} from './hosted-connection.ts'
+import { type FrameSource, type GatewayLinks, Outbox, Outlet } from './outlet.ts'
+import {
+  CLOSE,
+  CLOSE_METHOD,
+  type CloseStatus,
+  CONNECT_METHOD,
+  MESSAGE_METHOD,
+  type Output,
+  type SyncReply,
+} from './protocol.ts'
+
+/** The name of the turns that end a connection. They run none of the actor's code. */
+export const CLEANUP = '(cleanup)'
+const STORAGE_SECTION = 'c'
+
+type Hook = 'onConnect' | 'onMessage' | 'onReattach' | 'onClose'
+
+/** The parts of an `Activation` that its connections use. */
+interface Instance {
+  readonly address: string
+  readonly fence: number
+  readonly running: Turn | undefined
+  readonly turn: Turn | undefined
+  readonly storage: { section(letter: string): ActorStorage }
+  runNext(turns: readonly Turn[]): void
+}
+
+interface Host {
+  readonly environment: HostEnvironment
+  logFailure(address: string, what: string, error: unknown): void
+}
+
+/**
+ * The connections of one instance of a `ConnectedActor`. Each is a hidden key in the actor's storage, so the list of
+ * connections commits with the state, and the next instance knows it without asking any gateway.
+ */
+export class Connections implements ConnectionList, ConnectionOwner, FrameSource {
+  readonly links: GatewayLinks
+  readonly address: string
+  readonly types: TypeRegistry | undefined
+  lastFrame = 0
+  readonly #activation: Instance
+  readonly #host: Host
+  readonly #record: ActorRecord
+  readonly #storage: ActorStorage
+  readonly #connections = new Map<string, HostedConnection>()
+  readonly #outlets = new Map<string, Outlet>()
+  /** The connections that may differ from their snapshots. */
+  readonly #touched = new Set<HostedConnection>()
+  /** The output of the running turn. */
+  #outbox: Outbox | undefined
+  /** Set once `onStart` has succeeded. */
+  #actor: Record<Hook, (...args: unknown[]) => unknown> | undefined
+  #isFlushed = false
+
+  constructor(activation: Instance, host: Host, record: ActorRecord) {
+    this.links = host.environment.gateways()
+    this.types = host.environment.types
+    this.address = activation.address
+    this.#activation = activation
+    this.#host = host
+    this.#record = record
+    this.#storage = activation.storage.section(STORAGE_SECTION)
+  }
+
+  get fence(): number {
+    return this.#activation.fence
+  }
+
+  get isEmpty(): boolean {
+    return this.#outlets.size === 0
+  }
+
+  // The instance's life
+
+  async load(): Promise<void> {
+    for (const stored of (await this.#storage.list()).values()) {
+      const connection = this.#add(stored as StoredConnection)
+      connection.snapshot = connection.encode()
+    }
+  }
+
+  /** An empty frame tells each gateway where the actor runs now. */
+  #started(actor: object): void {
+    this.#actor = actor as Record<Hook, () => unknown>
+    const outbox = new Outbox()
+    for (const outlet of this.#outlets.values()) outbox.frame(outlet)
+    this.#record.afterCommit(outbox)
+    this.#reattach([...this.#connections.values()])
+  }
+
+  /** Removes the connections of lost gateways. Returns whether the actor must stay alive to look again. */
+  sweep(now: number): boolean {
+    if (this.#actor === undefined) return false
+    const outlets = [...this.#outlets.values()]
+    for (const outlet of outlets) if (!outlet.check(now)) this.#expire(this.#connectionsOf(outlet))
+    return outlets.some(({ isInDoubt }) => isInDoubt)
+  }
+
+  /**
+   * Waits until the gateways have all output. The next instance's frames take another route, and could overtake these.
+   */
+  async flush(): Promise<void> {
+    await this.#record.flush()
+    const flushes = Array.from(this.#outlets.values(), ({ gateway }) => this.links.flush(gateway))
+    this.#isFlushed = (await Promise.all(flushes)).every(Boolean)
+  }
+
+  /** Unless the actor should stay stopped and nothing was lost, its gateways start it again. */
+  stopped(staysStopped: boolean): void {
+    const isIdle = this.#actor === undefined || (staysStopped && this.#isFlushed)
+    for (const outlet of this.#outlets.values()) outlet.stopped(isIdle)
+  }
+
+  // The end of a turn
+
+  /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT` */
+  prepare(turn: Turn): void {
+    if (turn.deletesActor) this.#dropAll(turn)
+    else for (const connection of this.#touched) if (!connection.isRemoved) this.#store(connection, turn)
+  }
+
+  turnEnded({ isError, name }: Turn, actor: object | undefined): void {
+    this.#outbox = undefined
+    if (name === 'onStart' && !isError) this.#started(actor as object)
+    if (this.#touched.size === 0) return
+    if (isError) for (const connection of this.#touched) connection.rollBack()
+    this.#touched.clear()
+  }
+
+  #store(connection: HostedConnection, turn: Turn): void {
+    const previous = connection.snapshot
+    const snapshot = connection.encode()
+    if (snapshot === previous) return
+
+    if (connection.isOpen) this.#checkSize(snapshot)
+    // The turn's code has returned, but this write is still a part of the turn.
+    turn.isUntracked = true
+    this.#storage.put(connection.id, snapshot)
+    connection.snapshot = snapshot
+    turn.addEffect({ rollBack: () => (connection.snapshot = previous) })
+  }
+
+  #checkSize({ bytes: { length } }: EncodedTerm): void {
+    const { connectionDataBytes } = this.#host.environment.limits
+    if (length <= connectionDataBytes) return
+    const message = `a connection of ${this.address} would store ${length} bytes, and the limit is ${connectionDataBytes}`
+    throw new TsunagiError('ERR_LIMIT', `${message} (limits.connectionDataBytes)`)
+  }
+
+  /** The outlets stay, so that their gateways are told if the deletion is not confirmed. */
+  #dropAll(turn: Turn): void {
+    for (const connection of this.#connections.values()) {
+      this.#outboxOf(turn).add(connection.outlet, connection.socket, null)
+      connection.isRemoved = true
+    }
+  }
+
+  // What the actor calls
+
+  /** A connection whose `onConnect` is still running may be refused, so only that turn sees it. */
+  list(): HostedConnection[] {
+    const isInTurn = this.#activation.turn !== undefined
+    return [...this.#connections.values()].filter((each) => each.isOpen && (isInTurn || each.snapshot !== undefined))
+  }
+
+  broadcast(message: ConnectionMessage, except: Connection | undefined): void {
+    const recipients = except === undefined ? this.list() : this.list().filter((each) => each !== except)
+    this.#output(recipients, snapshotMessage(message, this.#host.environment.limits.connectionSendBytes))
+  }
+
+  send(connection: HostedConnection, message: ConnectionMessage): void {
+    const snapshot = snapshotMessage(message, this.#host.environment.limits.connectionSendBytes)
+    if (connection.isOpen) this.#output([connection], snapshot)
+  }
+
+  close(connection: HostedConnection, status: CloseStatus): void {
+    if (this.#activation.turn === undefined) this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
+    else if (connection.isOpen) {
+      this.touch(connection)
+      connection.closing = status
+      this.#output([connection], status)
+    }
+  }
+
+  touch(connection: HostedConnection): void {
+    this.#touched.add(connection)
+  }
+
+  /** Outside a turn, output waits for the commits so far, like the items of a stream. */
+  #output(recipients: readonly HostedConnection[], action: Output[0]): void {
+    const { turn } = this.#activation
+    const outbox = turn === undefined ? new Outbox() : this.#outboxOf(turn)
+    for (const { outlet, socket } of recipients) outbox.add(outlet, socket, action)
+    if (turn === undefined) this.#record.afterCommit(outbox)
+  }
+
+  #outboxOf(turn: Turn): Outbox {
+    if (this.#outbox === undefined) {
+      this.#outbox = new Outbox()
+      turn.addEffect(this.#outbox)
+    }
+    return this.#outbox
+  }
+
+  // What gateways call
+
+  /** Runs one of the calls in `protocol.ts`, as the running turn. */
+  handle({ caller, method, args: [channel, socket, ...rest] }: Invocation): unknown {
+    if (typeof channel !== 'string') throw invalidEvent()
+    if (Array.isArray(socket)) return this.#sync(channel, socket, rest[0] === true)
+    if (typeof socket !== 'number') throw invalidEvent()
+
+    const connection = this.#connections.get(connectionId(channel, socket))
+    if (method === MESSAGE_METHOD) {
+      return connection?.isOpen ? this.#runHook('onMessage', connection, rest[0]) : connection !== undefined
+    }
+    if (method === CLOSE_METHOD) return connection && this.#closed(connection, rest as unknown as CloseStatus)
+
+    const [creation, data] = rest
+    if (method !== CONNECT_METHOD || typeof creation !== 'number') throw invalidEvent()
+    if (connection !== undefined) return undefined
+    const added = this.#add([channel, socket, [caller, creation], null, data])
+    this.touch(added)
+    this.#outboxOf(this.#turn).frame(added.outlet)
+    return this.#runHook('onConnect', added)
+  }
+
+  #sync(channel: string, sockets: readonly number[], hasGap: boolean): SyncReply {
+    // The commit proves to the gateway that this instance is the current one.
+    if (hasGap) this.#turn.addEffect({ keep: () => true })
+
+    const outlet = this.#outlets.get(channel)
+    if (outlet !== undefined) {
+      const open = new Set(sockets)
+      const connections = this.#connectionsOf(outlet)
+      if (hasGap) this.#reattach(connections)
+      this.#expire(connections.filter(({ socket }) => !open.has(socket)))
+      if (open.size > 0) this.#outboxOf(this.#turn).frame(outlet)
+    }
+    return [this.fence, sockets.filter((socket) => !this.#connections.has(connectionId(channel, socket)))]
+  }
+
+  #reattach(connections: readonly HostedConnection[]): void {
+    this.#runNext('onReattach', connections, (connection) => {
+      const { closing, isRemoved } = connection
+      if (isRemoved) return undefined
+      return closing === null ? this.#runHook('onReattach', connection) : this.#output([connection], closing)
+    })
+  }
+
+  #expire(connections: readonly HostedConnection[]): void {
+    this.#runNext('onClose', connections, (connection) => connection.isRemoved || this.#closed(connection, CLOSE.lost))
+  }
+
+  #closed(connection: HostedConnection, status: CloseStatus): unknown {
+    this.#remove(connection)
+    this.#storage.delete(connection.id)
+    return this.#runHook('onClose', connection, ...(connection.closing ?? status))
+  }
+
+  // Hooks
+
+  /** The hook's result is dropped, because it would become the reply. */
+  #runHook(hook: Hook, connection: HostedConnection, ...args: readonly unknown[]): unknown {
+    const turn = this.#turn
+    turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection, turn.outcome) })
+    const result = this.#actor?.[hook](connection, ...args)
+    return isPromiseLike(result) ? result.then(() => {}) : undefined
+  }
+
+  /** The failed turn commits nothing, so another turn ends the connection, ahead of its next message. */
+  #hookFailed(hook: Hook, connection: HostedConnection, error: unknown): void {
+    this.#host.logFailure(this.address, hook, error)
+    // The gateway must not learn of the failure first: after a crash, it would retry only the later messages.
+    this.#record.save()
+    if (hook === 'onConnect') this.#remove(connection)
+    else if (hook === 'onClose') this.#runNext(CLEANUP, [connection], ({ id }) => this.#storage.delete(id))
+    else this.#runNext(CLEANUP, [connection], () => this.close(connection, CLOSE.failed))
+  }
+
+  /** Runs one turn for each connection, ahead of the waiting calls. */
+  #runNext(name: string, connections: readonly HostedConnection[], work: (each: HostedConnection) => unknown): void {
+    const turns = connections.map((connection) => new LocalTurn(name, this.address, () => work(connection)))
+    for (const { result } of turns) result.catch(() => {})
+    this.#activation.runNext(turns)
+  }
+
+  get #turn(): Turn {
+    return this.#activation.running as Turn
+  }
+
+  #add(stored: StoredConnection): HostedConnection {
+    const [channel, , gateway] = stored
+    const outlet = getOrAdd(this.#outlets, channel, () => new Outlet(this, channel, gateway))
+    const connection = new HostedConnection(this, outlet, stored)
+    outlet.size++
+    this.#connections.set(connection.id, connection)
+    return connection
+  }
+
+  #remove(connection: HostedConnection): void {
+    connection.isRemoved = true
+    this.#connections.delete(connection.id)
+    if (--connection.outlet.size === 0) this.#outlets.delete(connection.outlet.channel)
+  }
+
+  #connectionsOf(outlet: Outlet): HostedConnection[] {
+    return [...this.#connections.values()].filter((connection) => connection.outlet === outlet)
+  }
+}
+
+function invalidEvent(): TsunagiError {
+  return new TsunagiError('ERR_PROTOCOL', 'invalid connection event')
+}

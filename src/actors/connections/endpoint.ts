@@ -1,0 +1,156 @@
+import { randomBytes } from 'node:crypto'
+import { withoutContext } from '../../base/async-context.ts'
+import { errorMessage } from '../../base/errors.ts'
+import { setLatest } from '../../base/maps.ts'
+import type { CallRouter } from '../../calls/outgoing.ts'
+import { CallTransport } from '../../calls/transport.ts'
+import type { WireMessage } from '../../calls/wire.ts'
+import type { PgScope } from '../../kernel/pg/pg-scope.ts'
+import type { HandoverState } from '../../kernel/replicated-data.ts'
+import { type Atom, atom, type Pid, type Term } from '../../term/index.ts'
+import type { ActorNode } from '../actor.ts'
+import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
+import { actorAddress, isValidId, splitAddress } from '../protocol.ts'
+import { Gateway } from './gateway.ts'
+import type { GatewayLinks } from './outlet.ts'
+import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from './protocol.ts'
+import type { AcceptedSocket } from './socket.ts'
+
+const PROCESS_NAME = atom('tsunagi_actor_connections')
+/** An established connection outlasts a longer outage than a call does. */
+const EVENT_SETTINGS = { ...DEFAULT_CALL_SETTINGS, timeout: 60_000 }
+/** How long a gateway that does not respond can keep an actor from stopping. */
+const FLUSH_TIMEOUT_MS = 3000
+/** How long a leaving node waits for actors to handle the last events of its sockets. */
+const DRAIN_TIMEOUT_MS = 5000
+/** Clients can cause warnings, so a kind of warning is logged once in this time. */
+const LOG_INTERVAL_MS = 1000
+const MAX_REMEMBERED = 1000
+
+/** The parts of an `ActorClient` that the endpoint uses. */
+interface Client extends CallRouter<ActorCall> {
+  readonly scope: PgScope
+  hosts(className: string): readonly string[]
+}
+
+/** Connects a node's {@link Gateway} to the hosts, and the actors that it hosts to their gateways. */
+export class ConnectionEndpoint implements GatewayLinks {
+  readonly #node: ActorNode
+  readonly #client: Client
+  readonly #transport: CallTransport
+  readonly #gateway: Gateway
+  readonly #flushes = new Map<Term, (isFlushed: boolean) => void>()
+  readonly #loggedAt = new Map<string, number>()
+  #lastFlush = 0
+  #leavingSince: number | undefined
+
+  constructor(node: ActorNode, client: Client) {
+    const { serviceHost } = node
+    this.#node = node
+    this.#client = client
+    this.#transport = new CallTransport(serviceHost.calls.core, this.#receive.bind(this), PROCESS_NAME)
+    this.#gateway = new Gateway({
+      creation: serviceHost.creation,
+      createId: () => randomBytes(9).toString('base64url'),
+      call: (address, method, args) => withoutContext(() => this.#call(address, method, args)),
+      warn: (address, reason) => this.#warnClosed(address, reason),
+    })
+
+    const handOver = (): HandoverState => this.#handOver()
+    serviceHost.data.add({ description: 'actor connections', needsQuorum: false, hasCaughtUp: true, handOver })
+    serviceHost.closeFirst(() => this.#gateway.close())
+    this.#followHosts()
+  }
+
+  connect(className: string, id: string, socket: AcceptedSocket, data: unknown): void {
+    if (this.#node.closed) return socket.abort(CLOSE.leaving)
+    if (isValidId(id)) return this.#gateway.connect(actorAddress(className, id), socket, data)
+
+    // Ids often come from a URL, so throwing would let a client crash the process.
+    this.#warnClosed(className, 'its id is not a non-empty string of at most 1,024 bytes without U+0000')
+    socket.abort(CLOSE.invalidId)
+  }
+
+  isConnected([name, creation]: GatewayId): boolean {
+    const host = this.#node.serviceHost
+    return creation === (name === this.#node.name ? host.creation : host.linkTo(atom(name))?.peerCreation)
+  }
+
+  send(gateway: GatewayId, message: WireMessage): boolean {
+    if (!this.isConnected(gateway)) return false
+    const [node] = gateway
+    try {
+      this.#transport.send(atom(node), message)
+      return true
+    } catch (error) {
+      this.#warn(node, { err: error, node }, `messages to the sockets on ${node} were lost: ${errorMessage(error)}`)
+      return false
+    }
+  }
+
+  flush(gateway: GatewayId): Promise<boolean> {
+    return new Promise((resolve) => {
+      const id = ++this.#lastFlush
+      const timer = this.#node.serviceHost.clock.after(FLUSH_TIMEOUT_MS, () => finish(false))
+      const finish = (isFlushed: boolean): void => {
+        timer.cancel()
+        this.#flushes.delete(id)
+        resolve(isFlushed)
+      }
+      this.#flushes.set(id, finish)
+      if (!this.send(gateway, [FLUSH, id])) finish(false)
+    })
+  }
+
+  #receive(node: Atom, message: WireMessage): void {
+    if (message[0] === FLUSH) this.#transport.notify(node, [FLUSHED, message[1]])
+    else if (message[0] === FLUSHED) this.#flushes.get(message[1])?.(true)
+    else this.#gateway.receive(node.name, message)
+  }
+
+  #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
+    const [className] = splitAddress(address)
+    const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
+    return callActor(this.#node.serviceHost.calls, this.#client, className, address, method, args, settings)
+  }
+
+  /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */
+  #followHosts(): void {
+    const { scope } = this.#client
+    const hosts = new Map<string, true>()
+    const add = (pids: readonly Pid[]): void => {
+      for (const { node } of pids) setLatest(hosts, node, true, MAX_REMEMBERED)
+    }
+    if (!scope.closed) for (const group of scope.groups()) add(scope.members(group))
+    scope.on('join', (_, pids) => add(pids))
+
+    this.#node.serviceHost.follow({
+      up: ({ name }) => hosts.has(name) && this.#gateway.sync(),
+      down: ({ name }, { announced }) => {
+        if (announced) hosts.delete(name)
+        this.#gateway.sync(hosts.has(name) ? undefined : name)
+      },
+    })
+  }
+
+  #handOver(): HandoverState {
+    const now = this.#node.serviceHost.clock.now()
+    if (this.#leavingSince === undefined) this.#gateway.close()
+    this.#leavingSince ??= now
+
+    const hasHost = (address: string): boolean => this.#client.hosts(splitAddress(address)[0]).length > 0
+    return now - this.#leavingSince < DRAIN_TIMEOUT_MS && this.#gateway.addresses.some(hasHost) ? 'copying' : 'done'
+  }
+
+  #warnClosed(address: string, reason: string): void {
+    const [actor, id] = splitAddress(address)
+    this.#warn(actor, { actor, id }, `closed a connection to the actor ${address}: ${reason}`)
+  }
+
+  #warn(kind: string, data: object, message: string): void {
+    const { clock, logger } = this.#node.serviceHost
+    if (clock.now() - (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return
+    setLatest(this.#loggedAt, kind, clock.now(), MAX_REMEMBERED)
+    logger.warn(data, message)
+  }
+}

@@ -1,0 +1,114 @@
+import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { decodeValue, VALUE_TERMS } from '../../calls/wire.ts'
+import type { EncodedTerm } from '../../term/encoder.ts'
+import type { TypeRegistry } from '../../term/type-registry.ts'
+import { snapshotState } from '../snapshot.ts'
+import type { Connection, ConnectionMessage } from './connection.ts'
+import type { Outlet } from './outlet.ts'
+import type { CloseStatus, GatewayId } from './protocol.ts'
+
+/** What a close frame has room for. */
+const MAX_REASON_BYTES = 123
+
+/** The value of a connection's key in its actor's storage. */
+export type StoredConnection = readonly [
+  channel: string,
+  socket: number,
+  gateway: GatewayId,
+  closing: CloseStatus | null,
+  data: unknown,
+]
+
+/** The actor of a {@link HostedConnection}. */
+export interface ConnectionOwner {
+  readonly types: TypeRegistry | undefined
+  send(connection: HostedConnection, message: ConnectionMessage): void
+  close(connection: HostedConnection, status: CloseStatus): void
+  /** The connection may change, so it must be compared with its snapshot at the end of the turn. */
+  touch(connection: HostedConnection): void
+}
+
+/** A connection on its actor's host. */
+export class HostedConnection implements Connection {
+  readonly id: string
+  readonly outlet: Outlet
+  readonly socket: number
+  /** Set from when the actor closes the connection. It is stored, because the order to close the socket can be lost. */
+  closing: CloseStatus | null
+  isRemoved = false
+  /** The stored form after the last successful turn. Undefined until `onConnect` has succeeded. */
+  snapshot: EncodedTerm | undefined
+  readonly #owner: ConnectionOwner
+  #data: unknown
+
+  constructor(owner: ConnectionOwner, outlet: Outlet, [channel, socket, , closing, data]: StoredConnection) {
+    this.id = connectionId(channel, socket)
+    this.outlet = outlet
+    this.socket = socket
+    this.closing = closing
+    this.#owner = owner
+    this.#data = data
+  }
+
+  get data(): unknown {
+    this.#owner.touch(this)
+    return this.#data
+  }
+
+  set data(data: unknown) {
+    this.#owner.touch(this)
+    this.#data = data
+  }
+
+  get isOpen(): boolean {
+    return this.closing === null && !this.isRemoved
+  }
+
+  send(message: ConnectionMessage): void {
+    this.#owner.send(this, message)
+  }
+
+  close(code = 1000, reason = ''): void {
+    if (!isCloseCode(code)) throw new OptionError('code', code, 'a WebSocket close code, such as 1000 or 4000 to 4999')
+    if (typeof reason !== 'string' || Buffer.byteLength(reason) > MAX_REASON_BYTES) {
+      throw new OptionError('reason', reason, `a string of at most ${MAX_REASON_BYTES} bytes`)
+    }
+    this.#owner.close(this, [code, reason])
+  }
+
+  /** Returns the stored form, which is {@link HostedConnection.snapshot} if nothing has changed. @throws EncodeError */
+  encode(): EncodedTerm {
+    const { channel, gateway } = this.outlet
+    const stored: StoredConnection = [channel, this.socket, gateway, this.closing, this.#data]
+    return snapshotState(stored, this.snapshot, this.#owner.types)
+  }
+
+  rollBack(): void {
+    if (this.snapshot === undefined) return
+    const [, , , closing, data] = decodeValue(this.snapshot.bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
+    this.closing = closing
+    this.#data = data
+  }
+}
+
+export function connectionId(channel: string, socket: number): string {
+  return `${channel}.${socket}`
+}
+
+/** The actor may reuse a buffer before the message is sent. @throws OptionError; TsunagiError `ERR_LIMIT` */
+export function snapshotMessage(message: unknown, maxBytes: number): ConnectionMessage {
+  if (typeof message !== 'string' && !(message instanceof Uint8Array)) {
+    throw new OptionError('message', message, 'a string or a Uint8Array')
+  }
+
+  const bytes = Buffer.byteLength(message)
+  if (bytes <= maxBytes) return typeof message === 'string' ? message : Buffer.from(message)
+  const text = `the message has ${bytes} bytes, and the limit is ${maxBytes} (limits.connectionSendBytes)`
+  throw new TsunagiError('ERR_LIMIT', text)
+}
+
+/** The codes from 1004 to 1006 are reserved, and must not be sent. */
+function isCloseCode(code: number): boolean {
+  const isIn = (first: number, last: number): boolean => code >= first && code <= last
+  return Number.isInteger(code) && (isIn(1000, 1003) || isIn(1007, 1014) || isIn(3000, 4999))
+}

@@ -1,0 +1,117 @@
+import type { Limits } from '../../base/limits.ts'
+import { instance } from '../../base/options.ts'
+import type { ConnectionMessage } from './connection.ts'
+import { CLOSE, type CloseStatus } from './protocol.ts'
+
+const CONNECTING = 0
+const OPEN = 1
+/** A queued message counts as at least this size, so that the limit also bounds the number of messages. */
+const MIN_MESSAGE_BYTES = 1024
+/** Standard WebSockets cannot send the codes from 1001 to 2999, so they send 1012 as 4012, for example. */
+const PRIVATE_CODE_OFFSET = 3000
+
+/** The part of a WebSocket that `node.connectActor` uses. Standard WebSockets and those of `ws` have it. */
+export interface ActorSocket {
+  readonly readyState: number
+  readonly bufferedAmount: number
+  binaryType: string
+  send(message: never): void
+  close(code?: number, reason?: string): void
+  addEventListener(type: 'open' | 'message' | 'close' | 'error', listener: (event: object) => void): void
+}
+
+export type SocketLimits = Pick<Limits, 'connectionMessageBytes' | 'connectionReceiveBytes' | 'connectionSendBytes'>
+
+/** A socket on its gateway. It queues what the client sends, and enforces the limits in both directions. */
+export class AcceptedSocket {
+  /** Set once either side has closed the socket. The messages in the queue came before that. */
+  status: CloseStatus | undefined
+  /** The limit for which the socket was closed. */
+  exceeded: keyof SocketLimits | undefined
+  /** Called when the socket has opened or closed, or has queued a message. */
+  onChange = (): void => {}
+  readonly #socket: ActorSocket
+  readonly #limits: SocketLimits
+  #queue: { readonly message: ConnectionMessage; readonly bytes: number }[] = []
+  #queuedBytes = 0
+
+  /** @throws OptionError */
+  constructor(socket: ActorSocket, limits: SocketLimits) {
+    const isSocket = (given: object): boolean => 'addEventListener' in given && 'bufferedAmount' in given
+    this.#socket = instance(socket, 'socket', 'a WebSocket', isSocket)
+    this.#limits = limits
+
+    if (socket.binaryType !== 'nodebuffer') socket.binaryType = 'arraybuffer'
+    if (socket.readyState > OPEN) this.status = CLOSE.lost
+    if (socket.readyState === CONNECTING) socket.addEventListener('open', () => this.onChange())
+    socket.addEventListener('message', (event) => this.#receive((event as MessageEvent).data))
+    socket.addEventListener('close', (event) => {
+      const { code, reason } = event as { code: number; reason: string }
+      this.status ??= [code, reason]
+      this.onChange()
+    })
+    // A `close` event follows. Without a listener, `ws` would crash the process on a malformed frame.
+    socket.addEventListener('error', () => {})
+  }
+
+  get isConnecting(): boolean {
+    return this.status === undefined && this.#socket.readyState === CONNECTING
+  }
+
+  /** Removes the oldest message from the queue. */
+  take(): ConnectionMessage | undefined {
+    const next = this.#queue.shift()
+    this.#queuedBytes -= next?.bytes ?? 0
+    return next?.message
+  }
+
+  send(message: ConnectionMessage): void {
+    const socket = this.#socket
+    if (this.status !== undefined || socket.readyState !== OPEN) return
+    if (socket.bufferedAmount > this.#limits.connectionSendBytes) return this.#exceed('connectionSendBytes', CLOSE.slow)
+    try {
+      socket.send(message as never)
+    } catch {
+      this.abort(CLOSE.failed)
+    }
+  }
+
+  /** Closes the socket without waiting for the client. Queued messages still go to the actor. */
+  close(status: CloseStatus): void {
+    if (this.status !== undefined) return
+    const [code, reason] = status
+    this.status = status
+    try {
+      this.#socket.close(code, reason)
+    } catch {
+      this.#socket.close(code + PRIVATE_CODE_OFFSET, reason)
+    }
+    this.onChange()
+  }
+
+  /** Closes the socket, and discards its queued messages. */
+  abort(status: CloseStatus): void {
+    this.#queue = []
+    this.close(status)
+  }
+
+  #receive(data: ConnectionMessage | ArrayBuffer): void {
+    if (this.status !== undefined) return
+    const message = typeof data === 'string' || ArrayBuffer.isView(data) ? data : Buffer.from(data)
+    const size = Buffer.byteLength(message)
+    if (size > this.#limits.connectionMessageBytes) return this.#exceed('connectionMessageBytes', CLOSE.tooLarge)
+    if (this.#queuedBytes >= this.#limits.connectionReceiveBytes) {
+      return this.#exceed('connectionReceiveBytes', CLOSE.flooding)
+    }
+
+    const bytes = Math.max(size, MIN_MESSAGE_BYTES)
+    this.#queuedBytes += bytes
+    this.#queue.push({ message, bytes })
+    this.onChange()
+  }
+
+  #exceed(limit: keyof SocketLimits, status: CloseStatus): void {
+    this.exceeded = limit
+    this.abort(status)
+  }
+}
