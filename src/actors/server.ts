@@ -44,6 +44,7 @@ import { ALARM_PREFIX } from './record.ts'
 import type { ActorsReport } from './report.ts'
 import { mergeStorage, StorageCleanup } from './storage-cleanup.ts'
 import { StorageIndex } from './storage-index.ts'
+import { UnknownClasses } from './unknown-classes.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
 const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
@@ -57,6 +58,7 @@ export class ActorServer {
   readonly #process: ServiceProcess
   readonly #host: ActorHost
   readonly #hostLock: HostLock
+  readonly #unknownClasses: UnknownClasses
   readonly #ready = deferred()
   readonly #closing = new AbortController()
   #hasLock = false
@@ -69,6 +71,7 @@ export class ActorServer {
     this.store = store
     this.#node = node
     this.#client = client
+    this.#unknownClasses = new UnknownClasses(client, serviceHost.clock)
     this.#process = this.#openProcess()
     this.#host = new ActorHost(this.#createEnvironment())
     this.#hostLock = new HostLock(storeInternals(store), {
@@ -279,10 +282,9 @@ export class ActorServer {
     }
   }
 
-  #call(address: string, method: string, args: readonly unknown[], meta = {}): Promise<unknown> {
+  #call(address: string, method: string, args: readonly unknown[], settings = DEFAULT_CALL_SETTINGS): Promise<unknown> {
     const [className] = splitAddress(address)
-    const { calls, limits } = this.#node.serviceHost
-    const settings = { ...DEFAULT_CALL_SETTINGS, meta: snapshotMeta(meta, limits.callMetaBytes, this.#types) }
+    const { calls } = this.#node.serviceHost
     return callActor(calls, this.#client, className, address, method, args, settings)
   }
 
@@ -323,7 +325,11 @@ export class ActorServer {
       const fields: unknown = meta instanceof Map ? Object.fromEntries(meta) : meta
       if (!isPlainObject(fields)) throw new OptionError('meta', undefined, '', 'meta: expected a map')
 
-      const result = await this.#call(actorAddress(className as string, id as string), method, args, fields)
+      const address = actorAddress(className as string, id as string)
+      const snapshot = snapshotMeta(fields, this.#node.serviceHost.limits.callMetaBytes, this.#types)
+      const result = await this.#unknownClasses.guard(className as string, (signals) =>
+        this.#call(address, method, args, { ...DEFAULT_CALL_SETTINGS, meta: snapshot, signals, isFromBeam: true }),
+      )
       const value = isAsyncIterable(result) ? await this.#collect(result as AsyncIterableIterator<unknown>) : result
       from.reply(tuple(atom('ok'), value as Term))
     } catch (error) {

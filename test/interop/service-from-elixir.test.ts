@@ -2,6 +2,8 @@
 /** The Elixir package's `Tsunagi.RPC`, against instances that call `node.expose({ pricing })`. */
 import { afterEach, beforeAll, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
+import { fromElixirArgs } from '../../src/elixir-client/index.ts'
+import { Actor } from '../../src/index.ts'
 import { ErlangError } from '../../src/process/exit-reason.ts'
 import { atom } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
@@ -54,6 +56,63 @@ describeOtp(
       expect(await results('quote')).toBe('["new", "old"]')
       expect(await results('discount')).toBe('["new"]')
       expect(await call(':missing')).toBe(':undefined')
+    })
+
+    const ARGS = '[~U[2026-01-02 03:04:05Z], MapSet.new([:a]), [page_size: 1], %{"font_size" => 2}]'
+    const ADAPTED = [new Date('2026-01-02T03:04:05Z'), new Set(['a']), { pageSize: 1 }, { font_size: 2 }]
+
+    it('reaches a method with JavaScript values, and aborts its signal when the caller exits', async () => {
+      const node = await scene.node({ mesh: false, connectTo: elixir.name, atoms: 'strings' })
+      instances.push(node)
+      const [started, aborted] = [deferred<unknown[]>(), deferred()]
+      const quote = (
+        at: Date,
+        tags: Set<string>,
+        page: { pageSize: number },
+        style: { font_size: number },
+        signal: AbortSignal,
+      ) => {
+        signal.onabort = () => aborted.resolve()
+        started.resolve([at, tags, page, style])
+        return aborted.promise
+      }
+      node.expose({ pricing: { quote } }, { adaptArgs: fromElixirArgs, concurrency: 1, queue: 0 })
+
+      await elixir.eval(
+        `Process.register(spawn(Tsunagi.RPC, :call, [:pricing, :quote, ${ARGS}, [timeout: :infinity]]), :caller)`,
+      )
+      expect(await started.promise).toEqual(ADAPTED)
+      expect(await call(':quote')).toBe(':overloaded')
+      await elixir.eval('Process.exit(Process.whereis(:caller), :kill)')
+      await aborted.promise
+    })
+
+    it('finds actor hosts, which adapt only the arguments from Elixir, and report an unknown class', async () => {
+      const seen: unknown[][] = []
+      class Room extends Actor {
+        note(a: Date | Map<string, number>, b?: string, c?: string, d?: string, signal?: AbortSignal): boolean {
+          seen.push([a, b, c, d])
+          return signal instanceof AbortSignal
+        }
+      }
+      const host = await scene.node({ connectTo: elixir.name })
+      await host.hostActors({ Room }, { adaptArgs: fromElixirArgs })
+      const other = await scene.node({ connectTo: host.name })
+      await other.hostActors({ Other: Room })
+      instances.push(host, other)
+      const callActor = (args: string) => elixir.eval(`Tsunagi.RPC.call_actor(${args})`)
+      const forward = (request: string) =>
+        elixir.eval(`GenServer.call({:tsunagi_actors, :"${other.name}"}, ${request}, 30_000)`)
+
+      expect(await callActor(`"Room", "a", :note, ${ARGS}, timeout: 30_000`)).toBe('{:ok, true}')
+      expect(await other.actor<Room>('Room', 'a').note(new Map([['a', 1]]))).toBe(false)
+      expect(await forward(`{"Room", "a", :note, ${ARGS}}`)).toBe('{:ok, true}')
+      expect(seen).toEqual([ADAPTED, [new Map([['a', 1]]), undefined, undefined, undefined], ADAPTED])
+
+      expect(await elixir.eval('Tsunagi.RPC.actor_hosts("Room")')).toBe(`[:"${host.name}"]`)
+      expect(await callActor('"Room", "a", :missing, [], timeout: 30_000')).toContain('ERR_RPC_UNDEF')
+      expect(await callActor('"Rom", "a", :note, [], timeout: 0')).toContain('no node hosts the actor class Rom')
+      expect(await forward('{"Rom", "a", :note, []}')).toContain('ERR_NOT_FOUND')
     })
 
     it('waits for an instance until the timeout', async () => {
