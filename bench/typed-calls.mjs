@@ -1,5 +1,5 @@
 /**
- * `node bench/typed-calls.mjs [--only cpu,overload] [--calls 30000] [--rounds 21] [--seconds 12]`: the cost of
+ * `node bench/typed-calls.mjs [--only cpu,overload] [--calls 5000] [--rounds 101] [--seconds 12]`: the cost of
  * interceptors, and the behavior of an overloaded provider, with their targets. Needs `npm run build` and
  * `scripts/released-setup.sh` in the root first.
  *
@@ -47,8 +47,8 @@ const authorize = (call, next) => {
 const { values } = parseArgs({
   options: {
     only: { type: 'string', default: 'cpu,overload' },
-    calls: { type: 'string', default: '30000' },
-    rounds: { type: 'string', default: '21' },
+    calls: { type: 'string', default: '5000' },
+    rounds: { type: 'string', default: '101' },
     seconds: { type: 'string', default: '12' },
     child: { type: 'string' },
   },
@@ -156,8 +156,8 @@ async function measureCpu(calls, rounds) {
   const pairs = [await startPair('released'), await startPair('plain'), await startPair('intercepted')]
   /** @type {number[][]} */
   const samples = []
-  // The first three rounds warm up.
-  for (let round = -3; round < rounds; round++) {
+  // The first 20 rounds warm up.
+  for (let round = -20; round < rounds; round++) {
     const sample = []
     for (const { caller, provider } of pairs) {
       const before = (await ask(caller, 'echo', 0)) + (await ask(provider, 'echo', 0))

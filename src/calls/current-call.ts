@@ -19,8 +19,8 @@ export interface CallInfo {
   readonly method: string
   /** An interceptor can replace the arguments before it calls `next`. */
   args: readonly unknown[]
-  /** An interceptor can set and delete fields before it calls `next`. */
-  readonly meta: CallMeta
+  /** An interceptor can change it before it calls `next`. */
+  meta: CallMeta
 }
 
 /** Who is waiting for the call that a method is handling; see {@link currentCall}. */
@@ -35,6 +35,17 @@ export interface CurrentCall {
 export interface ProviderCall extends CurrentCall, CallInfo {
   /** When the call times out, in milliseconds since 1970. `Infinity` if that is unknown, and in an open stream. */
   readonly deadline: number
+}
+
+/** A call that a proxy is about to send, as its interceptor sees it. */
+export interface ProxyCall extends CallInfo {
+  /**
+   * Aborts when the call is canceled: by the proxy's signal, by one in the arguments, or with the call that it is
+   * nested in. Setting it replaces the signal of that outer call.
+   */
+  signal: AbortSignal
+  /** When the call times out, in milliseconds since 1970. It can be set, but the proxy's `timeout` still applies. */
+  deadline: number
 }
 
 /**

@@ -23,7 +23,7 @@ export class ErpcCall implements ServedCall {
   isFinished = false
   readonly #context: CallContext
   readonly #methods: MethodTable
-  readonly #meta: CallMeta = {}
+  #meta: CallMeta = {}
 
   constructor(context: CallContext, methods: MethodTable, method: string, args: readonly unknown[]) {
     this.module = methods.name
@@ -36,6 +36,10 @@ export class ErpcCall implements ServedCall {
 
   get meta(): CallMeta {
     return this.#meta
+  }
+
+  set meta(meta: CallMeta) {
+    this.#meta = { ...meta }
   }
 
   get signal(): AbortSignal {

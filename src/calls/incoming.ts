@@ -199,6 +199,10 @@ export class IncomingCall implements ServedCall {
     return this.#meta
   }
 
+  set meta(meta: CallMeta) {
+    this.#meta = { ...meta }
+  }
+
   get remainingMs(): number {
     return this.#expiresAt - this.#caller.core.options.clock.now()
   }

@@ -2,21 +2,10 @@ import { TsunagiError } from '../base/errors.ts'
 import { duration, instance } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../node/node-core.ts'
-import { type CallInfo, type CallMeta, currentScope } from './current-call.ts'
+import { type CallInfo, type CallMeta, currentScope, type ProxyCall } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { asIterable, type CallSettings } from './outgoing.ts'
 import { snapshotMeta, splitSignals } from './wire.ts'
-
-/** A call that a proxy is about to send, as its interceptor sees it. */
-export interface ProxyCall extends CallInfo {
-  /**
-   * Aborts when the call is canceled: by the proxy's signal, by one in the arguments, or with the call that it is
-   * nested in. Setting it replaces the signal of that outer call.
-   */
-  signal: AbortSignal
-  /** When the call times out, in milliseconds since 1970. It can be set, but the proxy's `timeout` still applies. */
-  deadline: number
-}
 
 /** A method of a proxy. */
 export interface ProxyMethod extends Pick<CallInfo, 'module' | 'actorId' | 'method'> {
@@ -49,7 +38,7 @@ class InterceptedCall implements ProxyCall {
   args: readonly unknown[]
   readonly #target: ProxyMethod
   /** Private, so that logging the call does not show it. */
-  readonly #meta: CallMeta
+  #meta: CallMeta
   /** The signals besides those in the arguments. */
   #signals: readonly AbortSignal[]
   #combinedSignal: AbortSignal | undefined
@@ -74,6 +63,10 @@ class InterceptedCall implements ProxyCall {
 
   get meta(): CallMeta {
     return this.#meta
+  }
+
+  set meta(meta: CallMeta) {
+    this.#meta = { ...meta }
   }
 
   get signal(): AbortSignal {

@@ -11,9 +11,8 @@ import { exact } from '../term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../term/index.ts'
 import { findTypeFailure } from '../term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
-import type { Interceptor } from './current-call.ts'
+import type { Interceptor, ProxyCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
-import type { ProxyCall } from './intercepted-call.ts'
 import { OpenStream } from './open-stream.ts'
 import { isAsyncIterable } from './streams.ts'
 import {
@@ -206,10 +205,11 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
         this.#method,
         this.#args,
         this.#signalPositions,
-        this.#trace?.token,
+        // An absent value is sent as 0, which is cheaper than an atom.
+        this.#trace?.token ?? 0,
         hasDeadline ? Math.ceil(this.deadline - timeout) : undefined,
         hasDeadline ? timeout : undefined,
-        meta,
+        meta ?? 0,
       ])
     } catch (error) {
       this.#endAttempt(false)

@@ -20,7 +20,7 @@ import { failure } from '../kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, schema, toArray } from './support.ts'
 
 function sending(meta: CallMeta): { intercept: Interceptor<ProxyCall>; timeout: number } {
-  return { timeout: 60_000, intercept: (call, next) => Object.assign(call.meta, meta) && next() }
+  return { timeout: 60_000, intercept: (call, next) => Object.assign(call, { meta }) && next() }
 }
 
 const authenticate: Interceptor = async (call, next) => {

@@ -1,6 +1,14 @@
 import { EventEmitter } from 'node:events'
 import { expectTypeOf, it } from 'vitest'
-import type { Pid, RemoteStream, StandardSchemaV1, Term, TsunagiNode } from '../../src/index.ts'
+import type {
+  CurrentCall,
+  Interceptor,
+  Pid,
+  RemoteStream,
+  StandardSchemaV1,
+  Term,
+  TsunagiNode,
+} from '../../src/index.ts'
 import type { Money as RegisteredMoney } from './backend/domain.ts'
 
 declare const node: TsunagiNode
@@ -152,4 +160,16 @@ it('schemas must fit their methods, without the signals', () => {
   node.expose({ pricing }, { schemas: { pricing: { qoute: quote } } })
   // @ts-expect-error a schema for no module
   node.expose({ pricing }, { schemas: { prices: { quote } } })
+})
+
+it('an interceptor must return the result', () => {
+  // @ts-expect-error: the caller would get undefined.
+  const forgetful: Interceptor = async (_, next) => {
+    await next()
+  }
+  expectTypeOf(forgetful).toBeFunction()
+})
+
+it('a test can fake the current call with a caller and a signal', () => {
+  expectTypeOf<{ caller: string; signal: AbortSignal }>().toExtend<CurrentCall>()
 })
