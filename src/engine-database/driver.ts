@@ -164,8 +164,8 @@ export interface ConnectContext {
   wake(sessionId: number): void
   /** Called when a connection has closed unexpectedly. */
   lost(): void
-  /** Called when another server has become the primary, although this one may still accept writes. */
-  failedOver(): void
+  /** Names the current primary. If that has changed, the node gives up its locks and connects again. */
+  primary(address: string): void
   /** Reports a setting that is ignored, or that can lose acknowledged writes. */
   warn(message: string): void
   /** Reports that data is gone. */

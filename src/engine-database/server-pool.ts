@@ -50,6 +50,7 @@ export class ServerPool {
   readonly #logged = new Set<string>()
   #attempt: Attempt | undefined
   #hasConnected = false
+  #primary: string | undefined
 
   private constructor(driver: Driver, { clock, logger }: EngineContext, siblings: Set<ServerPool>) {
     this.driver = driver
@@ -147,8 +148,11 @@ export class ServerPool {
       isReconnect: this.#hasConnected,
       wake: (sessionId) => this.#sessions.get(sessionId)?.wake(),
       lost: () => this.#drop(attempt, new Error('the connection was closed')),
-      failedOver: () => {
-        this.#drop(attempt, new Error('it is no longer the primary'))
+      primary: (address) => {
+        const previous = this.#primary ?? address
+        this.#primary = address
+        if (address === previous) return
+        this.#drop(attempt, new Error('its primary has changed'))
         for (const member of this.#sessions.values()) member.failedOver()
       },
       warn: (message) => this.#logOnce('warn', message),

@@ -132,6 +132,22 @@ describeTools('Redis: Sentinel', ['redis-server'], () => {
     expect(await replica.command('hexists', 'tsunagi:{shop}:entries', 'k')).toBe('1')
   })
 
+  it('aborts locks after a crash of the primary, even if the replica has them', async () => {
+    await using primary = await RedisServer.start()
+    await using replica = await primary.replica()
+    await using sentinel = await startSentinel(primary)
+    await using nodes = await readyStores([throughSentinels([sentinel])], { ...OPTIONS, lease: 600_000 })
+    const { signal } = await holdLock(nodes.stores[0], 'job')
+    await replica.waitFor(/^2$/, 'hlen', 'tsunagi:{shop}:entries')
+    await sentinel.waitFor(/master-link-status\sok/, 'sentinel', 'replicas', 'shop')
+
+    await primary.kill()
+    await sentinel.waitFor(/^OK/, 'sentinel', 'failover', 'shop')
+    await aborted(signal)
+    expect(signal.reason).toMatchObject({ code: 'ERR_LOCK_LOST' })
+    await nodes.stores[0].put('k', 1)
+  })
+
   it('names a primary that no Sentinel knows', async () => {
     await using primary = await RedisServer.start()
     await using sentinel = await startSentinel(primary)

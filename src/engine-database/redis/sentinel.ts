@@ -18,7 +18,7 @@ interface Primary extends Address {
 }
 
 /**
- * Returns the options for connecting to the primary, and calls `context.failedOver` when it is replaced. A replaced
+ * Returns the options for connecting to the primary, and reports it and its successor to the context. A replaced
  * primary accepts writes for many more seconds, and a lagging Sentinel still names it. So unlike ioredis, this asks all
  * Sentinels, and trusts the highest epoch.
  */
@@ -32,7 +32,7 @@ export async function followPrimary(options: ClientOptions, context: ConnectCont
   const learn = (primary: Primary): void => {
     if (primary.epoch <= newest.epoch || signal.aborted) return
     newest = primary
-    if (chosen !== undefined && chosen !== `${primary.host}:${primary.port}`) context.failedOver()
+    if (chosen !== undefined) context.primary(`${primary.host}:${primary.port}`)
   }
 
   const answers = sentinels.map((sentinel) => {
@@ -47,6 +47,7 @@ export async function followPrimary(options: ClientOptions, context: ConnectCont
   await Promise.race([Promise.allSettled(answers), pause(STRAGGLER_TIMEOUT_MS, clock, signal)])
 
   chosen = `${newest.host}:${newest.port}`
+  context.primary(chosen)
   const { host, port } = (typeof natMap === 'function' ? natMap(chosen) : natMap?.[chosen]) ?? newest
   return { ...options, host, port, tls: options.enableTLSForSentinelMode === false ? undefined : options.tls }
 }
