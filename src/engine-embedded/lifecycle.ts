@@ -246,15 +246,19 @@ export class StoreLifecycle {
     // If calls have used up the deadline, the last writes are sent without waiting for their confirmation.
     const isTrusted = this.#isCopied && this.#closesAt <= this.#sealedAt
     // A leader has everything that its follower has, and hands it over in turn.
-    if (state !== 'done' && !isTrusted && !replica.isMerged) this.#logUnconfirmed(replica, state)
+    if (state !== 'done' && !isTrusted && !replica.isMerged) this.#logUnconfirmed(replica, state, now)
     else if (this.#staying.length === 0 || replica.role === 'alone') this.#logUnshared(replica)
   }
 
-  #logUnconfirmed(replica: OpenReplica, state: HandoverState): void {
+  #logUnconfirmed(replica: OpenReplica, state: HandoverState, now: number): void {
     const successors = this.#staying.length > 0 ? this.#staying : replica.nodes
     const [nodes, step, fix] =
       state === 'copying'
-        ? [successors, 'confirmed', 'Give leave() a longer deadline']
+        ? [
+            successors,
+            'confirmed',
+            now < this.#closesAt ? 'Check for a blocked process' : 'Give leave() a longer deadline',
+          ]
         : [this.#host.peers.siblings, 'opened the store to copy', 'Open the store when the process starts']
 
     const writes = replica.unconfirmedWrites(nodes)

@@ -61,6 +61,8 @@ export class Deploys implements SimulationObserver {
   readonly #pending = new Map<string, string>()
   protected readonly acknowledged = new Set<string>()
   protected readonly errors = new Map<SimulatedProcess, string>()
+  /** Nodes whose handover overlapped a pause. They may time out and log that, but must still lose nothing. */
+  readonly #delayed = new Set<string>()
   readonly #leaving = new Set<string>()
   /** `a b`: a has received b's announcement that it is leaving. */
   readonly #announcements = new Set<string>()
@@ -103,7 +105,9 @@ export class Deploys implements SimulationObserver {
       const lost = [...this.acknowledged].filter((key) => replica.table.read(key) === undefined)
       if (lost.length > 0) this.#fail(`${name} lacks ${lost.length} acknowledged writes, such as ${lost[0]}`)
     }
-    for (const [{ name }, error] of this.errors) this.#fail(`${name} has lost nothing, but logs: ${error}`)
+    for (const [{ name }, error] of this.errors) {
+      if (!this.#delayed.has(name)) this.#fail(`${name} has lost nothing, but logs: ${error}`)
+    }
     return { ...this.#report, acknowledged: this.acknowledged.size }
   }
 
@@ -168,6 +172,7 @@ export class Deploys implements SimulationObserver {
   }
 
   protected leave(process: SimulatedProcess, deadlineMs = HANDOVER_TIMEOUT_MS): void {
+    if (this.running.some(({ paused }) => paused)) this.#delayed.add(process.name)
     this.#spawn(this.#leaveSteps(process, deadlineMs), process)
   }
 
@@ -222,6 +227,7 @@ export class Deploys implements SimulationObserver {
     const process = this.random.pick(this.running)
     const busyMs = this.random.next() * MAX_BUSY_MS
     this.#calmUntil = simulation.now + busyMs + 3000
+    for (const { name } of this.running) if (this.#leaving.has(name)) this.#delayed.add(name)
     simulation.pause(process)
     simulation.at(busyMs, () => simulation.resume(process))
   }
