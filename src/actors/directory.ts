@@ -4,8 +4,9 @@ import { RECORD_PREFIX } from '../engine/actor-keys.ts'
 import type { StoreCore } from '../key-value/store-core.ts'
 import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
+import type { ActorHost } from './host.ts'
 import { splitAddress } from './protocol.ts'
-import { ownerOf } from './record.ts'
+import { ownerOf, summarizeRecord } from './record.ts'
 
 /** Leaves time for the hosts of other classes to start or restart. */
 const UNHOSTED_DELAY_MS = 30_000
@@ -22,6 +23,28 @@ export async function* listActors(core: StoreCore, { locate }: HostEnvironment, 
     const isLive = owner !== null && (await locate(owner).catch(() => owner)) !== undefined
     if (expiresAt === undefined || isLive) yield key.slice(prefix.length)
   }
+}
+
+/** Describes an actor that has stored data or is live. It takes no turn, so it also works on a stuck actor. */
+export async function describeActor(core: StoreCore, host: ActorHost, address: string) {
+  const { clock, locate } = host.environment
+  await core.catchUp()
+  const entry = await core.read(RECORD_PREFIX + address)
+  if (entry === undefined) return undefined
+
+  const { owner, alarm, alarmFailures } = summarizeRecord(address, entry)
+  const node = owner === null ? null : ((await locate(owner)) ?? null)
+  if (node === null && entry.expiresAt !== undefined) return undefined
+
+  const live = node === host.environment.node.name ? host.find(address) : undefined
+  const activity = live && {
+    mailbox: live.mailbox.length,
+    connections: live.connections?.size ?? 0,
+    method: live.running?.label ?? null,
+    runningMs: live.running === undefined ? 0 : Math.round(clock.now() - live.running.startedAt),
+  }
+  const [className, id] = splitAddress(address)
+  return { class: className, id, node, alarm, alarmFailures, activity: activity ?? null }
 }
 
 /** Warns once about each class that has stored actors but no host. It checks after the start and after hosts have left. */

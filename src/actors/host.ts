@@ -112,6 +112,10 @@ export class ActorHost implements ActivationHost {
     return turn.result
   }
 
+  find(address: string): Activation | undefined {
+    return this.#live.get(address)
+  }
+
   receiveProbe(probe: Probe): void {
     const activation = this.#live.get(probe[0])
     if (activation !== undefined) receiveProbe(activation, probe, this.environment)

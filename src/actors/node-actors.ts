@@ -17,6 +17,16 @@ import { actorAddress, checkClassName, DELETE_METHOD, LIST_METHOD, STOP_METHOD, 
 import type { ActorsReport } from './report.ts'
 import type { ActorServer } from './server.ts'
 
+/** Lets the report service reach a node's actors without a public method on the node. */
+const servers = new WeakMap<object, ActorServer>()
+
+/** See `describeActor`. @throws OptionError; TsunagiError `ERR_NOT_FOUND` if the node hosts no actors */
+export function inspectActor(node: object, className: string, id: string): ReturnType<ActorServer['describe']> {
+  const server = servers.get(node)
+  if (server === undefined) throw new TsunagiError('ERR_NOT_FOUND', 'it hosts no actors')
+  return server.describe(actorAddress(className, id))
+}
+
 /** A node's entry to actors. It loads the code for calling them and for hosting them on first use. */
 export class NodeActors implements CallRouter<ActorCall> {
   readonly #node: ActorNode
@@ -80,6 +90,7 @@ export class NodeActors implements CallRouter<ActorCall> {
     if (this.#server === undefined) await waitUntilWritable(store)
 
     this.#server ??= new ActorServer(this.#node, client, store)
+    servers.set(this.#node, this.#server)
     await this.#server.add(types, options.replace === true)
   }
 

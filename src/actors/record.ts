@@ -227,6 +227,12 @@ export function ownerOf(record: Entry | undefined): string | null {
   return record === undefined ? null : (decodeValue(valueBytes(record)) as StoredRecord)[1]
 }
 
+/** The parts of a record that operators may see. */
+export function summarizeRecord(address: string, entry: Entry) {
+  const [, owner, alarm, , , alarmFailures = 0] = parse(address, entry)
+  return { owner, alarm, alarmFailures }
+}
+
 function parse(address: string, entry: Pick<Entry, 'bytes'>): StoredRecord {
   const term = decodeValue(valueBytes(entry))
   const [format, , , , , , storageId] = Array.isArray(term) ? term : []

@@ -22,7 +22,7 @@ import type { ActorNode } from './actor.ts'
 import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorClient } from './client.ts'
-import { listActors, watchUnhostedClasses } from './directory.ts'
+import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
 import { HostLock } from './host-lock.ts'
@@ -122,6 +122,10 @@ export class ActorServer {
     }
     await this.#ready.promise
     if (!this.store.closed) for (const { name } of added) void this.#watchAlarms(name)
+  }
+
+  describe(address: string): ReturnType<typeof describeActor> {
+    return describeActor(storeInternals(this.store).core, this.#host, address)
   }
 
   report(): ActorsReport {

@@ -46,6 +46,7 @@ export async function withCliNode<T>(
   reach: ConnectivityOptions = {},
 ): Promise<T> {
   const cliNode = await startCliNode(target, options, reach)
+  cliNode.serviceHost.calls.core.options.types.acceptsUnknown = true
   try {
     await cliNode.connect(target, { timeout: options.timeout, signal: reach.signal })
     return await action(cliNode, parsePeer(target, 'node').name)

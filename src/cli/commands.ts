@@ -76,19 +76,25 @@ export function createCommands(): Command[] {
     remoteCommand('ping', 'Connect to a node, and print pong, or pang with the reason.')
       .action(lazily(async () => (await import('./remote.ts')).ping))
       .addHelpText('after', example('tsunagi ping app@127.0.0.1 --cookie secret')),
-    remoteCommand('nodes', 'List the visible and hidden nodes that a node is connected to.')
-      .action(lazily(async () => (await import('./remote.ts')).nodes))
+    remoteCommand('nodes', 'List the nodes that a node is connected to, with their versions.')
+      .action(lazily(async () => (await import('./nodes.ts')).nodes))
       .addHelpText('after', example('tsunagi nodes app@127.0.0.1 --cookie secret')),
-    remoteCommand('call', 'Call a GenServer and print its reply.', { json: TERMS_AS_TEXT })
+    remoteCommand('call', 'Call a GenServer and print its reply.', { hasValues: true })
       .argument('<name>', 'registered name of the server, such as Elixir.PingPong')
-      .argument('<term>', 'request in Erlang syntax')
+      .argument('<term>', 'request (see --values)')
       .action(lazily(async () => (await import('./remote.ts')).call))
       .addHelpText('after', example(`tsunagi call app@127.0.0.1 counter '{add, 2}' --cookie secret`)),
-    remoteCommand('rpc', 'Call a function and print its result.', { json: TERMS_AS_TEXT })
+    remoteCommand('rpc', 'Call a function and print its result.', { hasValues: true })
       .argument('<m:f>', 'module and function, such as lists:sum; a Tsunagi node runs only functions that it exposes')
-      .argument('[args]', 'list of arguments in Erlang syntax', '[]')
+      .argument('[args]', 'list of arguments (see --values)', '[]')
       .action(lazily(async () => (await import('./remote.ts')).rpc))
-      .addHelpText('after', example(`tsunagi rpc app@127.0.0.1 Elixir.String:upcase '[<<"hi">>]' --cookie secret`)),
+      .addHelpText(
+        'after',
+        example(
+          `tsunagi rpc app@127.0.0.1 Elixir.String:upcase '[<<"hi">>]' --cookie secret`,
+          `tsunagi rpc app@127.0.0.1 pricing:quote '["tea", 2]' --values json`,
+        ),
+      ),
     remoteCommand('types', 'Generate a typed TypeScript client for Elixir or Erlang modules.', { timeout: 30_000 })
       .argument('<module...>', 'modules on a development node, such as MyApp.Accounts or :lists')
       .option('--out <file>', 'file to write (default: print the client)')
@@ -97,15 +103,15 @@ export function createCommands(): Command[] {
       .option('--no-infer', 'use only specs')
       .action(lazily(async () => (await import('./types/command.ts')).types))
       .addHelpText('after', example('tsunagi types my_app@127.0.0.1 MyApp.Accounts --out accounts.ts --cookie secret')),
-    remoteCommand('send', 'Send a message to a registered process.')
+    remoteCommand('send', 'Send a message to a registered process.', { hasValues: true })
       .argument('<name>', 'registered name of the process')
-      .argument('<term>', 'message in Erlang syntax')
+      .argument('<term>', 'message (see --values)')
       .action(lazily(async () => (await import('./remote.ts')).send))
       .addHelpText('after', example(`tsunagi send app@127.0.0.1 inbox '{temperature, 42}' --cookie secret`)),
-    remoteCommand('pub', 'Broadcast a message to the subscribers of a topic.')
+    remoteCommand('pub', 'Broadcast a message to the subscribers of a topic.', { hasValues: true })
       .argument('<pubsub>', 'name of the pub/sub, such as MyApp.PubSub')
       .argument('<topic>', 'topic')
-      .argument('<term>', 'message in Erlang syntax')
+      .argument('<term>', 'message (see --values)')
       .option('--only', 'reach only subscribers on this node, not those on the nodes it is connected to')
       .action(lazily(async () => (await import('./pubsub.ts')).pub))
       .addHelpText(
@@ -130,12 +136,13 @@ export function createCommands(): Command[] {
       .addCommand(
         storeSubcommand('get', 'Print the value of a key.', 'hello')
           .argument('<key>', 'key')
+          .addOption(namespaceOption)
           .action(lazily(async () => (await import('./store.ts')).get)),
       )
       .addCommand(
         storeSubcommand('put', 'Write a value and print its version.', `hello '<<"world">>' --ttl 60000`)
           .argument('<key>', 'key')
-          .argument('<term>', 'value in Erlang syntax')
+          .argument('<term>', 'value (see --values)')
           .option(
             '--ttl <ms>',
             "time until the value is stale, in milliseconds (default: the store's)",
@@ -145,16 +152,19 @@ export function createCommands(): Command[] {
             '--expected <version>',
             "write only if the key has this version, or, with 'absent', if it does not exist",
           )
+          .addOption(namespaceOption)
           .action(lazily(async () => (await import('./store.ts')).put)),
       )
       .addCommand(
         storeSubcommand('delete', 'Delete the value of a key.', 'hello')
           .argument('<key>', 'key')
+          .addOption(namespaceOption)
           .action(lazily(async () => (await import('./store.ts')).remove)),
       )
       .addCommand(
         storeSubcommand('keys', 'List the keys.', 'user.')
           .argument('[prefix]', 'list only keys that start with this prefix', '')
+          .addOption(namespaceOption)
           .action(lazily(async () => (await import('./store.ts')).keys)),
       )
       .addCommand(
@@ -167,12 +177,13 @@ export function createCommands(): Command[] {
           .argument('[key]', 'key to watch (default: all keys)')
           .option('--prefix <prefix>', 'watch all keys that start with this prefix')
           .option('--once', 'exit after the existing values')
+          .addOption(namespaceOption)
           .action(lazily(async () => (await import('./store.ts')).watch)),
       )
       .addCommand(
         storeSubcommand('call', 'Run a stored function on the node, and print its result.', `sum '[1, 4]'`)
           .argument('<name>', 'name of the function')
-          .argument('[args]', 'list of arguments in Erlang syntax', '[]')
+          .argument('[args]', 'list of arguments (see --values)', '[]')
           .action(lazily(async () => (await import('./store.ts')).call)),
       )
       .addCommand(
@@ -198,6 +209,15 @@ export function createCommands(): Command[] {
           .addHelpText('after', example('tsunagi store schema --role shop')),
       )
       .addHelpText('after', example(`tsunagi store put app@127.0.0.1 hello '<<"world">>' --cookie secret`)),
+    remoteCommand('actors', "List the cluster's actor classes or a class's ids, or find an actor.")
+      .argument('[class]', 'list the ids of this class')
+      .argument('[id]', "show this actor's host, running method, mailbox, connections and alarm")
+      .action(lazily(async () => (await import('./actors.ts')).actors))
+      .addHelpText('after', example('tsunagi actors app@127.0.0.1 Room lobby --cookie secret')),
+    remoteCommand('locks', "List the cluster's locks, leaders and singletons, with their holders.")
+      .argument('[prefix]', 'list only names that start with this prefix', '')
+      .action(lazily(async () => (await import('./locks.ts')).locks))
+      .addHelpText('after', example('tsunagi locks app@127.0.0.1 invoice: --cookie secret')),
     remoteCommand('doctor', 'Find out why a node cannot be reached.', { timeout: 30_000 })
       .option('--as <name>', 'connect under this name, which must not be in use (default: random)')
       .action(lazily(async () => (await import('./doctor.ts')).doctor))
@@ -256,7 +276,7 @@ function storeSubcommand(
   description: string,
   args: string,
   // The node itself waits up to 10 s during a loader failover, so the timeout must be longer.
-  options: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 15_000 },
+  options: RemoteCommandOptions = { hasValues: true, timeout: 15_000 },
 ): Command {
   return remoteCommand(name, description, options)
     .option('--store <name>', 'name of the store', 'tsunagi_store')
@@ -274,10 +294,10 @@ function backupSubcommand(name: string, description: string, location: string): 
   return withConnectionOptions(command, { timeout: 60_000 })
 }
 
-const TERMS_AS_TEXT = 'print JSON Lines, with terms in Erlang syntax'
-
 interface RemoteCommandOptions {
   readonly json?: string
+  /** Whether the command takes `--values`. */
+  readonly hasValues?: boolean
   /** The default for `--timeout`. With `never`, the command runs until it is interrupted. */
   readonly timeout?: number | 'never'
   /** Whether the node argument is required or optional. Default: required. */
@@ -285,7 +305,7 @@ interface RemoteCommandOptions {
 }
 
 /** Options for a command that streams events until it is interrupted. */
-const STREAMING_OPTIONS: RemoteCommandOptions = { json: TERMS_AS_TEXT, timeout: 'never' }
+const STREAMING_OPTIONS: RemoteCommandOptions = { hasValues: true, json: 'print JSON Lines', timeout: 'never' }
 
 /** A command that connects to a node. */
 function remoteCommand(
@@ -302,7 +322,8 @@ function remoteCommand(
   return withConnectionOptions(command, options)
 }
 
-function withConnectionOptions(command: Command, { json, timeout = 5000 }: RemoteCommandOptions): Command {
+function withConnectionOptions(command: Command, { hasValues, json, timeout = 5000 }: RemoteCommandOptions): Command {
+  if (hasValues) command.addOption(valuesOption)
   return command
     .addOption(cookieOption)
     .addOption(epmdPortOption)
@@ -311,6 +332,13 @@ function withConnectionOptions(command: Command, { json, timeout = 5000 }: Remot
     .addOption(jsonOption(json))
 }
 
+const valuesOption = new Option('--values <syntax>', 'syntax of the values in arguments and output')
+  .choices(['erlang', 'json'])
+  .default('erlang')
+const namespaceOption = new Option(
+  '--namespace <name>',
+  'namespace of the keys; repeat it for a nested namespace',
+).argParser((name, outer: readonly string[] = []) => [...outer, name])
 const cookieOption = new Option(
   '--cookie <cookie>',
   'shared secret of the cluster (default: TSUNAGI_COOKIE, then ~/.erlang.cookie)',

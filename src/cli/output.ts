@@ -4,6 +4,8 @@ import { printable, printableWithColors } from '../base/terminal-text.ts'
 /** Options for all commands. */
 export interface OutputOptions {
   readonly json?: boolean
+  /** The syntax of values in arguments and output. Default: Erlang's. */
+  readonly values?: 'erlang' | 'json'
 }
 
 /**
@@ -12,6 +14,11 @@ export interface OutputOptions {
  */
 export function report({ json }: OutputOptions, data: object, text: string): void {
   process.stdout.write(`${json === true ? jsonLine(data) : printableWithColors(text)}\n`)
+}
+
+/** Prints a warning to stderr. It may contain untrusted text. */
+export function warn({ json }: OutputOptions, warning: string): void {
+  process.stderr.write(`${json === true ? jsonLine({ warning }) : `tsunagi: ${printable(warning)}`}\n`)
 }
 
 /** Data as a line of JSON without control characters. */

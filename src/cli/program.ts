@@ -18,6 +18,7 @@ export function createProgram(): Command {
       'after',
       `
 Write terms in Erlang syntax: '{temperature, 42}', '#{name => <<"Ada">>}'.
+With --values json, values are read and printed as JSON.
 The cookie comes from --cookie, TSUNAGI_COOKIE or ~/.erlang.cookie, in this order.
 Exit codes: 0 success, 1 failure, 2 invalid usage.
 

@@ -2,11 +2,11 @@ import { TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
 import { mesh } from '../pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../pubsub/pubsub.ts'
-import { parse, print } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
 import { type CliNodeOptions, CONNECT_TIMEOUT_MS, type StreamingOptions, withCliNode } from './cli-node.ts'
+import { listPeers } from './nodes.ts'
 import { report } from './output.ts'
-import { listPeers } from './remote.ts'
+import { parseValue, valueField, valueLine, warnAboutCharlist } from './values.ts'
 import { onInterrupt, TIMEOUT_REASON } from './wait.ts'
 
 interface PubOptions extends CliNodeOptions {
@@ -21,7 +21,7 @@ export async function pub(
   term: string,
   options: PubOptions,
 ): Promise<void> {
-  const message = parse(term)
+  const message = parseValue(term, options)
   const isOnly = options.only === true
   const broadcast = async (cliNode: TsunagiNode, node: string): Promise<void> => {
     const pubsub = cliNode.pubsub(name, { engine: mesh(), publishOnly: true })
@@ -31,6 +31,7 @@ export async function pub(
     if (isOnly || pubsub.nodes().length === 0) await waitForNode(pubsub, node, options.timeout)
 
     const nodes = isOnly ? [node] : pubsub.nodes().sort()
+    await warnAboutCharlist(cliNode, nodes, term, options)
     // `withCliNode` flushes the connections before it closes them.
     if (isOnly) pubsub.directBroadcast(node, topic, message)
     else pubsub.broadcast(topic, message)
@@ -78,9 +79,13 @@ export async function sub(target: string, name: string, topic: string, options: 
       const messages = pubsub.subscribe(topic, { pattern, signal: interrupt.signal, capacity: 100_000 })
       let received = 0
       for await (const delivery of messages.deliveries()) {
-        const message = print(delivery.message)
+        const message = valueLine(delivery.message, options)
         const text = pattern ? `${printable(delivery.topic)} ${message}` : message
-        report(options, { topic: delivery.topic, node: delivery.node, message }, text)
+        report(
+          options,
+          { topic: delivery.topic, node: delivery.node, message: valueField(delivery.message, options) },
+          text,
+        )
 
         if (++received === count) break
       }

@@ -1,14 +1,13 @@
 import { systemClock } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
 import { ConnectError } from '../link/errors.ts'
 import type { Process } from '../process/process.ts'
-import { atom, isAtom, isTuple, parse, print, type Term, tuple } from '../term/index.ts'
-import { isList } from '../term/term.ts'
-import { type CliNodeOptions, inProcess, pretty, withCliNode } from './cli-node.ts'
+import { atom, isTuple, tuple } from '../term/index.ts'
+import { type CliNodeOptions, inProcess, withCliNode } from './cli-node.ts'
 import { nextStep } from './failure.ts'
-import { columns, paintFor, report } from './output.ts'
+import { paintFor, report } from './output.ts'
+import { parseArguments, parseValue, valueField, valueText, warnAboutCharlist } from './values.ts'
 
 /** Implements `tsunagi ping`. */
 export async function ping(target: string, options: CliNodeOptions): Promise<void> {
@@ -37,49 +36,24 @@ function reportPang(options: CliNodeOptions, node: string, code: string | undefi
   process.exitCode = 1
 }
 
-/** Implements `tsunagi nodes`. */
-export async function nodes(target: string, options: CliNodeOptions): Promise<void> {
-  await withCliNode(target, options, async (cliNode, node) => {
-    const peers = await listPeers(cliNode, node, options.timeout)
-    const rows = Object.entries(peers).flatMap(([type, names]) => names.map((name) => [name, type]))
-    const text = rows.length === 0 ? `${node} is not connected to any other node` : columns(rows)
-    report(options, { node, ...peers }, text)
-  })
-}
-
-type Peers = Readonly<Record<'visible' | 'hidden', readonly string[]>>
-
-/** Returns a node's peers, excluding the CLI node. */
-export async function listPeers(cliNode: LocalNode, node: string, timeout: number): Promise<Peers> {
-  const ask = async (kind: string): Promise<string[]> => {
-    // This is how `rpc:call` used the `rex` process before OTP 23. All nodes support it.
-    const request = tuple(atom('call'), atom('erlang'), atom('nodes'), [atom(kind)], atom('user'))
-    const answer = await cliNode.call({ name: 'rex', node }, request, { timeout })
-    const names = isList(answer) ? answer.map((it) => (isAtom(it) ? it.name : undefined)) : [undefined]
-    if (names.every((name) => name !== undefined)) return names.filter((name) => name !== cliNode.name).sort()
-    const text = print(answer, { length: 200 })
-    throw new TsunagiError('ERR_PROTOCOL', `expected a list of nodes from ${node}, got ${text}`)
-  }
-  const [visible, hidden] = await Promise.all([ask('visible'), ask('hidden')])
-  return { visible, hidden }
-}
-
 /** Implements `tsunagi call`. */
 export async function call(target: string, name: string, term: string, options: CliNodeOptions): Promise<void> {
-  const request = parse(term)
+  const request = parseValue(term, options)
   await withCliNode(target, options, async (cliNode, node) => {
+    await warnAboutCharlist(cliNode, [node], term, options)
     const reply = await cliNode.call({ name, node }, request, { timeout: options.timeout })
-    report(options, { node, name, reply: print(reply) }, pretty(reply))
+    report(options, { node, name, reply: valueField(reply, options) }, valueText(reply, options))
   })
 }
 
 /** Implements `tsunagi rpc`. */
 export async function rpc(target: string, name: string, list: string, options: CliNodeOptions): Promise<void> {
   const { module, fn } = parseFunction(name)
-  const args = parseArguments(list)
+  const args = parseArguments(list, options)
   await withCliNode(target, options, async (cliNode, node) => {
+    await warnAboutCharlist(cliNode, [node], list, options)
     const result = await cliNode.rpc(node, module, fn, args, { timeout: options.timeout })
-    report(options, { node, module, function: fn, result: print(result) }, pretty(result))
+    report(options, { node, module, function: fn, result: valueField(result, options) }, valueText(result, options))
   })
 }
 
@@ -91,17 +65,11 @@ function parseFunction(name: string): { readonly module: string; readonly fn: st
   return { module, fn }
 }
 
-/** Parses the arguments of a function. @throws ParseError; OptionError */
-export function parseArguments(text: string): readonly Term[] {
-  const args = parse(text)
-  if (isList(args)) return args
-  throw new OptionError('args', text, `a list of arguments, such as '[1, two]'`)
-}
-
 /** Implements `tsunagi send`. */
 export async function send(target: string, name: string, term: string, options: CliNodeOptions): Promise<void> {
-  const message = parse(term)
+  const message = parseValue(term, options)
   await withCliNode(target, options, async (cliNode, node) => {
+    await warnAboutCharlist(cliNode, [node], term, options)
     await inProcess(cliNode, async (self) => {
       await checkRegistered(self, name, node, options.timeout)
       // `withCliNode` flushes the connection before it closes it.

@@ -2,34 +2,30 @@ import { unwrapReply } from '../backup/backup-server.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../process/process.ts'
-import { atom, parse, print, type Term, tuple } from '../term/index.ts'
+import { atom, isTuple, type Term, tuple } from '../term/index.ts'
 import type { TsunagiNode } from '../tsunagi.ts'
-import {
-  type CliNodeOptions,
-  CONNECT_TIMEOUT_MS,
-  inProcess,
-  pretty,
-  type StreamingOptions,
-  withCliNode,
-} from './cli-node.ts'
+import { type CliNodeOptions, CONNECT_TIMEOUT_MS, inProcess, type StreamingOptions, withCliNode } from './cli-node.ts'
 import { fetchInventory } from './inventory.ts'
 import { columns, count, type OutputOptions, report } from './output.ts'
-import { parseArguments } from './remote.ts'
 import { UsageError } from './usage-error.ts'
+import { parseArguments, parseValue, valueField, valueLine, valueText, warnAboutCharlist } from './values.ts'
 import { interruptible } from './wait.ts'
 
-interface StoreOptions extends CliNodeOptions {
+interface KeySpace {
   /** The store's name. */
   readonly store: string
+  /** Nested namespaces, outermost first. */
+  readonly namespace?: readonly string[]
 }
+
+interface StoreOptions extends CliNodeOptions, KeySpace {}
 
 interface PutOptions extends StoreOptions {
   readonly ttl?: number
   readonly expected?: string
 }
 
-interface WatchOptions extends StreamingOptions {
-  readonly store: string
+interface WatchOptions extends StreamingOptions, KeySpace {
   readonly prefix?: string
   readonly once?: boolean
 }
@@ -56,10 +52,10 @@ export function list(target: string, options: CliNodeOptions): Promise<void> {
 export function get(target: string, key: string, options: StoreOptions): Promise<void> {
   return withStore(target, options, async (ask, node) => {
     const answer = await ask(tuple(atom('entry'), key))
-    if (answer === ERROR) throw new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${options.store} on ${node}`)
+    if (answer === ERROR) throw noValueError(key, node, options)
     const value = unwrapReply(answer)
     const [, , version] = answer as readonly Term[]
-    report(options, { node, key, value: print(value), version }, pretty(value))
+    report(options, { node, key, value: valueField(value, options), version }, valueText(value, options))
   })
 }
 
@@ -70,8 +66,9 @@ export async function put(target: string, key: string, term: string, options: Pu
     ...(ttl === undefined ? [] : [tuple(atom('ttl'), ttl)]),
     ...(expected === undefined ? [] : [tuple(atom('expected'), expected === 'absent' ? atom('absent') : expected)]),
   ]
-  const request = tuple(atom('put'), key, parse(term), pairs)
-  await withStore(target, options, async (ask, node) => {
+  const request = tuple(atom('put'), key, parseValue(term, options), pairs)
+  await withStore(target, options, async (ask, node, cliNode) => {
+    await warnAboutCharlist(cliNode, [node], term, options)
     const version = unwrapReply(await ask(request))
     report(options, { node, key, version }, String(version))
   })
@@ -81,7 +78,7 @@ export async function put(target: string, key: string, term: string, options: Pu
 export function remove(target: string, key: string, options: StoreOptions): Promise<void> {
   return withStore(target, options, async (ask, node) => {
     const existed = unwrapReply(await ask(tuple(atom('delete'), key)))
-    if (existed !== true) throw new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${options.store} on ${node}`)
+    if (existed !== true) throw noValueError(key, node, options)
     report(options, { node, key, deleted: true }, `deleted ${key}`)
   })
 }
@@ -97,10 +94,11 @@ export function keys(target: string, prefix: string, options: StoreOptions): Pro
 
 /** Implements `tsunagi store call`. */
 export async function call(target: string, name: string, list: string, options: StoreOptions): Promise<void> {
-  const args = parseArguments(list)
-  await withStore(target, options, async (ask, node) => {
+  const args = parseArguments(list, options)
+  await withStore(target, options, async (ask, node, cliNode) => {
+    await warnAboutCharlist(cliNode, [node], list, options)
     const result = unwrapReply(await ask(tuple(atom('call'), name, args)))
-    report(options, { node, function: name, result: print(result) }, pretty(result))
+    report(options, { node, function: name, result: valueField(result, options) }, valueText(result, options))
   })
 }
 
@@ -127,7 +125,7 @@ async function follow(
   options: WatchOptions,
   signal: AbortSignal,
 ): Promise<void> {
-  const watcher = unwrapReply(await self.call({ name: options.store, node }, request, { timeout: CONNECT_TIMEOUT_MS }))
+  const watcher = unwrapReply(await callStore(self, node, request, { ...options, timeout: CONNECT_TIMEOUT_MS }))
   self.monitor(watcher as never)
 
   for (;;) {
@@ -149,16 +147,33 @@ function printEvent([type, key, ...rest]: readonly Term[], options: OutputOption
     return
   }
   const [value, version] = rest
-  report(options, { type: 'put', key, value: print(value), version }, `${printable(String(key))} = ${print(value)}`)
+  report(
+    options,
+    { type: 'put', key, value: valueField(value, options), version },
+    `${printable(String(key))} = ${valueLine(value, options)}`,
+  )
 }
 
 function withStore(
   target: string,
   options: StoreOptions,
-  action: (ask: (request: Term) => Promise<Term>, node: string) => Promise<void>,
+  action: (ask: (request: Term) => Promise<Term>, node: string, cliNode: TsunagiNode) => Promise<void>,
 ): Promise<void> {
   return withCliNode(target, options, (cliNode, node) => {
-    const { store: name, timeout } = options
-    return action((request) => cliNode.call({ name, node }, request, { timeout }), node)
+    return action((request) => callStore(cliNode, node, request, options), node, cliNode)
   })
+}
+
+async function callStore(caller: Process | TsunagiNode, node: string, request: Term, options: StoreOptions) {
+  const { namespace, store: name, timeout } = options
+  if (namespace === undefined) return await caller.call({ name, node }, request, { timeout })
+
+  const reply = await caller.call({ name, node }, tuple(atom('namespace'), namespace, request), { timeout })
+  const [, reason] = isTuple(reply) && reply[0] === ERROR && isTuple(reply[1]) ? reply[1] : []
+  if (!String(reason).startsWith('unknown request')) return reply
+  throw new TsunagiError('ERR_UNSUPPORTED', `--namespace needs Tsunagi 0.5.0 on ${node}`)
+}
+
+function noValueError(key: string, node: string, { namespace = [], store }: KeySpace): Error {
+  return new TsunagiError('ERR_NO_VALUE', `${key} has no value in ${[store, ...namespace].join(' > ')} on ${node}`)
 }

@@ -7,8 +7,10 @@ export type { DashboardAccess, DashboardOptions, MountOptions, OpenEndpoint } fr
 export type {
   Action,
   ActionResult,
+  ActorView,
   ChildView,
   KeyView,
+  LockView,
   Observatory,
   Page,
   PageOf,

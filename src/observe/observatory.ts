@@ -1,4 +1,12 @@
-import type { actionResultFields, childFields, hitFields, keyFields, supervisorFields } from './report/requests.ts'
+import type { roleFields } from './report/report.ts'
+import type {
+  actionResultFields,
+  actorFields,
+  childFields,
+  hitFields,
+  keyFields,
+  supervisorFields,
+} from './report/requests.ts'
 import type { Fields } from './shape.ts'
 import type { ChartColumn, ProcessView, SectionName, TimelineEvent, TopicView, View } from './view.ts'
 
@@ -126,6 +134,22 @@ export type PageQuery =
       readonly filter: string
       readonly limit?: number
     }
+  | {
+      /** A store's locks, leaders and singletons whose names start with `filter`, longest queue first. */
+      readonly list: 'locks'
+      readonly store: string
+      readonly node?: string
+      readonly filter?: string
+      readonly limit?: number
+    }
+  | {
+      /** Finds one actor without starting it. The page is empty unless the actor is live or has stored data. */
+      readonly list: 'actors'
+      readonly class: string
+      readonly id: string
+      readonly node?: undefined
+      readonly limit?: undefined
+    }
 
 /** One page of a list, as returned by {@link Observatory.page}. */
 export interface Page<T> {
@@ -148,6 +172,12 @@ export interface SupervisorView extends Fields<typeof supervisorFields> {
 /** A child of a supervisor. */
 export interface ChildView extends Fields<typeof childFields> {}
 
+/** A lock, leader or singleton, and the node that holds it. */
+export interface LockView extends Fields<typeof roleFields> {}
+
+/** One actor. Its state is never exposed. */
+export interface ActorView extends Fields<typeof actorFields> {}
+
 /** A search result. */
 export interface SearchHit extends Fields<typeof hitFields> {
   readonly node: string
@@ -155,17 +185,16 @@ export interface SearchHit extends Fields<typeof hitFields> {
 
 /** The type of page that a query returns, which depends on its `list`. */
 export type PageOf<Q extends PageQuery> = Page<
-  Q['list'] extends 'processes'
-    ? ProcessView
-    : Q['list'] extends 'keys'
-      ? KeyView
-      : Q['list'] extends 'topics'
-        ? TopicView
-        : Q['list'] extends 'supervisors'
-          ? SupervisorView
-          : Q['list'] extends 'search'
-            ? SearchHit
-            : string
+  {
+    processes: ProcessView
+    names: string
+    keys: KeyView
+    topics: TopicView
+    supervisors: SupervisorView
+    search: SearchHit
+    locks: LockView
+    actors: ActorView
+  }[Q['list']]
 >
 
 /**

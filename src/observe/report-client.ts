@@ -1,12 +1,13 @@
-import { errorMessage } from '../base/errors.ts'
+import { errorMessage, TsunagiError } from '../base/errors.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import { RpcError } from '../kernel/rpc/outcome.ts'
 import { CallError } from '../process/call-error.ts'
 import { atom, isTuple, print, type Term, tuple } from '../term/index.ts'
+import type { ActorView, Page } from './observatory.ts'
 import { MAX_RESPONSE_LENGTH, REPORT_VERSION, type Report, reportOrigin, reportShape } from './report/report.ts'
 import { REPORTER } from './report/report-service.ts'
-import type { ReportRequest } from './report/requests.ts'
-import { type Shape, type Shaped, truncate } from './shape.ts'
+import { LISTS, type PageRequest, type ReportRequest } from './report/requests.ts'
+import { count, fields, flag, list, maybe, type Shape, type Shaped, truncate } from './shape.ts'
 import type { NodeAnswer } from './view.ts'
 
 /** A failed request to another node. Internal: callers of the observatory get a TsunagiError instead. */
@@ -87,6 +88,33 @@ export async function requestReport(
   return report
 }
 
+/** Requests and validates one page of a list. For `ahead`, see {@link Shape}. @throws ObserveRequestError */
+export async function requestPage<List extends PageRequest['list']>(
+  node: LocalNode,
+  name: string,
+  request: Partial<PageRequest> & { readonly list: List },
+  options: ObserveRequestOptions,
+  ahead?: number,
+): Promise<Page<Shaped<(typeof LISTS)[List]>>> {
+  const answer = await sendRequest(node, name, 'page', request, options)
+  const items = list(500, LISTS[request.list] as Shape<Shaped<(typeof LISTS)[List]>>)
+  return parseResponse(answer, fields({ items, total: maybe(count), more: flag }), ahead)
+}
+
+/**
+ * Picks the best answer about an actor from those of its class's hosts. Every host knows where the actor runs, but only
+ * the actor's own host, which may be frozen, knows what it is doing.
+ *
+ * @throws TsunagiError `ERR_OBSERVE_REFUSED` if no host answers
+ */
+export async function findActor(answers: ReadonlyMap<string, Promise<Page<ActorView>>>): Promise<Page<ActorView>> {
+  const first = await Promise.any(answers.values()).catch(({ errors: [cause] }: AggregateError) => {
+    const message = `no host could look up the actor (${[...answers.keys()][0]}: ${errorMessage(cause)})`
+    throw new TsunagiError('ERR_OBSERVE_REFUSED', message, { cause })
+  })
+  return (await answers.get(first.items[0]?.node ?? '')?.catch(() => first)) ?? first
+}
+
 /** Validates a response against its schema. @throws ObserveRequestError */
 export function parseResponse<T>(answer: unknown, shape: Shape<T>, ahead?: number): T {
   try {
@@ -99,6 +127,8 @@ export function parseResponse<T>(answer: unknown, shape: Shape<T>, ahead?: numbe
 function errorFromReply(reason: Term): ObserveRequestError {
   if (reason === atom('refused'))
     return new ObserveRequestError('refused', 'it does not allow actions from other nodes')
+  if (reason === atom('badarg'))
+    return new ObserveRequestError('refused', 'it answered badarg, so its release may be too old for this request')
   if (reason === atom('busy')) return new ObserveRequestError('late', 'it received too many requests')
   if (reason === atom('version'))
     return new ObserveRequestError('refused', 'it uses a different version of the report format')

@@ -1,3 +1,4 @@
+import { actorAddress } from '../actors/protocol.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { instance, integer, oneOf, rejectUnknownOptions, string } from '../base/options.ts'
@@ -9,6 +10,7 @@ import type { KnownNode } from './known-node.ts'
 import type {
   Action,
   ActionResult,
+  ActorView,
   Page,
   PageOf,
   PageQuery,
@@ -19,16 +21,16 @@ import type {
 import { dismiss } from './report/report-service.ts'
 import type { Reporter } from './report/reporter.ts'
 import { getPage, namePage, runAction } from './report/request-handler.ts'
+import { type ActionRequest, actionResultFields, LIST_NAMES, type PageRequest, pageRequest } from './report/requests.ts'
 import {
-  type ActionRequest,
-  actionResultFields,
-  LIST_NAMES,
-  LISTS,
-  type PageRequest,
-  pageRequest,
-} from './report/requests.ts'
-import { ObserveRequestError, type ObserveRequestOptions, parseResponse, sendRequest } from './report-client.ts'
-import { count, fields, flag, list, maybe, truncate } from './shape.ts'
+  findActor,
+  ObserveRequestError,
+  type ObserveRequestOptions,
+  parseResponse,
+  requestPage,
+  sendRequest,
+} from './report-client.ts'
+import { fields, truncate } from './shape.ts'
 
 /** An action can take as long as a connection attempt or a discovery lookup. */
 const ACTION_TIMEOUT_MS = 15_000
@@ -55,6 +57,7 @@ export class RequestRouter {
   async page<Q extends PageQuery>(query: Q, options: ObserveRequestOptions): Promise<PageOf<Q>> {
     const request = checkQuery(query)
     if (query.list === 'search') return (await this.#search(request, options)) as PageOf<Q>
+    if (query.list === 'actors') return (await this.#findActor(request, options)) as PageOf<Q>
     const target = this.#findTarget(query)
     try {
       return (await this.#pageOn(target, request, options)) as PageOf<Q>
@@ -153,13 +156,23 @@ export class RequestRouter {
       throw new TsunagiError('ERR_NOT_FOUND', `unknown node ${query.node}`)
     }
 
-    const isStore = query.list === 'keys'
+    const isStore = query.list === 'keys' || query.list === 'locks'
     // `checkQuery` guarantees that queries for all other lists specify a node.
     const name = isStore ? query.store : query.list === 'topics' ? query.pubsub : ''
     const has = (node: KnownNode): boolean => (isStore ? node.stores : node.pubsubs).some((it) => it.name === name)
     const target = this.#model.sorted().find(has)
     if (target !== undefined) return target
     throw new TsunagiError('ERR_NOT_FOUND', `no node reports a ${isStore ? 'store' : 'pub/sub'} named ${name}`)
+  }
+
+  #findActor(request: PageRequest, options: ObserveRequestOptions): Promise<Page<ActorView>> {
+    const isHost = ({ actors }: KnownNode): boolean => actors.classes.some(({ name }) => name === request.class)
+    const hosts = this.#model.reporting().filter(isHost)
+    if (hosts.length === 0) throw new TsunagiError('ERR_NOT_FOUND', `no node hosts the actor class ${request.class}`)
+
+    return findActor(
+      new Map(hosts.map((host) => [host.name, this.#pageOn(host, request, options) as Promise<Page<ActorView>>])),
+    )
   }
 
   /** Queries all nodes concurrently, skipping any that fail to respond. */
@@ -201,9 +214,7 @@ export class RequestRouter {
     const { node, times } = this.#reporter
     if (known.isSelf) return getPage(node, request, times)
     if (known.isBeam) return this.#beamPage(known, request, options)
-    const answer = await sendRequest(node, known.name, 'page', request, options)
-    const items = list<unknown>(500, LISTS[request.list])
-    return parseResponse(answer, fields({ items, total: maybe(count), more: flag }), known.correction)
+    return requestPage(node, known.name, request, options, known.correction)
   }
 
   async #beamPage(
@@ -226,8 +237,9 @@ export class RequestRouter {
 function checkQuery(query: PageQuery): PageRequest {
   oneOf(...LIST_NAMES)(query.list, 'list')
   if (query.list === 'search') string(query.filter, 'filter')
+  if (query.list === 'actors') actorAddress(query.class, query.id)
   if (query.limit !== undefined) integer(1, 500)(query.limit, 'limit')
-  if (query.list === 'keys' && typeof query.store !== 'string') {
+  if ((query.list === 'keys' || query.list === 'locks') && typeof query.store !== 'string') {
     throw new OptionError('store', query.store, 'the name of a store')
   }
 

@@ -4,7 +4,7 @@ import type { Durability } from '../engine/engine.ts'
 import { Version } from '../engine/version.ts'
 import type { Functions } from '../functions/functions.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
-import { type Key, keyText, scanNamespace } from '../key-value/keys.ts'
+import { type Key, keyText, namespacePrefix, scanNamespace } from '../key-value/keys.ts'
 import type { StoreCore } from '../key-value/store-core.ts'
 import type { StoreWatch, WatchEvent } from '../key-value/store-watch.ts'
 import type { Values } from '../key-value/values.ts'
@@ -25,6 +25,7 @@ const OK = atom('ok')
 const ERROR = atom('error')
 const WATCH = atom('watch')
 const UNWATCH = atom('unwatch')
+const NAMESPACE = atom('namespace')
 const BACKUP = atom('backup')
 const BAD_REQUEST = tuple(ERROR, tuple(atom('ERR_INVALID_OPTION'), 'unknown request: see docs/store.md'))
 
@@ -37,6 +38,12 @@ type Reply = Promise<Term> | Term
 interface RequestHandler<Arguments extends readonly unknown[]> {
   readonly arity: readonly number[]
   readonly call: (...args: Arguments) => Reply
+}
+
+/** The store itself, or one of its namespaces. */
+interface KeySpace {
+  readonly values: Values
+  readonly prefix: string
 }
 
 /**
@@ -56,15 +63,16 @@ interface RequestHandler<Arguments extends readonly unknown[]> {
  * | `{call, Name, Args}` | `{ok, Result}` of a distributed function |
  * | `{watch, Key}`, `{watch, {prefix, Prefix}}`, `watch` | `{ok, Watch}`, where `Watch` is a pid. It sends `{tsunagi_store, Watch, Event}` to the caller. The event is `{put, Key, Value, Version}` for each existing value, then `synced`, and then `{put, …}` or `{delete, Key, Version}` for each change |
  * | `{unwatch, Watch}` | `ok` |
+ * | `{namespace, [Name], Request}` | the reply to `Request` within these nested namespaces |
  *
  * A failed request gets `{error, {Code, Message}}`. The code is an atom such as `'ERR_NO_LOADER'`, or
  * `'ERR_RPC_EXCEPTION'` if a distributed function threw.
  *
- * Watches are available only through the GenServer. A watch exits when its caller exits or the store closes, and
- * callers can monitor it.
+ * Watches and namespaces are available only through the GenServer. A watch exits when its caller exits or the store
+ * closes, and callers can monitor it.
  */
 export class StoreServer {
-  readonly #values: Values
+  readonly #root: KeySpace
   readonly #functions: Functions
   readonly #host: LocalNode
   readonly #core: StoreCore
@@ -82,18 +90,13 @@ export class StoreServer {
   /** @throws TsunagiError `ERR_NAME_TAKEN` */
   constructor(values: Values, functions: Functions, host: LocalNode, core: StoreCore) {
     const { name, terms } = core.options
-    this.#values = values
+    this.#root = { values, prefix: '' }
     this.#functions = functions
     this.#host = host
     this.#core = core
     this.#terms = { ...terms, atoms: 'atoms', values: 'terms' }
     this.#replyTerms = terms.binaries === 'buffer' ? { ...this.#terms, binaries: 'auto' } : this.#terms
-    this.#handlers = new Map(
-      Object.entries(this.#createHandlers(values, functions)).map(([request, { arity, call }]) => [
-        request,
-        { arity, call: (...args) => this.#run(request, () => call(...(args as never[]))) },
-      ]),
-    )
+    this.#handlers = this.#guardedHandlers(this.#root)
 
     // Each watch adds a listener.
     setMaxListeners(0, this.#closing.signal)
@@ -115,13 +118,16 @@ export class StoreServer {
     this.#service.end(atom('shutdown'))
   }
 
-  #handleCall(request: Term, from: From): Term | typeof noReply {
+  #handleCall(request: Term, from: From, space = this.#root): Term | typeof noReply {
     const [name, ...args] = isTuple(request) ? request : [request]
-    if (name === WATCH && args.length <= 1) return this.#watch(args[0], from)
+    const isRoot = space === this.#root
+    if (name === NAMESPACE && args.length === 2 && isRoot) return this.#handleInNamespace(args[0], args[1], from)
+    if (name === WATCH && args.length <= 1) return this.#watch(space, args[0], from)
     if (name === UNWATCH && args.length === 1) return this.#unwatch(args[0])
-    if (name === BACKUP && args.length === 0) return this.#backup(from)
+    if (name === BACKUP && args.length === 0 && isRoot) return this.#backup(from)
 
-    const known = isAtom(name) ? this.#handlers.get(name.name) : undefined
+    const handlers = isRoot ? this.#handlers : this.#guardedHandlers(space)
+    const known = isAtom(name) ? handlers.get(name.name) : undefined
     if (!known?.arity.includes(args.length)) return BAD_REQUEST
 
     const answer = known.call(...args)
@@ -130,13 +136,37 @@ export class StoreServer {
     return noReply
   }
 
+  #handleInNamespace(names: Term, request: Term, from: From): Term | typeof noReply {
+    if (!isList(names)) return BAD_REQUEST
+    let { values, prefix } = this.#root
+    try {
+      for (const name of names as readonly string[]) {
+        values = values.namespace(name)
+        prefix = namespacePrefix(prefix, name)
+      }
+    } catch (error) {
+      return errorReply(error)
+    }
+    return this.#handleCall(request, from, { values, prefix })
+  }
+
+  #guardedHandlers(space: KeySpace): ReadonlyMap<string, RequestHandler<Term[]>> {
+    return new Map(
+      Object.entries(this.#createHandlers(space)).map(([request, { arity, call }]) => [
+        request,
+        { arity, call: (...args) => this.#run(request, () => call(...(args as never[]))) },
+      ]),
+    )
+  }
+
   /** Builds the request handlers. Argument validation is left to the store. */
-  #createHandlers(values: Values, functions: Functions): Record<string, RequestHandler<never[]>> {
+  #createHandlers(space: KeySpace): Record<string, RequestHandler<never[]>> {
+    const { values } = space
     return {
-      get: { arity: [1], call: (key: Key) => this.#entry(key, (value) => tuple(OK, value)) },
+      get: { arity: [1], call: (key: Key) => this.#entry(space, key, (value) => tuple(OK, value)) },
       entry: {
         arity: [1],
-        call: (key: Key) => this.#entry(key, (value, version) => tuple(OK, value, version.toString())),
+        call: (key: Key) => this.#entry(space, key, (value, version) => tuple(OK, value, version.toString())),
       },
       has: {
         arity: [1],
@@ -146,7 +176,7 @@ export class StoreServer {
         arity: [0, 1],
         call: (prefix: Term = '') => {
           if (typeof prefix !== 'string') return BAD_REQUEST
-          return this.#isRemote ? this.#remoteKeys(prefix) : tuple(OK, [...values.keys({ prefix })])
+          return this.#isRemote ? this.#remoteKeys(space, prefix) : tuple(OK, [...values.keys({ prefix })])
         },
       },
       put: {
@@ -169,7 +199,7 @@ export class StoreServer {
         arity: [2],
         call: async (name: Atom | string, args: Term) => {
           if (!isList(args)) throw invalidOption('args: expected a list of arguments')
-          return tuple(OK, (await functions.run(isAtom(name) ? name.name : name, args)) as Term)
+          return tuple(OK, (await this.#functions.run(isAtom(name) ? name.name : name, args)) as Term)
         },
       },
     }
@@ -199,27 +229,27 @@ export class StoreServer {
     return this.#core.remote !== undefined
   }
 
-  async #remoteKeys(prefix: string): Promise<Term> {
+  async #remoteKeys(space: KeySpace, prefix: string): Promise<Term> {
     const keys: string[] = []
-    for await (const [key] of scanNamespace(this.#core, '', { prefix }, false)) keys.push(key)
+    for await (const [key] of scanNamespace(this.#core, space.prefix, { prefix }, false)) keys.push(key)
     return tuple(OK, keys)
   }
 
-  #entry(key: Key, reply: (value: Term, version: Version) => Term): Reply {
+  #entry(space: KeySpace, key: Key, reply: (value: Term, version: Version) => Term): Reply {
     if (this.#isRemote) {
-      const found = this.#core.read(keyText('', key))
+      const found = this.#core.read(keyText(space.prefix, key))
       return found.then((entry) => (entry ? reply(decode(entry.bytes, this.#replyTerms), entry.version) : ERROR))
     }
 
-    const entry = this.#values.entry(key)
-    if (entry !== undefined) return reply(this.#originalValue(key, entry.value), entry.version)
+    const entry = space.values.entry(key)
+    if (entry !== undefined) return reply(this.#originalValue(space, key, entry.value), entry.version)
     // With `keep: 'used'`, this node may have to fetch the value.
-    return this.#values.has(key) ? this.#values.get(key).then(() => this.#entry(key, reply)) : ERROR
+    return space.values.has(key) ? space.values.get(key).then(() => this.#entry(space, key, reply)) : ERROR
   }
 
   /** Returns a key's value as it was written. `value` is the converted form that local readers see. */
-  #originalValue(key: Key, value: Term): Term {
-    const entry = this.#core.options.terms.atoms === 'strings' ? this.#core.live(keyText('', key)) : undefined
+  #originalValue(space: KeySpace, key: Key, value: Term): Term {
+    const entry = this.#core.options.terms.atoms === 'strings' ? this.#core.live(keyText(space.prefix, key)) : undefined
     return entry === undefined || entry.missingBytes !== undefined ? value : decode(entry.bytes, this.#replyTerms)
   }
 
@@ -233,7 +263,7 @@ export class StoreServer {
   }
 
   /** @param what a key, `{prefix, Prefix}`, or undefined to watch all keys */
-  #watch(what: Term, from: From): Term {
+  #watch(space: KeySpace, what: Term, from: From): Term {
     const { signal } = this.#closing
     let events: StoreWatch
     try {
@@ -243,7 +273,7 @@ export class StoreServer {
       const isPrefix = isTuple(what) && what.length === 2 && what[0] === atom('prefix')
       const prefix = isPrefix ? (what[1] as string) : ''
       const isKey = what !== undefined && !isPrefix
-      events = isKey ? this.#values.watch(what as Key, { signal }) : this.#values.watch({ prefix, signal })
+      events = isKey ? space.values.watch(what as Key, { signal }) : space.values.watch({ prefix, signal })
     } catch (error) {
       return errorReply(error)
     }
@@ -254,7 +284,7 @@ export class StoreServer {
       const end = (): void => void events.return()
       void self.receive().then(end, end)
       try {
-        for await (const event of events) await this.#send(self, from.pid, await this.#eventTerm(event))
+        for await (const event of events) await this.#send(self, from.pid, await this.#eventTerm(space, event))
       } finally {
         events.close()
         this.#watches.delete(self.pid.key)
@@ -284,20 +314,20 @@ export class StoreServer {
     await this.#host.drained(to.node, { signal: self.signal, timeout: Number.POSITIVE_INFINITY })
   }
 
-  async #eventTerm(event: WatchEvent): Promise<Term> {
+  async #eventTerm(space: KeySpace, event: WatchEvent): Promise<Term> {
     if (event.type === 'synced') return atom('synced')
     const { key, version } = event
     if (event.type === 'delete') return tuple(atom('delete'), key, version.toString())
     if (!this.#isRemote || this.#core.options.terms.atoms !== 'strings') {
       try {
-        return tuple(atom('put'), key, this.#originalValue(key, event.value), version.toString())
+        return tuple(atom('put'), key, this.#originalValue(space, key, event.value), version.toString())
       } catch {
         // This node cannot restore one of the value's types, but it can pass the value on.
       }
     }
 
     // The event's value has strings in place of atoms, and only the server has the original.
-    const entry = await this.#core.read(keyText('', key))
+    const entry = await this.#core.read(keyText(space.prefix, key))
     if (entry === undefined) return tuple(atom('put'), key, event.value, version.toString())
     return tuple(
       atom('put'),

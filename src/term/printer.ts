@@ -2,6 +2,7 @@ import { inspect, types } from 'node:util'
 import { describe } from '../base/errors.ts'
 import { defaultLimits } from '../base/limits.ts'
 import { atomName, escapeText, quoteAtom } from './atom.ts'
+import { OpaqueValue } from './opaque-value.ts'
 import { isBytes, isMap, isPlainObject } from './type-guards.ts'
 
 /** Options of `print`. */
@@ -179,6 +180,9 @@ function* properties(value: object): Iterable<[Verbatim, unknown]> {
 
 /** The JavaScript built-ins that can be sent. Like pids, they have no syntax in Erlang. */
 function builtInShape(value: object): string | Shape | undefined {
+  if (value instanceof OpaqueValue) {
+    return { open: `#${quoteAtom(value.type)}<`, close: '>', parts: commaSeparated([value.value]) }
+  }
   if (types.isSet(value)) return { open: '#Set<[', close: ']>', parts: commaSeparated(value) }
   if (types.isDate(value)) return `#Date<${value.toJSON() ?? 'invalid'}>`
   if (types.isRegExp(value)) return `#RegExp<${String(value)}>`

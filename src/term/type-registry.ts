@@ -64,6 +64,8 @@ type NamedErrorType = ErrorType & { readonly name: string }
 /** The types that one node can send and construct. */
 export class TypeRegistry {
   readonly isEmpty: boolean
+  /** Whether an unregistered type stays opaque without an error, for tools that only print values. */
+  acceptsUnknown = false
   readonly #node: string
   readonly #logger: Logger
   readonly #codecs = new Map<string, TypeCodec>()
@@ -167,6 +169,7 @@ export class TypeRegistry {
     const Class = this.errorClass(name)
     try {
       if (codec !== undefined) return codec.decode(encoded)
+      if (Class === undefined && this.acceptsUnknown) return new OpaqueValue(name, encoded)
       if (Class === undefined) return new OpaqueValue(name, encoded, this.reportMissing(name))
       if (isPlainObject(encoded) && isPlainObject(encoded.fields)) return createError(Class, encoded)
       throw new TypeError('the sender did not register it as an error class')

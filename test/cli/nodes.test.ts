@@ -97,7 +97,7 @@ describeTools('a connection to a Tsunagi node', ['epmd'], () => {
 
   it('nodes: lists the connected nodes without the command itself', async () => {
     const { code, text } = await run('nodes', node.name, '--json')
-    expect(JSON.parse(text)).toEqual({ node: node.name, visible: [], hidden: [other.name] })
+    expect(JSON.parse(text)).toMatchObject({ node: node.name, visible: [], hidden: [other.name] })
     expect(code).toBe(0)
   })
 
@@ -163,7 +163,7 @@ describeOtp('a connection to an Erlang node', (release) => {
     await erl.eval(`net_adm:ping('${visible.name}')`)
     expect(await hidden.ping(erl.name)).toBe('pong')
     const { text } = await run('nodes', erl.name)
-    expect(text).toMatch(new RegExp(`^${visible.name} +visible\n${hidden.name} +hidden$`))
+    expect(text).toMatch(new RegExp(`^${visible.name} +visible +OTP \\d+\n${hidden.name} +hidden +Tsunagi .+$`))
   })
 
   it('names: lists the names in Erlang’s own EPMD', async () => {

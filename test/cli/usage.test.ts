@@ -30,6 +30,8 @@ describe('every command', () => {
       'pub',
       'sub',
       'store',
+      'actors',
+      'locks',
       'doctor',
       'status',
       'top',

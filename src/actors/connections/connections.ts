@@ -84,6 +84,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     return this.#activation.fence
   }
 
+  get size(): number {
+    return this.#connections.size
+  }
+
   get isEmpty(): boolean {
     return this.#outlets.size === 0
   }

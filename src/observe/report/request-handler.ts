@@ -1,8 +1,19 @@
+import { inspectActor } from '../../actors/node-actors.ts'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
 import type { ProcessInfo } from '../../process/process-info.ts'
 import type { Child } from '../../process/supervisor/children.ts'
 import { childKey } from '../../process/supervisor/options.ts'
-import type { ActionResult, ChildView, KeyView, Page, SearchHit, SupervisorView } from '../observatory.ts'
+import type { Store } from '../../store/store.ts'
+import type {
+  ActionResult,
+  ActorView,
+  ChildView,
+  KeyView,
+  LockView,
+  Page,
+  SearchHit,
+  SupervisorView,
+} from '../observatory.ts'
 import { type Shape, truncate } from '../shape.ts'
 import type { ProcessView, TopicView } from '../view.ts'
 import type { WallTime } from './meters.ts'
@@ -115,7 +126,29 @@ export async function getPage(node: ObservedNode, request: PageRequest, times: W
       return supervisorPage(node, limit)
     case 'search':
       return searchPage(node, request.filter ?? '', limit)
+    case 'locks':
+      return lockPage(node, request, limit)
+    case 'actors':
+      return actorPage(node, request)
   }
+}
+
+function lockPage(node: ObservedNode, { store, filter }: PageRequest, limit: number): Page<LockView> {
+  const all = findStore(node, store).roles.filter(({ name }) => name.startsWith(filter ?? ''))
+  const items = all.sort((a, b) => b.waiting - a.waiting).slice(0, limit)
+  return { items, total: all.length, more: all.length > limit }
+}
+
+async function actorPage(node: ObservedNode, request: PageRequest): Promise<Page<ActorView>> {
+  const actor = await inspectActor(node, request.class ?? '', request.id ?? '')
+  const items = actor === undefined ? [] : [actor]
+  return { items, total: items.length, more: false }
+}
+
+function findStore(node: ObservedNode, name: string | null): Store {
+  const store = node.stores().find((it) => it.name === name)
+  if (store !== undefined) return store
+  throw new OptionError('store', name, `the name of a store open on ${node.name}`)
 }
 
 function supervisorPage({ serviceHost }: ObservedNode, limit: number): Page<SupervisorView> {
@@ -211,8 +244,7 @@ async function keyPage(
   { store: name, after, filter }: PageRequest,
   limit: number,
 ): Promise<Page<KeyView>> {
-  const store = node.stores().find((it) => it.name === name)
-  if (store === undefined) throw new OptionError('store', name, `the name of a store open on ${node.name}`)
+  const store = findStore(node, name)
 
   // An unfiltered first page is only a preview, so a bounded scan is enough.
   const scan = filter === null && after === null ? MAX_SCANNED_KEYS : undefined

@@ -1,5 +1,5 @@
 import { choice, count, fields, flag, list, maybe, number, type Shaped, text } from '../shape.ts'
-import { processFields, REPORT_LIMITS, reason, topicFields } from './report.ts'
+import { processFields, REPORT_LIMITS, reason, roleFields, topicFields } from './report.ts'
 
 /** The maximum length of a request, in characters. */
 export const MAX_REQUEST_LENGTH = 4 * 1024
@@ -67,7 +67,21 @@ export const hitFields = {
   of: maybe(text(255)),
 }
 
-/** The item schema for each paginated list. Older releases reject requests for the last two lists. */
+/** One actor. Its state is never exposed. */
+export const actorFields = {
+  class: text(200),
+  id: text(1024),
+  /** The actor's host; null while the actor is stopped. */
+  node: maybe(text(255)),
+  /** When the alarm is due, in milliseconds since 1970. */
+  alarm: maybe(number()),
+  /** How often the current alarm has failed. */
+  alarmFailures: count,
+  /** Null if the actor is stopped or its host did not answer. `method` is null between turns. */
+  activity: maybe(fields({ mailbox: count, connections: count, method: maybe(text(255)), runningMs: count })),
+}
+
+/** The item schema for each paginated list. A node rejects requests for lists that are newer than its release. */
 export const LISTS = {
   processes: fields(processFields),
   names: text(255),
@@ -75,6 +89,8 @@ export const LISTS = {
   topics: fields(topicViewFields),
   supervisors: fields({ ...supervisorFields, children: list(REPORT_LIMITS.children, fields(childFields)) }),
   search: fields(hitFields),
+  locks: fields(roleFields),
+  actors: fields(actorFields),
 }
 export const LIST_NAMES = Object.keys(LISTS) as (keyof typeof LISTS)[]
 
@@ -83,6 +99,8 @@ export const pageRequest = fields({
   list: choice(...LIST_NAMES),
   store: maybe(text(255)),
   pubsub: maybe(text(255)),
+  class: maybe(text(200)),
+  id: maybe(text(1024)),
   sort: maybe(choice('mailbox', 'name', 'age')),
   filter: maybe(text(300)),
   after: maybe(text(4096)),
