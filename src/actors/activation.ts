@@ -9,24 +9,13 @@ import { toFencingToken } from '../engine/version.ts'
 import type { EncodedTerm } from '../term/encoder.ts'
 import type { Term } from '../term/index.ts'
 import { type ActorContext, type ActorNode, createActor } from './actor.ts'
+import { admit, dropCanceledCalls, isConnectionEvent, isStopRequest } from './admission.ts'
 import { CLEANUP, Connections } from './connections/connections.ts'
-import { CONNECTION_METHODS } from './connections/protocol.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
 import { Lifetime } from './lifetime.ts'
 import type { ActorProblems } from './problems.ts'
-import {
-  AGAIN,
-  DELETE_METHOD,
-  INTERRUPTED,
-  REJECTED,
-  REPEATED,
-  refusalWithError,
-  STOP_METHOD,
-  STUCK_TURN_MS,
-  splitAddress,
-  WAKE_METHOD,
-} from './protocol.ts'
+import { AGAIN, DELETE_METHOD, INTERRUPTED, REPEATED, STUCK_TURN_MS, splitAddress, WAKE_METHOD } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
 import { REPLY_TTL_MS } from './reply-cache.ts'
 import { ActorState } from './state.ts'
@@ -251,7 +240,7 @@ export class Activation implements ActorContext {
     if (this.#phase !== 'running') return
     this.#record.replies.expire(wallTime)
 
-    if (this.mailbox.length > 0) this.#dropCanceledCalls()
+    if (this.mailbox.length > 0) dropCanceledCalls(this)
     if (this.connections?.sweep(now) || !this.#isIdle) this.#usedAt = now
     else this.#hasIdledOut = now - this.#usedAt >= this.type.idleTimeout
     if (this.#hasIdledOut) return this.stop()
@@ -260,14 +249,6 @@ export class Activation implements ActorContext {
       this.#refreshedAt = now
       this.#record.save()
     }
-  }
-
-  /** Behind a method that hangs, calls that have timed out would use up their node's `limits.spawnedPerPeer`. */
-  #dropCanceledCalls(): void {
-    const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled
-    const canceled = this.mailbox.filter(isCanceled)
-    this.mailbox = this.mailbox.filter((turn) => !isCanceled(turn))
-    for (const turn of canceled) turn.refuse(AGAIN)
   }
 
   /** Stops an instance that must not run any more code. A queued request to stop or delete it still takes effect. */
@@ -327,26 +308,7 @@ export class Activation implements ActorContext {
 
   enqueue(turn: Turn): void {
     if (this.#phase === 'stopping' || this.isStopped) return turn.refuse(AGAIN)
-
-    const { actorMailbox } = this.#host.environment.limits
-    // Gateways limit their own events, and rejecting one would leave a hole in a connection's messages.
-    if (this.mailbox.length >= actorMailbox && !this.#isConnectionEvent(turn)) {
-      this.#host.problems.overloaded(this.address)
-      const message = `the actor ${this.address} has ${actorMailbox} calls waiting (limits.actorMailbox)`
-      if (turn instanceof CallTurn) return turn.refuse(refusalWithError(REJECTED, 'ERR_LIMIT', message))
-      return turn.abandoned(new TsunagiError('ERR_LIMIT', message))
-    }
-
-    if (
-      turn instanceof CallTurn &&
-      this.mailbox.length >= this.type.queue &&
-      !isStopRequest(turn) &&
-      this.#isOverloaded(turn)
-    ) {
-      this.#host.problems.overloaded(this.address)
-      const message = `the actor ${this.address} is overloaded: its queue of ${this.type.queue} calls is full`
-      return turn.refuse(refusalWithError(REJECTED, 'ERR_OVERLOADED', message))
-    }
+    if (!admit(this, turn, this.#host)) return
 
     if (this.running?.isStuck && turn instanceof CallTurn) {
       turn.call.explainDelay(this.running.describeDelay(this.#host.environment.clock.now()))
@@ -363,16 +325,6 @@ export class Activation implements ActorContext {
     if (this.#phase !== 'running' && this.mailbox.length === 0) return
     this.mailbox = [...turns, ...this.mailbox]
     this.#drain()
-  }
-
-  #isConnectionEvent(turn: Turn): boolean {
-    return this.type.takesConnections && CONNECTION_METHODS.has(turn.name)
-  }
-
-  #isOverloaded(turn: Turn): boolean {
-    if (this.#isConnectionEvent(turn)) return false
-    this.#dropCanceledCalls()
-    return this.mailbox.length + (this.running === undefined ? 0 : 1) > this.type.queue
   }
 
   #drain(): void {
@@ -392,11 +344,11 @@ export class Activation implements ActorContext {
     if (environment.hostLock(turn.startedAt) !== this.#record.owner) {
       turn.refuse(AGAIN)
       this.abort()
-    } else if (!(turn instanceof CallTurn) || this.#admit(turn)) this.#run(turn as CallTurn | LocalTurn)
+    } else if (!(turn instanceof CallTurn) || this.#mustRun(turn)) this.#run(turn as CallTurn | LocalTurn)
   }
 
   /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
-  #admit(turn: CallTurn): boolean {
+  #mustRun(turn: CallTurn): boolean {
     const verdict = turn.call.isAbandoned(turn.startedAt) ? 'out-of-order' : this.#record.replies.check(turn.header)
     if (verdict === 'run') return true
 
@@ -442,7 +394,7 @@ export class Activation implements ActorContext {
 
   #invoke(turn: CallTurn): unknown {
     if (turn.name === WAKE_METHOD) return this.fireAlarm()
-    if (this.#isConnectionEvent(turn)) return this.connections?.handle(turn.call)
+    if (isConnectionEvent(this, turn)) return this.connections?.handle(turn.call)
     if (turn.name === DELETE_METHOD) turn.deletesActor = true
     return isStopRequest(turn) ? undefined : turn.call.run(this.type.methods, this.#actor as HostedActor)
   }
@@ -550,7 +502,7 @@ export class Activation implements ActorContext {
   }
 
   #saveReply(turn: CallTurn, isChange: boolean): void {
-    // A caller cancels an attempt before it sends the call again, so the cancellation must not become the reply.
+    // A 0.4.0 caller cancels an attempt before it sends the call again, so the cancellation must not become the reply.
     if (turn.isError && turn.call.isCanceled) return turn.refuse(INTERRUPTED)
 
     const record = this.#record
@@ -584,13 +536,9 @@ export class Activation implements ActorContext {
     this.#stopWithoutHook((turn) => {
       if (!(turn instanceof CallTurn) || isStopRequest(turn)) turn.refuse(AGAIN)
       else if (typeof this.#record.replies.check(turn.header) === 'string') turn.call.failAs(description)
-      else this.#admit(turn)
+      else this.#mustRun(turn)
     })
   }
-}
-
-function isStopRequest(turn: Turn | undefined): boolean {
-  return turn?.name === STOP_METHOD || turn?.name === DELETE_METHOD
 }
 
 /** A result may be a part of the state, which later turns can change before the reply is sent. @throws EncodeError */

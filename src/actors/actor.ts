@@ -5,13 +5,14 @@ import { matchAcrossCopies, sharedAcrossCopies } from '../base/package-copies.ts
 import { pause } from '../base/wait.ts'
 import type { TypedCallOptions } from '../calls/outgoing.ts'
 import type { Remote } from '../calls/types.ts'
+import type { KeyRange } from '../engine/engine.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
+import type { TypeRegistry } from '../term/type-registry.ts'
 import type { ConnectedActorMember, ConnectionList } from './connections/connection.ts'
-import type { StorageBackend } from './storage-actor.ts'
 
 /** How often an actor without a host checks the condition of `waitForState`. */
 const DETACHED_POLL_MS = 5
@@ -40,6 +41,15 @@ export interface ActorNode extends LocalNode {
   store(options?: StoreOptions): Store
   stores(): Store[]
   withStoreDefaults(options?: StoreOptions): StoreOptions
+}
+
+/** Holds the encoded values of one actor. */
+export interface StorageBackend {
+  readonly types?: TypeRegistry | undefined
+  read(key: string): Promise<Buffer | undefined>
+  /** Without `bytes`, deletes the key. */
+  write(key: string, bytes: Buffer | undefined): void
+  list(range: KeyRange): Promise<[key: string, bytes: Buffer][]>
 }
 
 /** What a host provides to an actor. */

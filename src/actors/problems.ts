@@ -1,6 +1,5 @@
 import { errorMessage, errorMessageWithName } from '../base/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
-import type { Activation } from './activation.ts'
 import type { HostEnvironment } from './environment.ts'
 import { splitAddress } from './protocol.ts'
 import type { Turn } from './turn.ts'
@@ -13,6 +12,12 @@ const LOG_INTERVAL_MS = 1000
 const MIN_REPORTED_ALARM_FAILURES = 3
 /** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
 const FAILING_ALARM_TTL_MS = 120_000
+
+/** A host, as the parts of an activation see it. */
+export interface ReportingHost {
+  readonly environment: HostEnvironment
+  readonly problems: ActorProblems
+}
 
 /** Tells the operator about a host's actors, through the log and through conditions. */
 export class ActorProblems {
@@ -29,7 +34,7 @@ export class ActorProblems {
   }
 
   /** Reports a mistake in a class's code, once for each `kind`. */
-  warnOnce({ address }: Activation, kind: string, message: string): void {
+  warnOnce({ address }: { readonly address: string }, kind: string, message: string): void {
     this.#log('warn', address, kind, Number.POSITIVE_INFINITY, message)
   }
 

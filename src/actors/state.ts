@@ -4,24 +4,31 @@ import type { EncodedTerm } from '../term/encoder.ts'
 import { findTypeFailure } from '../term/opaque-value.ts'
 import { isPlainObject } from '../term/type-guards.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
-import type { Activation, ActivationHost } from './activation.ts'
-import type { HostedActor } from './hosted-class.ts'
+import type { HostedActor, HostedClass } from './hosted-class.ts'
+import type { ReportingHost } from './problems.ts'
 import { snapshotState } from './snapshot.ts'
 import { findSharedObject, ReplacedObjects } from './state-graph.ts'
 
 const NO_STATE = snapshotState(undefined)
 
+interface StateOwner {
+  readonly address: string
+  readonly id: string
+  readonly type: HostedClass
+  stop(): void
+}
+
 /** Loads, snapshots and rolls back the `state` of one instance, and reports changes that would not be stored. */
 export class ActorState {
   /** The state after the last successful turn. */
   #snapshot: EncodedTerm
-  readonly #host: ActivationHost
-  readonly #activation: Activation
+  readonly #host: ReportingHost
+  readonly #activation: StateOwner
   readonly #actor: HostedActor
   #replaced: ReplacedObjects | undefined
 
   /** @throws EncodeError, DecodeError; any error from the class's migration */
-  constructor(host: ActivationHost, activation: Activation, actor: HostedActor, stored: EncodedTerm | undefined) {
+  constructor(host: ReportingHost, activation: StateOwner, actor: HostedActor, stored: EncodedTerm | undefined) {
     this.#host = host
     this.#activation = activation
     this.#actor = actor
@@ -121,7 +128,7 @@ export class ActorState {
 
   /** The method has returned normally and may have told others of its change, so the operator must know too. */
   #fail(turnName: string, error: TsunagiError): never {
-    this.#host.logFailure(this.#activation.address, turnName, error)
+    this.#host.problems.failed(this.#activation.address, turnName, error)
     throw error
   }
 }

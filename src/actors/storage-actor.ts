@@ -2,9 +2,7 @@ import { OptionError } from '../base/errors.ts'
 import { boolean, integer, resolveOptions } from '../base/options.ts'
 import { encodeValue, restoreValue } from '../calls/wire.ts'
 import { LAST_CHARACTER } from '../engine/actor-keys.ts'
-import type { KeyRange } from '../engine/engine.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
-import { Actor, contextOf } from './actor.ts'
+import { Actor, contextOf, type StorageBackend } from './actor.ts'
 import { compareKeys, selectRange } from './key-order.ts'
 
 /** With its prefix, a key must fit into the 1,024 bytes by which servers order keys. */
@@ -73,15 +71,6 @@ export abstract class StorageActor extends Actor {
     this.#storage ??= new StorageSection(contextOf(this).storage ?? memoryBackend(), APPLICATION_SECTION)
     return this.#storage
   }
-}
-
-/** Holds the encoded values of one actor. */
-export interface StorageBackend {
-  readonly types?: TypeRegistry | undefined
-  read(key: string): Promise<Buffer | undefined>
-  /** Without `bytes`, deletes the key. */
-  write(key: string, bytes: Buffer | undefined): void
-  list(range: KeyRange): Promise<[key: string, bytes: Buffer][]>
 }
 
 /** The keys that start with one letter, so that Tsunagi can keep its own keys apart from the application's. */

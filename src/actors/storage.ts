@@ -2,28 +2,36 @@ import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
 import { LAST_CHARACTER, storagePrefix } from '../engine/actor-keys.ts'
 import type { KeyRange } from '../engine/engine.ts'
-import type { Activation } from './activation.ts'
+import type { StorageBackend } from './actor.ts'
 import type { HostEnvironment } from './environment.ts'
 import { isInRange, rangeAfter, selectRange } from './key-order.ts'
 import { type ActorRecord, valueBytes } from './record.ts'
-import { type ActorStorage, type StorageBackend, StorageSection } from './storage-actor.ts'
-import { stoppedError, type TurnEffect } from './turn.ts'
+import { type ActorStorage, StorageSection } from './storage-actor.ts'
+import { stoppedError, type Turn, type TurnEffect } from './turn.ts'
 import { WriteBuffer } from './write-buffer.ts'
 
 const FIRST_KEY: KeyRange = { start: '', end: LAST_CHARACTER, reverse: false, limit: 1 }
+
+interface StorageOwner {
+  readonly address: string
+  readonly isStopped: boolean
+  /** The running turn, if the calling code is a part of it. */
+  readonly turn: Turn | undefined
+  abort(): void
+}
 
 /**
  * The storage of a live actor. A turn's writes are buffered here, and pass to the record when the turn succeeds. They
  * are committed in the record's batch, so its compare-and-set fences them too. Reads overlay the buffers on the store.
  */
 export class HostedStorage implements StorageBackend, TurnEffect {
-  readonly #activation: Activation
+  readonly #activation: StorageOwner
   readonly #record: ActorRecord
   readonly #environment: HostEnvironment
   /** The writes of the running turn. */
   #writes: WriteBuffer | undefined
 
-  constructor(activation: Activation, record: ActorRecord, environment: HostEnvironment) {
+  constructor(activation: StorageOwner, record: ActorRecord, environment: HostEnvironment) {
     this.#activation = activation
     this.#record = record
     this.#environment = environment

@@ -1,7 +1,7 @@
+import { onTestFinished } from 'vitest'
 import type { ActorClasses, HostActorsOptions } from '../../src/actors/host-options.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { yieldToEventLoop } from '../../src/base/timers.ts'
-import { onTestFinished } from 'vitest'
 import { startCluster, type TestClusterOptions } from '../../src/testing/cluster.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 

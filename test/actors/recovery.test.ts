@@ -34,6 +34,14 @@ describe('a turn that does not end', () => {
     expect(await order.items()).toEqual([])
   })
 
+  it('can be stopped although its mailbox is full', async () => {
+    const { node, pass, passUntil } = await startObservedHost({ Order }, {}, { limits: { actorMailbox: 1 } })
+    const aborted = expect(node.actor<Order>('Order', 'a', { timeout: 60_000 }).pay()).rejects.toThrow('a stop request')
+    await pass(1000)
+
+    await passUntil(Promise.all([aborted, node.stopActor('Order', 'a')]))
+  })
+
   it('is aborted by turnTimeout, runs once, and cannot change the next instance', async () => {
     const release = deferred()
     const signals: AbortSignal[] = []

@@ -155,7 +155,7 @@ const MUTATIONS: readonly Mutation[] = [
   {
     without: 'commits for repeated calls that change nothing',
     violation: /threw, but changed/,
-    firstSeed: 2329,
+    firstSeed: 2345,
     apply: () => changeHeader(5, (flags) => flags & ~REPEATED),
   },
   {
@@ -169,7 +169,7 @@ const MUTATIONS: readonly Mutation[] = [
   {
     without: 'the lease check before each turn',
     violation: /stale/,
-    firstSeed: 250,
+    firstSeed: 1476,
     apply: () =>
       wrap(SimulatedNode.prototype, 'thaw', function (thaw) {
         this.expiredLease = undefined

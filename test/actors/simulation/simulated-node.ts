@@ -110,7 +110,7 @@ export class SimulatedNode implements CallingNode {
       clock,
       wallClock: environment.wallClock,
       isResponsible,
-      wake: (address) => this.host.wake(address, callWake),
+      wake: (address, isTakeover) => (isTakeover ? callWake(address) : this.host.wake(address, callWake)),
     })
   }
 
