@@ -82,13 +82,39 @@ function forBundlers() {
   }
 }
 
+/**
+ * Chunks export their bindings through getters, in case they change. That adds a call to each use from another chunk, so
+ * that the speed of hot paths would depend on how the code happens to be split. This exports constants as plain values.
+ *
+ * @returns {import('vite').Plugin}
+ */
+function constantExports() {
+  const getter =
+    /^Object\.defineProperty\(exports, ["']([\w$]+)["'], \{\s*enumerable: true,\s*get: function ?\(\) \{\s*return ([\w$]+);\s*\}\s*\}\);/gm
+  const mutable = new Set()
+  return {
+    name: 'constant exports',
+    transform(code) {
+      for (const [, name] of code.matchAll(/^export let (\w+)/gm)) mutable.add(name)
+    },
+    renderChunk(code) {
+      const declarations = code.matchAll(/^(?:var|const|(?:async )?function) ([\w$]+)(?: =|\()/gm)
+      const initialized = new Set(Array.from(declarations, ([, name]) => name))
+      // The bundler resolves a conflict between names with a suffix such as `$1`.
+      const isConstant = (name) => initialized.has(name) && !mutable.has(name.replace(/\$\d+$/, ''))
+      const toValue = (original, name, local) => (isConstant(local) ? `exports.${name} = ${local};` : original)
+      return { code: code.replaceAll(getter, toValue), map: null }
+    },
+  }
+}
+
 async function bundle(names, output, plugins = []) {
   const result = await build({
     root: top,
     configFile: false,
     logLevel: 'warn',
     publicDir: false,
-    plugins: [...plugins, forBundlers()],
+    plugins: [...plugins, forBundlers(), constantExports()],
     build: {
       ssr: true,
       target: 'es2023',

@@ -7,7 +7,8 @@ interface Entry<Value> {
 }
 
 /** A random odd multiplier. Peers don't know it, so they can't choose ids whose hashes collide. */
-const HASH_MULTIPLIER = randomInt(2 ** 31) * 2 + 1
+const HASH_MULTIPLIER = randomInt(2 ** 32) | 1
+const GOLDEN_RATIO = 0x9e3779b1 | 0
 
 /**
  * A hash map from call ids to calls. Every call is added and soon removed, which makes a `Map` rehash constantly and
@@ -70,6 +71,8 @@ export class IdMap<Value> {
 
   /** Uses the highest bits of the product, because they depend on all bits of the id. */
   #bucketIndex(id: number): number {
-    return Math.imul(id, HASH_MULTIPLIER) >>> (Math.clz32(this.#buckets.length) + 1)
+    // Without the second round, an unlucky multiplier puts consecutive ids into a few long lists.
+    const hash = Math.imul(id, HASH_MULTIPLIER)
+    return Math.imul(hash ^ (hash >>> 15), GOLDEN_RATIO) >>> (Math.clz32(this.#buckets.length) + 1)
   }
 }

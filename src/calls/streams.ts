@@ -41,11 +41,12 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
     await iterator?.return?.()
     return await stream[Symbol.asyncDispose]?.()
   }
-  let closing: Promise<unknown> | undefined
+  let isClosed = false
   return {
     next: () => (reader?.read() ?? iterator?.next()) as Promise<IteratorResult<unknown>>,
     close() {
-      closing ??= close().catch(() => {})
+      if (!isClosed) close().catch(() => {})
+      isClosed = true
     },
   }
 }

@@ -304,9 +304,9 @@ export class Encoder {
 
   #object(value: object, depth: number): void {
     const out = this.out
+    if (value instanceof ExactValue) return this.#exact(value, depth)
     if (isBytes(value)) return this.#bytes(value)
     if (value instanceof Pid) return this.pid(value)
-    if (value instanceof ExactValue) return this.#exact(value, depth)
     if (value instanceof EncodedTerm) return this.#encoded(value)
     if (value instanceof Reference) return this.reference(value)
 
