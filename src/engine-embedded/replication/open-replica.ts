@@ -48,8 +48,6 @@ export class OpenReplica extends OpenFollower {
   #leavingRank: number | undefined
   /** This closing replica cannot reach the leader: see `#detectStranding`. */
   #isStranded = false
-  /** A leader that had a successor has closed with all of this sealed replica's writes. */
-  #isRelieved = false
   /** The announced rank of a stale replica. It changes only with a hello, so that all nodes compare the same ranks. */
   #staleRank: number | undefined
   /** This stale replica announces that it has no data, which is the only way to rank lower in a `loader` list. */
@@ -89,9 +87,6 @@ export class OpenReplica extends OpenFollower {
     this.#contacts.set(peer, now)
     const wasSilent = this.#unresponsive.delete(peer)
     this.leading?.followers.get(peer)?.contacted(now)
-    if (this.isSealed && message.kind === 'bye' && peer === this.selectedLeader && this.isMerged) {
-      this.#isRelieved ||= this.peers.get(peer)?.openedAt === LEAVING_RANKS.leaderWithSuccessor
-    }
     super.receive(peer, message, now)
     if (wasSilent) this.#chooseLeader()
   }
@@ -305,8 +300,7 @@ export class OpenReplica extends OpenFollower {
 
   #preferredLeader(): string | undefined {
     const { self, loader } = this.options
-    const mustLead = this.#isStranded && !this.#isRelieved
-    const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !mustLead)
+    const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !this.#isStranded)
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
     const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
     const first = pickLeader(possible, loader)?.name
@@ -380,7 +374,6 @@ export class OpenReplica extends OpenFollower {
     if (this.leading !== undefined) return this.leading.handOver(staying)
     // If the leader is leaving too, this node may have the only other copy.
     if (this.isMerged) return staying.length === 0 || staying.includes(this.selectedLeader as string)
-    if (this.#isStranded && this.#isRelieved) return true
     // Without a node that may lead, nothing can be copied.
     return this.peers.size === 0 || this.refusal() !== undefined
   }

@@ -16,11 +16,12 @@ export class PeerCopies {
   readonly #copies = new Map<string, { readonly version: Version; readonly hasSuccessors: boolean }>()
 
   /**
-   * @param version undefined if nothing new is known
+   * @param version undefined if the peer is out of sync, in which case what was known about it still applies
    * @param hasSuccessors whether nodes that this replica has never met may outlive the peer
    */
   record(peer: string, version: Version | undefined, hasSuccessors: boolean): void {
-    const copy = { version: version ?? this.#copies.get(peer)?.version ?? NOTHING, hasSuccessors }
+    const known = version === undefined ? this.#copies.get(peer) : undefined
+    const copy = { version: version ?? known?.version ?? NOTHING, hasSuccessors: known?.hasSuccessors || hasSuccessors }
     setLatest(this.#copies, peer, copy, MAX_PEERS)
   }
 

@@ -52,6 +52,13 @@ describe('random lifecycles', () => {
   })
 
   it.each([
+    ['the loader steps down and leaves during a merge', 4179],
+    ["the loader's successor starts leaving too", 4657],
+  ])('lose no write silently when %s', (_name, pinned) => {
+    expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
+  })
+
+  it.each([
     ['nodes close without waiting for their merge', { seals: false }],
     ['nodes do not log what they lose', { logs: false }],
   ])('fail if %s', (_name, rules) => {
