@@ -25,7 +25,8 @@ interface DemoOptions extends OutputOptions {
 /** Implements `tsunagi demo`. */
 export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): Promise<void> {
   const interrupt = onInterrupt()
-  const { signal } = interrupt
+  const ending = new AbortController()
+  const signal = AbortSignal.any([interrupt.signal, ending.signal])
   const output = options.json === true ? jsonOutput() : textOutput()
 
   // With its own EPMD port, the demo does not interfere with other nodes on this machine.
@@ -56,6 +57,8 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
     if (!signal.aborted) throw error
     if (!isFinished) process.exitCode = EXIT_INTERRUPTED
   } finally {
+    // After a failure, the nodes that are killed below must not be restarted.
+    ending.abort()
     // Keep handling Ctrl-C until all child processes have exited.
     await runner.close()
     interrupt.release()

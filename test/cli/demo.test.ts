@@ -31,12 +31,14 @@ describe('tsunagi demo', () => {
     expect(code, text).toBe(0)
     const lines = output.map((line) => JSON.parse(line))
     const steps = lines.filter((line) => 'title' in line).map(({ step }) => step)
-    expect(steps).toEqual(['start', 'publish', 'call', 'store', 'function', 'kill', 'heal', 'beam'])
+    expect(steps).toEqual(['start', 'call', 'actor', 'publish', 'store', 'kill', 'failover', 'heal', 'beam'])
     const said = (step: string) => lines.filter((line) => line.step === step && 'text' in line).map(({ text }) => text)
     expect(said('publish')[0]).toMatch(/^haru \d+\.\d °C, natsu \d+\.\d °C, aki \d+\.\d °C$/)
     expect(said('store').filter((line: string) => line.endsWith(', computed here'))).toHaveLength(1)
-    expect(said('function')).toEqual(["call('fahrenheit', [20]) -> 68, defined here", "call('fahrenheit', [25]) -> 77"])
-    const beam = hasTool('erl') ? /^(Elixir|Erlang) without any libraries: .*\{:?add, 10\}\) -> 19$/ : /^skipped/
+    expect(said('call')[0]).toBe("quote('tea', 2) -> '2 tea for 9 at haru@127.0.0.1'")
+    expect(said('actor')[1]).toBe("add('rice') -> 'tea, rice at haru@127.0.0.1'")
+    expect(said('failover')[0]).toMatch(/-> 'tea, rice, miso at (natsu|aki)@/)
+    const beam = hasTool('erl') ? /^(Elixir|Erlang) without any libraries: .*\{:?add, 10\}\) -> 10$/ : /^skipped/
     expect(said('beam')[0]).toMatch(beam)
     expect(pidsIn(text)).toHaveLength(4)
     expect(pidsIn(text).filter(isAlive)).toEqual([])

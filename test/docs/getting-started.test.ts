@@ -44,6 +44,14 @@ class Project implements Disposable {
 /** The expected output, from one block on the page. */
 const shown = (text: string) => expect(read(steps)).toContain(`\`\`\`text\n${text}\n\`\`\``)
 
+/** Presses Ctrl-C in one terminal after another. */
+async function interrupt(...programs: OsProcess[]): Promise<void> {
+  for (const program of programs) {
+    program.kill('SIGINT')
+    expect((await program.exited).code).toBe(0)
+  }
+}
+
 describe(steps, () => {
   it('spreads calls over two shops, and fails over when one stops', async () => {
     using project = new Project(steps, await freePort())
@@ -56,42 +64,43 @@ describe(steps, () => {
     await north.waitForOutput(/^north@127\.0\.0\.1 is open$/)
     await using names = project.run('npx tsunagi names')
     await names.waitForOutput(/^north {2}\d+$/)
-    await using quote = project.run(`npx tsunagi rpc north@127.0.0.1 pricing:quote '[<<"tea">>]'`)
+    await using quote = project.run(`npx tsunagi rpc north@127.0.0.1 pricing:quote '["tea"]' --values json`)
     shown(`north  34799\n${await quote.waitForOutput(/tea/)}`)
 
     await using customer = project.run('node customer.mjs')
     const next = (line: string) => customer.waitForOutput(new RegExp(`^${line}$`), { from: customer.output.length })
     await next(fromNorth)
-    await using _south = project.run('node shop.mjs south')
+    await using south = project.run('node shop.mjs south')
     await next(fromSouth)
     await next(fromNorth)
 
-    north.kill('SIGINT')
-    await north.exited
+    await interrupt(north)
     await next(fromSouth)
     await next(fromSouth)
-    const printed = customer.output.filter((line) => !line.startsWith('tsunagi: '))
-    expect(new Set(printed)).toEqual(new Set([fromNorth, fromSouth]))
+    await interrupt(customer, south)
+    expect(new Set(customer.output)).toEqual(new Set([fromNorth, fromSouth]))
+    expect(south.output).toEqual(['south@127.0.0.1 is open'])
   })
 
-  it('brings a sale to the board', async () => {
+  it('keeps counting when the host of the cart is killed, and shows the cart on the dashboard', async () => {
     using project = new Project(steps, await freePort())
-    await using board = project.run('node board.mjs')
-    await using till = project.run('node till.mjs')
-    const sold = "sold { item: 'tea', price: 4.5 }"
-    shown(sold)
-    expect([(await board.exited).code, (await till.exited).code]).toEqual([0, 0])
-    expect(board.output).toContain(sold)
-  })
+    await using east = project.run('node carts.mjs east')
+    await east.waitForOutput(/hosts carts/)
+    await using west = project.run('node carts.mjs west')
+    await west.waitForOutput(/hosts carts/)
+    await using shopper = project.run('node shopper.mjs')
+    const url = await shopper.waitForOutput(/^http:/)
 
-  it('computes a value once for both', async () => {
-    using project = new Project(steps, await freePort())
-    await using one = project.run('node cache.mjs one')
-    await using two = project.run('node cache.mjs two')
-    await Promise.all([one.waitForOutput(/^one: /), two.waitForOutput(/^two: /)])
-    const lines = [...one.output, ...two.output].filter((line) => !line.startsWith('tsunagi: '))
-    expect(lines.filter((line) => /^(one|two) computes$/.test(line))).toHaveLength(1)
-    expect(lines.filter((line) => !line.endsWith('computes')).sort()).toEqual(['one: 42', 'two: 42'])
+    const isOnEast = (await shopper.waitForOutput(/^item 2 /)).includes('east')
+    const [host, survivor] = isOnEast ? [east, west] : [west, east]
+    host.kill('SIGKILL')
+    await shopper.waitForOutput(isOnEast ? /^item \d+ at west/ : /^item \d+ at east/)
+    const counts = shopper.output.flatMap((line) => /^item (\d+)/.exec(line)?.[1] ?? []).map(Number)
+    expect(counts).toEqual(counts.map((_, i) => i + 1))
+    await expect.poll(async () => (await fetch(`${url}api/actors`)).text(), { timeout: 20_000 }).toContain('"Cart"')
+
+    await interrupt(shopper, survivor)
+    expect(survivor.output.slice(1).filter((line) => !line.includes(isOnEast ? 'east@' : 'west@'))).toEqual([])
   })
 })
 

@@ -38,15 +38,14 @@ export class ClusterDemo {
     const { dashboard } = await natsu.started()
     if (dashboard !== undefined) await this.#showDashboard(dashboard)
 
+    await this.#shop(haru, natsu, aki)
+
     await runner.step('publish', 'Each node publishes a temperature, and receives the readings from all nodes', [
       "node.pubsub('Demo.PubSub').broadcast('temperatures', tuple(atom('temperature'), 21.5))",
     ])
     await Promise.all(members.map((it) => it.exchangeTemperatures(SEASONS)))
     for (const member of members) runner.output.node(member.name, temperatures(member))
 
-    await runner.step('call', 'The others call a GenServer on natsu, which adds numbers')
-    await this.#add(haru, 2, '2')
-    await this.#add(aki, 3, '5')
     await this.#share(haru, natsu, aki)
 
     const restarted = await this.#recover(haru, natsu, aki)
@@ -58,9 +57,28 @@ export class ClusterDemo {
     return this.#runner.start(name, FIRST_PEER[name] as string, name === NATSU ? this.#dashboardPort : undefined)
   }
 
-  /** Rejoins a restarted node to the store and the pub/sub. */
+  /** Rejoins a restarted node to the shop, the store and the pub/sub. */
   async join(member: MemberProcess): Promise<void> {
+    await member.ask({ do: 'open-shop' })
     await Promise.all([member.ask({ do: 'open-store', nodes: SEASONS }), member.exchangeTemperatures(SEASONS)])
+  }
+
+  async #shop(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
+    await this.#runner.step('call', 'A typed call goes to a node that exposes the module', [
+      "node.proxy<Pricing>('pricing').quote('tea', 2)",
+    ])
+    // For now, haru is the only host. That puts the actor on the node that will be killed.
+    await haru.ask({ do: 'open-shop' })
+    for (const member of [natsu, aki]) {
+      this.#runner.output.node(member.name, `quote('tea', 2) -> ${unquote((await member.ask({ do: 'quote' })).value)}`)
+    }
+
+    await this.#runner.step('actor', 'An actor is one object per id, which any node can call', [
+      "node.actor<Cart>('Cart', 'ada').add('tea')",
+    ])
+    await this.#addToCart(natsu, ['tea'])
+    await this.#addToCart(aki, ['tea', 'rice'])
+    await Promise.all([natsu, aki].map((it) => it.ask({ do: 'open-shop' })))
   }
 
   async #share(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
@@ -72,17 +90,6 @@ export class ClusterDemo {
     for (const member of [haru, natsu, aki]) {
       const { isNew, value } = await member.ask({ do: 'get', key: 'forecast', term: '<<"sunny">>' })
       output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
-    }
-
-    await this.#runner.step('function', 'They also share functions: each node gets the source and runs it locally', [
-      "store.call('fahrenheit', [20], () => (celsius) => (celsius * 9) / 5 + 32)",
-    ])
-    for (const [member, celsius] of [
-      [aki, 20],
-      [haru, 25],
-    ] as const) {
-      const { isNew, value } = await member.ask({ do: 'apply', fn: 'fahrenheit', term: `[${celsius}]` })
-      output.node(member.name, `call('fahrenheit', [${celsius}]) -> ${value}${isNew ? ', defined here' : ''}`)
     }
   }
 
@@ -100,6 +107,9 @@ export class ClusterDemo {
     )
     output.node(natsu.name, `still connected to ${[...natsu.connected].join(', ')}`)
 
+    await this.#runner.step('failover', 'The actor continues on another host, with its state')
+    await this.#addToCart(aki, ['tea', 'rice', 'miso'])
+
     await this.#runner.step('heal', 'haru is restarted', [
       'The others have been trying to reconnect since it was killed.',
     ])
@@ -110,13 +120,12 @@ export class ClusterDemo {
 
     const { value } = await restarted.ask({ do: 'wait-for-value', key: 'forecast' })
     output.node(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
-    await this.#add(restarted, 4, '9')
     return restarted
   }
 
   async #connectBeam(natsu: MemberProcess): Promise<void> {
     const { options, output } = this.#runner
-    await this.#runner.step('beam', 'An Elixir or Erlang node joins')
+    await this.#runner.step('beam', 'An Elixir or Erlang node joins, and calls a GenServer on natsu')
     const fuyu = await BeamNode.start({ ...options, name: FUYU, counter: NATSU }, (node) => this.#runner.add(node))
     if (fuyu === undefined) return output.node(FUYU, 'skipped: neither `elixir` nor `erl` is installed')
     output.node(FUYU, `${fuyu.language} without any libraries: ${fuyu.call} -> ${await fuyu.printed('called')}`)
@@ -124,11 +133,12 @@ export class ClusterDemo {
     output.node(NATSU, `connected to ${FUYU}`)
   }
 
-  async #add(caller: MemberProcess, amount: number, expected: string): Promise<void> {
-    const request = { do: 'call', node: NATSU, name: 'counter', term: `{add, ${amount}}` } as const
-    const { value } = await caller.ask(request)
-    if (value !== expected) throw new Error(`expected ${expected} from the counter on natsu, got ${value}`)
-    this.#runner.output.node(caller.name, `call({ name: 'counter', node: '${NATSU}' }, ${request.term}) -> ${value}`)
+  /** Adds the last of `items`, and checks that the cart then has all of them. */
+  async #addToCart(caller: MemberProcess, items: readonly string[]): Promise<void> {
+    const item = items.at(-1) as string
+    const cart = unquote((await caller.ask({ do: 'add-to-cart', item })).value)
+    if (!cart.startsWith(`'${items.join(', ')} at `)) throw new Error(`expected ${items} in the cart, got ${cart}`)
+    this.#runner.output.node(caller.name, `add('${item}') -> ${cart}`)
   }
 }
 
@@ -234,7 +244,7 @@ export class StoreDemo {
   }
 
   async #sum(member: MemberProcess, args: string, value: string, isNew: boolean): Promise<void> {
-    const result = await member.ask({ do: 'apply', fn: 'sum', term: args })
+    const result = await member.ask({ do: 'sum', term: args })
     this.#check(member, `call('sum', ${args})`, result, { value, isNew })
   }
 

@@ -4,7 +4,10 @@ import { DemoProcess } from './demo-process.ts'
 
 /** A request to a demo node. Terms are strings in Erlang syntax. */
 export type MemberRequest =
-  | { readonly do: 'call'; readonly node: string; readonly name: string; readonly term: string }
+  /** Expose `pricing`, and host carts. */
+  | { readonly do: 'open-shop' }
+  | { readonly do: 'quote' }
+  | { readonly do: 'add-to-cart'; readonly item: string }
   /** Start publishing temperatures, and report those received from all nodes. */
   | { readonly do: 'exchange-temperatures' }
   | { readonly do: 'open-store'; readonly loader?: string; readonly nodes: readonly string[] }
@@ -13,7 +16,7 @@ export type MemberRequest =
   | { readonly do: 'wait-for-value'; readonly key: string }
   | { readonly do: 'put'; readonly key: string; readonly term: string }
   /** Call a function of the store, and define it if it does not exist. */
-  | { readonly do: 'apply'; readonly fn: 'sum' | 'fahrenheit'; readonly term: string }
+  | { readonly do: 'sum'; readonly term: string }
 
 /** A message from a node of the demo. */
 export type MemberReport =

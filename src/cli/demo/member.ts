@@ -1,6 +1,7 @@
-import { systemClock } from '../../base/clock.ts'
+import { every, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { Actor } from '../../index.ts'
 import { mesh } from '../../store/index.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../term/index.ts'
 import { startNode, type TsunagiNode } from '../../tsunagi.ts'
@@ -87,9 +88,29 @@ function exchangeTemperatures(node: TsunagiNode): void {
 /** Longer than the demo's `STEP_TIMEOUT_MS`, so that the demo reports the timeout first. */
 const wait = { timeout: 60_000 }
 
-const FUNCTIONS = {
-  sum: (a: number, b: number): number => a + b,
-  fahrenheit: (celsius: number): number => (celsius * 9) / 5 + 32,
+interface Pricing {
+  quote(item: string, count: number): string
+}
+
+class Cart extends Actor {
+  override state = { items: [] as string[] }
+
+  add(item: string): string {
+    this.state.items.push(item)
+    return `${this.state.items.join(', ')} at ${this.node.name}`
+  }
+}
+
+/** Interval between the calls that give the dashboard something to show. */
+const QUOTE_INTERVAL_MS = 250
+
+async function openShop(node: TsunagiNode): Promise<void> {
+  const pricing: Pricing = { quote: (item, count) => `${count} ${item} for ${count * 4.5} at ${node.name}` }
+  node.expose({ pricing })
+  await node.hostActors({ Cart }, { idleTimeout: Number.POSITIVE_INFINITY })
+
+  const remote = node.proxy<Pricing>('pricing', { idempotent: true })
+  every(QUOTE_INTERVAL_MS, systemClock, () => void remote.quote('tea', 1).catch(() => {}))
 }
 
 async function run(node: TsunagiNode, request: MemberRequest): Promise<StoreResult> {
@@ -105,22 +126,28 @@ async function run(node: TsunagiNode, request: MemberRequest): Promise<StoreResu
 /** @param create marks a value or function as created by this request */
 async function handleRequest(node: TsunagiNode, request: MemberRequest, create: <T>(value: T) => T): Promise<Term> {
   switch (request.do) {
-    case 'call':
-      return await node.call({ name: request.name, node: request.node }, parse(request.term))
+    case 'open-shop':
+      await openShop(node)
+      return atom('ok')
+    case 'quote':
+      return await node.proxy<Pricing>('pricing', wait).quote('tea', 2)
+    case 'add-to-cart':
+      return await node.actor<Cart>('Cart', 'ada', wait).add(request.item)
     case 'exchange-temperatures':
       exchangeTemperatures(node)
       return atom('ok')
     case 'open-store': {
       const { loader, nodes } = request
       const store = node.store({ ...withoutUndefined({ loader }), functions: { from: nodes } })
-      await store.ready({ nodes: node.nodes().length, ...wait })
+      // The BEAM node may be connected too, but it has no store.
+      await store.ready({ nodes: node.nodes().filter((peer) => nodes.includes(peer)).length, ...wait })
       return atom('ok')
     }
     case 'get':
       return await node.store().get(request.key, () => create(parse(request.term)), wait)
-    case 'apply': {
+    case 'sum': {
       const args = parse(request.term) as unknown as never
-      return await node.store().call(request.fn, args, () => create(FUNCTIONS[request.fn]), wait)
+      return await node.store().call('sum', args, () => create((a: number, b: number) => a + b), wait)
     }
     case 'put':
       // Shorter than `STEP_TIMEOUT_MS`, because one step of the demo expects this write to fail.
