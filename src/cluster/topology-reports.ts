@@ -1,13 +1,17 @@
 import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
+import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { EventHub } from '../base/events.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import type { AsyncQueue } from '../base/queue.ts'
+import { isEpmdDown } from '../node/epmd-directory.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
 /** Maximum number of distinct rejected values that are logged. */
 const MAX_REPORTED = 1000
+/** In a deploy, a host has no EPMD from the exit of the node that served it until another node takes over. */
+const EPMD_GRACE_MS = 30_000
 
 /** Returns a logger scoped to one topology. */
 export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logger' | 'topology'>): Logger {
@@ -22,10 +26,15 @@ export class TopologyReports {
   readonly #logger: Logger
   /** The last failure message. Repeats of the same message are logged at debug level instead of as warnings. */
   #failing: string | undefined
+  /** Logs the last failure as a warning, unless discovery recovers first. */
+  #graceTimer: Timer | undefined
+  #hasAnswered = false
+  readonly #clock: Clock
   readonly #rejected = new Set<string>()
 
   /** @param self this node's name */
-  constructor(topology: string, self: string, emitter: EventEmitter<TopologyEvents>, logger: Logger) {
+  constructor(topology: string, self: string, emitter: EventEmitter<TopologyEvents>, logger: Logger, clock: Clock) {
+    this.#clock = clock
     this.#topology = topology
     this.#self = self
     this.#hub = new EventHub(emitter)
@@ -57,10 +66,12 @@ export class TopologyReports {
    * Call this after a successful lookup. `errors` and `rejected` list the parts of the answer that could not be used.
    */
   answered(errors: readonly unknown[], rejected: readonly RejectedName[]): void {
+    this.#hasAnswered = true
     if (errors.length > 0)
-      this.#warnOnce(`part of the answer is missing: ${errors.map(errorMessage).join('; ')}`, errors)
+      this.#warnOnce(`part of the answer is missing: ${errors.map(errorMessage).join('; ')}`, errors, errors)
     else if (this.#failing !== undefined) {
       this.#failing = undefined
+      this.#graceTimer?.cancel()
       this.#logger.info({}, 'discovery has recovered')
     }
 
@@ -72,7 +83,7 @@ export class TopologyReports {
   }
 
   failed(error: DiscoveryError): void {
-    this.#warnOnce(errorMessage(error.cause), error)
+    this.#warnOnce(errorMessage(error.cause), error, [error.cause])
     this.#hub.emit({ type: 'discovery-failed', error }, error)
   }
 
@@ -92,14 +103,20 @@ export class TopologyReports {
 
   /** Emits the last event. `events()` iterators finish after yielding it. */
   stopped(): void {
+    this.#graceTimer?.cancel()
     this.#hub.emit({ type: 'stopped' })
     this.#hub.close()
   }
 
-  #warnOnce(text: string, err: unknown): void {
-    const level = this.#failing === text ? 'debug' : 'warn'
+  #warnOnce(text: string, err: unknown, causes: readonly unknown[]): void {
+    if (this.#failing === text) return this.#logger.debug({ err }, text)
     this.#failing = text
-    this.#logger[level]({ err }, text)
+    this.#graceTimer?.cancel()
+
+    const warn = (): void => this.#logger.warn({ err }, text)
+    if (!this.#hasAnswered || !causes.every(isEpmdDown)) return warn()
+    this.#logger.info({ err }, text)
+    this.#graceTimer = this.#clock.after(EPMD_GRACE_MS, warn)
   }
 }
 

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util'
 import { getOrAdd } from '../base/maps.ts'
-import { duration, listOf, resolveOptions, string } from '../base/options.ts'
+import { duration, findSimilar, listOf, resolveOptions, string, warnOnce } from '../base/options.ts'
 import type { NodeSelector } from '../calls/selector.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import { RpcError } from '../kernel/rpc/outcome.ts'
@@ -69,6 +69,12 @@ export function createClient<Client extends object = UntypedClient>(
   const { signal, specs = {} } = options
   const selector = { nodes: target }
   const moduleAtom = moduleAtomText(string(module, 'module'))
+
+  // Functions without a spec are callable too, so only near misses are reported.
+  for (const name of idempotent) {
+    const similar = Object.hasOwn(specs, name) ? undefined : findSimilar(name, Object.keys(specs))
+    if (similar) warnOnce(`idempotent: the client of ${module} has no method ${name} (did you mean ${similar}?)`)
+  }
 
   const rpc = (of: string, name: string, args: readonly Term[], isIdempotent: boolean): Promise<Term> => {
     const callOptions = { timeout, ...(signal && { signal }), terms: TERMS, idempotent: isIdempotent }

@@ -1,7 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
 import type { ErrorCode } from '../base/errors.ts'
-import { Callbacks, emit } from '../base/events.ts'
+import { Callbacks, emit, warnAboutUnknownEvents } from '../base/events.ts'
 import type { Logger } from '../base/logger.ts'
 import { setLatest } from '../base/maps.ts'
 import { oneOf, rejectUnknownOptions } from '../base/options.ts'
@@ -91,6 +91,15 @@ export class NodeReports {
   constructor(self: string, node: EventEmitter<LocalNodeEvents>, logger: Logger) {
     this.#self = self
     this.#node = node
+    warnAboutUnknownEvents<LocalNodeEvents>(node, 'a node', {
+      nodeup: 1,
+      nodedown: 1,
+      'connect-failed': 1,
+      'send-failed': 1,
+      'certificate-expiring': 1,
+      'accept-failed': 1,
+      close: 1,
+    })
     this.#logger = logger
   }
 
@@ -116,7 +125,7 @@ export class NodeReports {
 
     const isClosed = reason === 'connection_closed'
     if (isClosed && leaving === undefined && autoNamed !== undefined) {
-      this.#logger.warn(log, `${peer.name} is gone: it was killed or crashed`)
+      this.#logger.warn(log, `${peer.name} is gone: it crashed, or exited without node.leave()`)
       this.#remember(connector, [GONE])
     } else {
       // A node that closes before it has read everything resets the connection.

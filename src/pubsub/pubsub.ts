@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { warnAboutUnknownEvents } from '../base/events.ts'
 import { boolean, instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
@@ -81,6 +82,16 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   /** Use `node.pubsub`. @throws OptionError, TsunagiError `ERR_NAME_TAKEN` */
   constructor(name: string, options: ResolvedPubSubOptions, host: LocalNode, onClose: () => void) {
     super()
+    warnAboutUnknownEvents<PubSubEvents>(this, 'a pub/sub', {
+      dropped: 1,
+      'subscriber-error': 1,
+      'engine-up': 1,
+      'engine-down': 1,
+      nodeup: 1,
+      nodedown: 1,
+      leaving: 1,
+      closed: 1,
+    })
     this.name = name
     this.#host = host
     this.#options = options

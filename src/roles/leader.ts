@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import { emit } from '../base/events.ts'
+import { emit, warnAboutUnknownEvents } from '../base/events.ts'
 import type { StoreCore } from '../key-value/store-core.ts'
 import type { Holder } from './candidates.ts'
 import { aborted, Candidacy, type Roles } from './roles.ts'
@@ -39,6 +39,7 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
   /** Use `store.leader`. */
   constructor(core: StoreCore, roles: Roles, self: string, name: string, isCandidate: boolean) {
     super()
+    warnAboutUnknownEvents<LeaderEvents>(this, 'a leader election', { change: 1 })
     this.name = name
     this.#self = self
     this.#roles = roles

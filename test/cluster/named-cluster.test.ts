@@ -109,7 +109,7 @@ it('a killed node is logged once, and is not reported missing after another proc
   expect(getAbsenceTracker(node).hasLeft(name)).toBe(false)
   await using _replacement = (await launch()).child
   expect(getAbsenceTracker(node).hasLeft(name)).toBe(true)
-  expect(logger.messages('warn')).toEqual([`${name} is gone: it was killed or crashed`])
+  expect(logger.messages('warn')).toEqual([`${name} is gone: it crashed, or exited without node.leave()`])
 })
 
 it('nodes are discovered on the hosts listed in peers', async () => {

@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { Callbacks, emit } from '../../base/events.ts'
+import { Callbacks, emit, warnAboutUnknownEvents } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { integer, rejectUnknownOptions } from '../../base/options.ts'
 import { AsyncQueue } from '../../base/queue.ts'
@@ -76,6 +76,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   /** Use `node.pg`. */
   constructor(name: string, server: ScopeServer, onClosed: () => void) {
     super()
+    warnAboutUnknownEvents<PgScopeEvents>(this, 'a pg scope', { join: 1, leave: 1, close: 1 })
     this.name = name
     this.#onClosed = onClosed
     this.#server = server

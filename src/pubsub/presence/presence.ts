@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { withoutContext } from '../../base/async-context.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { addListeners } from '../../base/events.ts'
+import { addListeners, warnAboutUnknownEvents } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { integer, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { until, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
@@ -59,6 +59,19 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
   /** Use `pubsub.presence`. @throws TsunagiError `ERR_CLOSED`; `ERR_UNSUPPORTED` if the pub/sub has `publishOnly` */
   constructor(options: ResolvedPresenceOptions, host: PresenceHost, onClose: () => void) {
     super()
+    warnAboutUnknownEvents<PresenceEvents>(this, 'a presence', {
+      join: 1,
+      leave: 1,
+      diff: 1,
+      nodeup: 1,
+      nodedown: 1,
+      nodegone: 1,
+      synced: 1,
+      mismatch: 1,
+      refused: 1,
+      'send-failed': 1,
+      closed: 1,
+    })
     const { pubsub, node } = host
     this.name = options.name
     this.#host = host
