@@ -97,7 +97,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   }
 
   timeoutError(call: ActorCall, timeout: number): Error {
-    const what = `the actor ${call.address} did not answer ${call.target.name.name}() within ${timeout} ms`
+    const what = `the actor ${call.address} did not answer ${call.target.name.name}() within ${Math.round(timeout)} ms`
     const reason = call.delayReason === undefined ? '' : `, where ${call.delayReason}`
     return new TsunagiError('ERR_TIMEOUT', `${what}: ${this.#router.describeDelay(call)}${reason}`)
   }

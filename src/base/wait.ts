@@ -84,7 +84,7 @@ export async function withTimeout<T>(
     limit.abort(
       typeof onTimeout === 'function'
         ? onTimeout()
-        : new TsunagiError('ERR_TIMEOUT', `${onTimeout} within ${timeout} ms`),
+        : new TsunagiError('ERR_TIMEOUT', `${onTimeout} within ${Math.round(timeout)} ms`),
     )
   }
 

@@ -114,7 +114,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     const names = pool.providers().map(({ nodeAtom }) => nodeAtom.name)
     const why = names.length === 0 ? pool.explainAbsence() : `leaving or unresponsive: ${names.join(', ')}`
     const failure = { code: 'ERR_TIMEOUT', class: 'error', reason } as const
-    return new RpcError(target, failure, `found no provider within ${timeout} ms (${why})`)
+    return new RpcError(target, failure, `found no provider within ${Math.round(timeout)} ms (${why})`)
   }
 
   /** Dispatches the waiting calls again, because a provider may have become available. */

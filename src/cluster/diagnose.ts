@@ -52,7 +52,7 @@ export async function diagnose(
   const checks = new Checks(clock, timeout)
   const timeoutError = (): TsunagiError => {
     const last = checks.list.at(-1)?.step ?? 'none'
-    const text = `the diagnosis of ${name} did not finish within ${timeout} ms; last completed step: ${last}`
+    const text = `the diagnosis of ${name} did not finish within ${Math.round(timeout)} ms; last completed step: ${last}`
     return new TsunagiError('ERR_TIMEOUT', text)
   }
 

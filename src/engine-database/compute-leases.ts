@@ -90,7 +90,7 @@ export class ComputeLeases {
     const { context, signal: closed } = this.#session
     const lost = new AbortController()
     const timeoutError = () =>
-      new StoreError('ERR_COMPUTE_TIMEOUT', `${key} was not computed within ${holdMs} ms`, { key })
+      new StoreError('ERR_COMPUTE_TIMEOUT', `${key} was not computed within ${Math.round(holdMs)} ms`, { key })
     const timer = context.clock.after(holdMs, () => lost.abort(timeoutError()))
     const onClose = (): void => lost.abort(closed.reason)
     addAbortCallback(closed, onClose)

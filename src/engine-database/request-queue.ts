@@ -106,5 +106,8 @@ export async function within<T>(
 /** Creates an `ERR_TIMEOUT` that names the server and its last failure. */
 function timeoutError({ context, pool }: Session, what: string, timeoutMs: number): TsunagiError {
   const reason = pool.failure?.message ?? `it is waiting for ${pool.driver.address}`
-  return new TsunagiError('ERR_TIMEOUT', `the store ${context.name} ${what} within ${timeoutMs} ms: ${reason}`)
+  return new TsunagiError(
+    'ERR_TIMEOUT',
+    `the store ${context.name} ${what} within ${Math.round(timeoutMs)} ms: ${reason}`,
+  )
 }

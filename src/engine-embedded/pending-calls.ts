@@ -287,12 +287,12 @@ export class PendingCalls {
     const { name, options } = this.#context
     const { leader } = this.#replica
     if (leader !== undefined) {
-      return new TsunagiError('ERR_TIMEOUT', `the store ${name} did not answer within ${timeout} ms`)
+      return new TsunagiError('ERR_TIMEOUT', `the store ${name} did not answer within ${Math.round(timeout)} ms`)
     }
     const { diskRefusal } = this.#replica
     if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     const code = options.members === undefined ? 'ERR_NO_LOADER' : 'ERR_NO_QUORUM'
-    return new StoreError(code, `the store ${name} had no loader for ${timeout} ms`)
+    return new StoreError(code, `the store ${name} had no loader for ${Math.round(timeout)} ms`)
   }
 }
 
@@ -397,7 +397,7 @@ class HeldLease implements Lease {
     return now - this.#grantedAt >= this.#holdMs
   }
 
-  lose(error: Error = this.#lostError(`the value was not computed within ${this.#holdMs} ms`)): void {
+  lose(error: Error = this.#lostError(`the value was not computed within ${Math.round(this.#holdMs)} ms`)): void {
     if (this.#isOver) return
     this.#isOver = true
     this.#error = error

@@ -78,7 +78,7 @@ export class ReadyWaiters {
     if (phase === 'opening' && !this.#lifecycle.isLoading) return new StoreError('ERR_STORE_LOCKED', missing as string)
 
     const state = phase === 'opening' ? phase : this.#replica.role
-    const what = `the store ${this.#context.name} was not ready (${state}) within ${timeoutMs} ms`
+    const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
     return new TsunagiError('ERR_TIMEOUT', missing === undefined ? what : `${what}: ${missing}`)
   }
 }

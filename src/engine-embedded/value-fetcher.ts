@@ -163,7 +163,7 @@ export class ValueFetcher {
   }
 
   #timeoutError(key: string, timeout: number): Error {
-    const what = `the store ${this.#context.name} did not get the value of ${key} within ${timeout} ms`
+    const what = `the store ${this.#context.name} did not get the value of ${key} within ${Math.round(timeout)} ms`
     const { member } = this
     if (member !== undefined) return new TsunagiError('ERR_TIMEOUT', `${what} from ${member}`)
     return new StoreError('ERR_NO_QUORUM', `${what}: none of its members is connected`, { key })

@@ -262,7 +262,7 @@ export class FunctionLibrary {
 }
 
 function timedOut(name: string, timeout: number): TsunagiError {
-  return new TsunagiError('ERR_TIMEOUT', `${describeFunction(name)} did not return within ${timeout} ms`)
+  return new TsunagiError('ERR_TIMEOUT', `${describeFunction(name)} did not return within ${Math.round(timeout)} ms`)
 }
 
 /** The `functions` option of a store. */

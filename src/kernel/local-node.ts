@@ -497,7 +497,7 @@ export class LocalNode extends EventEmitter<LocalNodeEvents> implements AsyncDis
     const enough = (): boolean => this.nodes().length >= nodes || this.closed
     const { timeout = 5000 } = options
     const timeoutError = (): TsunagiError => {
-      const text = `fewer than ${nodes} other nodes were connected within ${timeout} ms`
+      const text = `fewer than ${nodes} other nodes were connected within ${Math.round(timeout)} ms`
       const [first, ...others] = Array.from(this.#core.peers.connectors, (connector) =>
         connector.link === undefined ? connector.lastError : undefined,
       ).filter((error) => error !== undefined)

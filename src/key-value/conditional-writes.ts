@@ -49,7 +49,10 @@ export async function submitKeepingExpiry(
         const expected = attempt.find((write) => write.key === conflict.key && write.expected !== undefined)?.expected
         await awaitConflictingWrite(core, conflict, expected === 'absent' ? undefined : expected)
         if (core.clock.now() < deadline) continue
-        throw new TsunagiError('ERR_TIMEOUT', `concurrent writes kept changing ${conflict.key} for ${timeout} ms`)
+        throw new TsunagiError(
+          'ERR_TIMEOUT',
+          `concurrent writes kept changing ${conflict.key} for ${Math.round(timeout)} ms`,
+        )
       }
     }
   }

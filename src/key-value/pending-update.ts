@@ -139,7 +139,7 @@ export class Update extends Pending<StoreEntry> {
     this.reject(
       new TsunagiError(
         'ERR_TIMEOUT',
-        `${this.#name} was not updated within ${this.#timeout} ms${reason}`,
+        `${this.#name} was not updated within ${Math.round(this.#timeout)} ms${reason}`,
         this.failure,
       ),
     )

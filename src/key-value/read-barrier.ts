@@ -97,7 +97,9 @@ export class ReadBarrier {
       const { loader, missing } = this.#engine.status()
       const silence = loader === undefined ? 'the store has no loader' : `${loader} did not confirm it`
       const reason = missing ?? (cause === undefined ? silence : errorMessage(cause))
-      return new TsunagiError('ERR_TIMEOUT', `a strict read timed out after ${timeout} ms: ${reason}`, { cause })
+      return new TsunagiError('ERR_TIMEOUT', `a strict read timed out after ${Math.round(timeout)} ms: ${reason}`, {
+        cause,
+      })
     }
 
     batch.waits++

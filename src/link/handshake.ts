@@ -73,7 +73,7 @@ export function advanceHandshake(config: HandshakeConfig, state: HandshakeState,
       // Prefer the carrier's own error, which is more specific.
       return fail(event.error instanceof ConnectError ? event.error : phase.closed(config, state, event.error))
     case 'timeout': {
-      const what = `did not send ${phase.awaits.what} within ${event.ms} ms`
+      const what = `did not send ${phase.awaits.what} within ${Math.round(event.ms)} ms`
       const reason = `${peer} ${what}: it is hung, is overloaded, or is not an Erlang node`
       return fail(new ConnectError('ERR_CONNECT_TIMEOUT', peerName, reason))
     }

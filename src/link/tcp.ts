@@ -51,7 +51,7 @@ export async function openSocket(options: DialTcpOptions): Promise<Socket> {
 }
 
 function timeoutError(address: string, node: string | undefined, ms: number): ConnectError {
-  const reason = `${address}${nodeSuffix(node)} did not accept a connection within ${ms} ms: a firewall may be blocking it`
+  const reason = `${address}${nodeSuffix(node)} did not accept a connection within ${Math.round(ms)} ms: a firewall may be blocking it`
   return new ConnectError('ERR_CONNECT_TIMEOUT', node, reason)
 }
 

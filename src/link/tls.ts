@@ -258,7 +258,7 @@ function hasNoCertificate({ client }: TlsSettings): boolean {
 }
 
 function timeoutError(node: string, ms: number): ConnectError {
-  const reason = `${node} did not complete the TLS handshake within ${ms} ms: it is hung, is overloaded, or does not use TLS`
+  const reason = `${node} did not complete the TLS handshake within ${Math.round(ms)} ms: it is hung, is overloaded, or does not use TLS`
   return new ConnectError('ERR_CONNECT_TIMEOUT', node, reason)
 }
 

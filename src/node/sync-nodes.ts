@@ -55,6 +55,6 @@ export async function syncNodes(core: NodeCore, { mandatory, optional, timeout }
   if (absent.length === 0) return
 
   const names = absent.map(({ peer }) => peer.name)
-  const text = `mandatory nodes did not connect within ${timeout} ms: ${names.join(', ')} (${reasons.join('; ')})`
+  const text = `mandatory nodes did not connect within ${Math.round(timeout)} ms: ${names.join(', ')} (${reasons.join('; ')})`
   throw new SyncNodesError(names, text)
 }

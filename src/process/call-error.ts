@@ -70,7 +70,7 @@ export function callErrorFromExit(target: Address, reason: Term): CallError {
 export function timeoutError(target: Address, timeout: number): CallError {
   return new CallError(
     'ERR_TIMEOUT',
-    `call to ${formatTarget(target)}: no reply within ${timeout} ms`,
+    `call to ${formatTarget(target)}: no reply within ${Math.round(timeout)} ms`,
     target,
     atom('timeout'),
   )

@@ -391,7 +391,7 @@ async function poll(from: Receiver, match: Match | undefined): Promise<Term> {
 }
 
 function timeoutError(timeout: number): TsunagiError {
-  return new TsunagiError('ERR_TIMEOUT', `no matching message arrived within ${timeout} ms`)
+  return new TsunagiError('ERR_TIMEOUT', `no matching message arrived within ${Math.round(timeout)} ms`)
 }
 
 class ReceiveWaiter extends Pending<Term> implements Waiter {

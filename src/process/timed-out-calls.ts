@@ -14,7 +14,7 @@ export function recordCallTimeout(conditions: Conditions, target: string, timeou
     kind: TIMED_OUT_CALLS,
     subject: target,
     message: `calls to ${target} keep timing out`,
-    reason: `no reply within ${timeoutMs} ms`,
+    reason: `no reply within ${Math.round(timeoutMs)} ms`,
     advice: 'Check that the handler is running and replies. If it needs more time, raise the `timeout` of the calls.',
     // A caller that retries sequentially cannot fail more often than once per timeout.
     ttl: timeoutMs + CONDITION_TTL_MS / 2,

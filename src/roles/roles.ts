@@ -326,7 +326,7 @@ export class Roles {
       if (node !== undefined && timeout > 0) onTimeout?.(node)
       return new TsunagiError(
         'ERR_TIMEOUT',
-        `${request.description} was not acquired within ${timeout} ms: ${node ?? 'no node'} holds it`,
+        `${request.description} was not acquired within ${Math.round(timeout)} ms: ${node ?? 'no node'} holds it`,
       )
     }
     if (timeout === 0 && !this.#candidates.isFirst(key)) throw timeoutError()

@@ -102,7 +102,10 @@ export class ServiceClient {
     const timeoutError = (): Error => {
       recordCallTimeout(conditions, `the service ${this.name}`, timeout, this.node)
       const why = this.#instance === undefined ? 'no node runs it' : `it runs on ${this.node}`
-      return new TsunagiError('ERR_TIMEOUT', `the service ${this.name} did not answer within ${timeout} ms: ${why}`)
+      return new TsunagiError(
+        'ERR_TIMEOUT',
+        `the service ${this.name} did not answer within ${Math.round(timeout)} ms: ${why}`,
+      )
     }
 
     try {

@@ -27,3 +27,14 @@ it('warns once about each misspelled event or idempotent method', async () => {
 it('suggests stores for a URL in store, without showing the URL', async () => {
   await expect(startNode({ store: 'file:./data' as never })).rejects.toThrow(/got a string \(did you mean stores\?\)$/)
 })
+
+it('rounds the timeouts in messages, since a nested call inherits a fractional one', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  const options = { timeout: 10.123 }
+  node.expose({ slow: { wait: () => new Promise(() => {}) } })
+
+  await expect(node.proxy<{ wait(): void }>('slow', options).wait()).rejects.toThrow('within 10 ms')
+  await expect(node.proxy<{ wait(): void }>('absent', options).wait()).rejects.toThrow('within 10 ms')
+  await expect(node.stopActor('Room', 'lobby', options)).rejects.toThrow('within 10 ms')
+})

@@ -257,7 +257,7 @@ class NatsEngine implements Engine {
       this.#session.connection !== undefined
         ? `${names.length} of ${nodes} nodes have joined`
         : (this.#reason?.message ?? `no response from ${this.#session.servers}`)
-    const text = `pub/sub ${this.#context.name} was not ready within ${timeout} ms: ${why}`
+    const text = `pub/sub ${this.#context.name} was not ready within ${Math.round(timeout)} ms: ${why}`
     return new TsunagiError('ERR_TIMEOUT', text, { cause: this.#reason })
   }
 

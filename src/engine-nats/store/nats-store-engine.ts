@@ -233,7 +233,7 @@ export class NatsStoreEngine implements StoreEngine {
 
   #timedOut(timeout: number, isSent: boolean): Error {
     const { reason: cause } = this.bucket
-    const text = `store ${this.context.name}: ${cause?.message ?? 'NATS did not respond'} (waited ${timeout} ms)`
+    const text = `store ${this.context.name}: ${cause?.message ?? 'NATS did not respond'} (waited ${Math.round(timeout)} ms)`
     return isSent ? new TsunagiError('ERR_TIMEOUT', text, { cause }) : new StoreError('ERR_NO_LOADER', text, { cause })
   }
 
@@ -538,7 +538,9 @@ class NatsLease implements Lease {
       if (signal.aborted) return
       if (clock.now() >= until) {
         this.#end(
-          new StoreError('ERR_COMPUTE_TIMEOUT', `the value was not computed within ${hold} ms`, { key: this.key }),
+          new StoreError('ERR_COMPUTE_TIMEOUT', `the value was not computed within ${Math.round(hold)} ms`, {
+            key: this.key,
+          }),
         )
         this.release()
         return

@@ -282,5 +282,5 @@ export function noConnection(target: RpcTarget, cause: ConnectError | undefined)
 
 export function timedOut(target: RpcTarget, timeout: number): RpcError {
   const failure: RpcFailure = { code: 'ERR_TIMEOUT', class: 'error', reason: atom('timeout') }
-  return new RpcError(target, failure, `got no answer within ${timeout} ms`)
+  return new RpcError(target, failure, `got no answer within ${Math.round(timeout)} ms`)
 }
