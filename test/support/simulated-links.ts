@@ -67,9 +67,10 @@ export class SimulatedLinks {
     const arrive = (): void => {
       if (!link.up) return
       const muted = this.#muted.get(`${from} ${to}`)
-      if (muted !== undefined) muted.push(arrive)
-      else if (link.seenUp.has(to)) deliver()
-      else link.early.get(to)?.push(arrive)
+      // Early messages come first, because they would otherwise join the muted ones out of order.
+      if (!link.seenUp.has(to)) link.early.get(to)?.push(arrive)
+      else if (muted !== undefined) muted.push(arrive)
+      else deliver()
     }
     timeline.at(arrival - timeline.now, arrive)
   }
