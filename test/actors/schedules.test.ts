@@ -50,6 +50,10 @@ describe('actors in random schedules', () => {
     await expect(checkActors(20_261_892)).resolves.toBeDefined()
   })
 
+  it.for([5, 73])('do not start with the connections of a later instance (seed %i)', async (pinned) => {
+    await expect(checkConnections(pinned)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     expect(await checkActors(seed)).toEqual(await checkActors(seed))
   })

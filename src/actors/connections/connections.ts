@@ -99,6 +99,11 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       const connection = this.#add(stored as StoredConnection)
       connection.snapshot = connection.encode()
     }
+    if (this.isEmpty) return
+
+    // Only a commit proves that these keys are not a later instance's, which would not match this one's state.
+    this.#record.save()
+    await this.#record.flush()
   }
 
   /** An empty frame tells each gateway where the actor runs now. */
