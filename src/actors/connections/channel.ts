@@ -1,5 +1,5 @@
 import { errorMessage } from '../../base/errors.ts'
-import type { ConnectionMessage } from './connection.ts'
+import { OutgoingMessage } from './outgoing-message.ts'
 import {
   CLOSE,
   CLOSE_METHOD,
@@ -87,7 +87,7 @@ export class Channel {
     this.host = host
     this.#fence = fence
     this.#lastFrame = number
-    for (const [action, sockets] of outputs) for (const socket of sockets) this.#apply(action, socket)
+    for (const output of outputs) this.#apply(output)
   }
 
   stopped(fence: number, isIdle: boolean): void {
@@ -118,15 +118,20 @@ export class Channel {
     this.#removeIfUnused()
   }
 
-  #apply(action: Output[0], number: number): void {
-    const socket = this.#members.get(number)?.socket
-    if (action === null) {
+  #apply([action, sockets]: Output): void {
+    if (typeof action === 'string' || action instanceof Uint8Array) {
+      const message = new OutgoingMessage(action)
+      for (const number of sockets) this.#members.get(number)?.socket.send(message)
+      return
+    }
+
+    for (const number of sockets) {
+      const member = this.#members.get(number)
       // Reporting this close would start the deleted actor again.
-      this.#members.delete(number)
-      socket?.abort(CLOSE.deleted)
-      this.#removeIfUnused()
-    } else if (Array.isArray(action)) socket?.abort(action as CloseStatus)
-    else socket?.send(action as ConnectionMessage)
+      if (action === null) this.#members.delete(number)
+      member?.socket.abort(action ?? CLOSE.deleted)
+    }
+    this.#removeIfUnused()
   }
 
   /** Sends events while the windows have room, one from each socket in turn. */

@@ -1,6 +1,8 @@
+import type { Socket } from 'node:net'
 import type { Limits } from '../../base/limits.ts'
 import { instance } from '../../base/options.ts'
 import type { ConnectionMessage } from './connection.ts'
+import { type OutgoingMessage, rawSocketOf, writeBatched } from './outgoing-message.ts'
 import { CLOSE, type CloseStatus } from './protocol.ts'
 
 const CONNECTING = 0
@@ -31,6 +33,7 @@ export class AcceptedSocket {
   /** Called when the socket has opened or closed, or has queued a message. */
   onChange = (): void => {}
   readonly #socket: ActorSocket
+  readonly #raw: Socket | undefined
   readonly #limits: SocketLimits
   #queue: { readonly message: ConnectionMessage; readonly bytes: number }[] = []
   #queuedBytes = 0
@@ -39,6 +42,7 @@ export class AcceptedSocket {
   constructor(socket: ActorSocket, limits: SocketLimits) {
     const isSocket = (given: object): boolean => 'addEventListener' in given && 'bufferedAmount' in given
     this.#socket = instance(socket, 'socket', 'a WebSocket', isSocket)
+    this.#raw = rawSocketOf(socket)
     this.#limits = limits
 
     if (socket.binaryType !== 'nodebuffer') socket.binaryType = 'arraybuffer'
@@ -65,12 +69,15 @@ export class AcceptedSocket {
     return next?.message
   }
 
-  send(message: ConnectionMessage): void {
+  send({ data, wireBytes }: OutgoingMessage): void {
     const socket = this.#socket
     if (this.status !== undefined || socket.readyState !== OPEN) return
-    if (socket.bufferedAmount > this.#limits.connectionSendBytes) return this.#exceed('connectionSendBytes', CLOSE.slow)
+    const { bufferedAmount } = socket
+    if (bufferedAmount > this.#limits.connectionSendBytes) return this.#exceed('connectionSendBytes', CLOSE.slow)
     try {
-      socket.send(message as never)
+      // A direct write must not overtake a message that `ws` has queued.
+      if (wireBytes !== undefined && this.#raw?.writableLength === bufferedAmount) writeBatched(this.#raw, wireBytes)
+      else socket.send(data as never)
     } catch {
       this.abort(CLOSE.failed)
     }
@@ -81,6 +88,7 @@ export class AcceptedSocket {
     if (this.status !== undefined) return
     const [code, reason] = status
     this.status = status
+    this.#raw?.uncork()
     try {
       this.#socket.close(code, reason)
     } catch {

@@ -1,3 +1,4 @@
+import { deepStrictEqual } from 'node:assert'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -106,9 +107,9 @@ async function startChat(setup: Parameters<typeof startHosts>[1] = {}) {
 const eventually = <T>(read: () => T) => expect.poll(read, EVENTUALLY)
 
 describe('a connection', () => {
-  it('carries text, bytes and close codes for ws', async () => {
+  it.for([false, true])('carries text, bytes and close codes for ws (compression: %s)', async (perMessageDeflate) => {
     const { caller, log } = await startChat()
-    const server = new WebSocketServer({ host: '127.0.0.1', port: 0 })
+    const server = new WebSocketServer({ host: '127.0.0.1', port: 0, perMessageDeflate })
     onTestFinished(() => server.close())
     server.on('connection', (socket) => caller.connectActor<Chat>('Chat', 'lobby', socket, { name: 'ada' }))
     await once(server, 'listening')
@@ -117,11 +118,12 @@ describe('a connection', () => {
     const received: unknown[] = []
     client.onmessage = ({ data }) => received.push(data)
     await once(client, 'open')
-    const messages = ['繋ぎ', '', Buffer.from('text as bytes'), Buffer.alloc(0), Buffer.alloc(70_000, 255)]
+    const sized = [0, 125, 126, 65_535, 65_536, 1].map((size) => Buffer.alloc(size, 255))
+    const messages = ['繋ぎ', '', Buffer.from('text as bytes'), ...sized]
     for (const message of [...messages, 'quit', 'too late']) client.send(message)
 
     expect((await once(client, 'close')).map(String)).toEqual(['4000', 'bye'])
-    expect(received).toEqual(['welcome', ...messages])
+    deepStrictEqual(received, ['welcome', ...messages])
     await eventually(log).toEqual(['+ada', '繋ぎ', '', '-ada 4000'])
   })
 
@@ -211,6 +213,26 @@ describe('a connection', () => {
     await chat.end()
     await eventually(() => ada).toMatchObject({ closeCode: 1000, received: ['the end'] })
     expect(await chat.view()).toMatchObject({ names: [], log: [] })
+  })
+
+  it('survives stopActor, and is closed by deleteActor without the actor starting', async () => {
+    const { caller, chat, join } = await startChat()
+    const ada = await join('ada')
+    await caller.stopActor('Chat', 'lobby')
+    expect(ada.closeCode).toBeUndefined()
+
+    await caller.deleteActor('Chat', 'lobby')
+    await eventually(() => ada).toMatchObject({ closeCode: 1000, received: [] })
+    expect(await chat.view()).toMatchObject({ names: [], log: [] })
+  })
+
+  it('is closed alone when its hook exceeds turnTimeout', async () => {
+    const { join, log } = await startChat({ turnTimeout: 50 })
+    const [ada, bob] = [await join('ada'), await join('bob')]
+    bob.say('wait', 'later')
+
+    await eventually(log).toEqual(['+ada', '+bob', '-bob 1011'])
+    await eventually(() => ada).toMatchObject({ closeCode: undefined, received: ['again ada'] })
   })
 
   it('is closed with a warning if the id is invalid or the class takes no connections', async () => {
