@@ -1,7 +1,9 @@
 /** @module-tag long */
+import { on } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import type { Browser } from 'playwright-core'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import { WebSocket } from 'ws'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
@@ -54,21 +56,28 @@ describeTools('the game example', ['chromium'], () => {
   }
 
   const scores = ({ page }: Viewer): Promise<string[]> => page.getByRole('listitem').allTextContents()
-  const post = (path: string): Promise<Response> => fetch(`${urls[0]}${path}`, { method: 'POST' })
 
   it('rejects invalid moves and names, and counts a resent move once', async () => {
-    const status = async (path: string): Promise<number> => (await post(`${path}&room=rules`)).status
+    const socket = new WebSocket(`${urls[0]}/?room=rules&token=a`)
+    onTestFinished(() => socket.terminate())
+    const messages = on(socket, 'message')
+    const next = async (): Promise<unknown> => JSON.parse((await messages.next()).value[0])
+    const ask = (message: object): Promise<unknown> => {
+      socket.send(JSON.stringify(message))
+      return next()
+    }
 
-    expect(await status('/claim?token=a&tile=0&move=1')).toBe(400)
-    expect(await status('/join?token=a')).toBe(400)
-    expect(await status(`/join?token=a&name=${'x'.repeat(41)}`)).toBe(400)
-    expect(await status('/join?token=a&name=Ada')).toBe(200)
-    for (const tile of ['-1', '84', '0.5', 'length'])
-      expect(await status(`/claim?token=a&tile=${tile}&move=1`)).toBe(400)
-    expect(await status('/claim?token=a&tile=0&move=1')).toBe(204)
-    expect(await status('/claim?token=a&tile=0&move=1')).toBe(204)
+    expect(await next()).toMatchObject({ seat: -1 })
+    expect(await ask({ type: 'claim', tile: 0, move: 1 })).toHaveProperty('error')
+    for (const name of [undefined, {}, 'x'.repeat(41)])
+      expect(await ask({ type: 'join', name })).toHaveProperty('error')
+    expect(await ask({ type: 'join', name: 'Ada' })).toMatchObject({ seat: 0 })
+    await next()
+    for (const tile of [-1, 84, 0.5, 'length'])
+      expect(await ask({ type: 'claim', tile, move: 1 })).toHaveProperty('error')
 
-    expect(await (await post('/join?room=rules&token=a')).json()).toEqual({ seat: 0, moves: 1 })
+    await ask({ type: 'claim', tile: 0, move: 1 })
+    expect(await ask({ type: 'claim', tile: 0, move: 1 })).toMatchObject({ board: { players: [{ moves: 1 }] } })
   })
 
   it('loses no player or move when the process that hosts the room is killed', { timeout: 180_000 }, async () => {
