@@ -12,6 +12,7 @@ const COMMANDS = {
   calls: 'node compare.mjs',
   'typed-calls': 'node typed-calls.mjs',
   actors: 'node actors.mjs',
+  connections: 'node actor-connections.mjs',
   'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
   'write-cost': 'node cost.mjs --only writes',
   commits: 'node postgres-commits.mjs',

@@ -45,6 +45,7 @@ const sidebar = [
       { text: 'Replication and consistency', link: '/replication' },
       { text: 'Locks and leader election', link: '/locks' },
       { text: 'Actors', link: '/actors' },
+      { text: 'WebSockets', link: '/websockets' },
       { text: 'Distributed functions', link: '/functions' },
       { text: 'PostgreSQL and Redis', link: '/postgres-and-redis' },
       { text: 'Using NATS', link: '/nats' },
